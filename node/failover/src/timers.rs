@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use quorumsql_dataplane::config::ServerAddress;
-use quorumsql_raft::failover::{DomainRecord, Pause};
+use quorumsql_config::ServerAddress;
+use quorumsql_store::failover::{DomainRecord, Pause};
 
 use super::entry::DomainChange;
 

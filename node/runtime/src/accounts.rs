@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{
+use quorumsql_config::{
     ANY_NAME, Accounts, AuthMethod, Database, HostgroupId, LoginSettings, Protocol,
 };
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 use quorumsql_wire::{mysql, pgsql};
 
 use super::rows::{self, Row};

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumsql_proto::log::{self as pb, log_entry::Op};
+use quorumsql_store::failover::{self, ProposalError, Receipt};
 use tokio::sync::watch;
 
 use super::Consensus;
 use crate::core::{FailoverHandler, Leadership};
-use crate::failover::{self, ProposalError, Receipt};
 
 impl Consensus {
     /// Fires when the term, the leader or the members change.
@@ -65,16 +65,13 @@ impl Consensus {
 
     /// Calls the [`FailoverHandler`] of another member; `None` = no answer within `timeout`.
     pub async fn call_failover(&self, node: u64, body: Bytes, timeout: Duration) -> Option<Bytes> {
-        let core = self.inner.core.clone();
-        self.inner
-            .handle
-            .spawn(async move {
-                tokio::time::timeout(timeout, core.call_failover(node, body))
-                    .await
-                    .ok()?
-            })
-            .await
-            .ok()?
+        self.spawn(|core| async move {
+            tokio::time::timeout(timeout, core.call_failover(node, body))
+                .await
+                .ok()?
+        })
+        .await
+        .ok()?
     }
 
     /// Says who answers such calls here. The first call counts.
@@ -83,10 +80,7 @@ impl Consensus {
     }
 
     async fn propose_here(&self, actor: String, op: Op) -> Result<u64, ProposalError> {
-        let core = self.inner.core.clone();
-        self.inner
-            .handle
-            .spawn(async move { core.propose_here(actor, op).await })
+        self.spawn(|core| async move { core.propose_here(actor, op).await })
             .await
             .unwrap_or(Err(ProposalError::Unknown))
     }

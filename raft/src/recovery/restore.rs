@@ -7,22 +7,21 @@ use std::{
 
 use openraft::storage::RaftLogStorage;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::now_ms;
+use quorumsql_store::state_machine::StateMachine;
+use quorumsql_store::state_machine::new_cluster::{self, ClusterSeed};
 
 use super::backup::{self, BackupManifest};
 use crate::{
-    command::now_ms,
+    convert,
     core::owner,
     error::StartError,
-    handle::RaftOptions,
     identity::{Identity, Layout, new_uuid},
     log_store::LogStore,
     membership::init::{certify, refuse_formed},
-    network::{convert, credentials::PeerTls},
+    network::credentials::PeerTls,
+    options::RaftOptions,
     snapshots::Snapshots,
-    state_machine::{
-        StateMachine,
-        refound::{self, ClusterSeed},
-    },
     type_config::{Member, Membership, StoredMembership, Vote, log_id},
 };
 
@@ -77,7 +76,7 @@ pub(super) async fn found(
         .and_then(|()| bundle.write(&layout))
         .map_err(StartError::storage)?;
     backup::unpack(file, &layout.state()).map_err(StartError::storage)?;
-    refound::rewrite(
+    new_cluster::rewrite(
         &layout.state(),
         seed(options, &identity, &source, predecessor)?,
     )

@@ -7,6 +7,8 @@ use std::{
 };
 
 use openraft::{RaftLogReader, storage::RaftLogStorage};
+use quorumsql_store::command::now_ms;
+use quorumsql_store::state_machine::{ApplyEntry, StateMachine};
 
 use super::{
     backup,
@@ -14,16 +16,14 @@ use super::{
 };
 use crate::own_file;
 use crate::{
-    command::now_ms,
+    convert,
     core::owner,
     divergence,
     error::StartError,
-    handle::RaftOptions,
     identity::{Identity, Layout},
     log_store::LogStore,
     machine::to_apply,
-    network::convert,
-    state_machine::{ApplyEntry, StateMachine},
+    options::RaftOptions,
     type_config::log_id,
 };
 
@@ -131,7 +131,7 @@ pub async fn force_new_cluster(options: &RaftOptions) -> Result<(NewCluster, Pat
 async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {
     let layout = Layout::new(&options.data_dir);
     let identity = Identity::read(&layout)?;
-    let peer_port = options.keep_stopped()?;
+    let peer_port = options.reserve_peer_port()?;
     divergence::refuse_contradicted(layout.root(), identity.node_id)?;
     let state = StateMachine::open(&layout.state()).map_err(StartError::storage)?;
     let applied = state.applied();

@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use quorumsql_dataplane::config::ServerAddress;
-use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_config::ServerAddress;
+use quorumsql_store::command::{TableRows, Value};
 
 pub(crate) fn each<T>(
     table: &TableRows,

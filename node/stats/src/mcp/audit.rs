@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use quorumsql_proto::ai::{Phase, Record};
-use quorumsql_raft::mcp_tokens;
+use quorumsql_store::mcp_tokens;
 use serde_json::{Value, json};
 
 /// Bytes of a name or another short text.
@@ -78,7 +78,7 @@ pub(crate) fn phase_name(phase: Phase) -> &'static str {
 
 /// RFC 3339, in UTC.
 pub fn time(micros: u64) -> String {
-    quorumsql_dataplane::logs::timestamp(micros).replace(' ', "T") + "Z"
+    quorumsql_observe::logs::timestamp(micros).replace(' ', "T") + "Z"
 }
 
 /// Empty texts are left out.

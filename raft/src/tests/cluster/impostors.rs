@@ -3,6 +3,7 @@
 use quorumsql_proto::peer::{
     internal_client::InternalClient, raft_transport_client::RaftTransportClient,
 };
+use quorumsql_store::tables::newest_level;
 use tonic::{
     Status,
     transport::{Channel, ClientTlsConfig, Identity},
@@ -13,7 +14,6 @@ use crate::network::{
     authority::{Authority, KeyRequest},
     tls::peer_name,
 };
-use crate::tables::newest_level;
 
 /// What the removed voter took along.
 struct Thief {
@@ -204,11 +204,7 @@ async fn a_removed_voter_that_signs_its_own_certificates_controls_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_join_that_is_repeated_with_another_key_gets_nothing() {
     let nodes = cluster(1, LogStoreKind::Sqlite).await;
-    let token = nodes[0]
-        .on()
-        .create_join_token(true, Duration::from_secs(60), origin())
-        .await
-        .unwrap();
+    let token = nodes[0].join_token(true).await;
     let secret = JoinToken::decode(&token).unwrap().secret.to_vec();
     let (first, other) = (KeyRequest::new().unwrap(), KeyRequest::new().unwrap());
     let request = |key: &KeyRequest| pb::JoinRequest {
@@ -266,11 +262,7 @@ async fn a_voter_that_slept_takes_a_leader_of_whom_it_never_heard() {
     let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
     let mut sleeper = nodes.pop().unwrap();
     sleeper.kill();
-    let token = nodes[0]
-        .on()
-        .create_join_token(true, Duration::from_secs(60), origin())
-        .await
-        .unwrap();
+    let token = nodes[0].join_token(true).await;
     let mut newcomer = Node::new("n4", LogStoreKind::Sqlite);
     let report = join(&newcomer.options, &token, &nodes[0].options.advertise, None)
         .await
@@ -308,8 +300,7 @@ fn forget_keys(node: &mut Node) {
 fn keys(node: &Node) -> usize {
     node.on()
         .core()
-        .roster
-        .refresh(node.on().core())
+        .refresh_roster()
         .unwrap()
         .values()
         .filter(|row| row.key.is_some())

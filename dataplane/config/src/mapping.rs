@@ -1,0 +1,98 @@
+//! Maps the user and database that a client logs in with to the account and database on the
+//! servers.
+//!
+//! Rules, the firewall, limits, statistics and KILL identify a session by the client's names (its
+//! [`Origin`](crate::origin::Origin)). Servers and their catalogs see the mapped names. A mapped
+//! session's pool key and query cache keys contain both, so the session shares neither connections
+//! nor results with a client that has other names.
+//!
+//! A looked-up user has no row; a server vouches for it. Its name can pass to another person when
+//! the account is dropped and created again. So the keys of such a user also contain a hash of its
+//! password.
+
+use quorumsql_types::HostgroupId;
+use sha2::{Digest, Sha256};
+
+use crate::accounts::ANY_NAME;
+use crate::runtime::ProtocolConfig;
+
+/// The server account, database and hostgroup that a client's login maps to.
+#[derive(Default)]
+pub struct Mapping<'a> {
+    /// The name and stored password of the server account; `None` uses the client's own.
+    pub backend: Option<(&'a str, &'a str)>,
+    /// The database on the servers; `None` uses the name that the client gave.
+    pub dbname: Option<&'a str>,
+    /// The default hostgroup; `None` uses the user's `default_hostgroup`.
+    pub hostgroup: Option<HostgroupId>,
+    /// The user has no row, and takes its settings from the wildcard row `*`.
+    pub is_looked_up: bool,
+    /// A hash of a looked-up user's password, for the pool key; 0 for other users.
+    pub credential: u64,
+}
+
+/// The reason why a client with a correct password is refused.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum MappingError {
+    /// The database's row in `pgsql_databases` is inactive.
+    #[error("database \"{0}\" does not exist")]
+    Database(String),
+    /// The `backend_user` has no active row with `backend = 1`.
+    #[error("backend_user \"{0}\" has no active row with backend = 1")]
+    Backend(String),
+}
+
+impl ProtocolConfig {
+    /// Maps a client's user name and, for PostgreSQL, its database.
+    pub fn mapping(&self, user: &str, database: &str) -> Result<Mapping<'_>, MappingError> {
+        let (accounts, is_looked_up) = (&*self.accounts, self.template_for(user).is_some());
+        let row = accounts.database(database);
+        if row.is_some_and(|row| !row.is_active) {
+            return Err(MappingError::Database(database.into()));
+        }
+        let of_user = accounts
+            .backend_users
+            .get(if is_looked_up { ANY_NAME } else { user });
+        let forced = row
+            .map(|row| &row.backend_user)
+            .filter(|name| !name.is_empty());
+        let backend = forced
+            .or(of_user)
+            .map(|name| match accounts.backends.get(name) {
+                Some(password) => Ok((name.as_str(), password.as_str())),
+                None => Err(MappingError::Backend(name.clone())),
+            });
+        // A user that is mapped to its own row counts as unmapped: the credential from the client's
+        // login can authenticate to a server where the stored hash cannot.
+        let is_own = |(name, password): &(&str, &str)| {
+            *name == user
+                && self
+                    .users
+                    .get(user)
+                    .is_some_and(|own| own.password == *password)
+        };
+        Ok(Mapping {
+            backend: backend.transpose()?.filter(|backend| !is_own(backend)),
+            dbname: row
+                .map(|row| row.dbname.as_str())
+                .filter(|name| !name.is_empty()),
+            hostgroup: row.and_then(|row| row.hostgroup),
+            is_looked_up,
+            credential: 0,
+        })
+    }
+}
+
+impl Mapping<'_> {
+    /// Sets `credential` for a looked-up user. `password` is the verified password or its stored
+    /// form, and `secret` keys the hash.
+    pub fn proved(mut self, password: &[u8], secret: &[u8; 32]) -> Self {
+        if self.is_looked_up {
+            let hash = Sha256::new().chain_update("pool key").chain_update(secret);
+            let [a, b, c, d, e, f, g, h, ..]: [u8; 32] =
+                hash.chain_update(password).finalize().into();
+            self.credential = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
+        }
+        self
+    }
+}

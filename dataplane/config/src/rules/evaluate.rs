@@ -1,0 +1,327 @@
+//! Evaluates the query rules for one statement.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use quorumsql_types::HostgroupId;
+
+use super::cache::{CandidateRules, Candidates, MAX_TEXT, RuleCache};
+use super::compile::{Rule, RuleSet};
+use super::criterion::Criterion;
+use super::fast_routing::FastRoute;
+use super::rewrite::{MAX_GROWTH, RewriteError};
+use super::{Multiplex, RuleActions, flags};
+use crate::consistency::ReadConsistency;
+use crate::origin::{Origin, OriginCache};
+
+/// The properties of a statement that rules can match on.
+#[derive(Clone, Copy, Debug)]
+pub struct RuleInput<'a> {
+    /// The session's user, schema and addresses.
+    pub origin: &'a Arc<Origin>,
+    /// The hash of the digest text.
+    pub digest: u64,
+    /// The normalised statement text.
+    pub digest_text: &'a [u8],
+    /// The statement as the client sent it.
+    pub sql: &'a [u8],
+    /// The flag at which the evaluation starts.
+    pub flag: u32,
+    /// Seeds the weighted choice among `flagOUTs`; 0 seeds it from the clock.
+    pub seed: u32,
+}
+
+/// The combined result of all matching rules. A later rule overwrites an earlier one column by
+/// column.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct RuleOutcome {
+    /// `destination_hostgroup`; `None` uses the user's default.
+    pub destination: Option<HostgroupId>,
+    /// The position of the rule that set the destination, for its `guarded` counter.
+    pub destination_rule: Option<usize>,
+    /// `error_msg`: answer with this error instead of running the statement.
+    pub error_msg: Option<Arc<str>>,
+    /// `OK_msg`: answer OK instead of running the statement. Takes precedence over `error_msg`.
+    pub ok_msg: Option<Arc<str>>,
+    /// `timeout`, in milliseconds.
+    pub timeout: Option<u32>,
+    /// `multiplex`.
+    pub multiplex: Option<Multiplex>,
+    /// `attributes.read_consistency`.
+    pub read_consistency: Option<ReadConsistency>,
+    /// The rarely used columns; `None` if no rule has set any.
+    pub actions: Option<Box<RuleActions>>,
+    /// The flag at the end of the evaluation.
+    pub flag: u32,
+    /// The statement after all `replace_pattern`s; `None` if no rule has rewritten it.
+    pub rewritten: Option<Box<Rewritten>>,
+}
+
+/// A statement that rules have rewritten.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Rewritten {
+    /// The rewritten text.
+    pub sql: Vec<u8>,
+    /// The positions of the rules that rewrote the text. After a restart they do not rewrite it
+    /// again.
+    by: Vec<usize>,
+}
+
+/// The state of an evaluation in progress.
+pub(super) struct Walk {
+    pub(super) outcome: RuleOutcome,
+    /// How often the evaluation has restarted at the first rule.
+    pub(super) restarts: u32,
+}
+
+/// The next step of an evaluation after a rule has matched.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Next {
+    Rule,
+    Restart,
+    End,
+}
+
+impl RuleOutcome {
+    /// The `log` column of the matching rules.
+    pub fn log(&self) -> Option<bool> {
+        self.actions.as_ref()?.log
+    }
+
+    /// Whether a rule answers the statement with `OK_msg` or `error_msg`.
+    pub fn is_answer(&self) -> bool {
+        self.ok_msg.is_some() || self.error_msg.is_some()
+    }
+
+    pub(super) fn route_fast(&mut self, destination: HostgroupId) {
+        (self.destination, self.destination_rule) = (Some(destination), None);
+    }
+}
+
+impl Walk {
+    #[inline]
+    pub(super) fn new(input: &RuleInput<'_>) -> Self {
+        let outcome = RuleOutcome {
+            flag: input.flag,
+            ..RuleOutcome::default()
+        };
+        Self {
+            outcome,
+            restarts: 0,
+        }
+    }
+
+    /// Returns `input` with the text as rewritten so far. The digest stays that of the client's
+    /// text.
+    #[inline]
+    pub(super) fn current<'a>(&'a self, input: &RuleInput<'a>) -> RuleInput<'a> {
+        let rewritten = self.outcome.rewritten.as_ref();
+        RuleInput {
+            sql: rewritten.map_or(input.sql, |text| &text.sql),
+            ..*input
+        }
+    }
+}
+
+impl RuleSet {
+    /// Evaluates the rules, and calls `hit` with the position of every rule that matches.
+    ///
+    /// `last` is the statement text's own one-entry cache, and is tried before `cache`. The
+    /// function allocates only for rare columns, for matches in the pattern index, and when both
+    /// caches miss. [`RuleSet::explain`] gives the same outcome without caches.
+    pub fn evaluate(
+        &self,
+        input: &RuleInput<'_>,
+        last: &OriginCache<Rc<CandidateRules>>,
+        cache: &mut RuleCache,
+        hit: impl FnMut(usize),
+    ) -> RuleOutcome {
+        if self.rules.is_empty() && self.fast_routes.is_none() {
+            return Walk::new(input).outcome;
+        }
+        // The cached candidates of a linear rule set assume a start at flag 0, but a session may
+        // still carry a `next_query_flagIN` from an earlier rule set.
+        if input.digest_text.len() > MAX_TEXT || input.flag != 0 && self.is_linear {
+            return self.run(input, &self.candidates(input), hit);
+        }
+        let find = || cache.get(self.stamp, input, || self.candidates(input));
+        let is_for = |known: &Rc<CandidateRules>| known.are_for(input.origin);
+        last.with(
+            input.origin,
+            |known| known.stamp == self.stamp,
+            is_for,
+            find,
+            |known| self.run(input, &known.candidates, hit),
+        )
+    }
+
+    /// The hostgroup that [`Self::evaluate`] would choose. Counts no hits and uses no cache.
+    pub fn destination(&self, input: &RuleInput<'_>) -> Option<HostgroupId> {
+        self.run(input, &self.candidates(input), |_| {}).destination
+    }
+
+    /// Tries the `candidates`, whose static criteria hold, and the rules that the index finds.
+    fn run(
+        &self,
+        input: &RuleInput<'_>,
+        candidates: &Candidates,
+        mut hit: impl FnMut(usize),
+    ) -> RuleOutcome {
+        let with_indexed = |sql: &[u8]| self.index.as_ref()?.merge(sql, &candidates.positions);
+        let (mut walk, mut merged, mut at) = (Walk::new(input), with_indexed(input.sql), 0);
+        while let Some(&position) = merged.as_deref().unwrap_or(&candidates.positions).get(at) {
+            let rule = &self.rules[position as usize];
+            at += 1;
+            if rule.flag_in != walk.outcome.flag
+                || !rule.is_static && !rule.matches(&walk.current(input), |of| !of.is_static())
+            {
+                continue;
+            }
+            hit(position as usize);
+            let first_open = match self.follow(rule, position as usize, input, &mut walk) {
+                Next::Rule if rule.replacement.is_none() => continue,
+                Next::Rule => position + 1,
+                Next::Restart => 0,
+                Next::End => return walk.outcome,
+            };
+            if rule.replacement.is_some() {
+                merged = with_indexed(walk.current(input).sql);
+            }
+            let positions = merged.as_deref().unwrap_or(&candidates.positions);
+            at = positions.partition_point(|other| *other < first_open);
+        }
+        let fast_route = match walk.outcome.flag {
+            0 => candidates.fast_route,
+            flag => self
+                .fast_route(input.origin, flag)
+                .map(|route| route.destination),
+        };
+        if let Some(destination) = fast_route {
+            walk.outcome.route_fast(destination);
+        }
+        walk.outcome
+    }
+
+    /// Applies the actions of a matching rule, and decides how the evaluation continues.
+    #[inline]
+    pub(super) fn follow(
+        &self,
+        rule: &Rule,
+        position: usize,
+        input: &RuleInput<'_>,
+        walk: &mut Walk,
+    ) -> Next {
+        let (outcome, flag) = (&mut walk.outcome, rule.flag_in);
+        rule.write(position, outcome);
+        if rule.is_rare && rule.write_rare(position, input, outcome).is_err() {
+            return Next::End;
+        }
+        outcome.flag = rule.flag_out.unwrap_or(outcome.flag);
+        if rule.apply {
+            Next::End
+        } else if outcome.flag != flag && walk.restarts < self.restarts {
+            walk.restarts += 1;
+            Next::Restart
+        } else {
+            Next::Rule
+        }
+    }
+
+    pub(super) fn fast_route(&self, origin: &Origin, flag: u32) -> Option<&FastRoute> {
+        self.fast_routes.as_ref()?.find(origin, flag)
+    }
+
+    /// Finds the rules whose static criteria match. In a linear rule set, the list ends at the
+    /// first rule that is certain to match and has `apply`.
+    #[cold]
+    fn candidates(&self, input: &RuleInput<'_>) -> Candidates {
+        let mut positions = Vec::new();
+        let mut flag_is_zero = self.is_linear && input.flag == 0;
+        for (position, rule) in self.rules.iter().enumerate() {
+            if (flag_is_zero && rule.flag_in != 0) || !rule.matches(input, Criterion::is_static) {
+                continue;
+            }
+            positions.extend((!rule.is_indexed).then_some(position as u32));
+            if flag_is_zero && rule.apply && rule.is_static {
+                break;
+            }
+            flag_is_zero &= rule
+                .flag_out
+                .map_or(rule.flag_outs.is_empty(), |out| out == 0);
+        }
+        let fast_route = self.fast_route(input.origin, 0);
+        Candidates {
+            positions: positions.into(),
+            fast_route: fast_route.map(|route| route.destination),
+        }
+    }
+}
+
+impl Rule {
+    fn matches(&self, input: &RuleInput<'_>, are_tried: impl Fn(&Criterion) -> bool) -> bool {
+        self.criteria
+            .iter()
+            .all(|criterion| !are_tried(criterion) || criterion.holds(input, self.negate))
+    }
+
+    #[inline]
+    fn write(&self, position: usize, outcome: &mut RuleOutcome) {
+        if self.destination.is_some() {
+            outcome.destination = self.destination;
+            outcome.destination_rule = Some(position);
+        }
+        outcome.read_consistency = self.read_consistency.or(outcome.read_consistency);
+        outcome.timeout = self.timeout.or(outcome.timeout);
+        outcome.multiplex = self.multiplex.or(outcome.multiplex);
+    }
+
+    /// Applies the rarely used columns. A failed rewrite becomes the statement's error.
+    #[cold]
+    fn write_rare(
+        &self,
+        position: usize,
+        input: &RuleInput<'_>,
+        outcome: &mut RuleOutcome,
+    ) -> Result<(), RewriteError> {
+        outcome.error_msg = self.error_msg.clone().or(outcome.error_msg.take());
+        outcome.ok_msg = self.ok_msg.clone().or(outcome.ok_msg.take());
+        if let Some(actions) = &self.actions {
+            outcome.actions.get_or_insert_default().overwrite(actions);
+        }
+        if !self.flag_outs.is_empty() {
+            let seed = match input.seed {
+                0 => UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64,
+                seed => u64::from(seed) ^ input.digest,
+            };
+            outcome.flag = flags::draw(&self.flag_outs, seed, position).unwrap_or(outcome.flag);
+        }
+        self.rewrite(position, input.sql, &mut outcome.rewritten)
+            .inspect_err(|error| {
+                let text = format!("query rule {} cannot rewrite: {error}", self.id.0);
+                (outcome.error_msg, outcome.ok_msg) = (Some(text.into()), None);
+                outcome.rewritten = None;
+            })
+    }
+
+    fn rewrite(
+        &self,
+        position: usize,
+        written: &[u8],
+        rewritten: &mut Option<Box<Rewritten>>,
+    ) -> Result<(), RewriteError> {
+        let (Some(replacement), Some(pattern)) = (&self.replacement, self.match_pattern()) else {
+            return Ok(());
+        };
+        let sql = match rewritten {
+            Some(text) if text.by.contains(&position) => return Ok(()),
+            Some(text) => &text.sql,
+            None => written,
+        };
+        let sql = replacement.apply(pattern, sql, written.len() + MAX_GROWTH)?;
+        let text = rewritten.get_or_insert_default();
+        text.sql = sql;
+        text.by.push(position);
+        Ok(())
+    }
+}

@@ -1,0 +1,344 @@
+//! Logging in at a server.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use quorumsql_config::tls::TlsError;
+use quorumsql_config::{Protocol, Server};
+use quorumsql_io::Link;
+use quorumsql_wire::mysql::auth::RsaError;
+use quorumsql_wire::mysql::client_auth::{ClientAuth, ClientAuthError, ClientStep};
+use quorumsql_wire::mysql::handshake::{
+    Greeting, HandshakeResponse, MAX_LOGIN_PACKET, SslRequest, put_attribute,
+};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError, error_code};
+
+use super::super::LoginTarget;
+use super::call::BrokenBackend;
+use super::compression;
+use super::packets::Packets;
+use super::reset::LoginState;
+use super::settings::{Settings, handshake_id};
+use super::{
+    Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces,
+};
+use crate::backend::start_tls;
+use crate::known_servers::Fingerprint;
+use crate::pool::{ConnectError, Fault, PoolKey, ServerError, WorkerResources};
+use crate::versions::has_0900_collations;
+
+/// Capabilities that every connection wants.
+const WANTED: Capabilities = Capabilities(
+    Capabilities::LONG_PASSWORD.0
+        | Capabilities::PROTOCOL_41.0
+        | Capabilities::SECURE_CONNECTION.0
+        | Capabilities::TRANSACTIONS.0
+        | Capabilities::PLUGIN_AUTH.0
+        | Capabilities::PLUGIN_AUTH_LENENC.0
+        | Capabilities::CONNECT_ATTRS.0
+        | Capabilities::SESSION_TRACK.0,
+);
+
+/// Largest packet that we say to take.
+const MAX_PACKET: u32 = 1 << 30;
+
+/// A connection behind its login.
+pub(crate) struct LoggedIn {
+    pub link: Link,
+    pub(crate) thread_id: u32,
+    pub(crate) product: Product,
+    pub(crate) capabilities: Capabilities,
+    pub(crate) status: Status,
+}
+
+/// Opens a connection and logs in. `client` are capabilities that it is to have beside [`WANTED`].
+pub(crate) async fn log_in(
+    target: LoginTarget<'_>,
+    user: &str,
+    login: &ServerLogin,
+    client: Capabilities,
+) -> Result<LoggedIn, ConnectError> {
+    let target = target.for_user(user);
+    let mut link = target
+        .connect(Protocol::Mysql)
+        .await
+        .inspect_err(|_| target.dialer.versions.note_silent(target.address))?;
+    let mut packets = Packets::new(&mut link, MAX_LOGIN_PACKET);
+    let payload = packets.read().await?;
+    refuse(&payload)?;
+    let greeting = Greeting::decode(&payload).map_err(protocol)?;
+    target.dialer.versions.note(target.address, &greeting);
+    let capabilities = negotiate(&greeting, client)?;
+    let product = Product::of(&greeting.server_version);
+    let charset = handshake_id(login.charset, has_0900_collations(&greeting.server_version));
+    let request = SslRequest {
+        capabilities: capabilities.with(Capabilities::SSL),
+        max_packet: MAX_PACKET,
+        charset,
+    };
+    encrypt(target, &mut packets, &greeting, request).await?;
+    let capabilities = if packets.link.tls().is_some() {
+        request.capabilities
+    } else {
+        capabilities
+    };
+    let secure = packets.link.is_secure();
+    let (auth, plugin, reply) = ClientAuth::begin(
+        login.proof.clone(),
+        &greeting.plugin,
+        greeting.scramble,
+        secure,
+    )
+    .map_err(unusable)?;
+    let mut attributes = Vec::new();
+    put_attribute(&mut attributes, "program_name", "quorumsql");
+    let response = HandshakeResponse {
+        capabilities,
+        max_packet: MAX_PACKET,
+        charset,
+        user: user.as_bytes(),
+        auth: &reply,
+        schema: None,
+        plugin: Some(plugin.as_bytes()),
+        attributes: &attributes,
+    };
+    let mut payload = Vec::new();
+    response.encode(&mut payload);
+    packets.write(&payload).await?;
+    let outcome = authenticate(target, &mut packets, auth, capabilities).await;
+    if let Err(ConnectError::Unusable(_) | ConnectError::UnknownServer(_)) = outcome {
+        // A wrong answer: who leaves without any counts as a broken handshake, for some of which a server shuts out this whole host
+        // (`max_connect_errors`).
+        let _may_have_closed = packets.write(&[0]).await;
+    }
+    let status = outcome?;
+    packets.end()?;
+    Ok(LoggedIn {
+        link,
+        thread_id: greeting.connection_id,
+        product,
+        capabilities,
+        status,
+    })
+}
+
+/// Opens a connection for the pool, logged in as its key's user.
+pub(super) async fn connect(
+    worker: &WorkerResources,
+    server: &Server,
+    key: &PoolKey,
+    login: &ServerLogin,
+) -> Result<Backend, ConnectError> {
+    let client = Capabilities(key.parts().capabilities);
+    let LoggedIn {
+        mut link,
+        thread_id,
+        product,
+        capabilities,
+        status,
+    } = log_in(
+        LoginTarget::of_worker(worker, server),
+        &key.parts().user,
+        login,
+        client & KEY_CAPABILITIES | compression::wanted(server),
+    )
+    .await?;
+    compression::start(&mut link, server, capabilities);
+    let mut backend = Backend {
+        link,
+        cells: Arc::clone(&worker.cells),
+        state: BackendState {
+            thread_id,
+            product,
+            capabilities,
+            settings: Settings::of_login(
+                login.charset,
+                capabilities.contains(Capabilities::MULTI_STATEMENTS),
+            ),
+            setup: server.attributes.setup.clone(),
+            due: 0,
+            status,
+            in_doubt: false,
+            kills: Vec::new(),
+            traces: Traces::Nothing,
+            has_insert_id: false,
+            login: LoginState::default(),
+            is_new: true,
+            is_ones_own: login.born == crate::pool::DEDICATED,
+            born: worker
+                .dialer
+                .new_defaults
+                .load(std::sync::atomic::Ordering::Relaxed),
+            prepared: PreparedStatements::new(product),
+        },
+    };
+    let max_packet = backend
+        .get_ready(login.charset)
+        .await
+        .map_err(|error| match error {
+            BrokenBackend::Aborted(error) => refusal(error, Fault::Client),
+            error => ConnectError::Protocol(error.to_string()),
+        })?
+        .map_err(|reason| ConnectError::of_init_connect(&reason))?;
+    worker
+        .dialer
+        .max_packet
+        .fetch_max(max_packet, Ordering::Relaxed);
+    Ok(backend)
+}
+
+fn negotiate(greeting: &Greeting, client: Capabilities) -> Result<Capabilities, ConnectError> {
+    let missing = client.without(greeting.capabilities);
+    if missing.contains(Capabilities::EXTENDED_METADATA) {
+        let text = format!(
+            "the client was greeted as by MariaDB and uses its extended metadata, which server {} lacks",
+            greeting.server_version
+        );
+        return Err(ConnectError::Unusable(text));
+    }
+    // The form of every answer depends on these: they cannot be left out quietly.
+    if missing.0 & (Capabilities::DEPRECATE_EOF.0 | Capabilities::MULTI_STATEMENTS.0) != 0 {
+        let text = format!(
+            "server {} lacks capabilities that the client uses: {:#x}",
+            greeting.server_version, missing.0
+        );
+        return Err(ConnectError::Unusable(text));
+    }
+    Ok(compression::choose(
+        (WANTED | client) & greeting.capabilities,
+    ))
+}
+
+async fn authenticate(
+    target: LoginTarget<'_>,
+    packets: &mut Packets<'_>,
+    mut auth: ClientAuth,
+    capabilities: Capabilities,
+) -> Result<Status, ConnectError> {
+    if target.address.port == 0 {
+        auth.set_unix_socket();
+    }
+    loop {
+        let payload = packets.read().await?;
+        if payload.first() == Some(&0xff) {
+            let error = ErrPacket::decode(&payload).map_err(protocol)?;
+            let fault = fault_of_login(error.code);
+            return Err(match auth.unserved() {
+                Some(cause) if error.code == error_code::ACCESS_DENIED.code => unusable(cause),
+                _ => refusal(error, fault),
+            });
+        }
+        let step;
+        (auth, step) = answer(target, auth, &payload).await?;
+        match step {
+            ClientStep::Send(reply) => packets.write(&reply).await?,
+            ClientStep::Reveal { key, payload } => {
+                let key = key
+                    .map(|pem| {
+                        Fingerprint::of_key(&pem).ok_or_else(|| unusable(RsaError::Key.into()))
+                    })
+                    .transpose()?;
+                target.may_read_password(packets.link, key)?;
+                packets.write(&payload).await?;
+            }
+            ClientStep::Wait => {}
+            ClientStep::Done => {
+                return Ok(OkPacket::decode(&payload, capabilities)
+                    .map_err(protocol)?
+                    .status);
+            }
+        }
+    }
+}
+
+/// One step of the dialogue, on the hashing thread if it takes long.
+async fn answer(
+    target: LoginTarget<'_>,
+    mut auth: ClientAuth,
+    payload: &[u8],
+) -> Result<(ClientAuth, ClientStep), ConnectError> {
+    let (is_dear, payload) = (auth.is_dear(), payload.to_vec());
+    let work = move || auth.on_packet(&payload).map(|step| (auth, step));
+    let done = if is_dear {
+        target.dialer.hashing.run(&target.address.host, work).await
+    } else {
+        Some(work())
+    };
+    done.ok_or_else(|| std::io::Error::other("no key could be derived"))?
+        .map_err(unusable)
+}
+
+/// An ERR packet that concerns no account, as one in place of the greeting, is an error.
+pub(crate) fn refuse(payload: &[u8]) -> Result<(), ConnectError> {
+    if payload.first() != Some(&0xff) {
+        return Ok(());
+    }
+    let error = ErrPacket::decode(payload).map_err(protocol)?;
+    let fault = match fault_of_login(error.code) {
+        Fault::Full => Fault::Full,
+        _ => Fault::Server,
+    };
+    Err(refusal(error, fault))
+}
+
+fn refusal(error: ErrPacket, fault: Fault) -> ConnectError {
+    let mut raw = Vec::new();
+    error.encode(&mut raw);
+    ConnectError::Server {
+        error: ServerError {
+            code: error.code,
+            sqlstate: error.sqlstate,
+            message: error.message,
+            raw,
+        },
+        fault,
+    }
+}
+
+/// Whose fault it is that a server refuses an account. Each version has new reasons for that, so
+/// the server's own troubles are listed, and all else never shuns it.
+const fn fault_of_login(code: u16) -> Fault {
+    match code {
+        1040 | 1203 | 1226 => Fault::Full,
+        // Memory, name resolution, a bad handshake; Galera is not ready; shutdown; no thread.
+        1037 | 1038 | 1041..=1043 | 1047 | 1053 | 1135 | 1927
+        // This host is shut out; the network; `offline_mode`; TLS is required of all.
+        | 1129 | 1130 | 1152..=1161 | 3032 | 3159
+        // Errors of a client library or of a proxy, which stands between.
+        | 2000..=2999 | 9000..=9999 => Fault::Server,
+        _ => Fault::Client,
+    }
+}
+
+pub(crate) fn protocol(error: WireError) -> ConnectError {
+    ConnectError::Protocol(error.to_string())
+}
+
+fn unusable(error: ClientAuthError) -> ConnectError {
+    match error {
+        ClientAuthError::Wire(error) => protocol(error),
+        other => ConnectError::Unusable(other.to_string()),
+    }
+}
+
+/// TLS as the server's row says. A Unix socket needs none.
+async fn encrypt(
+    target: LoginTarget<'_>,
+    packets: &mut Packets<'_>,
+    greeting: &Greeting,
+    request: SslRequest,
+) -> Result<(), ConnectError> {
+    let Some(connector) = target.tls.connector().filter(|_| target.address.port != 0) else {
+        return Ok(());
+    };
+    if !greeting.capabilities.contains(Capabilities::SSL) {
+        return Ok(target.tls.not_offered()?);
+    }
+    if packets.has_early() {
+        return Err(TlsError::PlainBytes.into());
+    }
+    let mut payload = Vec::new();
+    request.encode(&mut payload);
+    packets.write(&payload).await?;
+    Ok(start_tls(packets.link, connector, &target.address.host).await?)
+}

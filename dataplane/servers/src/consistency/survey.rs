@@ -1,0 +1,81 @@
+//! The survey: a task that queries servers for their replication identities. It runs only while
+//! reads go to hostgroups outside the replication pairs, whose writers must be discovered.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_config::{Protocol, RuntimeState, ServerAddress, ServerStatus};
+use quorumsql_io::ticker::micros;
+use tokio::time::timeout;
+
+use super::Domains;
+use crate::pool::{ConnectError, ServerRows};
+use crate::probe::{Identity, ProbeConnector, ProbedServer};
+
+/// Timeout for one server's answer, including the login.
+const LIMIT: Duration = Duration::from_secs(3);
+/// Minimum interval between two queries to a server, in microseconds.
+pub(super) const INTERVAL: u64 = 10_000_000;
+
+/// The result of the last survey of one server.
+#[derive(Clone, Debug)]
+pub(super) struct Surveyed {
+    pub(super) time: u64,
+    /// `None` if the query failed.
+    pub(super) identity: Option<Identity>,
+}
+
+pub(super) type Survey = HashMap<ServerAddress, Surveyed>;
+
+pub(super) async fn run(
+    (domains, rows): (Arc<Domains>, Arc<ServerRows>),
+    connector: Rc<ProbeConnector>,
+    protocol: Protocol,
+) {
+    let mut survey = Survey::new();
+    loop {
+        let state = domains.survey_demanded(protocol).await;
+        let Some(account) = &state.config.side(protocol).monitor else {
+            continue;
+        };
+        let servers = servers(&state, protocol);
+        survey.retain(|address, _| servers.contains_key(address));
+        for (address, server) in servers {
+            let (last, time) = (survey.get(&address), micros());
+            if last.is_some_and(|last| time - last.time < INTERVAL) {
+                continue;
+            }
+            let asking = async { connector.connect(&server, account).await?.identify().await };
+            let answer = timeout(LIMIT, Box::pin(asking)).await;
+            let answer = answer.unwrap_or(Err(ConnectError::Timeout));
+            if let Err(error) = &answer
+                && last.is_none_or(|last| last.identity.is_some())
+            {
+                tracing::warn!(
+                    "read consistency: cannot tell whether {} is a replica: {error}",
+                    server.address
+                );
+            }
+            survey.insert(
+                address,
+                Surveyed {
+                    time,
+                    identity: answer.ok(),
+                },
+            );
+        }
+        domains.learn(protocol, survey.clone(), &rows);
+    }
+}
+
+/// The servers to survey: all online ones except the pairs' readers, whose writer is configured.
+fn servers(state: &RuntimeState, protocol: Protocol) -> HashMap<ServerAddress, ProbedServer> {
+    let side = state.config.side(protocol);
+    let all = state.placement.servers(protocol).iter();
+    all.filter(|server| server.status == ServerStatus::Online)
+        .filter(|server| side.writer_of(server.hostgroup) == server.hostgroup)
+        .map(|server| (server.address.clone(), ProbedServer::of(protocol, server)))
+        .collect()
+}

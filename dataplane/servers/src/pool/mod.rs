@@ -1,0 +1,260 @@
+//! Connection pools. Each worker has its own idle connections, while limits and wait queues are
+//! shared by all workers.
+//!
+//! # Terms
+//! - A *row* ([`ServerRow`]) is one server in one hostgroup, with its limit, health and counters.
+//! - A *slot* is the right to have one of a row's `max_connections`.
+//! - A *key* ([`PoolKey`]) holds the login properties, such as user and database, that a connection
+//!   must share with a session. A *kind* is the hash of a key.
+//! - A *placement* says which servers are in which hostgroups, and with what status.
+//! - A *tick* is 100 ms of a worker's clock.
+//!
+//! # Use
+//! Each protocol implements [`Dialect`]. A session then does this:
+//! ```text
+//! let key = pool.key(parts);                               // once, after the login
+//!
+//! let mut server = pool.acquire(&config, request).await?;  // for each statement
+//! server.link().send(command).await?;                      // `server` derefs to the backend
+//! let response = server.link().recv().await?;
+//! server.cells().queries.add(1);
+//! server.release();                                        // reused if clean, else closed
+//! ```
+//! A session pins a connection by keeping it. Dropping a connection closes it and frees its slot,
+//! which is correct after any error or cancellation. Release needs [`Evidence`] that it is clean.
+//!
+//! # Acquiring a connection
+//! `pick` chooses a server by weight, or `choice` by zone, load or latency. `acquire` takes an idle
+//! connection of this worker, or opens one if `slots` has room. At the limit, the sessions of all
+//! workers wait in one `queue`, and `wait` moves connections between workers. Hostgroups share the
+//! idle connections to a server only if they have the same `init_connect`.
+//!
+//! Taking an idle connection does not wait, allocate, lock or write to shared memory, unless the
+//! connection changes its hostgroup.
+
+mod acquire;
+pub(crate) mod choice;
+mod closing;
+mod connection;
+mod error;
+mod failover;
+mod gate;
+mod handover;
+mod health;
+mod idle;
+mod key;
+mod ledger;
+mod minimum;
+mod open;
+pub mod pick;
+mod progress;
+mod queue;
+mod reserved;
+mod resources;
+mod row;
+mod rows;
+mod slots;
+pub mod snapshot;
+mod stall;
+#[cfg(test)]
+mod tests;
+mod throttle;
+mod upkeep;
+mod wait;
+
+use std::cell::{Cell, RefCell};
+use std::future::Future;
+use std::io;
+use std::rc::Rc;
+
+use quorumsql_config::intern::Interner;
+use quorumsql_config::{Protocol, Server};
+use quorumsql_io::{Chunk, Link};
+
+use connection::ServerConnection;
+use idle::IdleLists;
+use key::HashedParts;
+
+pub use acquire::ConnectionRequest;
+pub use closing::close_and_wait;
+pub use connection::PooledConnection;
+pub use error::{AcquireError, ConnectError, Fault, ServerError};
+pub use failover::Avoid;
+pub use failover::ROLLED_BACK;
+pub use gate::{DatabaseUse, Gate};
+pub use key::{KeyParts, PoolKey};
+pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
+pub(crate) use progress::Progress;
+pub use resources::WorkerResources;
+pub use row::ServerRow;
+pub use rows::ServerRows;
+pub use stall::{StallCause, WriteStall};
+pub use upkeep::Upkeep;
+
+/// The value of a login's `born` field that requests a dedicated connection. No idle connection is
+/// new enough to fit it, and the new connection never becomes idle.
+pub const DEDICATED: u64 = u64::MAX;
+
+/// The protocol-specific operations that a [`Pool`] needs.
+pub trait Dialect: Sized + 'static {
+    /// The protocol that this dialect speaks.
+    const PROTOCOL: Protocol;
+    /// A logged-in server connection. Box it if it is large, because it is moved for each
+    /// statement.
+    type Backend: 'static;
+    /// The data that a login needs besides the key (secrets, the client's TLS details), and any
+    /// further requirements on the session's connections. Other workers read a copy while the
+    /// session waits.
+    type Login: Clone + Send + 'static;
+    /// An idle backend without its socket, in a form that can move to another worker.
+    type State: Send + 'static;
+    /// Opens a socket and logs in. The future is dropped if `connect_timeout_server` expires or the
+    /// request is cancelled.
+    fn connect(
+        worker: &WorkerResources,
+        server: &Server,
+        key: &PoolKey,
+        login: &Self::Login,
+    ) -> impl Future<Output = Result<Self::Backend, ConnectError>>;
+
+    /// The backend's socket.
+    fn link(backend: &mut Self::Backend) -> &mut Link;
+
+    /// The server's id for the connection, for listings of connections.
+    fn id_on_server(_backend: &Self::Backend) -> Option<u32> {
+        None
+    }
+
+    /// Splits a backend into its socket and its state, to move it to another worker or to close it.
+    fn into_parts(backend: Self::Backend) -> (Link, Self::State);
+
+    /// Reassembles a backend on the worker that receives it.
+    fn from_parts(link: Link, state: Self::State, worker: &WorkerResources) -> Self::Backend;
+
+    /// The facts that decide whether a backend may be reused. Called at each release, so it must
+    /// not allocate.
+    fn evidence(backend: &mut Self::Backend) -> Evidence;
+
+    /// Whether a session with this login can use an idle backend that has the session's key.
+    fn fits(_backend: &Self::Backend, _login: &Self::Login) -> bool {
+        true
+    }
+
+    /// Handles bytes that the server sent on an idle connection. Returning `false` closes it.
+    fn on_idle_bytes(_backend: &mut Self::Backend, _bytes: &Chunk) -> bool {
+        false
+    }
+
+    /// Checks an idle backend with `COM_PING` or an empty query. An error or a timeout closes it.
+    fn ping(backend: &mut Self::Backend) -> impl Future<Output = io::Result<()>>;
+
+    /// The message that is sent, without waiting, before a healthy connection is closed
+    /// (`COM_QUIT`, `Terminate`).
+    fn goodbye() -> &'static [u8];
+}
+
+/// The facts that decide whether a released connection is clean enough for another session. There
+/// is no default on purpose: a dialect must state every field.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Evidence {
+    /// A response from the server is outstanding or only partly read.
+    pub responses_due: bool,
+    /// The transaction status that the server last reported.
+    pub last_word: LastWord,
+    /// A cancel request may still reach the connection.
+    pub cancelled: bool,
+    /// A statement since the last reset may have left state that the server does not report, such
+    /// as a lock or a role.
+    pub leftovers: bool,
+    /// The connection holds or has revealed something private to its session, such as its id.
+    pub is_ones_own: bool,
+}
+
+/// The transaction status that a server last reported.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LastWord {
+    /// No transaction is open.
+    Idle,
+    /// A transaction is open.
+    InTransaction,
+    /// A statement has run since the last report.
+    Unknown,
+}
+
+impl Evidence {
+    /// Checks that another client may get the connection.
+    ///
+    /// Session state (variables, temporary tables) is not checked here. The session tracks it, and
+    /// keeps or resets the connection.
+    ///
+    /// # Errors
+    /// The most serious reason against reuse, as a text for the log.
+    pub const fn judge(self) -> Result<(), &'static str> {
+        match self {
+            Self {
+                responses_due: true,
+                ..
+            } => Err("the server still owes an answer"),
+            Self {
+                cancelled: true, ..
+            } => Err("a cancel request is on its way to it"),
+            Self {
+                last_word: LastWord::InTransaction,
+                ..
+            } => Err("a transaction is open"),
+            Self {
+                last_word: LastWord::Unknown,
+                ..
+            } => Err("a transaction may be open"),
+            Self {
+                leftovers: true, ..
+            } => Err("what a routine left may be on it"),
+            Self {
+                is_ones_own: true, ..
+            } => Err("it is its session's own"),
+            Self {
+                last_word: LastWord::Idle,
+                ..
+            } => Ok(()),
+        }
+    }
+}
+
+/// The server connections of one worker and one protocol.
+pub struct Pool<D: Dialect> {
+    worker: Rc<WorkerResources>,
+    idle: RefCell<IdleLists<Box<ServerConnection<D>>>>,
+    reserved: RefCell<reserved::Reserved<D>>,
+    handed: RefCell<wait::Handed<D>>,
+    keys: RefCell<Interner<HashedParts>>,
+    demands: RefCell<minimum::Demands<D>>,
+    /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
+    max_age: Cell<u64>,
+}
+
+impl<D: Dialect> Pool<D> {
+    /// An empty pool.
+    pub fn new(worker: Rc<WorkerResources>) -> Self {
+        Self {
+            worker,
+            idle: RefCell::default(),
+            reserved: RefCell::default(),
+            handed: RefCell::default(),
+            keys: RefCell::default(),
+            demands: RefCell::default(),
+            max_age: Cell::new(u64::MAX),
+        }
+    }
+
+    /// Returns the key for `parts`, which the sessions of this worker share.
+    pub fn key(&self, parts: KeyParts) -> PoolKey {
+        let key = PoolKey::interned(parts, &mut self.keys.borrow_mut());
+        self.note_client(&key);
+        key
+    }
+
+    /// Whether an operator has paused the database of `key`.
+    fn is_paused(&self, key: &PoolKey) -> bool {
+        self.worker.rows.gate(D::PROTOCOL).is_paused(key.client().1)
+    }
+}

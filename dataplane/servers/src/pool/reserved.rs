@@ -1,0 +1,96 @@
+//! Connections of hostgroups without multiplexing. Such a connection is parked here between its
+//! session's statements, and is closed when the session ends.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::rc::{Rc, Weak};
+
+use quorumsql_config::HostgroupId;
+
+use super::connection::ServerConnection;
+use super::snapshot::Candidate;
+use super::{ConnectionRequest, Dialect, Pool};
+
+/// Parked connections by session and hostgroup. A session is identified by the address of its
+/// `holder` cell; the weak pointer keeps that address from being reused.
+pub(super) type Reserved<D> =
+    HashMap<(*const Cell<u64>, HostgroupId), (Weak<Cell<u64>>, Box<ServerConnection<D>>)>;
+
+impl<D: Dialect> Pool<D> {
+    /// Parks a clean connection for the session of `holder`. The connection still counts as used.
+    #[cold]
+    pub(super) fn reserve(&self, holder: &Rc<Cell<u64>>, connection: Box<ServerConnection<D>>) {
+        self.worker.row_cells(&connection.slot).used.add(1);
+        let key = (Rc::as_ptr(holder), connection.slot.hostgroup());
+        if let Some((_, older)) = self
+            .reserved
+            .borrow_mut()
+            .insert(key, (Rc::downgrade(holder), connection))
+        {
+            self.worker.row_cells(&older.close()).used.sub(1);
+        }
+    }
+
+    /// Takes the session's parked connection if it still matches the request and one of the `open`
+    /// servers. Otherwise closes it.
+    #[cold]
+    pub(super) fn take_reserved<'c>(
+        &self,
+        request: &ConnectionRequest<'_, D>,
+        mut open: impl Iterator<Item = &'c Candidate>,
+    ) -> Option<Box<ServerConnection<D>>> {
+        let (_, mut own) = self
+            .reserved
+            .borrow_mut()
+            .remove(&(Rc::as_ptr(request.holder), request.hostgroup))?;
+        self.worker.row_cells(&own.slot).used.sub(1);
+        let suits = open
+            .any(|candidate| candidate.row.id == own.slot.id && own.is_made_for(&candidate.server));
+        if suits && own.key == *request.key && own.is_alive() {
+            return Some(own);
+        }
+        own.close();
+        None
+    }
+
+    /// Whether the session of `holder` has a parked connection.
+    pub fn has_reserved(&self, holder: &Rc<Cell<u64>>) -> bool {
+        self.reserved
+            .borrow()
+            .keys()
+            .any(|(session, _)| *session == Rc::as_ptr(holder))
+    }
+
+    /// The server's id for the session's parked connection to `hostgroup`.
+    pub fn reserved_id(
+        &self,
+        holder: &Rc<Cell<u64>>,
+        hostgroup: impl FnOnce() -> HostgroupId,
+    ) -> Option<u32> {
+        let reserved = Some(self.reserved.borrow()).filter(|all| !all.is_empty())?;
+        let (_, own) = reserved.get(&(Rc::as_ptr(holder), hostgroup()))?;
+        D::id_on_server(&own.backend)
+    }
+
+    /// Closes the parked connections of the session of `holder`.
+    pub fn close_reserved_of(&self, holder: &Rc<Cell<u64>>) {
+        for (_, (_, own)) in self
+            .reserved
+            .borrow_mut()
+            .extract_if(|(session, _), _| *session == Rc::as_ptr(holder))
+        {
+            self.worker.row_cells(&own.close()).used.sub(1);
+        }
+    }
+
+    /// Closes the parked connections that are `unwanted` or whose session has ended.
+    pub(super) fn close_reserved(&self, unwanted: impl Fn(&ServerConnection<D>) -> bool) {
+        for (_, (_, own)) in self
+            .reserved
+            .borrow_mut()
+            .extract_if(|_, (session, own)| session.strong_count() == 0 || unwanted(own))
+        {
+            self.worker.row_cells(&own.close()).used.sub(1);
+        }
+    }
+}
