@@ -102,7 +102,7 @@ pub struct Model {
     /// The model's name at the endpoint.
     #[prost(string, tag = "4")]
     pub name: String,
-    /// How texts are embedded. `None` means no prefixes, and [`Recipe::of_plain_folder`].
+    /// How texts are embedded. `None` means no prefixes, and `Recipe::of_plain_folder`.
     #[prost(message, optional, tag = "10")]
     pub recipe: Option<Recipe>,
 }

@@ -131,7 +131,7 @@ impl RagConfig {
         self.sources.iter().find(|source| source.name == name)
     }
 
-    /// The active endpoint with this id. Use [`Self::endpoint_for`] before sending it rows.
+    /// The active endpoint with this id. Use `endpoint_for` before sending it rows.
     #[must_use]
     pub fn endpoint(&self, id: &str) -> Option<&Arc<Endpoint>> {
         self.endpoints.iter().find(|endpoint| endpoint.id == id)

@@ -233,7 +233,7 @@ impl Embedder {
         Ok(vectors)
     }
 
-    /// Embeds `texts` in one request. The caller sizes the request with [`request_length`].
+    /// Embeds `texts` in one request. The caller sizes the request with `request_length`.
     ///
     /// # Errors
     /// Why there are none.
