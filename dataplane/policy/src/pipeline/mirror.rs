@@ -1,4 +1,7 @@
-//! The mirror step: where a copy of the statement goes, with which text, or why none may run.
+//! The mirror step: decides the hostgroup and text of a statement's copy, or why no copy may run.
+//!
+//! The session queues the copy once the original is answered. The copy runs on a connection outside
+//! the pool.
 
 use std::rc::Rc;
 
@@ -10,14 +13,16 @@ use quorumsql_servers::fence;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use super::route::RouteInput;
-use super::scan::scan;
+use super::scan::scan_in_session;
 use super::{Context, SessionFacts, rules};
 
-/// Most bytes of a statement with its values. Copying a longer one would delay its session.
+/// The maximum size in bytes of a mirrored statement with its parameters. Copying a longer one
+/// would delay its session.
 pub const MAX_STATEMENT: usize = 1 << 20;
 
-/// Effects of statements that change their session, or mean something only in it. A copy has none.
-const OF_SESSION: Effects = Effects::PINS
+/// Effects that change the session or make sense only within it. A statement with any of them is
+/// not mirrored.
+const SESSION_EFFECTS: Effects = Effects::PINS
     .without(Effects::NEXTVAL)
     .with(Effects::SHOW_WARNINGS)
     .with(Effects::READS_CLIENT)
@@ -48,9 +53,7 @@ pub(super) fn apply(
         None => actions.mirror_hostgroup.map(|_| RuleOutcome::default())?,
     };
     let rewritten = own.rewritten.take().map(|text| {
-        let facts = scan(context, protocol, side, &text.sql, |options| {
-            session.text_mode(&text.sql, options)
-        });
+        let facts = scan_in_session(context, side, session, &text.sql);
         (text.sql, facts)
     });
     let hostgroup = own.destination.or(actions.mirror_hostgroup);
@@ -64,13 +67,16 @@ pub(super) fn apply(
         skipped: None,
     };
     let copied = plan.facts_or(facts);
-    let (stands_alone, may_write) = (stands_alone(facts) && stands_alone(copied), writes(copied));
+    let (is_session_independent, may_write) = (
+        is_session_independent(facts) && is_session_independent(copied),
+        writes(copied),
+    );
     plan.may_write = may_write;
     plan.repeats_write =
         may_write && side.variables.routing_guard != GuardMode::Off && plan.sql_or(sql) == sql;
     plan.skipped = if own.is_answer() {
         Some("a rule answers the copy")
-    } else if !stands_alone {
+    } else if !is_session_independent {
         Some("the statement concerns its own session")
     } else if plan.sql_or(sql).len() > MAX_STATEMENT {
         Some("the statement is longer than 1 MiB")
@@ -80,12 +86,15 @@ pub(super) fn apply(
     Some(Rc::new(plan))
 }
 
-/// Whether a statement does the same on any connection that has its session's settings.
-fn stands_alone(facts: &StatementFacts) -> bool {
+/// Whether the statement behaves the same on any connection that has the session's settings.
+fn is_session_independent(facts: &StatementFacts) -> bool {
     use StatementClass::{Call, Ddl, LockingRead, Neutral, Other, Read, Write};
     let is_about_data = matches!(facts.class, Read | LockingRead | Write | Ddl | Call | Other)
         || facts.class == Neutral && facts.statements == 1 && facts.verb() == "SHOW";
-    is_about_data && !facts.begins_or_sets && !facts.ends && !facts.effects.intersects(OF_SESSION)
+    is_about_data
+        && !facts.begins_or_sets
+        && !facts.ends
+        && !facts.effects.intersects(SESSION_EFFECTS)
 }
 
 fn writes(facts: &StatementFacts) -> bool {
@@ -96,7 +105,7 @@ fn writes(facts: &StatementFacts) -> bool {
     fence::may_write(class, facts.effects, false)
 }
 
-/// Why the routing guard keeps a copy from its hostgroup.
+/// The reason why the routing guard forbids the copy, if it does.
 fn guard(side: &ProtocolConfig, plan: &MirrorPlan, original: HostgroupId) -> Option<&'static str> {
     if !plan.may_write || side.variables.routing_guard == GuardMode::Off {
         None
@@ -116,7 +125,8 @@ mod tests {
 
     #[test]
     fn only_what_needs_no_session_is_copied() {
-        // For MySQL and PostgreSQL: `r` = copied as a read, `w` = as a write, `-` = not.
+        // One letter each for MySQL and PostgreSQL: `r` = copied as a read, `w` = copied as a
+        // write, `-` = not copied.
         for (sql, expected) in [
             ("SELECT a FROM t", "rr"),
             ("SELECT a FROM t FOR UPDATE", "rr"),
@@ -137,10 +147,12 @@ mod tests {
             let (mut mysql, mut pgsql) = (StatementFacts::new(), StatementFacts::new());
             scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut mysql);
             scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut pgsql);
-            let kinds = [mysql, pgsql].map(|facts| match (stands_alone(&facts), writes(&facts)) {
-                (false, _) => '-',
-                (true, false) => 'r',
-                (true, true) => 'w',
+            let kinds = [mysql, pgsql].map(|facts| {
+                match (is_session_independent(&facts), writes(&facts)) {
+                    (false, _) => '-',
+                    (true, false) => 'r',
+                    (true, true) => 'w',
+                }
             });
             assert_eq!(String::from_iter(kinds), expected, "{sql}");
         }

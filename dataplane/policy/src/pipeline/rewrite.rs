@@ -1,8 +1,9 @@
-//! The rewrite step: the text that `replace_pattern` has made is scanned anew, because every later
-//! step must judge what a server gets.
+//! The rewrite step: scans the text that `replace_pattern` produced, because all later steps must
+//! judge the text that the server receives.
 //!
-//! A prepared statement is rewritten once, when it is prepared, so that it keeps the parameters
-//! and columns that its client was told. Rules go on seeing it as its client has written it.
+//! A prepared statement is rewritten only when it is prepared, so it keeps the parameters and
+//! columns that were described to the client. At each execution, rules still match the client's
+//! original text.
 
 use std::rc::Rc;
 
@@ -10,11 +11,11 @@ use quorumsql_config::rules::RuleOutcome;
 use quorumsql_config::{HintOrder, ProtocolConfig};
 use quorumsql_observe::statement::{KnownStatement, Written};
 
-use super::scan::scan;
+use super::scan::scan_in_session;
 use super::{Context, SessionFacts, hints};
 
-/// Takes the rewritten text out of `rules`, and returns it with its scan. `None` = the statement
-/// `is_prepared`, and has the text that it got then.
+/// Takes the rewritten text out of `rules` and returns it with its scan. Returns `None` for a
+/// prepared statement, which keeps the text that it was prepared with.
 #[cold]
 pub(super) fn apply(
     context: &impl Context,
@@ -24,9 +25,7 @@ pub(super) fn apply(
     rules: &mut RuleOutcome,
 ) -> Option<(Vec<u8>, Rc<KnownStatement>)> {
     let sql = rules.rewritten.take().filter(|_| !is_prepared)?.sql;
-    let facts = scan(context, session.protocol(), side, &sql, |options| {
-        session.text_mode(&sql, options)
-    });
+    let facts = scan_in_session(context, side, session, &sql);
     context.on_rewrite(&sql, &facts);
     if side.variables.hint_order == HintOrder::AlsoRewritten {
         hints::apply(context, side, session.origin(), &facts, rules);
@@ -34,7 +33,8 @@ pub(super) fn apply(
     Some((sql, facts))
 }
 
-/// The scan of a prepared statement that was rewritten to what `sent` describes.
+/// Builds the scan to keep for a rewritten prepared statement: `sent`, the scan of the rewritten
+/// text, with the client's text (`written`) and its scan (`facts`) attached for the rules.
 pub fn remember(
     sent: &KnownStatement,
     written: &[u8],

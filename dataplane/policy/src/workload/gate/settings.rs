@@ -1,4 +1,4 @@
-//! What steers the gate, and what is read from it.
+//! The gate's control interface: configuration, breaker and adaptive limits, and statistics.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,15 +13,16 @@ use crate::workload::policy::Policy;
 use crate::workload::shedding::{self, Effect};
 use crate::workload::{AdaptiveLimit, AdaptiveSample, LimitRow, Shedding, TenantRow};
 
-/// The lower of two limits, of which 0 is none.
+/// The lower of two limits, where 0 means unlimited.
 fn lower(one: u32, other: u32) -> u32 {
     let set = [one, other].into_iter().filter(|most| *most > 0);
     set.min().unwrap_or(0)
 }
 
 impl Gate {
-    /// Takes over other rows; [`Self::set_pools`] then puts their numbers in force. A row with the
-    /// criteria of an old one keeps its meter, and with it what runs and waits.
+    /// Installs a new configuration; [`Self::set_pools`] must follow to apply its allowances. A row
+    /// with the same criteria as an old one keeps its meter, including running and waiting
+    /// statements.
     pub(in crate::workload) fn configure(&mut self, config: Arc<WorkloadConfig>) -> Arc<Policy> {
         let watched: Vec<_> = self.watched.values().map(|one| one.meter).collect();
         let mut old = std::mem::take(&mut self.meters);
@@ -68,14 +69,15 @@ impl Gate {
         Arc::clone(&self.policy)
     }
 
-    /// `patience` is how long a statement may wait for a connection.
+    /// Sets each hostgroup's total `max_connections` and recomputes all allowances.
+    /// `connect_timeout` is how long a statement may wait for a connection.
     pub(in crate::workload) fn set_pools(
         &mut self,
         connections: BTreeMap<HostgroupId, u64>,
-        patience: Duration,
+        connect_timeout: Duration,
         now: u64,
     ) {
-        (self.connections, self.patience) = (connections, patience);
+        (self.connections, self.connect_timeout) = (connections, connect_timeout);
         self.apply(now);
     }
 
@@ -85,22 +87,23 @@ impl Gate {
         }
     }
 
-    /// Gives each meter the numbers that hold on this node now.
+    /// Recomputes this node's allowance for every meter.
     fn apply(&mut self, now: u64) {
         let policy = Arc::clone(&self.policy);
         for (row, id) in policy.config.tenants.iter().zip(&policy.tenants) {
-            self.set_allowance(*id, self.part_of(row.allowance), now);
+            self.set_allowance(*id, self.node_share(row.allowance), now);
         }
         for (row, (id, adaptive)) in policy.config.limits.iter().zip(&policy.limits) {
-            let mut allowance = self.part_of(row.allowance);
+            let mut allowance = self.node_share(row.allowance);
             allowance.max_concurrency = lower(allowance.max_concurrency, self.by_connections(row));
             if let Some(meter) = self.set_allowance(*id, allowance, now) {
                 meter.over_action = row.over_action;
             }
-            // It takes the place of a wait for a connection, and has that one's bounds.
+            // Waiting for an adaptive limit replaces waiting for a connection, so it has the same
+            // bounds.
             if let Some(meter) = adaptive.and_then(|id| self.meters.get_mut(&id)) {
                 (meter.allowance.max_queue, meter.allowance.queue_timeout) =
-                    (u32::MAX, self.patience);
+                    (u32::MAX, self.connect_timeout);
             }
         }
         self.limit_all_watched();
@@ -114,8 +117,8 @@ impl Gate {
         Some(meter)
     }
 
-    /// This node's part of an allowance.
-    fn part_of(&self, allowance: Allowance) -> Allowance {
+    /// This node's share of an allowance.
+    fn node_share(&self, allowance: Allowance) -> Allowance {
         let nodes = match allowance.scope {
             Scope::Node => 1,
             Scope::Cluster => self.nodes.max(1),
@@ -127,7 +130,7 @@ impl Gate {
         }
     }
 
-    /// What `max_connections_pct` allows; 0 = any number.
+    /// The concurrency that `max_connections_pct` allows; 0 = unlimited.
     fn by_connections(&self, row: &Limit) -> u32 {
         let all = row.hostgroup.and_then(|id| self.connections.get(&id));
         let most = all.zip(row.max_connections_pct);
@@ -137,7 +140,8 @@ impl Gate {
         })
     }
 
-    /// Replaces the open breakers. Waiting statements of a class that is refused now are refused.
+    /// Replaces the set of open breakers, and refuses the waiting statements of classes that they
+    /// shed completely.
     pub(in crate::workload) fn set_shedding(&mut self, open: Vec<Shedding>, now: u64) {
         if self.open == open {
             return;
@@ -164,8 +168,8 @@ impl Gate {
         }
     }
 
-    /// Gives the meter of a watched class the limit that the open breakers ask for. It is a part
-    /// of the class's own limit, whose queue settings it takes, too.
+    /// Sets the limit that the open breakers impose on a watched class. The limit is a fraction of
+    /// the class's configured limit, and uses that limit's queue settings.
     pub(super) fn limit_watched(&mut self, class: Class, hostgroup: HostgroupId) {
         let rows = self.policy.config.limits.iter().zip(&self.policy.limits);
         let own = rows
@@ -181,12 +185,12 @@ impl Gate {
             return;
         };
         let Some(open) = shedding::strictest(&self.open, class, hostgroup) else {
-            (watched.ran, meter.allowance.max_concurrency) = (None, 0);
+            (watched.running_at_open, meter.allowance.max_concurrency) = (None, 0);
             return;
         };
-        let ran = *watched.ran.get_or_insert(meter.running);
+        let running_at_open = *watched.running_at_open.get_or_insert(meter.running);
         let (allowance, over_action) = own.unwrap_or_default();
-        let whole = own.map_or(ran, |(own, _)| own.max_concurrency);
+        let whole = own.map_or(running_at_open, |(own, _)| own.max_concurrency);
         meter.allowance = Allowance {
             max_concurrency: match open.effect(class) {
                 Effect::None | Effect::Refuse => 0,
@@ -224,7 +228,6 @@ impl Gate {
             let next = AdaptiveSample {
                 hostgroup: sample.hostgroup,
                 long: sample.long,
-                peak: running,
                 was_full: queued > 0,
                 ..AdaptiveSample::default()
             };
