@@ -4,7 +4,20 @@
 //! sql_server face ─► session ─► parse ─► write, LOAD, SAVE, SET ─► Consensus::submit ─► leader, log, quorum, applied here
 //!                                  └───► SELECT, SHOW ─► Consensus::barrier ─► read (per-statement tables, authoriser)
 //! ```
-//! Reading order: `parse`, `session`, `read`, `tables`, `show`.
+//! 1. `node/sql` accepts the client in either protocol. The gRPC services `Config` and `Sql` open
+//!    admin sessions too.
+//! 2. `parse` turns the text into a typed command, and `session` carries it out.
+//! 3. A SELECT (`read`) first asks Raft for a linearizable read, or warns that there is no leader.
+//!    `tables` fills the `runtime_*` and `stats_*` tables that it names, and SQLite runs it.
+//! 4. A change goes to the leader as a request. The client gets its answer when a quorum has the
+//!    entry, this node has applied it, and the new configuration is in force here.
+//!
+//! A transaction runs on a draft, a private copy of the tables on the client's node. At COMMIT the
+//! leader looks for conflicts and proposes all steps as one entry. `ROLLBACK CONFIG`, `ctl apply`,
+//! imports and `LOAD … FROM CONFIG` are such transactions.
+//!
+//! PgBouncer's `PAUSE` commits a row of `node_overrides` for all nodes, and then asks the members
+//! until none has a connection to the database.
 #![forbid(unsafe_code)]
 
 mod agents;

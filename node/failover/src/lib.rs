@@ -5,8 +5,25 @@
 //! the leader:  holder ─► verdict ─► decide ─► turn ─► entry ◄───────┘◄── command (operators)
 //! every node:  log ─► runtime ─► data plane
 //! ```
-//! `verdict` and `decide` are pure. `term` makes the leader the holder, `automatic` is its task for one domain, `lease` says how long
-//! a writer stays closed. Observations reach the log only as the evidence of a decision.
+//!
+//! # The life of a decision
+//!
+//! 1. **Observe.** `node/monitor` probes each server from each node.
+//! 2. **Report.** Every node sends its observations to the leader (`reporter`), at once if one
+//!    changes. The answer renews the node's route lease (`lease`), which the data plane enforces.
+//! 3. **Confirm.** The leader holds the locks of all domains for its term (`term`). After a change
+//!    it has all nodes check the domain (`bursts`), and wakes the domain's task (`automatic`).
+//! 4. **Decide.** The pure functions of `node/topology` turn all observations into one plan. The
+//!    scripts in `node/topology/src/decide/tests` are the quickest way to learn their rules.
+//! 5. **Commit.** `turn` commits every decision, automatic or requested (`operator`, `command`,
+//!    `reply`). If the old writer must be fenced, a second entry opens the new writer once every
+//!    node has the first in force or has lost its lease.
+//! 6. **Apply.** The entry carries the fencing token, the expected version and the evidence
+//!    (`entry`). The state machine checks them, writes the roles, and records the decision, accepted
+//!    or not. It reads no clock, so the leader ends freezes and downtimes by entries (`timers`).
+//! 7. **Route.** `node/runtime` places the servers anew, and the node's next report acknowledges it.
+//!
+//! Observations never change the configuration tables. They reach the log only as evidence.
 #![forbid(unsafe_code)]
 
 mod automatic;

@@ -42,6 +42,9 @@ const AI_ALIASES: [(&str, &str); 4] = [
     ("sql", "quorumsql_ai_sql"),
 ];
 
+/// The data plane's layers. A directive for `quorumsql_dataplane` also selects these crates.
+const DATAPLANE_LAYERS: [&str; 4] = ["config", "observe", "servers", "policy"];
+
 /// A bare level is meant for our own crates, whose names all begin with `quorumsql`.
 ///
 /// Libraries are heard from `warn` on, openraft from `error` on: it warns ten times a second while
@@ -56,6 +59,7 @@ pub(super) fn directives(level: &str) -> String {
         given => given
             .split(',')
             .map(resolve_alias)
+            .flat_map(with_layers)
             .collect::<Vec<_>>()
             .join(","),
     }
@@ -112,6 +116,14 @@ fn resolve_alias(directive: &str) -> String {
     let resolved =
         resolve("quorumsql::", &ALIASES).or_else(|| resolve("quorumsql_ai::", &AI_ALIASES));
     resolved.unwrap_or_else(|| directive.to_owned())
+}
+
+fn with_layers(directive: String) -> Vec<String> {
+    let rest = directive.trim().strip_prefix("quorumsql_dataplane");
+    let of_layers = |rest| DATAPLANE_LAYERS.map(|layer| format!("quorumsql_{layer}{rest}"));
+    let mut all = rest.map_or_else(Vec::new, |rest| of_layers(rest).into());
+    all.push(directive);
+    all
 }
 
 #[cfg(test)]
@@ -187,5 +199,14 @@ mod tests {
         ));
         assert!(!logs(level, "quorumsql_ai_retrieval::sink", Level::DEBUG));
         assert!(logs(level, "quorumsql_ai_mcp::pipeline", Level::INFO));
+    }
+
+    #[test]
+    fn a_target_of_the_data_plane_selects_its_layers() {
+        let level = "warn,quorumsql_dataplane=info,quorumsql_dataplane::pool=debug";
+        assert!(logs(level, "quorumsql_dataplane::frontend", Level::INFO));
+        assert!(logs(level, "quorumsql_policy::workload", Level::INFO));
+        assert!(logs(level, "quorumsql_servers::pool::open", Level::DEBUG));
+        assert!(!logs(level, "quorumsql_servers::probe", Level::DEBUG));
     }
 }
