@@ -30,9 +30,9 @@ use quorumsql_ctl::output::Format;
 use quorumsql_host::config::{NodeConfig, TlsSection};
 use quorumsql_host::telemetry::Telemetry;
 use quorumsql_host::{admin_password, process, programs};
-use quorumsql_raft::command::Value;
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership::{self, ClientAuthority, SeedRow};
+use quorumsql_store::command::Value;
 use serde_json::json;
 
 use crate::cli::{
@@ -92,7 +92,7 @@ fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
         }
         CliCommand::McpStdio(args) => {
             let runtime = process::control_runtime()?;
-            let relayed = runtime.block_on(quorumsql_ai::stdio::run(&args));
+            let relayed = runtime.block_on(quorumsql_ai_mcp::stdio::run(&args));
             // A read of the input cannot be interrupted, and dropping the runtime would wait for it.
             runtime.shutdown_background();
             relayed

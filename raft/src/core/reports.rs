@@ -15,9 +15,10 @@ use std::{
 use openraft::ServerState;
 use parking_lot::Mutex;
 use quorumsql_proto::peer as pb;
+use quorumsql_store::tables::newest_level;
 
-use super::Core;
-use crate::{network::client::explain, tables::newest_level, type_config::Metrics};
+use super::{Core, ms};
+use crate::{network::client::explain, type_config::Metrics};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A peer that takes longer to answer does not count as reachable.
@@ -193,7 +194,7 @@ impl Reports {
 
     /// All reports with their age, to be passed on.
     fn all(&self) -> Vec<pb::NodeReport> {
-        let age_ms = |at: &Instant| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let age_ms = |at: &Instant| ms(at.elapsed());
         let peers = self.peers.lock();
         peers
             .values()

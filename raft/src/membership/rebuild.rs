@@ -6,15 +6,16 @@
 use std::{fs, path::PathBuf};
 
 use openraft::storage::RaftLogStorage;
+use quorumsql_store::state_machine::StateMachine;
 
 use crate::{
+    convert,
     core::owner,
     error::StartError,
-    handle::{RaftOptions, on_own_runtime},
     identity::{Identity, Layout},
     log_store::LogStore,
-    network::convert,
-    state_machine::StateMachine,
+    options::RaftOptions,
+    runtime::on_own_runtime,
     type_config::Vote,
 };
 
@@ -39,7 +40,7 @@ pub async fn rebuild(options: &RaftOptions) -> Result<RebuildReport, StartError>
 async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     let layout = Layout::new(&options.data_dir);
     let identity = Identity::read(&layout)?;
-    let _peer_port = options.keep_stopped()?;
+    let _peer_port = options.reserve_peer_port()?;
     let (directory, kind, owned_by) = (layout.raft(), options.log_store, owner(&identity));
     match tokio::task::spawn_blocking(move || {
         LogStore::reopen(&directory, kind, &owned_by).map(|log| log.map(drop))
@@ -61,11 +62,10 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
             ));
         }
     }
-    let state =
-        StateMachine::open(&layout.state()).map_err(|e| StartError::Storage(e.to_string()))?;
+    let state = StateMachine::open(&layout.state()).map_err(StartError::storage)?;
     let applied = state.applied();
-    let membership = convert::decode_membership(&applied.membership)
-        .map_err(|e| StartError::Storage(e.to_string()))?;
+    let membership =
+        convert::decode_membership(&applied.membership).map_err(StartError::storage)?;
     if membership
         .voter_ids()
         .any(|voter| voter != identity.node_id)
@@ -111,10 +111,11 @@ fn storage(e: std::io::Error) -> StartError {
 mod tests {
     use std::time::Instant;
 
+    use quorumsql_store::command::Outcome;
+
     use super::*;
     use crate::{
         LogStoreKind,
-        command::Outcome,
         tests::cluster::{Node, PATIENCE, cluster},
     };
 
@@ -131,7 +132,7 @@ mod tests {
     async fn stop(node: &mut Node) {
         node.kill();
         let begin = Instant::now();
-        while node.options.keep_stopped().is_err() {
+        while node.options.reserve_peer_port().is_err() {
             assert!(
                 begin.elapsed() < PATIENCE,
                 "{} still listens",

@@ -9,6 +9,13 @@ use std::time::Duration;
 
 use prost::Message;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{
+    Committed, LayerCopy, MAX_CHANGE_BYTES, Op, Rejection, Validator, Value,
+};
+use quorumsql_store::meta::Meta;
+use quorumsql_store::revisions;
+use quorumsql_store::state_machine::{StorageError, savepoint, transaction, truncate};
+use quorumsql_store::tables::needs_upgrade;
 use rusqlite::Connection;
 use tokio::time::Instant;
 
@@ -18,11 +25,6 @@ use super::publication::Publication;
 use super::replaced::blanked_columns;
 use super::secrets;
 use super::speculation::Speculation;
-use crate::command::{Committed, LayerCopy, MAX_CHANGE_BYTES, Op, Rejection, Validator, Value};
-use crate::revisions;
-use crate::state_machine::schema::Meta;
-use crate::state_machine::{StorageError, cut, savepoint, transaction};
-use crate::tables::needs_upgrade;
 
 /// Longest run of one statement.
 const STATEMENT_TIME: Duration = Duration::from_secs(60);
@@ -271,7 +273,7 @@ impl Draft {
 
     /// History is to show `title` instead of the single statements.
     pub fn set_title(&mut self, title: &str) {
-        self.title = Some(cut(title, MAX_HISTORY_BYTES).into());
+        self.title = Some(truncate(title, MAX_HISTORY_BYTES).into());
     }
 
     /// The operation that commits it. `reads` says, by table, what its connection has read.
@@ -325,7 +327,7 @@ fn push(steps: &mut Vec<pb::Step>, step: pb::Step) {
 fn append(text: &mut String, more: &str) {
     if text.len() < MAX_HISTORY_BYTES && !more.is_empty() {
         text.push_str(if text.is_empty() { "" } else { "; " });
-        text.push_str(cut(more, MAX_HISTORY_BYTES));
+        text.push_str(truncate(more, MAX_HISTORY_BYTES));
     }
 }
 

@@ -9,7 +9,7 @@ mod tests;
 
 use quorumsql_config::TlsMode;
 use quorumsql_proto::ai;
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 use rusqlite::Connection;
 
 use crate::source::{SourceError, existing_tables};

@@ -7,7 +7,7 @@ use quorumsql_config::workload::{
     Allowance, Breaker, Class, Fallback, Limit, OverAction, Route, Scope, Tenant, WorkloadConfig,
 };
 use quorumsql_config::{HostgroupId, Protocol};
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 
 use crate::rows::{Row, each, parse_digest};
 use crate::variables::prefix;

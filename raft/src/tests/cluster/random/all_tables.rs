@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_store::revisions;
+use quorumsql_store::tables::{ColumnDescription, TableDescription};
+
 use super::*;
-use crate::tables::{ColumnDescription, TableDescription};
-use crate::{Draft, revisions};
+use crate::Draft;
 
 impl Generator {
     fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
@@ -153,7 +155,7 @@ impl Run {
         loop {
             match node.submit(request.clone()).await {
                 Outcome::Committed(_) => break,
-                Outcome::Rejected(refusal) if !refusal.is_of_the_moment() => panic!("{refusal:?}"),
+                Outcome::Rejected(refusal) if !refusal.is_transient() => panic!("{refusal:?}"),
                 undecided => assert!(begin.elapsed() < PATIENCE, "{undecided:?}"),
             }
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -1,0 +1,208 @@
+//! Answers a request from this node's stores.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use quorumsql_ai_tool::{ErrorCode, ToolError};
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
+
+use super::request::{Request, RequestedSource, Task, VectorQuery};
+use super::results;
+use crate::batch::Model;
+use crate::context::RagContext;
+use crate::search::{Method, Part};
+use crate::store::{self, Snapshots};
+
+/// The query's vector from each model in use, or why there is none.
+pub(super) type Embeddings = HashMap<Model, Result<Arc<[f32]>, String>>;
+
+pub(super) async fn execute(
+    rag: &RagContext,
+    request: &Request,
+    deadline: Instant,
+) -> Result<Value, ToolError> {
+    let started = Instant::now();
+    let ids: Vec<_> = request.sources.iter().map(|source| source.id).collect();
+    let mut embeddings = Embeddings::new();
+    // The first round only finds out the models. A third round is needed if a model is switched
+    // meanwhile.
+    loop {
+        let (request_copy, known) = (request.clone(), embeddings.clone());
+        let work = move |stores: &Snapshots<'_>| answer(stores, &request_copy, &known);
+        let models = match rag.replica.read_all(&ids, work).await? {
+            Step::Embed(models) => models,
+            Step::Done(result) => {
+                let mut result = result?;
+                result["stats"]["ms"] = (started.elapsed().as_millis() as u64).into();
+                return Ok(result);
+            }
+        };
+        embeddings.extend(embed(rag, request, models, deadline).await);
+    }
+}
+
+/// The result of one round on the stores.
+#[derive(Debug)]
+pub(super) enum Step {
+    /// The query must be embedded with these models first.
+    Embed(Vec<Model>),
+    Done(Result<Value, ToolError>),
+}
+
+async fn embed(
+    rag: &RagContext,
+    request: &Request,
+    models: Vec<Model>,
+    deadline: Instant,
+) -> Embeddings {
+    let Task::Search(search, Some(VectorQuery::Text(text))) = &request.task else {
+        return Embeddings::new();
+    };
+    // A model that hangs must leave time for the words.
+    let left = deadline - Instant::now();
+    let until = match search.method {
+        Method::Vectors { .. } => deadline - left / 8,
+        _ => deadline - left / 2,
+    };
+    let config = &rag.current();
+    let embed = |model: Model| async move {
+        let vector = timeout_at(until, rag.embedder.query(config, &model, text)).await;
+        let vector = match vector {
+            Ok(vector) => vector.map_err(|error| error.to_string()),
+            Err(_) => Err(format!(
+                "the endpoint {} has not answered in time",
+                model.endpoint
+            )),
+        };
+        (model, vector)
+    };
+    join_all(models.into_iter().map(embed))
+        .await
+        .into_iter()
+        .collect()
+}
+
+/// Why a source, or a part of it, is missing from the ranking by vectors.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum VectorGap {
+    /// The model has failed.
+    Model(String),
+    /// The source cannot take this kind of query.
+    Fit(String),
+    /// Some or all chunks have no vector.
+    Vectors(String),
+}
+
+pub(super) fn answer(
+    stores: &Snapshots<'_>,
+    request: &Request,
+    embeddings: &Embeddings,
+) -> Result<Step, store::Error> {
+    // After a change of a source's target, the store keeps the old target's rows for a while. They
+    // must not be shown.
+    let mut models = Vec::new();
+    for (at, source) in request.sources.iter().enumerate() {
+        let layout = stores.on(at, |store| Ok(store.layout().clone()))?;
+        if layout.target_id == source.target_id {
+            models.push((at, layout.active));
+        }
+    }
+    let Task::Search(search, vector_query) = &request.task else {
+        let visible: Vec<_> = models.iter().map(|(at, _)| *at).collect();
+        return results::by_ids(stores, request, &visible).map(Step::Done);
+    };
+    if let Some(VectorQuery::Text(_)) = vector_query {
+        let active = models.iter().filter_map(|(_, model)| model.clone());
+        let is_lacking = |it: &Model| !it.endpoint.is_empty() && !embeddings.contains_key(it);
+        let lacking: HashSet<_> = active.filter(is_lacking).collect();
+        if !lacking.is_empty() {
+            return Ok(Step::Embed(lacking.into_iter().collect()));
+        }
+    }
+    let (mut parts, mut gaps) = (Vec::new(), BTreeSet::new());
+    for (store, model) in models {
+        let source = &request.sources[store];
+        let vector = vector_query.as_ref().and_then(|vector_query| {
+            let vector = vector_for(source, model.as_ref(), vector_query, embeddings);
+            vector.map_err(|gap| gaps.insert(gap)).ok()
+        });
+        if vector.is_some() {
+            let (embedded, chunks) = stores.on(store, |store| store.coverage())?;
+            if embedded < chunks {
+                let name = &source.name;
+                gaps.insert(VectorGap::Vectors(format!(
+                    "{name} has vectors for {embedded} of {chunks} chunks"
+                )));
+            }
+        }
+        parts.push(Part { store, vector });
+    }
+    if let (Method::Vectors { .. }, Some(error)) = (search.method, refusal(&gaps, &parts)) {
+        return Ok(Step::Done(Err(error)));
+    }
+    let hits = search.run(stores, &parts)?;
+    let mut result = results::hits(stores, request, search, &parts, &hits)?;
+    if let (Ok(result), Some(_)) = (&mut result, vector_query) {
+        result["degraded"] = (!gaps.is_empty()).into();
+        if !gaps.is_empty() {
+            result["degraded_reasons"] =
+                json!(gaps.iter().map(VectorGap::reason).collect::<Vec<_>>());
+        }
+    }
+    Ok(Step::Done(result))
+}
+
+fn vector_for(
+    source: &RequestedSource,
+    model: Option<&Model>,
+    vector_query: &VectorQuery,
+    embeddings: &Embeddings,
+) -> Result<Arc<[f32]>, VectorGap> {
+    let name = &source.name;
+    match (model, vector_query) {
+        (None, _) if source.has_embedding => {
+            Err(VectorGap::Vectors(format!("{name} has no vectors yet")))
+        }
+        (None, _) => Err(VectorGap::Fit(format!("{name} is indexed by words only"))),
+        (Some(model), VectorQuery::Text(_)) => match embeddings.get(model) {
+            Some(vector) => vector.clone().map_err(VectorGap::Model),
+            None => Err(VectorGap::Fit(format!(
+                "{name} has its vectors from a column, and no model for a text"
+            ))),
+        },
+        (Some(Model { dim, .. }), VectorQuery::Vector(values)) if values.len() != *dim as usize => {
+            let given = values.len();
+            Err(VectorGap::Fit(format!(
+                "{name} has dimension {dim}, and the query {given}"
+            )))
+        }
+        (Some(_), VectorQuery::Vector(values)) => Ok(values[..].into()),
+    }
+}
+
+/// A search by vectors alone fails only if no source can answer it.
+fn refusal(gaps: &BTreeSet<VectorGap>, parts: &[Part]) -> Option<ToolError> {
+    if parts.iter().any(|part| part.vector.is_some()) {
+        return None;
+    }
+    let fits_none = gaps.iter().all(|gap| matches!(gap, VectorGap::Fit(_)));
+    match gaps.first()? {
+        VectorGap::Model(reason) => Some(
+            ToolError::new(ErrorCode::UpstreamError, reason)
+                .hint("rag.search_fts and rag.search_hybrid work without the model"),
+        ),
+        VectorGap::Fit(reason) if fits_none => {
+            Some(ToolError::new(ErrorCode::InvalidArgument, reason))
+        }
+        _ => None,
+    }
+}
+
+impl VectorGap {
+    fn reason(&self) -> &str {
+        let (Self::Model(reason) | Self::Fit(reason) | Self::Vectors(reason)) = self;
+        reason
+    }
+}
