@@ -33,16 +33,17 @@ pub use timeout::{Timeout, TimeoutKind};
 pub struct CachePolicy {
     /// The hostgroup that the rules chose, even if the statement runs elsewhere.
     pub hostgroup: HostgroupId,
-    pub(crate) ttl: Duration,
+    /// How long a stored result may be used (`cache_ttl`).
+    pub ttl: Duration,
     /// The longest time to wait for an identical running statement (`cache_timeout`).
-    pub(crate) max_wait: Duration,
+    pub max_wait: Duration,
     /// The time of the session's last write. A usable result's query must have begun after it.
-    pub(crate) wrote: u64,
+    pub wrote: u64,
     /// The hostgroup that received all of the session's writes, if there was only one. A result
     /// from that hostgroup needs no check of the replication position.
-    pub(crate) wrote_in: Option<HostgroupId>,
+    pub wrote_in: Option<HostgroupId>,
     /// A usable result must reflect everything that the writer had committed at this time.
-    pub(crate) since: u64,
+    pub since: u64,
     /// The cache variables, with the rules' overrides applied.
     pub settings: CacheSettings,
 }

@@ -180,7 +180,7 @@ mod tests {
         let policy = CachePolicy {
             hostgroup: WRITER,
             ttl: Duration::from_secs(600),
-            patience: Duration::from_secs(600),
+            max_wait: Duration::from_secs(600),
             wrote: 0,
             wrote_in: None,
             since: 0,
