@@ -55,6 +55,19 @@ impl<'a> LoginTarget<'a> {
             .await
     }
 
+    /// Runs one step of authentication, on the hashing thread if the step derives a key slowly.
+    async fn run_auth_step<T: Send + 'static>(
+        &self,
+        is_slow: bool,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        if !is_slow {
+            return Ok(step());
+        }
+        let done = self.dialer.hashing.run(&self.address.host, step).await;
+        done.ok_or_else(|| io::Error::other("no key could be derived"))
+    }
+
     /// Checks whether the server may learn the password. `key` is the RSA key that would encrypt
     /// the password, or `None` if the login sends it as it is.
     ///

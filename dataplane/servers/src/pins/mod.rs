@@ -20,14 +20,17 @@ use quorumsql_wire::sql::StatementFacts;
 
 use crate::pool::AcquireError;
 
+/// The reason of a pin by a routine that a statement calls.
 pub const ROUTINE: &str = "routine that may leave state";
+/// The reason of a pin by code that runs implicitly, such as a trigger or view.
 pub(crate) const STORED_CODE: &str = "stored code of the database";
+/// The reason of a pin by the user's `sharing` attribute.
 pub const USER: &str = "sharing attribute of the user";
 
 /// The most pairs of reason and digest that are counted separately.
 const MAX_CAUSES: usize = 2000;
 /// The most causes that the error of a full pool names.
-const NAMED: usize = 3;
+const MAX_NAMED_CAUSES: usize = 3;
 
 type CauseKey = (Protocol, HostgroupId, &'static str, u64);
 
@@ -135,7 +138,7 @@ impl PinCauses {
             reason,
             digest,
             ..
-        } in pinning.take(NAMED)
+        } in pinning.take(MAX_NAMED_CAUSES)
         {
             cause.push_str(&format!(
                 "; {sessions} pinned by {reason}, digest 0x{digest:016X}"
@@ -171,6 +174,7 @@ impl PinTickets {
             .retain(|cause| reasons.clone().any(|reason| reason == cause.reason));
     }
 
+    /// Whether no cause is recorded.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

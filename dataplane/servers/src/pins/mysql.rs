@@ -37,6 +37,7 @@ pub struct ConnectionAffinity {
     state_effects: Effects,
     /// The reason why stored code may have left state. Ends with a reset or with the session.
     pub hidden: Option<&'static str>,
+    /// The locks and temporary tables whose names are known.
     pub named: NamedState,
     /// The statements that pinned the session, for the statistics.
     pub tickets: PinTickets,
@@ -79,6 +80,7 @@ pub struct ConnectionAffinity {
 pub struct NamedState {
     /// The names of the locks, as SQL expressions.
     pub locks: Vec<Box<str>>,
+    /// The session may hold locks besides `locks`.
     pub has_other_locks: bool,
     /// A statement has tried to take or release a lock since the server was last asked about them.
     pub has_unchecked_locks: bool,
@@ -126,7 +128,9 @@ const VOUCHED: Effects = Effects::USER_VARIABLE
 /// Whether a statement got an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failed {
+    /// The statement succeeded.
     No,
+    /// The server returned an error.
     Yes,
 }
 

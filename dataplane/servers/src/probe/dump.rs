@@ -31,7 +31,7 @@ pub enum DumpStart<'a> {
 #[derive(Debug)]
 pub struct Dump {
     link: Link,
-    packet: Assembly,
+    packet: PacketAssembler,
 }
 
 impl ProbeConnection {
@@ -51,7 +51,7 @@ impl ProbeConnection {
         link.send_bytes(&bytes).await?;
         Ok(Dump {
             link,
-            packet: Assembly::default(),
+            packet: PacketAssembler::default(),
         })
     }
 }
@@ -106,7 +106,7 @@ fn command(server_id: u32, start: DumpStart<'_>) -> Vec<u8> {
 /// Reassembles packets from received bytes. A packet can be a gigabyte long, so a large one is
 /// truncated.
 #[derive(Debug, Default)]
-struct Assembly {
+struct PacketAssembler {
     header: Vec<u8>,
     /// The bytes still missing from the part that `header` announces.
     missing: usize,
@@ -115,7 +115,7 @@ struct Assembly {
     payload: Vec<u8>,
 }
 
-impl Assembly {
+impl PacketAssembler {
     /// Consumes `bytes` up to the end of a packet, and returns its payload.
     fn take(&mut self, bytes: &mut &[u8]) -> Option<Vec<u8>> {
         loop {
@@ -170,9 +170,9 @@ mod tests {
         }
         // The single-byte pieces split a header.
         let (head, rest) = stream.split_at(12);
-        let (mut assembly, mut kept) = (Assembly::default(), Vec::new());
+        let (mut assembler, mut kept) = (PacketAssembler::default(), Vec::new());
         for mut piece in head.chunks(1).chain(rest.chunks(16_381)) {
-            while let Some(payload) = assembly.take(&mut piece) {
+            while let Some(payload) = assembler.take(&mut piece) {
                 assert!(payload.iter().all(|byte| *byte == 7));
                 kept.push(payload.len());
             }

@@ -23,6 +23,7 @@ const PGSQL_SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_
 /// Whether a server applies another server's writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Replication {
+    /// The server follows no other server.
     #[default]
     Primary,
     /// A PostgreSQL server in recovery, on which no statement can write.
@@ -40,7 +41,9 @@ pub struct Identity {
     pub machine: String,
     /// The Galera cluster or replication group.
     pub cluster: Option<String>,
+    /// The server's role in replication.
     pub replication: Replication,
+    /// The server has `read_only` set, or is in recovery.
     pub is_read_only: bool,
     /// The id by which replicas know this server: system identifier, `server_uuid` or `server_id`.
     pub id: Option<String>,
@@ -56,6 +59,7 @@ impl Identity {
         self.machine == other.machine || self.cluster.is_some() && self.cluster == other.cluster
     }
 
+    /// Whether this server replicates from `other` or from its cluster.
     pub fn is_replica_of(&self, other: &Self) -> bool {
         let mut ids = other.id.iter().chain(&other.cluster);
         ids.any(|id| self.sources.contains(id))

@@ -24,9 +24,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use quorumsql_config::ProbeAccount;
 use quorumsql_config::tls::ServerTls;
-use quorumsql_config::{Protocol, Server, ServerAddress};
+use quorumsql_config::{ProbeAccount, Protocol, Server, ServerAddress};
 use quorumsql_io::{ChunkPool, Link, driver};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -56,6 +55,7 @@ pub struct ProbedServer {
 }
 
 impl ProbedServer {
+    /// The address and TLS settings of a configured server.
     pub fn of(protocol: Protocol, server: &Server) -> Self {
         Self {
             protocol,
@@ -105,6 +105,7 @@ pub struct ProbeConnection {
 }
 
 impl Prober {
+    /// Starts a thread called `name`. Fails outside a tokio runtime.
     pub fn start(name: &str, dialer: Arc<Dialer>) -> io::Result<Self> {
         let timers = Handle::try_current().map_err(io::Error::other)?;
         #[expect(
@@ -275,10 +276,9 @@ impl ProbeConnection {
 
     /// Runs a PostgreSQL statement with `value` as its `$1`, and returns its first two rows.
     pub async fn query_for(&mut self, sql: &str, value: &str) -> Result<QueryRows, ConnectError> {
-        let ended = || ConnectError::Protocol("the connection has ended".into());
-        let mut link = self.link.take().ok_or_else(ended)?;
-        let rows = pgsql::ask_for(&mut link, sql, value, MAX_ANSWER).await;
-        self.link = matches!(rows, Ok(_) | Err(ConnectError::Server { .. })).then_some(link);
+        let mut link = self.take_link()?;
+        let rows = pgsql::query_for(&mut link, sql, value, MAX_ANSWER).await;
+        self.keep_if_usable(link, &rows);
         rows
     }
 
@@ -288,16 +288,23 @@ impl ProbeConnection {
         sql: &str,
         limit: usize,
     ) -> Result<QueryRows, ConnectError> {
-        let mut link = self
-            .link
-            .take()
-            .ok_or_else(|| ConnectError::Protocol("the connection has ended".into()))?;
+        let mut link = self.take_link()?;
         let rows = match self.protocol {
-            Protocol::Mysql => mysql::ask(&mut link, sql, limit).await,
-            Protocol::Pgsql => pgsql::ask(&mut link, sql, limit).await,
+            Protocol::Mysql => mysql::query(&mut link, sql, limit).await,
+            Protocol::Pgsql => pgsql::query(&mut link, sql, limit).await,
         };
-        self.link = matches!(rows, Ok(_) | Err(ConnectError::Server { .. })).then_some(link);
+        self.keep_if_usable(link, &rows);
         rows
+    }
+
+    fn take_link(&mut self) -> Result<Link, ConnectError> {
+        let ended = || ConnectError::Protocol("the connection has ended".into());
+        self.link.take().ok_or_else(ended)
+    }
+
+    /// Keeps the connection open after a result or an error of the server's own.
+    fn keep_if_usable(&mut self, link: Link, rows: &Result<QueryRows, ConnectError>) {
+        self.link = matches!(rows, Ok(_) | Err(ConnectError::Server { .. })).then_some(link);
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn log_in(
     login::log_in(target, &account.user, &login, Capabilities::NONE).await
 }
 
-pub(super) async fn ask(
+pub(super) async fn query(
     link: &mut Link,
     sql: &str,
     limit: usize,

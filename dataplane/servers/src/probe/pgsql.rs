@@ -7,9 +7,8 @@ use quorumsql_wire::pgsql::frontend;
 
 use super::QueryRows;
 use crate::backend::LoginTarget;
-use crate::backend::pgsql::login;
 use crate::backend::pgsql::messages::MessageReader;
-use crate::backend::pgsql::{BackendError, Credentials};
+use crate::backend::pgsql::{BackendError, Credentials, login};
 use crate::pool::ConnectError;
 
 pub(super) async fn log_in(
@@ -29,7 +28,7 @@ pub(super) async fn log_in(
     Ok(login::log_in(target, credentials).await?)
 }
 
-pub(super) async fn ask(
+pub(super) async fn query(
     link: &mut Link,
     sql: &str,
     limit: usize,
@@ -40,7 +39,7 @@ pub(super) async fn ask(
     Ok(rows(MessageReader::new(link, limit)).await?)
 }
 
-pub(super) async fn ask_for(
+pub(super) async fn query_for(
     link: &mut Link,
     sql: &str,
     value: &str,

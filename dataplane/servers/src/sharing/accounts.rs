@@ -20,8 +20,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// is not enough.
 #[derive(Clone, Debug)]
 pub enum ClientLogin {
+    /// A MySQL user name and its credential.
     Mysql(String, ServerLogin),
+    /// A PostgreSQL login.
     Pgsql {
+        /// The role's name.
         user: String,
         /// The stored password.
         password: String,
@@ -40,7 +43,7 @@ impl ClientLogin {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Who {
+pub(super) enum AccountKind {
     Monitor,
     Client,
 }
@@ -82,22 +85,17 @@ impl<'a> Accounts<'a> {
         used: &'a DatabaseUse,
         server: &Server,
     ) -> Self {
-        let server = ProbedServer {
-            protocol: database.key.protocol,
-            address: server.address.clone(),
-            tls: server.tls.clone(),
-        };
         Self {
             catalogs,
             database,
             used,
-            server,
+            server: ProbedServer::of(database.key.protocol, server),
             both: Default::default(),
         }
     }
 
     /// The user name of the account's last login attempt.
-    pub(super) fn user(&self, who: Who) -> &str {
+    pub(super) fn user(&self, who: AccountKind) -> &str {
         &self.both[who as usize].user
     }
 
@@ -109,14 +107,14 @@ impl<'a> Accounts<'a> {
         self.both.iter().any(|account| account.connection.is_some())
     }
 
-    pub(super) fn close(&mut self, who: Who) {
+    pub(super) fn close(&mut self, who: AccountKind) {
         self.both[who as usize].connection = None;
     }
 
     /// MySQL: reads the account's privileges. Closes the connection if they have changed, because
     /// SHOW GRANTS lists new privileges at once but only a new connection has them.
-    pub(super) async fn grants(&mut self, who: Who) -> Result<Vec<String>, Failure> {
-        let grants = self.ask(who, "SHOW GRANTS").await?.concat();
+    pub(super) async fn grants(&mut self, who: AccountKind) -> Result<Vec<String>, Failure> {
+        let grants = self.query(who, "SHOW GRANTS").await?.concat();
         let before = std::mem::replace(&mut self.both[who as usize].grants, grants.clone());
         if !before.is_empty() && before != grants {
             self.close(who);
@@ -125,7 +123,7 @@ impl<'a> Accounts<'a> {
     }
 
     /// Runs a query. Reconnects if the connection was closed while idle.
-    pub(super) async fn ask(&mut self, who: Who, sql: &str) -> Result<Rows, Failure> {
+    pub(super) async fn query(&mut self, who: AccountKind, sql: &str) -> Result<Rows, Failure> {
         let mut is_new = false;
         loop {
             let mut connection = match self.both[who as usize].connection.take() {
@@ -152,7 +150,7 @@ impl<'a> Accounts<'a> {
         }
     }
 
-    async fn connect(&mut self, who: Who) -> Result<ProbeConnection, Failure> {
+    async fn connect(&mut self, who: AccountKind) -> Result<ProbeConnection, Failure> {
         let (config, key) = (self.catalogs.worker.config(), &self.database.key);
         let side = config.side(key.protocol);
         let account = |user: &str, password: &str| ProbeAccount {
@@ -162,11 +160,13 @@ impl<'a> Accounts<'a> {
         };
         let client = self.database.state.lock().client.clone();
         let (login, proof) = match (who, &side.monitor, client) {
-            (Who::Monitor, Some(monitor), _) => (account(&monitor.user, &monitor.password), None),
-            (Who::Client, _, Some(ClientLogin::Pgsql { user, password, .. })) => {
+            (AccountKind::Monitor, Some(monitor), _) => {
+                (account(&monitor.user, &monitor.password), None)
+            }
+            (AccountKind::Client, _, Some(ClientLogin::Pgsql { user, password, .. })) => {
                 (account(&user, &password), None)
             }
-            (Who::Client, _, Some(ClientLogin::Mysql(user, proof))) => {
+            (AccountKind::Client, _, Some(ClientLogin::Mysql(user, proof))) => {
                 (account(&user, ""), Some(proof))
             }
             _ => return Err(self.both[who as usize].last_refusal()),
@@ -197,11 +197,11 @@ impl<'a> Accounts<'a> {
             Err(error) if error.fault() == Fault::Client => {
                 let text = format!("{} cannot log in: {error}", login.user);
                 known.refused = Some((
-                    (who == Who::Monitor).then(|| login.clone()),
+                    (who == AccountKind::Monitor).then(|| login.clone()),
                     Instant::now(),
                     text,
                 ));
-                if who == Who::Client {
+                if who == AccountKind::Client {
                     self.database.state.lock().client = None;
                 }
                 Err(known.last_refusal())

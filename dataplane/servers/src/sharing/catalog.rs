@@ -37,7 +37,7 @@ pub(super) struct Object {
 /// The effects of an object's code, including the routines that it calls. See [`Code`] for the
 /// fields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Traces {
+struct CodeEffects {
     keeps: bool,
     writes: bool,
     reads_settings: bool,
@@ -46,7 +46,7 @@ struct Traces {
     sets_locally: bool,
 }
 
-impl Traces {
+impl CodeEffects {
     fn of(code: &Code) -> Self {
         Self {
             keeps: code.keeps.is_some(),
@@ -85,7 +85,7 @@ pub(super) struct Schema {
 /// The stored code of a database, reduced to its effects on sessions.
 #[derive(Debug, Default)]
 pub struct Catalog {
-    routines: HashMap<Box<str>, Traces>,
+    routines: HashMap<Box<str>, CodeEffects>,
     /// The schemas whose stored code pins sessions, each with the statements that run that code.
     keeps: HashMap<Box<str>, Runs>,
     /// The statements whose implicit code may define a custom setting.
@@ -145,25 +145,25 @@ impl Catalog {
         objects: &[Object],
         schemas: BTreeMap<Box<str>, Schema>,
     ) -> Self {
-        let mut graph = Graph::new(objects);
+        let mut graph = CallGraph::new(objects);
         let mut catalog = Self {
             is_read: true,
             schemas,
             ..Self::default()
         };
         graph.spread((0..objects.len()).collect());
-        graph.keep_readers_of_numbers(protocol);
+        graph.pin_readers_of_ids(protocol);
         catalog.note_objects(&graph);
         // A view or routine that uses a schema inherits the pins of that schema's objects.
-        while graph.keep_those_that_reach(&catalog.keeps) {
+        while graph.pin_users_of_schemas(&catalog.keeps) {
             catalog.note_objects(&graph);
         }
         catalog
     }
 
-    fn note_objects(&mut self, graph: &Graph<'_>) {
-        for ((object, &traces), reason) in
-            graph.objects.iter().zip(&graph.traces).zip(&graph.reasons)
+    fn note_objects(&mut self, graph: &CallGraph<'_>) {
+        for ((object, &effects), reason) in
+            graph.objects.iter().zip(&graph.effects).zip(&graph.reasons)
         {
             let schema = self.schemas.entry(object.schema.clone()).or_default();
             let told = reason
@@ -171,10 +171,10 @@ impl Catalog {
                 .map(|reason| format!("{}: {reason}", object.label));
             if let Some(key) = &object.key {
                 let known = self.routines.entry(key.clone()).or_default();
-                *known = known.with(traces);
+                *known = known.with(effects);
                 schema.routines.extend(told.clone());
             }
-            if object.is_immutable && traces.reads_settings {
+            if object.is_immutable && effects.reads_settings {
                 self.freezes_settings = true;
                 schema.objects.insert(format!(
                     "{}: is IMMUTABLE and reads a setting",
@@ -182,12 +182,12 @@ impl Catalog {
                 ));
             }
             let Some(runs) = object.runs else { continue };
-            self.reads_numbers |= traces.reads_numbers;
+            self.reads_numbers |= effects.reads_numbers;
             self.names_settings = self
                 .names_settings
-                .max(traces.names_settings.then_some(runs));
-            self.sets_locally = self.sets_locally.max(traces.sets_locally.then_some(runs));
-            if traces.keeps {
+                .max(effects.names_settings.then_some(runs));
+            self.sets_locally = self.sets_locally.max(effects.sets_locally.then_some(runs));
+            if effects.keeps {
                 let known = self.keeps.entry(object.schema.clone()).or_insert(runs);
                 *known = runs.max(*known);
                 schema.objects.extend(told);
@@ -231,7 +231,7 @@ impl Catalog {
 
     /// Whether this catalog finds state that connections shared under `older` may already hold.
     pub(super) fn is_stricter_than(&self, older: &Self) -> bool {
-        let is_worse = |key: &str, now: &Traces| {
+        let is_worse = |key: &str, now: &CodeEffects| {
             older.routines.get(key).is_some_and(|before| {
                 now.keeps && !before.keeps || now.names_settings && !before.names_settings
             })
@@ -243,6 +243,7 @@ impl Catalog {
             || self.routines.iter().any(|(key, now)| is_worse(key, now))
     }
 
+    /// Whether the catalog was read from a server, and so knows all callable routines.
     pub fn is_read(&self) -> bool {
         self.is_read
     }
@@ -273,10 +274,10 @@ impl Catalog {
         facts: &StatementFacts,
         is_absent: impl Fn(&str) -> bool,
     ) -> Judgement {
-        let unproved = Traces {
+        let unproved = CodeEffects {
             keeps: true,
             writes: true,
-            ..Traces::default()
+            ..CodeEffects::default()
         };
         // An earlier statement in the same text may define the routine or change the schema.
         let is_plain = matches!(
@@ -296,21 +297,25 @@ impl Catalog {
                         || name.contains('.')
                         || name.starts_with("service_get_"));
             match self.routines.get(&key) {
-                Some(traces) => *traces,
-                None if self.is_read && !must_exist && is_absent(&key) => Traces::default(),
+                Some(effects) => *effects,
+                None if self.is_read && !must_exist && is_absent(&key) => CodeEffects::default(),
                 None => unproved,
             }
         };
-        let first = if is_sure { Traces::default() } else { unproved };
-        let traces = facts
+        let first = if is_sure {
+            CodeEffects::default()
+        } else {
+            unproved
+        };
+        let effects = facts
             .calls
             .iter()
             .fold(first, |all, name| all.with(of_name(name)));
         Judgement {
-            pin: traces.keeps.then_some(pins::ROUTINE),
-            calls_write: traces.keeps || traces.writes || traces.reads_numbers,
-            names_settings: traces.names_settings,
-            sets_locally: traces.sets_locally,
+            pin: effects.keeps.then_some(pins::ROUTINE),
+            calls_write: effects.keeps || effects.writes || effects.reads_numbers,
+            names_settings: effects.names_settings,
+            sets_locally: effects.sets_locally,
         }
     }
 
@@ -392,15 +397,15 @@ fn runs_in(facts: &StatementFacts) -> Runs {
 }
 
 /// The call graph of the objects. `effects` and `reasons` are indexed like `objects`.
-struct Graph<'o> {
+struct CallGraph<'o> {
     objects: &'o [Object],
     callers: HashMap<&'o str, Vec<usize>>,
-    traces: Vec<Traces>,
+    effects: Vec<CodeEffects>,
     /// Why each object pins a session, if the reason is useful to the operator.
     reasons: Vec<Option<String>>,
 }
 
-impl<'o> Graph<'o> {
+impl<'o> CallGraph<'o> {
     fn new(objects: &'o [Object]) -> Self {
         let mut callers: HashMap<&str, Vec<usize>> = HashMap::new();
         for (index, object) in objects.iter().enumerate() {
@@ -411,9 +416,9 @@ impl<'o> Graph<'o> {
         Self {
             objects,
             callers,
-            traces: objects
+            effects: objects
                 .iter()
-                .map(|object| Traces::of(&object.code))
+                .map(|object| CodeEffects::of(&object.code))
                 .collect(),
             reasons: objects
                 .iter()
@@ -428,12 +433,12 @@ impl<'o> Graph<'o> {
             let object = &self.objects[called];
             let callers = object.key.as_deref().and_then(|key| self.callers.get(key));
             for &caller in callers.into_iter().flatten() {
-                let before = self.traces[caller];
-                self.traces[caller] = before.with(self.traces[called]);
-                if self.traces[caller].keeps && !before.keeps && self.reasons[called].is_some() {
+                let before = self.effects[caller];
+                self.effects[caller] = before.with(self.effects[called]);
+                if self.effects[caller].keeps && !before.keeps && self.reasons[called].is_some() {
                     self.reasons[caller] = Some(format!("calls {}", object.label));
                 }
-                if self.traces[caller] != before {
+                if self.effects[caller] != before {
                     changed.push(caller);
                 }
             }
@@ -445,13 +450,13 @@ impl<'o> Graph<'o> {
     ///
     /// A PostgreSQL trigger that writes is exempt: it reads an id that it generated itself, and is
     /// never shown another client's.
-    fn keep_readers_of_numbers(&mut self, protocol: Protocol) {
+    fn pin_readers_of_ids(&mut self, protocol: Protocol) {
         for (index, object) in self.objects.iter().enumerate() {
-            let traces = &mut self.traces[index];
+            let effects = &mut self.effects[index];
             let is_own =
-                protocol == Protocol::Pgsql && object.runs < Some(Runs::Always) && traces.writes;
-            if object.runs.is_some() && traces.reads_numbers && !is_own && !traces.keeps {
-                traces.keeps = true;
+                protocol == Protocol::Pgsql && object.runs < Some(Runs::Always) && effects.writes;
+            if object.runs.is_some() && effects.reads_numbers && !is_own && !effects.keeps {
+                effects.keeps = true;
                 self.reasons[index] = Some("reads the session's last generated id".into());
             }
         }
@@ -459,19 +464,19 @@ impl<'o> Graph<'o> {
 
     /// Makes objects pin that run the code of a schema in `keeps`. Returns whether any object
     /// changed.
-    fn keep_those_that_reach(&mut self, keeps: &HashMap<Box<str>, Runs>) -> bool {
+    fn pin_users_of_schemas(&mut self, keeps: &HashMap<Box<str>, Runs>) -> bool {
         let mut changed = Vec::new();
         for (index, object) in self.objects.iter().enumerate() {
-            let traces = &mut self.traces[index];
-            let needed = if traces.writes {
+            let effects = &mut self.effects[index];
+            let needed = if effects.writes {
                 Runs::OnWrite
             } else {
                 Runs::Always
             };
             let mut schemas = std::iter::once(&object.schema).chain(&object.code.qualifiers);
             let reached = schemas.find(|schema| keeps.get(*schema) >= Some(&needed));
-            if let Some(schema) = reached.filter(|_| !traces.keeps) {
-                traces.keeps = true;
+            if let Some(schema) = reached.filter(|_| !effects.keeps) {
+                effects.keeps = true;
                 self.reasons[index] =
                     (*schema != object.schema).then(|| format!("uses schema {schema}"));
                 changed.push(index);

@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::accounts::{Accounts, Failure, Rows, Who};
+use super::accounts::{AccountKind, Accounts, Failure, Rows};
 use super::grants::Grants;
 
 /// The server's counters of statements that change code, which include replicated statements. Only
@@ -24,11 +24,11 @@ const RUNNING: &str = "SELECT ID, CRC32(INFO) FROM information_schema.PROCESSLIS
 
 /// The longest time between two reads. For an account that cannot see the process list, DDL is also
 /// assumed to run this long.
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const MAX_READ_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state of change detection between two polls.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct ChangeDetector {
     counters: Option<Rows>,
     unfinished: Unfinished,
     /// When the catalog was last read; `None` if a read is due.
@@ -45,12 +45,15 @@ enum Unfinished {
     Unseen(Instant),
 }
 
-impl Changes {
+impl ChangeDetector {
     /// Polls the server's counters and, if needed, its running statements.
-    pub(super) async fn look(&mut self, accounts: &mut Accounts<'_>) -> Result<(), Failure> {
-        let (who, counters) = match accounts.ask(Who::Monitor, COUNTERS).await {
-            Err(Failure::Refused(_)) => (Who::Client, accounts.ask(Who::Client, COUNTERS).await?),
-            counters => (Who::Monitor, counters?),
+    pub(super) async fn poll(&mut self, accounts: &mut Accounts<'_>) -> Result<(), Failure> {
+        let (who, counters) = match accounts.query(AccountKind::Monitor, COUNTERS).await {
+            Err(Failure::Refused(_)) => (
+                AccountKind::Client,
+                accounts.query(AccountKind::Client, COUNTERS).await?,
+            ),
+            counters => (AccountKind::Monitor, counters?),
         };
         let needs_list = if self.counters.as_ref() == Some(&counters) {
             matches!(self.unfinished, Unfinished::Listed(_))
@@ -84,14 +87,14 @@ impl Changes {
                 (Unfinished::of(listed), has_ended)
             }
             (Unfinished::Listed(_), None) => (Unfinished::Unseen(now), true),
-            (Unfinished::Unseen(since), _) if now - since < LONGEST_PAUSE => {
+            (Unfinished::Unseen(since), _) if now - since < MAX_READ_INTERVAL => {
                 (Unfinished::Unseen(since), true)
             }
             (Unfinished::Unseen(_) | Unfinished::None, _) => (Unfinished::None, false),
         };
         self.unfinished = unfinished;
         self.read
-            .take_if(|read| is_due || now - *read >= LONGEST_PAUSE);
+            .take_if(|read| is_due || now - *read >= MAX_READ_INTERVAL);
     }
 
     /// Whether the catalog must be read. Stays true until a read succeeds.
@@ -119,8 +122,8 @@ impl Unfinished {
 }
 
 /// The running statements, sorted; `None` if the server refuses to list them.
-async fn running(accounts: &mut Accounts<'_>, who: Who) -> Result<Option<Rows>, Failure> {
-    match accounts.ask(who, RUNNING).await {
+async fn running(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<Option<Rows>, Failure> {
+    match accounts.query(who, RUNNING).await {
         Err(Failure::Refused(_)) => Ok(None),
         rows => {
             let mut rows = rows?;
@@ -137,7 +140,7 @@ mod tests {
     /// Each step: seconds since the start, the counter, the running statements (one letter each),
     /// and whether the catalog is read.
     fn play(steps: &[(u64, u32, Option<&str>, bool)]) {
-        let (mut changes, start) = (Changes::default(), Instant::now());
+        let (mut changes, start) = (ChangeDetector::default(), Instant::now());
         for step @ (seconds, counter, running, is_due) in steps {
             let now = start + Duration::from_secs(*seconds);
             let running = running.map(|all| all.chars().map(|one| vec![one.into()]).collect());

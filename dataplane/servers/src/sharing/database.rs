@@ -17,7 +17,7 @@ use super::catalog::{Catalog, Schema};
 use crate::hashing::Hashing;
 
 /// The longest that statements wait for a catalog reader. After that they use the last catalog.
-const PATIENCE: Duration = Duration::from_secs(3);
+const MAX_WAIT: Duration = Duration::from_secs(3);
 /// The most databases that have a catalog reader at the same time.
 pub(super) const MAX_READERS: usize = 1024;
 /// The most databases whose last catalog is kept.
@@ -26,6 +26,7 @@ const MAX_DATABASES: usize = 4 * MAX_READERS;
 /// Identifies a catalog.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Key {
+    /// The servers' protocol.
     pub protocol: Protocol,
     /// The writer hostgroup.
     pub hostgroup: HostgroupId,
@@ -93,10 +94,10 @@ impl State {
 
 impl Database {
     /// Requests a fresh catalog. Statements wait for an attempt that begins after this call.
-    pub(super) fn ask(&self, state: &mut State) {
+    pub(super) fn request_read(&self, state: &mut State) {
         // Further requests do not extend the wait, so a hanging reader delays statements only once.
         if state.wanted == state.done {
-            state.waits_until = Some(Instant::now() + PATIENCE);
+            state.waits_until = Some(Instant::now() + MAX_WAIT);
         }
         state.wanted += 1;
         self.epoch.fetch_add(1, Ordering::Release);
@@ -205,7 +206,7 @@ impl Databases {
         {
             let mut state = database.state.lock();
             if state.has_reader {
-                database.ask(&mut state);
+                database.request_read(&mut state);
             }
         }
     }

@@ -27,8 +27,7 @@ mod view;
 
 use std::time::Duration;
 
-use quorumsql_config::ProtocolConfig;
-use quorumsql_types::HostgroupId;
+use quorumsql_config::{HostgroupId, ProtocolConfig};
 use quorumsql_wire::sql::StatementClass;
 
 pub use accounts::ClientLogin;

@@ -11,50 +11,50 @@ use std::time::Instant;
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Code, is_mysql_builtin, read_mysql_code};
 
-use super::accounts::{Accounts, Failure, Rows, Who};
+use super::accounts::{AccountKind, Accounts, Failure, Rows};
 use super::catalog::{Catalog, Object, Runs, Schema, routine_key};
 use super::grants::Grants;
-use super::reader::{Answer, Memory, judge_elsewhere};
+use super::reader::{PollState, ReadResult, judge_off_worker};
 
-const NOT_OWN: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
+const NOT_SYSTEM: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
 
 /// The catalog queries. Each row has: kind, schema, name, definition, `sql_mode`.
 fn queries() -> [String; 6] {
     [
         format!(
-            "SELECT 'schema', SCHEMA_NAME, '', '', '' FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_OWN}"
+            "SELECT 'schema', SCHEMA_NAME, '', '', '' FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_SYSTEM}"
         ),
         format!(
-            "SELECT 'trigger', TRIGGER_SCHEMA, TRIGGER_NAME, ACTION_STATEMENT, SQL_MODE FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA {NOT_OWN}"
+            "SELECT 'trigger', TRIGGER_SCHEMA, TRIGGER_NAME, ACTION_STATEMENT, SQL_MODE FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA {NOT_SYSTEM}"
         ),
         format!(
-            "SELECT 'view', TABLE_SCHEMA, TABLE_NAME, VIEW_DEFINITION, '' FROM information_schema.VIEWS WHERE TABLE_SCHEMA {NOT_OWN}"
+            "SELECT 'view', TABLE_SCHEMA, TABLE_NAME, VIEW_DEFINITION, '' FROM information_schema.VIEWS WHERE TABLE_SCHEMA {NOT_SYSTEM}"
         ),
         format!(
             "SELECT LOWER(ROUTINE_TYPE), ROUTINE_SCHEMA, ROUTINE_NAME, IF(ROUTINE_BODY = 'SQL', ROUTINE_DEFINITION, NULL), SQL_MODE \
-             FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA {NOT_OWN}"
+             FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA {NOT_SYSTEM}"
         ),
         format!(
             "SELECT CONCAT('parameter of ', LOWER(ROUTINE_TYPE)), SPECIFIC_SCHEMA, SPECIFIC_NAME, PARAMETER_NAME, '' \
-             FROM information_schema.PARAMETERS WHERE SPECIFIC_SCHEMA {NOT_OWN}"
+             FROM information_schema.PARAMETERS WHERE SPECIFIC_SCHEMA {NOT_SYSTEM}"
         ),
         // MySQL allows no session state in a default, and skips the comment.
         format!(
             "SELECT 'default of', TABLE_SCHEMA, CONCAT(TABLE_NAME, '.', COLUMN_NAME), COLUMN_DEFAULT, '' FROM information_schema.COLUMNS \
-             WHERE (0 /*M! OR 1 */) AND TABLE_SCHEMA {NOT_OWN} AND COLUMN_DEFAULT REGEXP '@|(nextval|lastval|setval|connection_id|last_insert_id)[(]'"
+             WHERE (0 /*M! OR 1 */) AND TABLE_SCHEMA {NOT_SYSTEM} AND COLUMN_DEFAULT REGEXP '@|(nextval|lastval|setval|connection_id|last_insert_id)[(]'"
         ),
     ]
 }
 
 /// The privileges of one account, and the catalog rows that it sees.
 #[derive(Hash)]
-struct Sight {
+struct AccountView {
     user: String,
     grants: Vec<String>,
     rows: Rows,
 }
 
-impl Sight {
+impl AccountView {
     fn grants(&self) -> Grants {
         Grants::parse(self.grants.iter().map(String::as_str))
     }
@@ -72,54 +72,54 @@ impl Sight {
 /// (`is_asked`).
 pub(super) async fn read(
     accounts: &mut Accounts<'_>,
-    memory: &mut Memory,
+    poll_state: &mut PollState,
     is_asked: bool,
-) -> Result<Answer, Failure> {
-    memory.changes.look(accounts).await?;
+) -> Result<ReadResult, Failure> {
+    poll_state.changes.poll(accounts).await?;
     if is_asked {
-        memory.changes.require_read();
+        poll_state.changes.require_read();
     }
-    if !memory.changes.is_due() {
-        return Ok(Answer::default());
+    if !poll_state.changes.is_due() {
+        return Ok(ReadResult::default());
     }
-    let mut sights = Vec::new();
-    for who in [Who::Monitor, Who::Client] {
-        match see(accounts, who).await {
+    let mut views = Vec::new();
+    for who in [AccountKind::Monitor, AccountKind::Client] {
+        match read_as(accounts, who).await {
             // Ignore a client's refusal only before the first catalog. Later, that would drop the
             // objects that only the client's account sees.
             Err(Failure::Refused(_))
-                if who == Who::Monitor || !sights.is_empty() && !accounts.has_catalog() => {}
-            sight => sights.push((who, sight?)),
+                if who == AccountKind::Monitor || !views.is_empty() && !accounts.has_catalog() => {}
+            view => views.push((who, view?)),
         }
-        if sights
+        if views
             .iter()
-            .any(|(who, sight)| *who == Who::Monitor && sight.is_complete())
+            .any(|(who, view)| *who == AccountKind::Monitor && view.is_complete())
         {
             break;
         }
     }
     // The monitor's connection is enough to detect changes.
-    if sights[0].0 == Who::Monitor {
-        accounts.close(Who::Client);
+    if views[0].0 == AccountKind::Monitor {
+        accounts.close(AccountKind::Client);
     }
     let mut hasher = DefaultHasher::new();
-    sights.iter().for_each(|(_, sight)| sight.hash(&mut hasher));
-    let mut answer = Answer::default();
-    if hasher.finish() != memory.hash {
-        answer.catalog = Some(judge_elsewhere(accounts.catalogs, move || catalog(&sights)).await?);
+    views.iter().for_each(|(_, view)| view.hash(&mut hasher));
+    let mut answer = ReadResult::default();
+    if hasher.finish() != poll_state.hash {
+        answer.catalog = Some(judge_off_worker(accounts.catalogs, move || catalog(&views)).await?);
     }
-    memory.hash = hasher.finish();
-    memory.changes.note_read(Instant::now());
+    poll_state.hash = hasher.finish();
+    poll_state.changes.note_read(Instant::now());
     Ok(answer)
 }
 
-async fn see(accounts: &mut Accounts<'_>, who: Who) -> Result<Sight, Failure> {
+async fn read_as(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<AccountView, Failure> {
     let grants = accounts.grants(who).await?;
     let mut rows = Vec::new();
     for sql in queries() {
-        rows.append(&mut accounts.ask(who, &sql).await?);
+        rows.append(&mut accounts.query(who, &sql).await?);
     }
-    Ok(Sight {
+    Ok(AccountView {
         user: accounts.user(who).into(),
         grants,
         rows,
@@ -138,9 +138,9 @@ struct Definition<'r> {
 /// Definitions by kind, schema and name.
 type Definitions<'r> = HashMap<(&'r str, &'r str, &'r str), Definition<'r>>;
 
-fn definitions<'r>(sights: &'r [(Who, Sight)]) -> Definitions<'r> {
+fn definitions<'r>(views: &'r [(AccountKind, AccountView)]) -> Definitions<'r> {
     let mut all = Definitions::new();
-    for row in sights.iter().flat_map(|(_, sight)| &sight.rows) {
+    for row in views.iter().flat_map(|(_, view)| &view.rows) {
         let [kind, schema, name, text, sql_mode] = &row[..] else {
             continue;
         };
@@ -157,13 +157,13 @@ fn definitions<'r>(sights: &'r [(Who, Sight)]) -> Definitions<'r> {
     all
 }
 
-fn catalog(sights: &[(Who, Sight)]) -> Catalog {
-    let grants: Vec<_> = sights.iter().map(|(_, sight)| sight.grants()).collect();
+fn catalog(views: &[(AccountKind, AccountView)]) -> Catalog {
+    let grants: Vec<_> = views.iter().map(|(_, view)| view.grants()).collect();
     let allow = |privilege: &str, schema: Option<&str>| {
         grants.iter().any(|grants| grants.allow(privilege, schema))
     };
     let (mut schemas, mut objects) = (BTreeMap::<Box<str>, Schema>::new(), Vec::new());
-    for ((kind, name, own), definition) in definitions(sights) {
+    for ((kind, name, own), definition) in definitions(views) {
         let schema = schemas.entry(name.to_lowercase().into()).or_default();
         name.clone_into(&mut schema.name);
         let is_hidden = matches!(kind, "trigger" | "view") && definition.text.is_empty();
@@ -171,7 +171,7 @@ fn catalog(sights: &[(Who, Sight)]) -> Catalog {
             schema.problem = Some(format!(
                 "no account sees its triggers and views: GRANT TRIGGER, SHOW VIEW, SELECT ON `{}`.* TO {}",
                 name.replace('`', "``"),
-                sights[0].1.user
+                views[0].1.user
             ));
         } else if kind != "schema" {
             objects.push(object((kind, name, own), &definition));
@@ -198,10 +198,10 @@ fn catalog(sights: &[(Who, Sight)]) -> Catalog {
         }
     }
     let mut catalog = Catalog::new(Protocol::Mysql, &objects, schemas);
-    catalog.is_for_everybody = sights[0].0 == Who::Monitor && sights[0].1.is_complete();
-    catalog.account = sights
+    catalog.is_for_everybody = views[0].0 == AccountKind::Monitor && views[0].1.is_complete();
+    catalog.account = views
         .iter()
-        .map(|(_, sight)| &*sight.user)
+        .map(|(_, view)| &*view.user)
         .collect::<Vec<_>>()
         .join(", ");
     catalog

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Code, is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
 
-use super::accounts::{Accounts, Failure, Rows, Who};
+use super::accounts::{AccountKind, Accounts, Failure, Rows};
 use super::catalog::{Catalog, Object, Runs, Schema};
-use super::reader::{Answer, Memory, judge_elsewhere};
+use super::reader::{PollState, ReadResult, judge_off_worker};
 
 /// The catalog tables that hold code. 16384 is the first OID of user objects.
 const TABLES: [&str; 12] = [
@@ -49,41 +49,41 @@ const LIBRARIES: &str = "_int,address_standardizer,adminpack,amcheck,autoinc,blo
 /// Reads the catalog as the monitor or, if the server refuses that, as a client.
 pub(super) async fn read(
     accounts: &mut Accounts<'_>,
-    memory: &mut Memory,
-) -> Result<Answer, Failure> {
-    let (mut answer, mut refusals) = (Answer::default(), Vec::new());
-    for who in [Who::Monitor, Who::Client] {
-        match read_as(accounts, who, memory, &mut answer).await {
+    poll_state: &mut PollState,
+) -> Result<ReadResult, Failure> {
+    let (mut answer, mut refusals) = (ReadResult::default(), Vec::new());
+    for who in [AccountKind::Monitor, AccountKind::Client] {
+        match read_as(accounts, who, poll_state, &mut answer).await {
             Err(Failure::Refused(text)) => refusals.extend((!text.is_empty()).then_some(text)),
             Err(unreachable) => return Err(unreachable),
             Ok(()) => {
-                if who == Who::Monitor {
-                    accounts.close(Who::Client);
+                if who == AccountKind::Monitor {
+                    accounts.close(AccountKind::Client);
                 }
                 return Ok(answer);
             }
         }
     }
-    memory.fingerprint.clear();
-    let monitor = Some(accounts.user(Who::Monitor)).filter(|name| !name.is_empty());
+    poll_state.fingerprint.clear();
+    let monitor = Some(accounts.user(AccountKind::Monitor)).filter(|name| !name.is_empty());
     answer.refusal = Some(format!(
         "{}. The account needs CONNECT on the database, and: GRANT SELECT ON {} TO {}",
         refusals.join("; "),
         TABLES
             .map(|table| table.split(' ').next().unwrap_or(table))
             .join(", "),
-        monitor.unwrap_or(accounts.user(Who::Client)),
+        monitor.unwrap_or(accounts.user(AccountKind::Client)),
     ));
     Ok(answer)
 }
 
 async fn read_as(
     accounts: &mut Accounts<'_>,
-    who: Who,
-    memory: &mut Memory,
-    answer: &mut Answer,
+    who: AccountKind,
+    poll_state: &mut PollState,
+    answer: &mut ReadResult,
 ) -> Result<(), Failure> {
-    match accounts.ask(who, ACCOUNTS).await {
+    match accounts.query(who, ACCOUNTS).await {
         Ok(rows) => answer.accounts = Some(rows.concat().concat()),
         Err(Failure::Refused(_)) if accounts.is_connected() => {}
         Err(failure) => return Err(failure),
@@ -92,18 +92,18 @@ async fn read_as(
     let sums = TABLES
         .map(|rows| format!("(SELECT concat(count(*), ' ', sum(xmin::text::bigint)) FROM {rows})"));
     let fingerprint = accounts
-        .ask(who, &format!("SELECT {}", sums.join(", ")))
+        .query(who, &format!("SELECT {}", sums.join(", ")))
         .await?
         .concat()
         .join(",");
-    if fingerprint != memory.fingerprint {
+    if fingerprint != poll_state.fingerprint {
         let (rows, account) = (
-            accounts.ask(who, OBJECTS).await?,
+            accounts.query(who, OBJECTS).await?,
             accounts.user(who).to_owned(),
         );
         answer.catalog =
-            Some(judge_elsewhere(accounts.catalogs, move || catalog(&rows, account)).await?);
-        memory.fingerprint = fingerprint;
+            Some(judge_off_worker(accounts.catalogs, move || catalog(&rows, account)).await?);
+        poll_state.fingerprint = fingerprint;
     }
     Ok(())
 }

@@ -9,24 +9,23 @@ use std::time::{Duration, Instant};
 use quorumsql_config::{Protocol, Server, ServerStatus};
 use quorumsql_io::driver;
 
-use super::Catalogs;
 use super::accounts::{Accounts, Failure};
 use super::catalog::Catalog;
-use super::changes::Changes;
+use super::changes::ChangeDetector;
 use super::database::{Database, Key, MAX_READERS, State};
-use super::{mysql, pgsql};
+use super::{Catalogs, mysql, pgsql};
 use crate::pool::DatabaseUse;
 
 /// Ticks between two polls (two seconds).
-const PAUSE: u64 = 20;
+const POLL_TICKS: u64 = 20;
 /// A reader ends after this time without a statement.
-const UNUSED: Duration = Duration::from_secs(60);
+const IDLE_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit of one read attempt.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(300);
 
 /// The result of a read attempt.
 #[derive(Default)]
-pub(super) struct Answer {
+pub(super) struct ReadResult {
     /// `None` if the catalog is unchanged.
     pub(super) catalog: Option<Catalog>,
     /// See [`State::accounts`].
@@ -37,12 +36,12 @@ pub(super) struct Answer {
 
 /// The state that lets a reader see cheaply that nothing has changed on its server.
 #[derive(Default)]
-pub(super) struct Memory {
+pub(super) struct PollState {
     /// PostgreSQL: the row counts and xmin sums of the catalog tables.
     pub(super) fingerprint: String,
     /// MySQL: a hash of the last full read.
     pub(super) hash: u64,
-    pub(super) changes: Changes,
+    pub(super) changes: ChangeDetector,
 }
 
 /// Starts the reader of `database` on this worker. Statements wait for its first result.
@@ -71,7 +70,7 @@ pub(super) fn start(
         return;
     };
     (state.has_reader, state.done) = (true, state.wanted);
-    database.ask(state);
+    database.request_read(state);
     let (catalogs, database) = (Rc::clone(catalogs), Arc::clone(database));
     driver::spawn(async move {
         Box::pin(read_while_needed(&catalogs, &database, &used)).await;
@@ -91,7 +90,7 @@ fn is_drained(catalogs: &Catalogs, used: &DatabaseUse) -> bool {
 }
 
 async fn read_while_needed(catalogs: &Catalogs, database: &Arc<Database>, used: &DatabaseUse) {
-    let mut reading: Option<(Accounts<'_>, Memory)> = None;
+    let mut reading: Option<(Accounts<'_>, PollState)> = None;
     loop {
         let (wanted, is_asked) = {
             let state = database.state.lock();
@@ -103,13 +102,13 @@ async fn read_while_needed(catalogs: &Catalogs, database: &Arc<Database>, used: 
                 reading.take_if(|(accounts, _)| {
                     accounts.server.address != server.address || accounts.server.tls != server.tls
                 });
-                let (accounts, memory) = reading.get_or_insert_with(|| {
+                let (accounts, poll_state) = reading.get_or_insert_with(|| {
                     (
                         Accounts::new(catalogs, database, used, &server),
-                        Memory::default(),
+                        PollState::default(),
                     )
                 });
-                attempt(&database.key, accounts, memory, is_asked).await
+                attempt(&database.key, accounts, poll_state, is_asked).await
             }
             None => Err(Failure::Unreachable(
                 "no server of the hostgroup is ONLINE".into(),
@@ -119,7 +118,8 @@ async fn read_while_needed(catalogs: &Catalogs, database: &Arc<Database>, used: 
         let is_connected = reading
             .as_ref()
             .is_some_and(|(accounts, _)| accounts.is_connected());
-        let is_needed = |last: Instant| last.elapsed() < UNUSED && (is_connected || last > began);
+        let is_needed =
+            |last: Instant| last.elapsed() < IDLE_LIMIT && (is_connected || last > began);
         if !pause(catalogs, database, used, is_needed).await {
             return;
         }
@@ -134,7 +134,7 @@ async fn pause(
     used: &DatabaseUse,
     is_needed: impl Fn(Instant) -> bool,
 ) -> bool {
-    let until = catalogs.worker.ticker().now() + PAUSE;
+    let until = catalogs.worker.ticker().now() + POLL_TICKS;
     loop {
         {
             let mut state = database.state.lock();
@@ -191,9 +191,9 @@ fn server_of(catalogs: &Catalogs, key: &Key) -> Option<Arc<Server>> {
 async fn attempt(
     key: &Key,
     accounts: &mut Accounts<'_>,
-    memory: &mut Memory,
+    poll_state: &mut PollState,
     is_asked: bool,
-) -> Result<Answer, Failure> {
+) -> Result<ReadResult, Failure> {
     let (catalogs, address, began) = (
         accounts.catalogs,
         accounts.server.address.clone(),
@@ -208,8 +208,8 @@ async fn attempt(
     };
     let answer = async {
         match key.protocol {
-            Protocol::Mysql => mysql::read(accounts, memory, is_asked).await,
-            Protocol::Pgsql => pgsql::read(accounts, memory).await,
+            Protocol::Mysql => mysql::read(accounts, poll_state, is_asked).await,
+            Protocol::Pgsql => pgsql::read(accounts, poll_state).await,
         }
     };
     tokio::select! {
@@ -224,7 +224,7 @@ fn publish(
     catalogs: &Catalogs,
     database: &Arc<Database>,
     wanted: u64,
-    outcome: Result<Answer, Failure>,
+    outcome: Result<ReadResult, Failure>,
 ) {
     let renew = || {
         catalogs
@@ -235,16 +235,16 @@ fn publish(
             + 1
     };
     let answer = outcome.or_else(|failure| match failure {
-        Failure::Refused(text) => Ok(Answer {
+        Failure::Refused(text) => Ok(ReadResult {
             refusal: Some(text),
-            ..Answer::default()
+            ..ReadResult::default()
         }),
         Failure::Unreachable(text) => Err(text),
     });
     let mut state = database.state.lock();
     match answer {
         Err(text) => state.problem = Some(text),
-        Ok(Answer {
+        Ok(ReadResult {
             catalog,
             accounts,
             refusal,
@@ -311,7 +311,7 @@ fn log_verdicts(key: &Key, before: &Catalog, now: &Catalog) {
 }
 
 /// Runs `judge` on another thread, because a large catalog would hold up this worker's clients.
-pub(super) async fn judge_elsewhere(
+pub(super) async fn judge_off_worker(
     catalogs: &Catalogs,
     judge: impl FnOnce() -> Catalog + Send + 'static,
 ) -> Result<Catalog, Failure> {

@@ -12,10 +12,9 @@ use std::time::Instant;
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_wire::sql::StatementFacts;
 
-use super::Databases;
 use super::accounts::ClientLogin;
 use super::catalog::{Catalog, Judgement, routine_key};
-use super::database::{Database, Key};
+use super::database::{Database, Databases, Key};
 use super::reader;
 use crate::pool::WorkerResources;
 
@@ -25,6 +24,7 @@ const LIMIT: usize = 4096;
 /// A session's handle to the catalog of its database.
 #[derive(Default)]
 pub struct Lookup {
+    /// The user's `sharing` attribute.
     pub mode: UserSharing,
     last: RefCell<Option<Rc<View>>>,
 }
@@ -49,6 +49,7 @@ impl Catalogs {
     }
 }
 
+/// One worker's cached reference to a database's catalog.
 pub struct View {
     key: Key,
     database: RefCell<Arc<Database>>,
@@ -67,6 +68,7 @@ impl std::fmt::Debug for View {
 }
 
 impl Lookup {
+    /// A handle for a session whose user has this `sharing` attribute.
     pub fn new(mode: UserSharing) -> Self {
         Self {
             mode,
@@ -171,11 +173,11 @@ impl View {
             state.client.get_or_insert(client);
         }
         self.database.replace(database);
-        self.take_over(catalogs)
+        self.adopt_catalog(catalogs)
     }
 
     /// Adopts the newest catalog. Returns `false` if statements must wait for a newer one.
-    fn take_over(&self, catalogs: &Catalogs) -> bool {
+    fn adopt_catalog(&self, catalogs: &Catalogs) -> bool {
         let database = self.database.borrow();
         let mut state = database.state.lock();
         self.catalog.replace(Arc::clone(&state.catalog));
@@ -207,7 +209,7 @@ impl View {
                 .guard(limit, pin!(attempts.changed()))
                 .await;
         }
-        self.take_over(catalogs);
+        self.adopt_catalog(catalogs);
     }
 
     /// Requests a new read if the catalog lacks a routine that the statement calls, because the
@@ -226,7 +228,7 @@ impl View {
         if must_ask {
             let mut state = database.state.lock();
             // If there is no reader, the next check starts one.
-            database.ask(&mut state);
+            database.request_read(&mut state);
         }
     }
 

@@ -48,13 +48,13 @@ impl Backend {
     /// Sends a command and reads its whole response.
     pub async fn call(
         &mut self,
-        question: ResponseKind,
+        kind: ResponseKind,
         payload: &[u8],
     ) -> Result<Outcome, BrokenBackend> {
-        self.ask(&[payload]).await?;
+        self.send_commands(&[payload]).await?;
         let mut unread = Vec::new();
-        let (outcome, _) = self.read_answer(question, &mut unread).await?;
-        nothing_behind(&unread)?;
+        let (outcome, _) = self.read_response(kind, &mut unread).await?;
+        expect_end(&unread)?;
         Ok(outcome)
     }
 
@@ -64,20 +64,24 @@ impl Backend {
         &mut self,
         payloads: &[Vec<u8>],
     ) -> Result<Vec<Outcome>, BrokenBackend> {
-        self.ask(&payloads.iter().map(Vec::as_slice).collect::<Vec<_>>())
+        self.send_commands(&payloads.iter().map(Vec::as_slice).collect::<Vec<_>>())
             .await?;
         let mut unread = Vec::new();
         let mut outcomes = Vec::with_capacity(payloads.len());
         for _ in payloads {
-            outcomes.push(self.read_answer(ResponseKind::Simple, &mut unread).await?.0);
+            outcomes.push(
+                self.read_response(ResponseKind::Simple, &mut unread)
+                    .await?
+                    .0,
+            );
         }
-        nothing_behind(&unread)?;
+        expect_end(&unread)?;
         Ok(outcomes)
     }
 
     /// Sends commands and counts their responses as due, so that the connection is not reused if
     /// the caller stops waiting for them.
-    async fn ask(&mut self, payloads: &[&[u8]]) -> Result<(), BrokenBackend> {
+    async fn send_commands(&mut self, payloads: &[&[u8]]) -> Result<(), BrokenBackend> {
         let mut bytes = Vec::new();
         for payload in payloads {
             self.count(payload);
@@ -93,13 +97,13 @@ impl Backend {
 
     /// Reads one response, and also returns the payloads of its packets. Later bytes stay in
     /// `unread`. The size is capped, because internal commands have short responses.
-    async fn read_answer(
+    async fn read_response(
         &mut self,
-        question: ResponseKind,
+        kind: ResponseKind,
         unread: &mut Vec<u8>,
     ) -> Result<(Outcome, Vec<Vec<u8>>), BrokenBackend> {
         let capabilities = self.state.capabilities;
-        let mut scanner = ResponseScanner::new(question, capabilities, capabilities);
+        let mut scanner = ResponseScanner::new(kind, capabilities, capabilities);
         let (mut payloads, mut left) = (Vec::new(), MAX_CONTROL);
         while !scanner.is_done() {
             let Some(packet) = decode_packet(unread, left)? else {
@@ -183,10 +187,12 @@ impl Backend {
     /// Runs an internal query and returns its first row as text. The result is empty if the query
     /// fails or has no rows.
     pub async fn select_row(&mut self, sql: &str) -> Result<Vec<Option<String>>, BrokenBackend> {
-        self.ask(&[&query(sql)]).await?;
+        self.send_commands(&[&query(sql)]).await?;
         let mut unread = Vec::new();
-        let (outcome, payloads) = self.read_answer(ResponseKind::Results, &mut unread).await?;
-        nothing_behind(&unread)?;
+        let (outcome, payloads) = self
+            .read_response(ResponseKind::Results, &mut unread)
+            .await?;
+        expect_end(&unread)?;
         // Before the row come the column count, the definitions and, without DEPRECATE_EOF, an EOF.
         let columns = payloads
             .first()
@@ -267,7 +273,7 @@ impl Backend {
     }
 }
 
-fn nothing_behind(unread: &[u8]) -> Result<(), WireError> {
+fn expect_end(unread: &[u8]) -> Result<(), WireError> {
     if unread.is_empty() {
         Ok(())
     } else {

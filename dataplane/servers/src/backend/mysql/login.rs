@@ -13,7 +13,6 @@ use quorumsql_wire::mysql::handshake::{
 };
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError, error_code};
 
-use super::super::LoginTarget;
 use super::call::BrokenBackend;
 use super::compression;
 use super::packets::Packets;
@@ -22,7 +21,7 @@ use super::settings::{Settings, handshake_id};
 use super::{
     Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces,
 };
-use crate::backend::start_tls;
+use crate::backend::{LoginTarget, start_tls};
 use crate::known_servers::Fingerprint;
 use crate::pool::{ConnectError, Fault, PoolKey, ServerError, WorkerResources};
 use crate::versions::has_0900_collations;
@@ -44,7 +43,7 @@ const MAX_PACKET: u32 = 1 << 30;
 
 /// A connection that has just logged in.
 pub(crate) struct LoggedIn {
-    pub link: Link,
+    pub(crate) link: Link,
     pub(crate) thread_id: u32,
     pub(crate) product: Product,
     pub(crate) capabilities: Capabilities,
@@ -165,15 +164,12 @@ pub(super) async fn connect(
             login: LoginState::default(),
             is_new: true,
             is_ones_own: login.born == crate::pool::DEDICATED,
-            born: worker
-                .dialer
-                .new_defaults
-                .load(std::sync::atomic::Ordering::Relaxed),
+            born: worker.dialer.new_defaults.load(Ordering::Relaxed),
             prepared: PreparedStatements::new(product),
         },
     };
     let max_packet = backend
-        .get_ready(login.charset)
+        .initialize(login.charset)
         .await
         .map_err(|error| match error {
             BrokenBackend::Aborted(error) => refusal(error, Fault::Client),
@@ -228,8 +224,13 @@ async fn authenticate(
                 _ => refusal(error, fault),
             });
         }
+        let (is_slow, packet) = (auth.is_dear(), payload.clone());
+        let work = move || auth.on_packet(&packet).map(|step| (auth, step));
         let step;
-        (auth, step) = answer(target, auth, &payload).await?;
+        (auth, step) = target
+            .run_auth_step(is_slow, work)
+            .await?
+            .map_err(unusable)?;
         match step {
             ClientStep::Send(reply) => packets.write(&reply).await?,
             ClientStep::Reveal { key, payload } => {
@@ -249,23 +250,6 @@ async fn authenticate(
             }
         }
     }
-}
-
-/// Handles one authentication packet. Slow key derivation runs on the hashing thread.
-async fn answer(
-    target: LoginTarget<'_>,
-    mut auth: ClientAuth,
-    payload: &[u8],
-) -> Result<(ClientAuth, ClientStep), ConnectError> {
-    let (is_dear, payload) = (auth.is_dear(), payload.to_vec());
-    let work = move || auth.on_packet(&payload).map(|step| (auth, step));
-    let done = if is_dear {
-        target.dialer.hashing.run(&target.address.host, work).await
-    } else {
-        Some(work())
-    };
-    done.ok_or_else(|| std::io::Error::other("no key could be derived"))?
-        .map_err(unusable)
 }
 
 /// Fails if `payload` is an ERR packet. For errors that do not concern an account, such as an ERR
@@ -335,7 +319,7 @@ async fn encrypt(
     if !greeting.capabilities.contains(Capabilities::SSL) {
         return Ok(target.tls.not_offered()?);
     }
-    if packets.has_early() {
+    if packets.has_unread() {
         return Err(TlsError::PlainBytes.into());
     }
     let mut payload = Vec::new();

@@ -70,7 +70,9 @@ pub struct ServerLogin {
 
 /// A logged-in server connection.
 pub struct Backend {
+    /// The socket, with its TLS and compression.
     pub link: Link,
+    /// The connection's known state.
     pub state: BackendState,
     /// The counters of the worker that owns the connection.
     cells: Arc<WorkerCells>,

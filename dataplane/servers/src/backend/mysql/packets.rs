@@ -11,7 +11,7 @@ use crate::pool::ConnectError;
 pub(crate) struct Packets<'a> {
     pub(crate) link: &'a mut Link,
     /// Bytes received after the last packet that was read.
-    early: Option<Chunk>,
+    unread: Option<Chunk>,
     sequence: u8,
     /// How many more bytes the server may send.
     limit: usize,
@@ -21,7 +21,7 @@ impl<'a> Packets<'a> {
     pub(crate) fn new(link: &'a mut Link, limit: usize) -> Self {
         Self {
             link,
-            early: None,
+            unread: None,
             sequence: 0,
             limit,
         }
@@ -38,8 +38,8 @@ impl<'a> Packets<'a> {
         decode: impl FnOnce(&[u8]) -> Result<T, ConnectError>,
     ) -> Result<T, ConnectError> {
         let closed = || ConnectError::Protocol("server closed the connection".into());
-        let mut chunk = match self.early.take() {
-            Some(early) => early,
+        let mut chunk = match self.unread.take() {
+            Some(unread) => unread,
             None => self.link.recv().await?,
         };
         loop {
@@ -51,7 +51,7 @@ impl<'a> Packets<'a> {
                 self.sequence = packet.sequence.wrapping_add(1);
                 chunk.advance(consumed);
                 self.limit = self.limit.saturating_sub(consumed);
-                self.early = (!chunk.is_empty()).then_some(chunk);
+                self.unread = (!chunk.is_empty()).then_some(chunk);
                 return decoded;
             }
             if self.link.recv_more(&mut chunk).await? == 0 {
@@ -61,8 +61,8 @@ impl<'a> Packets<'a> {
     }
 
     /// Whether the server has sent bytes that are not read yet.
-    pub(crate) fn has_early(&self) -> bool {
-        self.early.is_some()
+    pub(crate) fn has_unread(&self) -> bool {
+        self.unread.is_some()
     }
 
     /// Sends a payload as the next packet of the exchange.
@@ -77,7 +77,7 @@ impl<'a> Packets<'a> {
 
     /// Ends the exchange. Fails if the server has sent more than was read.
     pub(crate) fn end(self) -> Result<(), ConnectError> {
-        if self.has_early() {
+        if self.has_unread() {
             Err(ConnectError::Protocol(
                 "the server said more than was asked".into(),
             ))

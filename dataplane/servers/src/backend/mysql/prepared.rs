@@ -94,7 +94,7 @@ impl ServerStatement {
         self.kinds.iter().zip(kinds).all(fits)
     }
 
-    fn had(&mut self, kinds: &[ParameterKind]) {
+    fn record_kinds(&mut self, kinds: &[ParameterKind]) {
         self.kinds.resize(kinds.len(), ParameterKind::Null);
         let unknown = self
             .kinds
@@ -134,10 +134,7 @@ impl PreparedStatements {
                 && prepared.text == statement.text
                 && prepared.fits(&statement.kinds)
         };
-        let own = self
-            .prepared
-            .iter()
-            .position(|prepared| prepared.cursor == Some(statement.id));
+        let own = self.cursor_position(statement.id);
         own.or_else(|| self.prepared.iter().rposition(serves))
     }
 
@@ -153,7 +150,7 @@ impl PreparedStatements {
         self.prepared[at..].rotate_left(1);
         let prepared = self.prepared.last_mut()?;
         if self.keeps_types {
-            prepared.had(&statement.kinds);
+            prepared.record_kinds(&statement.kinds);
         }
         Some(prepared.id)
     }
@@ -161,16 +158,16 @@ impl PreparedStatements {
     /// Removes the statements with this text, which a client has prepared again. Returns the
     /// server's ids to close. Statements with an open cursor stay.
     pub fn take(&mut self, text: &StatementText) -> Vec<u32> {
-        self.shed(|prepared| *prepared.text == *text)
+        self.remove_where(|prepared| *prepared.text == *text)
     }
 
     /// Removes all statements without an open cursor, for a server that has too many. Returns the
     /// server's ids to close.
     pub fn take_all(&mut self) -> Vec<u32> {
-        self.shed(|_| true)
+        self.remove_where(|_| true)
     }
 
-    fn shed(&mut self, is_spare: impl Fn(&ServerStatement) -> bool) -> Vec<u32> {
+    fn remove_where(&mut self, is_spare: impl Fn(&ServerStatement) -> bool) -> Vec<u32> {
         let spare = self.prepared.extract_if(.., |prepared| {
             prepared.cursor.is_none() && is_spare(prepared)
         });
@@ -205,10 +202,12 @@ impl PreparedStatements {
 
     /// The server's id of the statement on which the client's statement `id` has a cursor open.
     pub fn cursor(&self, id: u32) -> Option<u32> {
-        self.prepared
-            .iter()
-            .find(|prepared| prepared.cursor == Some(id))
-            .map(|prepared| prepared.id)
+        Some(self.prepared[self.cursor_position(id)?].id)
+    }
+
+    fn cursor_position(&self, id: u32) -> Option<usize> {
+        let has_cursor = |prepared: &ServerStatement| prepared.cursor == Some(id);
+        self.prepared.iter().position(has_cursor)
     }
 
     /// Records that the cursor of the client's statement `id` is closed.
@@ -222,10 +221,7 @@ impl PreparedStatements {
     /// Removes the statement on which the client's statement `id` has a cursor open. Returns the
     /// server's id.
     pub fn take_cursor(&mut self, id: u32) -> Option<u32> {
-        let at = self
-            .prepared
-            .iter()
-            .position(|prepared| prepared.cursor == Some(id))?;
+        let at = self.cursor_position(id)?;
         Some(self.prepared.remove(at).id)
     }
 

@@ -42,7 +42,7 @@ pub(super) struct LoginState {
 
 /// A connection's state as the server reports it; the default if the server rejects the query.
 #[derive(Default)]
-struct Reading {
+struct ObservedState {
     has_init_connect: bool,
     schema: Option<String>,
     max_packet: u32,
@@ -53,7 +53,7 @@ struct Reading {
     fixed: Vec<Option<String>>,
 }
 
-impl Reading {
+impl ObservedState {
     fn of(row: &[Option<String>]) -> Self {
         let [init, schema, packet, client, collation, results, fixed @ ..] = row else {
             return Self::default();
@@ -91,7 +91,7 @@ impl Backend {
     /// nor the state query is still used.
     ///
     /// Returns the server's `max_allowed_packet`, or why `init_connect` failed.
-    pub(super) async fn get_ready(
+    pub(super) async fn initialize(
         &mut self,
         charset: u8,
     ) -> Result<Result<u32, String>, BrokenBackend> {
@@ -186,7 +186,7 @@ impl Backend {
         Ok(group.is_some_and(|group| group != "USR_default"))
     }
 
-    async fn read_state(&mut self) -> Result<Reading, BrokenBackend> {
+    async fn read_state(&mut self) -> Result<ObservedState, BrokenBackend> {
         let limit = match self.state.product {
             Product::Mysql => "@@max_execution_time",
             Product::Mariadb => "@@max_statement_time",
@@ -198,7 +198,7 @@ impl Backend {
         if row.is_empty() {
             row = self.select_row(&format!("SELECT {STATE} LIMIT 1")).await?;
         }
-        Ok(Reading::of(&row))
+        Ok(ObservedState::of(&row))
     }
 
     async fn all_succeed(&mut self, commands: &[Vec<u8>]) -> Result<bool, BrokenBackend> {

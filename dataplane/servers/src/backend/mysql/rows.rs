@@ -3,10 +3,11 @@
 
 use std::future::poll_fn;
 
+use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{MAX_PART, decode_packet};
 use quorumsql_wire::mysql::reader::Reader;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ResponseScanner};
-use quorumsql_wire::mysql::{Capabilities, PacketWriter, WireError, command::byte};
+use quorumsql_wire::mysql::{Capabilities, PacketWriter, WireError};
 
 use super::Backend;
 use super::call::BrokenBackend;
@@ -14,6 +15,7 @@ use super::call::BrokenBackend;
 /// The column types of a result set, and the values of one column.
 #[derive(Debug, Default)]
 pub struct Selected {
+    /// The type code of each column.
     pub types: Vec<u8>,
     /// The values of the chosen column, without NULLs.
     pub values: Vec<Vec<u8>>,

@@ -16,8 +16,10 @@ use crate::pool::WorkerResources;
 /// The address and key that a cancel request for one connection needs.
 #[derive(Clone, Debug)]
 pub struct CancelKey {
+    /// The server's address.
     pub address: ServerAddress,
     pub(crate) tls: ServerTls,
+    /// The id of the connection's backend process.
     pub pid: u32,
     pub(crate) secret: Box<[u8]>,
 }

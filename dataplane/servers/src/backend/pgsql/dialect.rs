@@ -9,8 +9,8 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::login::connect;
+use super::names::SettingNames;
 use super::{BackendError, ConnectionState, Credentials, PgBackend};
-use crate::backend::pgsql::names::SettingNames;
 use crate::pool::{
     ConnectError, Dialect, Evidence, Fault, LastWord, PoolKey, ServerError, WorkerResources,
 };

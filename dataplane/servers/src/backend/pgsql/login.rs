@@ -13,11 +13,10 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scram::NONCE_BYTES;
 use quorumsql_wire::pgsql::startup::{self, ACCEPT_TLS, REFUSE_ENCRYPTION};
 
-use super::super::LoginTarget;
 use super::messages::MessageReader;
+use super::settings::Settings;
 use super::{BackendError, CancelKey, ConnectionState, PgBackend};
-use crate::backend::pgsql::settings::Settings;
-use crate::backend::start_tls;
+use crate::backend::{LoginTarget, start_tls};
 use crate::pool::WorkerResources;
 
 /// The most bytes that a server may send during a login.
@@ -28,9 +27,11 @@ const MAX_PARAMETERS: usize = 256;
 /// The account, database and start-up parameters of a login.
 #[derive(Clone, Copy, Debug)]
 pub struct Credentials<'a> {
+    /// The role to log in as.
     pub user: &'a str,
     /// The stored password, or the text form of a key obtained from a client's login.
     pub password: &'a str,
+    /// The database to connect to.
     pub database: &'a str,
     /// The start-up parameters. RESET returns to these values.
     pub startup: &'a [(String, String)],
@@ -38,6 +39,7 @@ pub struct Credentials<'a> {
 
 /// A connection that has just logged in.
 pub struct LoggedIn {
+    /// The socket, with its TLS.
     pub link: Link,
     /// The bodies of the login's ParameterStatus messages.
     pub(crate) parameters: Vec<Vec<u8>>,
@@ -117,19 +119,14 @@ async fn authenticate(
         if message != tag::AUTHENTICATION {
             return Err(BackendError::Unexpected(message));
         }
-        let (is_dear, random) = (auth.is_dear(), nonce()?);
+        let (is_slow, random) = (auth.is_dear(), nonce()?);
         let work = move || {
             let mut out = Vec::new();
             let step = auth.on_request(&body, &random, &mut out);
             (auth, step, out)
         };
-        let done = if is_dear {
-            target.dialer.hashing.run(&target.address.host, work).await
-        } else {
-            Some(work())
-        };
         let (step, out);
-        (auth, step, out) = done.ok_or_else(|| std::io::Error::other("no key could be derived"))?;
+        (auth, step, out) = target.run_auth_step(is_slow, work).await?;
         let step = step?;
         if step == ClientStep::Reveal {
             target.may_read_password(messages.link, None)?;

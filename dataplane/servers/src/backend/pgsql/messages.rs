@@ -6,16 +6,17 @@ use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{WireError, frame, frontend};
 
+use super::names::SettingNames;
+use super::pending::{Expects, OnSuccess, PendingResponse};
+use super::settings::{Settings, encode};
 use super::{BackendError, PgBackend, ends_connection};
-use crate::backend::pgsql::names::SettingNames;
-use crate::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use crate::backend::pgsql::settings::{Settings, encode};
 
 /// The most bytes that a server may send in response to an internal command.
 const ANSWER_LIMIT: usize = 1 << 20;
 
 /// Reads whole messages from a server, up to a total size.
 pub struct MessageReader<'a> {
+    /// The connection to read from.
     pub link: &'a mut Link,
     buffer: Vec<u8>,
     /// How many more bytes the server may send.
@@ -23,6 +24,7 @@ pub struct MessageReader<'a> {
 }
 
 impl<'a> MessageReader<'a> {
+    /// A reader that accepts at most `limit` bytes in total.
     pub fn new(link: &'a mut Link, limit: usize) -> Self {
         Self {
             link,

@@ -25,14 +25,12 @@ use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::scanner::{MessagePart, Scanner};
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::backend::pgsql::names::SettingNames;
-use crate::backend::pgsql::pending::PendingResponses;
-use crate::backend::pgsql::prepared::HeldStatements;
-use crate::backend::pgsql::settings::{
-    APPLICATION_NAME, ParameterChange, Settings, encode, name_before_16,
-};
 use crate::known_servers::UnknownServer;
 use crate::notifiers::Notifier;
+use names::SettingNames;
+use pending::PendingResponses;
+use prepared::HeldStatements;
+use settings::{APPLICATION_NAME, ParameterChange, Settings, encode, name_before_16};
 
 pub use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
 pub use dialect::{Login, Pgsql};
@@ -49,8 +47,11 @@ type ReportedParameter = (Box<[u8]>, Box<[u8]>);
 
 /// A server connection and its known state.
 pub struct PgBackend {
+    /// The socket, with its TLS.
     pub link: Link,
+    /// Finds the message boundaries in the server's bytes.
     pub scanner: Scanner,
+    /// The transaction status of the last ReadyForQuery.
     pub status: TransactionStatus,
     /// The responses that the server still owes.
     pub due: PendingResponses,
@@ -58,12 +59,14 @@ pub struct PgBackend {
     pub cancel: Option<CancelRequest>,
     /// The connection has state that no reset clears, and must not serve another client.
     pub tainted: bool,
+    /// The state that outlasts a statement.
     pub state: ConnectionState,
 }
 
 /// The state of a connection that outlasts its statements and moves with it between workers.
 #[derive(Default)]
 pub struct ConnectionState {
+    /// The statements prepared on the connection.
     pub prepared: HeldStatements,
     /// The settings that the connection was opened with. RESET returns to these.
     pub opened: Settings,

@@ -45,14 +45,17 @@ impl SettingNames {
         }
     }
 
+    /// Removes a name.
     pub fn remove(&mut self, name: &str) {
         self.0.retain(|known| **known != *name);
     }
 
+    /// Whether the set contains `name`.
     pub fn has(&self, name: &str) -> bool {
         self.find(name).is_ok()
     }
 
+    /// Whether the set is a subset of `others`.
     #[inline(always)]
     pub fn is_within(&self, others: &Self) -> bool {
         self.0.is_empty() || self.are_all_in(others)
@@ -64,6 +67,7 @@ impl SettingNames {
         self.iter().all(|name| others.has(name))
     }
 
+    /// The names, in order.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|name| &**name)
     }

@@ -198,7 +198,7 @@ impl Settings {
                 return Err(NotFollowed);
             }
         }
-        if self.can_be_said() {
+        if self.can_be_sent() {
             Ok(())
         } else {
             Err(NotFollowed)
@@ -207,7 +207,7 @@ impl Settings {
 
     /// Whether the settings can be sent to a connection. The proxy sends values in UTF-8, so under
     /// another `client_encoding` only ASCII is safe.
-    fn can_be_said(&self) -> bool {
+    fn can_be_sent(&self) -> bool {
         let is_ascii = || {
             self.application_name.is_ascii()
                 && self.parameters.0.iter().all(|(_, value)| value.is_ascii())

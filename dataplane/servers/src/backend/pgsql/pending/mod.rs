@@ -26,7 +26,7 @@ use super::settings::{Settings, changes_literals};
 use crate::pins::pgsql::PinSet;
 
 /// The queue capacity that an idle connection keeps.
-const ROOM: usize = 16;
+const IDLE_CAPACITY: usize = 16;
 /// Nothing more is sent once this many responses are due, because looking up a statement's name
 /// scans the whole queue.
 const LIMIT: usize = 1000;
@@ -45,15 +45,19 @@ pub struct PendingResponses {
 /// The outstanding response to one message.
 #[derive(Debug)]
 pub struct PendingResponse {
+    /// The messages that make up the response.
     pub expects: Expects,
+    /// Who receives the response.
     pub audience: Audience,
+    /// The effect to apply if the message succeeds.
     pub on_success: OnSuccess,
+    /// The measurements of the statement that the response ends, if any.
     pub timer: Option<StatementTimer>,
     /// The time limit of an Execute's statement, in milliseconds.
     pub limit: Option<NonZeroU32>,
     /// This response ends the oldest execution in the session's trace.
     pub is_logged: bool,
-    /// The summary of the response, collected if the statement is mirrored.
+    /// The data kept of the response, if the statement is mirrored.
     pub mirrored: Option<Box<Capture>>,
 }
 
@@ -92,23 +96,39 @@ pub enum Audience {
 /// The effect of a message on the session and the connection, applied if the message succeeds.
 #[derive(Debug, Default)]
 pub enum OnSuccess {
+    /// No effect.
     #[default]
     Nothing,
-    /// The client has prepared `statement` as `name`. The server holds it under the name with
-    /// `number`, or as the unnamed statement if `number` is 0.
+    /// The client has prepared a statement, and the server holds it.
     Define {
+        /// The client's name for the statement.
         name: Box<[u8]>,
+        /// The new statement.
         statement: PreparedStatement,
+        /// The number in its server-side name; 0 for the unnamed statement.
         number: u64,
     },
-    /// The server holds the statement with `key` under the name with `number`.
-    Hold { key: u64, number: u64 },
-    /// The server has described the client's statement `name`. `types` keeps the parameter types,
-    /// which arrive before the row description.
-    Describe { name: Box<[u8]>, types: Box<[u8]> },
-    /// The server has described the statement with `key` again. Its row shape must equal `rows`,
-    /// the shape that the client knows.
-    Compare { key: u64, rows: u64 },
+    /// The server holds a statement that the client prepared earlier.
+    Hold {
+        /// The statement's [`PreparedStatement::key`].
+        key: u64,
+        /// The number in its server-side name.
+        number: u64,
+    },
+    /// The server has described a client's statement.
+    Describe {
+        /// The client's name for the statement.
+        name: Box<[u8]>,
+        /// The parameter types, which arrive before the row description.
+        types: Box<[u8]>,
+    },
+    /// The server has described a statement again; its row shape must not have changed.
+    Compare {
+        /// The statement's [`PreparedStatement::key`].
+        key: u64,
+        /// The row shape that the client knows.
+        rows: u64,
+    },
     /// The client's statement of this name is closed.
     Forget(Box<[u8]>),
     /// A statement has run that may change the session's state.
@@ -126,6 +146,7 @@ pub enum OnSuccess {
 /// The effects of a statement on its session.
 #[derive(Debug)]
 pub struct TextEffects {
+    /// The scanned statement.
     pub text: Rc<KnownStatement>,
     /// The statement's changes with the values of its Bind filled in.
     pub bound: Option<Vec<SessionChange>>,
@@ -134,6 +155,7 @@ pub struct TextEffects {
 }
 
 impl TextEffects {
+    /// The statement's changes to the session, with bound values if there are any.
     pub fn changes(&self) -> &[SessionChange] {
         self.bound.as_deref().unwrap_or(&self.text.changes)
     }
@@ -142,10 +164,13 @@ impl TextEffects {
 /// The measurements of a running statement, for the statistics.
 #[derive(Debug)]
 pub struct StatementTimer {
+    /// The scanned statement.
     pub facts: Rc<KnownStatement>,
+    /// The statement's workload class.
     pub workload: quorumsql_config::workload::Class,
     /// The start time, from [`quorumsql_io::ticker::micros`].
     pub started: u64,
+    /// The rows counted so far.
     pub rows: RowCounts,
 }
 
@@ -195,7 +220,7 @@ impl PendingResponse {
     }
 
     /// Whether `message` completes this response. Fails if `message` cannot be part of it.
-    fn is_over(&self, message: u8) -> Result<bool, Unexpected> {
+    fn is_completed_by(&self, message: u8) -> Result<bool, Unexpected> {
         let is_over = match (self.expects, message) {
             (Expects::OwnCommands, _) => message == tag::READY,
             (Expects::Query | Expects::Sync, tag::READY)
@@ -246,8 +271,8 @@ impl PendingResponses {
 
     /// Frees the capacity that only a long pipeline needs.
     pub(crate) fn shrink(&mut self) {
-        if self.due.capacity() > ROOM {
-            self.due.shrink_to(ROOM);
+        if self.due.capacity() > IDLE_CAPACITY {
+            self.due.shrink_to(IDLE_CAPACITY);
         }
     }
 
@@ -320,7 +345,7 @@ impl PendingResponses {
             .due
             .front()
             .ok_or(Unexpected(message))?
-            .is_over(message)?;
+            .is_completed_by(message)?;
         Ok(if is_over { self.due.pop_front() } else { None })
     }
 

@@ -1,4 +1,3 @@
-use super::super::prepared::StatementText;
 use super::*;
 
 fn parse(name: &str, number: u64) -> PendingResponse {
@@ -231,5 +230,4 @@ fn entries_are_small() {
         "{}",
         size_of::<PendingResponse>()
     );
-    drop(StatementText::default());
 }

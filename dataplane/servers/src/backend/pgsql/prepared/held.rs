@@ -6,7 +6,7 @@ use quorumsql_config::intern::HashedMap;
 /// closed and parsed again on demand.
 const LIMIT: usize = 200;
 /// Retired statements are closed together once there are more than this many.
-const FEW: usize = 50;
+const CLOSE_BATCH: usize = 50;
 
 /// The statements prepared on a connection. Each is known by the number in its server-side name.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub struct HeldStatements {
     /// The numbers by [`super::PreparedStatement::key`].
     held: HashedMap<u64>,
     /// The numbers of retired statements that are not closed yet.
-    replaced: Vec<u64>,
+    retired: Vec<u64>,
     /// The id of the unnamed statement; 0 if none is known.
     pub unnamed: u64,
 }
@@ -32,7 +32,7 @@ impl HeldStatements {
 
     /// Records a prepared statement, and retires an earlier one with the same key.
     pub fn add(&mut self, key: u64, number: u64) {
-        self.replaced.extend(self.held.insert(key, number));
+        self.retired.extend(self.held.insert(key, number));
     }
 
     /// Moves the statement with the key `own` to the key `shared`, after the two proved equal. An
@@ -47,14 +47,14 @@ impl HeldStatements {
 
     /// Stops using a statement; [`Self::take_old`] returns it later for closing.
     pub fn retire(&mut self, key: u64) {
-        self.replaced.extend(self.held.remove(&key));
+        self.retired.extend(self.held.remove(&key));
     }
 
     /// Retires the private copies, which were parsed under other settings than the connection has.
     /// Once their plans are discarded, the server would read them differently.
     pub fn retire_private(&mut self) {
         let private = self.held.extract_if(|key, _| key.leading_zeros() == 0);
-        self.replaced.extend(private.map(|(_, number)| number));
+        self.retired.extend(private.map(|(_, number)| number));
     }
 
     /// The key of the statement with `number`.
@@ -68,17 +68,17 @@ impl HeldStatements {
     /// Forgets all statements, after DISCARD ALL or DEALLOCATE ALL.
     pub fn clear(&mut self) {
         self.held.clear();
-        self.replaced.clear();
+        self.retired.clear();
     }
 
     /// Removes and returns the numbers of the statements to close now.
     pub fn take_old(&mut self) -> Vec<u64> {
         if self.held.len() > LIMIT {
-            self.replaced
+            self.retired
                 .extend(self.held.drain().map(|(_, number)| number));
         }
-        if self.replaced.len() > FEW {
-            std::mem::take(&mut self.replaced)
+        if self.retired.len() > CLOSE_BATCH {
+            std::mem::take(&mut self.retired)
         } else {
             Vec::new()
         }
@@ -102,14 +102,14 @@ mod tests {
             (prepared.take_old().len(), prepared.find(1)),
             (LIMIT + 1, None)
         );
-        for number in 0..=FEW as u64 {
+        for number in 0..=CLOSE_BATCH as u64 {
             assert!(prepared.take_old().is_empty());
             prepared.add(7, number);
         }
         prepared.add(7, 1000);
         assert_eq!(
             (prepared.take_old().len(), prepared.find(7)),
-            (FEW + 1, Some(1000))
+            (CLOSE_BATCH + 1, Some(1000))
         );
     }
 
@@ -130,7 +130,7 @@ mod tests {
         );
         prepared.retire(1);
         assert_eq!(
-            (prepared.find(1), prepared.replaced.as_slice()),
+            (prepared.find(1), prepared.retired.as_slice()),
             (None, &[1, 2][..])
         );
     }

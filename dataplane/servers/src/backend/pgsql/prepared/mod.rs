@@ -38,7 +38,9 @@ pub fn next_id() -> u64 {
 /// A statement's SQL, the parameter types that its client gave, and the lexer's findings.
 #[derive(Debug, Default)]
 pub struct StatementText {
+    /// A unique id, from [`next_id`].
     pub id: u64,
+    /// The text that is sent to servers.
     pub sql: Box<[u8]>,
     /// The parameter type OIDs, encoded as in Parse.
     pub types: Box<[u8]>,
@@ -67,15 +69,15 @@ impl StatementText {
 
     /// Whether the meaning may depend on the time of parsing: a server turns literals such as
     /// `'now'` into constants when it parses them.
-    fn may_name_a_moment(&self) -> bool {
-        const MOMENTS: [&[u8]; 4] = [b"now", b"today", b"tomorrow", b"yesterday"];
+    fn may_have_time_literal(&self) -> bool {
+        const TIME_LITERALS: [&[u8]; 4] = [b"now", b"today", b"tomorrow", b"yesterday"];
         let is_call = |rest: &[u8]| rest.trim_ascii_start().starts_with(b"(");
         let begins = |rest: &[u8]| {
             let named = |moment: &&&[u8]| {
                 rest.get(..moment.len())
                     .is_some_and(|word| word.eq_ignore_ascii_case(moment))
             };
-            MOMENTS
+            TIME_LITERALS
                 .iter()
                 .find(named)
                 .is_some_and(|moment| !is_call(&rest[moment.len()..]))
@@ -90,6 +92,7 @@ impl StatementText {
 pub struct ParsedStatement {
     /// The key under which connections hold the statement.
     pub id: u64,
+    /// The text that the server described.
     pub text: Rc<StatementText>,
     /// The settings under which the text was parsed, which give its literals and names their
     /// meaning.
@@ -107,6 +110,7 @@ pub struct ParsedStatement {
 #[derive(Clone, Debug, Default)]
 pub struct PreparedStatement {
     id: u64,
+    /// The statement's text.
     pub text: Rc<StatementText>,
     /// The server's description; `None` until it arrives.
     pub parsed: Option<Rc<ParsedStatement>>,
@@ -199,7 +203,7 @@ mod tests {
                     sql: sql.as_bytes().into(),
                     ..StatementText::default()
                 }
-                .may_name_a_moment(),
+                .may_have_time_literal(),
                 expected,
                 "{sql}"
             );

@@ -13,7 +13,7 @@ const LIMIT: usize = 10_000;
 /// Texts up to this length are shared among clients.
 const SHARED_TEXT: usize = 64 * 1024;
 /// A text counts as one more entry for each multiple of this many bytes.
-const PLACE: usize = 8 * 1024;
+const BYTES_PER_ENTRY: usize = 8 * 1024;
 
 /// The interned statement texts and server descriptions of one worker.
 #[derive(Debug, Default)]
@@ -48,9 +48,9 @@ impl Registry {
         let made = Rc::new(make());
         if self.texts.is_full() {
             self.parsed.forget_unused(|_| 1);
-            self.texts.forget_unused(places);
+            self.texts.forget_unused(weight);
         }
-        self.texts.add(hash, &made, places(&made));
+        self.texts.add(hash, &made, weight(&made));
         made
     }
 
@@ -59,7 +59,7 @@ impl Registry {
     pub fn settle(&mut self, parsed: ParsedStatement) -> Rc<ParsedStatement> {
         let is_private = parsed.is_private
             || parsed.text.sql.len() > SHARED_TEXT
-            || parsed.text.may_name_a_moment();
+            || parsed.text.may_have_time_literal();
         if is_private {
             Rc::new(parsed)
         } else {
@@ -137,15 +137,15 @@ impl<T> Shared<T> {
         self.count >= LIMIT
     }
 
-    /// Adds a value that counts as `places` entries, unless the set is full.
-    fn add(&mut self, hash: u64, made: &Rc<T>, places: usize) {
+    /// Adds a value that counts as `weight` entries, unless the set is full.
+    fn add(&mut self, hash: u64, made: &Rc<T>, weight: usize) {
         if !self.is_full() {
             self.by_hash.entry(hash).or_default().push(Rc::clone(made));
-            self.count += places;
+            self.count += weight;
         }
     }
 
-    fn forget_unused(&mut self, places: impl Fn(&T) -> usize) {
+    fn forget_unused(&mut self, weight: impl Fn(&T) -> usize) {
         self.by_hash.retain(|_, bucket| {
             bucket.retain(|known| Rc::strong_count(known) > 1);
             !bucket.is_empty()
@@ -154,13 +154,13 @@ impl<T> Shared<T> {
             .by_hash
             .values()
             .flatten()
-            .map(|known| places(known))
+            .map(|known| weight(known))
             .sum();
     }
 }
 
-fn places(text: &StatementText) -> usize {
-    1 + text.bytes() / PLACE
+fn weight(text: &StatementText) -> usize {
+    1 + text.bytes() / BYTES_PER_ENTRY
 }
 
 fn hash(sql: &[u8], types: &[u8], rows: u64) -> u64 {
@@ -172,8 +172,8 @@ fn hash(sql: &[u8], types: &[u8], rows: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::settings::Settings;
     use super::*;
+    use crate::backend::pgsql::settings::Settings;
 
     fn text(
         registry: &mut Registry,
@@ -264,7 +264,12 @@ mod tests {
         assert!(registry.texts.count <= LIMIT && registry.parsed.count <= LIMIT);
         assert_eq!(text(&mut registry, "kept", None, b"").id, kept.id);
         for number in 0..LIMIT / 4 {
-            text(&mut registry, &format!("{number:0$}", 4 * PLACE), None, b"");
+            text(
+                &mut registry,
+                &format!("{number:0$}", 4 * BYTES_PER_ENTRY),
+                None,
+                b"",
+            );
         }
         let bytes: usize = registry
             .texts
@@ -273,6 +278,6 @@ mod tests {
             .flatten()
             .map(|known| known.sql.len())
             .sum();
-        assert!(bytes <= (LIMIT + 4) * PLACE, "{bytes}");
+        assert!(bytes <= (LIMIT + 4) * BYTES_PER_ENTRY, "{bytes}");
     }
 }
