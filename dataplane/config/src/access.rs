@@ -59,7 +59,7 @@ pub enum ConditionError {
 
 /// The condition that a client does not meet.
 #[derive(Debug, thiserror::Error)]
-pub enum Unmet {
+pub enum AccessError {
     /// The client's address is outside `allowed_networks`.
     #[error("the client is outside allowed_networks")]
     Network,
@@ -113,18 +113,18 @@ impl Access {
         &self,
         address: Option<IpAddr>,
         identify: impl FnOnce() -> Result<String, NoIdentity>,
-    ) -> Result<(), Unmet> {
+    ) -> Result<(), AccessError> {
         if let Some(networks) = &self.networks
             && !networks.iter().any(|network| network.contains(address))
         {
-            return Err(Unmet::Network);
+            return Err(AccessError::Network);
         }
         let Some(wanted) = &self.identity else {
             return Ok(());
         };
         match identify()? {
             shown if wanted.matches(&shown) => Ok(()),
-            shown => Err(Unmet::OtherIdentity(shown)),
+            shown => Err(AccessError::OtherIdentity(shown)),
         }
     }
 }

@@ -68,7 +68,7 @@ impl<T: Eq + Hash> Interner<T> {
 /// An approximate LRU cache, keyed by hash, with two generations. When the young generation is full
 /// it replaces the old one, which drops every value that was not used in the meantime.
 #[derive(Debug)]
-pub struct Recent<T> {
+pub struct RecentCache<T> {
     young: Generation<T>,
     old: Generation<T>,
     /// The total size of the young generation.
@@ -80,7 +80,7 @@ pub struct Recent<T> {
 /// Maps a hash to a value's size in bytes and the value.
 type Generation<T> = HashedMap<(usize, T)>;
 
-impl<T: Clone> Recent<T> {
+impl<T: Clone> RecentCache<T> {
     /// Creates a cache whose generations each hold at most `max` values and `max_bytes` bytes.
     pub fn new(max: usize, max_bytes: usize) -> Self {
         Self {
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn what_is_used_stays_and_the_rest_is_bounded() {
-        let mut recent = Recent::new(10, 100);
+        let mut recent = RecentCache::new(10, 100);
         recent.insert(1, 5, "kept");
         for hash in 2..100 {
             recent.insert(hash, if hash < 50 { 1 } else { 30 }, "other");

@@ -66,7 +66,7 @@ pub struct LogSettings {
     /// `eventslog_default_log`.
     pub default_log: bool,
     /// `eventslog_rate_limit`: one in this many events is logged; 0 counts as 1.
-    pub one_in: u64,
+    pub sample_one_in: u64,
     /// `eventslog_stmt_parameters`.
     pub parameters: bool,
     /// `eventslog_extended`: JSON events include the breakdown of their duration.
@@ -106,12 +106,12 @@ impl LogSettings {
 
     /// Whether any setting requires sessions to trace their statements.
     pub fn traces(&self) -> bool {
-        self.keeps_events() || self.judges_outcome() || self.times_servers
+        self.keeps_events() || self.logs_by_outcome() || self.times_servers
     }
 
     /// Whether a statement may be logged for being slow, failing or having warnings, regardless of
     /// its rules.
-    pub fn judges_outcome(&self) -> bool {
+    pub fn logs_by_outcome(&self) -> bool {
         self.file(LogKind::Slow).is_some() || self.errors || self.warnings
     }
 }

@@ -106,7 +106,7 @@ pub struct Variables {
     /// `kill_backend_connection_when_disconnect`.
     pub kills_on_disconnect: bool,
     /// `preserve_client_on_broken_backend_in_tx` (PostgreSQL).
-    pub outlives_transaction: bool,
+    pub keeps_client_on_lost_transaction: bool,
     /// `throttle_max_bytes_per_second_to_client`; 0 means no limit.
     pub bytes_per_second: u32,
     /// `firewall_whitelist_errormsg`.
@@ -257,7 +257,7 @@ impl Default for Variables {
             firewall_enabled: false,
             detects_injection: false,
             kills_on_disconnect: true,
-            outlives_transaction: true,
+            keeps_client_on_lost_transaction: true,
             bytes_per_second: 0,
             firewall_message: "Firewall blocked this query".into(),
             mirror_max_concurrency: 16,

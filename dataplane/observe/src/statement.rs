@@ -8,7 +8,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
-use quorumsql_config::intern::Recent;
+use quorumsql_config::intern::RecentCache;
 use quorumsql_config::origin::OriginCache;
 use quorumsql_config::rules::CandidateRules;
 use quorumsql_wire::sql::{
@@ -16,7 +16,7 @@ use quorumsql_wire::sql::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::stats::digests::Counted;
+use crate::stats::digests::StatementCounters;
 
 /// The entries and bytes of one generation of the cache.
 const MAX_TEXTS: usize = 2048;
@@ -31,14 +31,14 @@ pub struct KnownStatement {
     /// The candidate rules of the last execution.
     pub rules: OriginCache<Rc<CandidateRules>>,
     /// The counters in which the last execution was recorded.
-    pub counted: OriginCache<Counted>,
+    pub counted: OriginCache<StatementCounters>,
     /// The client's original text, for a prepared statement that rules have rewritten.
-    pub written: Option<Box<Written>>,
+    pub written: Option<Box<OriginalText>>,
 }
 
 /// The client's text of a rewritten prepared statement. Rules match against this text.
 #[derive(Clone, Debug)]
-pub struct Written {
+pub struct OriginalText {
     /// The text before the rewrite.
     pub sql: Box<[u8]>,
     /// The scan of `sql`.
@@ -66,12 +66,12 @@ impl KnownStatement {
     }
 
     /// The length of the client's original text; 0 if the statement was not rewritten.
-    pub fn written_len(&self) -> usize {
+    pub fn original_len(&self) -> usize {
         self.written.as_ref().map_or(0, |written| written.sql.len())
     }
 
     /// Returns a compact copy for one prepared statement, with the client's original text attached.
-    pub fn rewritten_from(&self, written: Written) -> Rc<Self> {
+    pub fn rewritten_from(&self, written: OriginalText) -> Rc<Self> {
         Rc::new(Self {
             scan: self.scan.clone(),
             written: Some(Box::new(written)),
@@ -94,7 +94,7 @@ impl Deref for KnownStatement {
 pub struct StatementCache {
     dialect: Dialect,
     options: ScanOptions,
-    known: Recent<Rc<KnownStatement>>,
+    known: RecentCache<Rc<KnownStatement>>,
     /// A reusable buffer for the skeleton of the current text.
     skeleton: Vec<u8>,
     /// The target of each new scan. It is reused, without an allocation, if no one else holds it.
@@ -111,7 +111,7 @@ impl StatementCache {
         Self {
             dialect,
             options,
-            known: Recent::new(MAX_TEXTS, MAX_BYTES),
+            known: RecentCache::new(MAX_TEXTS, MAX_BYTES),
             skeleton: Vec::new(),
             spare: Rc::default(),
         }

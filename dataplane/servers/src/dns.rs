@@ -28,7 +28,7 @@ const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 pub(crate) struct AddressWatch(Arc<AtomicBool>);
 
 impl AddressWatch {
-    pub(crate) fn has_left(&self) -> bool {
+    pub(crate) fn has_stale_address(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
@@ -54,7 +54,7 @@ struct Names {
 }
 
 impl Names {
-    fn has_left(&self, server: &ServerAddress, address: IpAddr) -> bool {
+    fn has_stale_address(&self, server: &ServerAddress, address: IpAddr) -> bool {
         let entry = self.entries.get(server);
         entry.is_some_and(|entry| entry.addresses.iter().all(|one| one.ip() != address))
     }
@@ -192,8 +192,9 @@ impl NameCache {
             if is_found {
                 *seen = now;
             }
-            let has_left = !is_found && (!names.ttl.is_zero() || now - *seen >= REMOVAL_DELAY);
-            if !watch.0.swap(has_left, Ordering::Relaxed) && has_left {
+            let has_stale_address =
+                !is_found && (!names.ttl.is_zero() || now - *seen >= REMOVAL_DELAY);
+            if !watch.0.swap(has_stale_address, Ordering::Relaxed) && has_stale_address {
                 tracing::info!(%server, %address, "the name no longer has this address; its connections end");
             }
         }
@@ -208,15 +209,15 @@ impl NameCache {
     fn watch_address(&self, server: &ServerAddress, address: IpAddr, now: Instant) -> AddressWatch {
         let mut names = self.0.lock();
         // The name may have changed its address during the login.
-        let has_left = !names.ttl.is_zero() && names.has_left(server, address);
+        let has_stale_address = !names.ttl.is_zero() && names.has_stale_address(server, address);
         let watched = names.watched.entry(server.clone()).or_default();
-        let new = || (AddressWatch(Arc::new(has_left.into())), now);
+        let new = || (AddressWatch(Arc::new(has_stale_address.into())), now);
         watched.entry(address).or_insert_with(new).0.clone()
     }
 
     /// Whether `address` was missing from the last lookup of the server's name.
-    pub(crate) fn has_left(&self, server: &ServerAddress, address: IpAddr) -> bool {
-        self.0.lock().has_left(server, address)
+    pub(crate) fn has_stale_address(&self, server: &ServerAddress, address: IpAddr) -> bool {
+        self.0.lock().has_stale_address(server, address)
     }
 
     fn set_in_doubt(&self, server: &ServerAddress, in_doubt: bool) {
@@ -252,10 +253,14 @@ mod tests {
                 ..Variables::default()
             });
             let watch = cache.watch_address(&server, address(1).ip(), start);
-            for (second, found, has_left) in lookups {
+            for (second, found, has_stale_address) in lookups {
                 let found: Vec<_> = found.iter().copied().map(address).collect();
                 cache.store_lookup(&server, &found, start + Duration::from_secs(*second));
-                assert_eq!(watch.has_left(), *has_left, "{refresh} {second}");
+                assert_eq!(
+                    watch.has_stale_address(),
+                    *has_stale_address,
+                    "{refresh} {second}"
+                );
             }
         }
     }

@@ -53,3 +53,69 @@ impl Hashing {
         receiver.await.ok()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::mpsc;
+
+    use super::*;
+
+    fn block_on(test: impl Future<Output = ()>) {
+        tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap()
+            .block_on(test);
+    }
+
+    #[test]
+    fn who_asks_often_keeps_nobody_waiting() {
+        block_on(async {
+            let (hashing, order) = (Hashing::default(), Arc::new(Mutex::new(String::new())));
+            let asked = ["a", "a", "a", "b", "a", "c", "b"].map(|asker| {
+                let order = Arc::clone(&order);
+                hashing.run(asker, move || order.lock().push_str(asker))
+            });
+            let mut all = pin!(futures::future::join_all(asked));
+            // The first is held up until all have asked.
+            {
+                let _held = order.lock();
+                assert!(futures::FutureExt::now_or_never(&mut all).is_none());
+            }
+            all.await;
+            assert_eq!(*order.lock(), "abcabaa");
+        });
+    }
+
+    #[test]
+    fn work_is_done_elsewhere_and_a_panic_is_its_own() {
+        block_on(async {
+            let hashing = Hashing::default();
+            let here = thread::current().id();
+            assert_eq!(hashing.run("a", || panic!("as asked")).await, None::<()>);
+            assert_eq!(
+                hashing
+                    .run("a", move || thread::current().id() == here)
+                    .await,
+                Some(false)
+            );
+
+            let (open, gate) = mpsc::sync_channel(1);
+            let mut first = pin!(hashing.run("a", move || gate.recv()));
+            let done = Arc::new(AtomicBool::new(false));
+            let told = Arc::clone(&done);
+            let mut given_up =
+                Box::pin(hashing.run("a", move || told.store(true, Ordering::Relaxed)));
+            assert!(
+                futures::poll!(&mut first).is_pending()
+                    && futures::poll!(&mut given_up).is_pending()
+            );
+            drop(given_up);
+            open.send(()).unwrap();
+            assert_eq!(first.await, Some(Ok(())));
+            assert_eq!(hashing.run("a", || ()).await, Some(()));
+            assert!(!done.load(Ordering::Relaxed), "nobody waited for it");
+        });
+    }
+}

@@ -87,20 +87,20 @@ impl fmt::Display for Fingerprint {
 /// The text is not a valid fingerprint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("expected SHA256: and 64 hexadecimal digits")]
-pub struct NoFingerprint;
+pub struct InvalidFingerprint;
 
 impl FromStr for Fingerprint {
-    type Err = NoFingerprint;
+    type Err = InvalidFingerprint;
 
     /// The prefix `SHA256:` and the colons that openssl puts between bytes are optional.
-    fn from_str(text: &str) -> Result<Self, NoFingerprint> {
+    fn from_str(text: &str) -> Result<Self, InvalidFingerprint> {
         let digits: Vec<u8> = text
             .trim_start_matches("SHA256:")
             .bytes()
             .filter(|byte| *byte != b':')
             .collect();
         if digits.len() != 64 {
-            return Err(NoFingerprint);
+            return Err(InvalidFingerprint);
         }
         let mut bytes = [0; 32];
         for (byte, pair) in bytes.iter_mut().zip(digits.chunks(2)) {
@@ -109,7 +109,7 @@ impl FromStr for Fingerprint {
                 .filter(|pair| pair.bytes().all(|digit| digit.is_ascii_hexdigit()));
             *byte = pair
                 .and_then(|pair| u8::from_str_radix(pair, 16).ok())
-                .ok_or(NoFingerprint)?;
+                .ok_or(InvalidFingerprint)?;
         }
         Ok(Self(bytes))
     }
@@ -120,7 +120,7 @@ impl KnownServers {
     ///
     /// # Errors
     /// The file exists but cannot be read.
-    pub fn keep_in(&self, file: PathBuf) -> io::Result<()> {
+    pub fn use_file(&self, file: PathBuf) -> io::Result<()> {
         let mut state = self.state.lock();
         state.servers = read(&file)?;
         state.file = Some(file);
@@ -218,7 +218,7 @@ mod tests {
         let file = directory.path().join("known-servers");
         let [old, new] = [b"old", b"new"].map(|der| Fingerprint::of_certificate(der));
         let known = KnownServers::default();
-        known.keep_in(file.clone()).unwrap();
+        known.use_file(file.clone()).unwrap();
         assert_eq!(known.check(&address("db1"), old), Ok(()));
         assert_eq!(
             known.check(&address("db2"), new),
@@ -227,7 +227,7 @@ mod tests {
         );
         // Simulate a restart.
         let known = KnownServers::default();
-        known.keep_in(file.clone()).unwrap();
+        known.use_file(file.clone()).unwrap();
         let refused = known.check(&address("db1"), new).unwrap_err().to_string();
         assert!(
             refused.contains(&old.to_string())
@@ -265,7 +265,11 @@ mod tests {
             &digits.replace('A', "G").replace('0', "+"),
             &digits[1..],
         ] {
-            assert_eq!(wrong.parse::<Fingerprint>(), Err(NoFingerprint), "{wrong}");
+            assert_eq!(
+                wrong.parse::<Fingerprint>(),
+                Err(InvalidFingerprint),
+                "{wrong}"
+            );
         }
     }
 }

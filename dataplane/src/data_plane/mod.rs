@@ -23,7 +23,7 @@ use quorumsql_io::{DriverKind, Listener};
 use quorumsql_observe::stats::Stats;
 use quorumsql_policy::explain::{self, ExplainQuery, ExplainStep};
 use quorumsql_policy::vector::VectorIndex;
-use quorumsql_policy::workload::{Scene, Workload};
+use quorumsql_policy::workload::{BreakerInputs, Workload};
 use quorumsql_servers::consistency::PositionWatcher;
 use quorumsql_servers::fence::Fence;
 use quorumsql_servers::pool::WriteStall;
@@ -256,7 +256,7 @@ impl DataPlane {
     /// # Errors
     /// It cannot be read.
     pub fn keep_known_servers(&self, file: PathBuf) -> io::Result<()> {
-        self.plane.shared.dialer.known_servers.keep_in(file)
+        self.plane.shared.dialer.known_servers.use_file(file)
     }
 
     /// Starts the thread of a monitor's connections; they log in as those of clients do.
@@ -357,7 +357,7 @@ impl DataPlane {
     pub fn steer_workload(&self, lag: impl Fn(Protocol, &Server) -> Option<Duration>) {
         let state = self.plane.shared.state.load_full();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            self.workload().steer(&Scene {
+            self.workload().steer(&BreakerInputs {
                 protocol,
                 side: state.config.side(protocol),
                 servers: state.placement.servers(protocol),

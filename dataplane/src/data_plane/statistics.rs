@@ -12,8 +12,9 @@ use quorumsql_observe::stats::classes::ClassRow;
 use quorumsql_observe::stats::digests::merge;
 use quorumsql_observe::stats::errors::ServerErrors;
 use quorumsql_observe::stats::inventory::{
-    IdleRow, PreparedHandles, PreparedRow, SessionRow, WorkerGauges, shown,
+    IdleRow, PreparedHandles, PreparedRow, SessionRow, WorkerGauges,
 };
+use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_observe::stats::{
     CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, commands,
 };
@@ -305,7 +306,7 @@ fn session(ctx: &WorkerContext, entry: &SessionEntry) -> SessionRow {
         time: ctx.ticker().since(*since),
         transaction_time: (summary.in_transaction)
             .then(|| ctx.ticker().since(entry.transaction_began.get())),
-        statement: statement.as_ref().map(|facts| shown(&facts.digest_text)),
+        statement: statement.as_ref().map(|facts| excerpt(&facts.digest_text)),
         ..SessionRow::default()
     };
     entry.view.inspect(|session| session.describe(&mut row));

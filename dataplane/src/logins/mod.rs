@@ -22,12 +22,11 @@ mod worker;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_observe::logs::RefusalLog;
 use quorumsql_servers::hashing::Hashing;
 use quorumsql_wire::mysql::server_auth::ServerKey;
-use xxhash_rust::xxh3::xxh3_64;
 use zeroize::Zeroizing;
 
 pub(crate) use accounts::{Account, Secret};
@@ -84,89 +83,6 @@ impl KnownPasswords {
             known.clear();
         }
         known.insert(stored.to_owned(), clear.clone());
-    }
-}
-
-/// Time in which lines are counted together.
-const WHILE: Duration = Duration::from_secs(60);
-/// Clients with lines in that time.
-const CLIENTS: usize = 64;
-/// Lines of one of them, each for another reason (another user, say).
-const LINES: usize = 4;
-/// Bytes of a reason that are written.
-const LENGTH: usize = 300;
-
-/// Says who was refused and why; once for the same client and reason in a minute, and of a flood only how many there were.
-#[derive(Debug, Default)]
-pub struct RefusalLog(Mutex<CurrentMinute>);
-
-#[derive(Debug, Default)]
-struct CurrentMinute {
-    began: Option<Instant>,
-    /// Reasons that have a line, by client.
-    told: HashMap<Box<str>, Vec<u64>>,
-    /// Refusals without a line.
-    silent: u64,
-}
-
-impl RefusalLog {
-    /// `client` is an address without its port. `reason` may hold text of the client's: it is a field, so that it is quoted.
-    pub fn log(&self, client: &str, reason: &str) {
-        let end = (0..=reason.len().min(LENGTH))
-            .rev()
-            .find(|end| reason.is_char_boundary(*end))
-            .unwrap_or(0);
-        let reason = &reason[..end];
-        if self.is_news(client, reason) {
-            tracing::info!(client, reason, "client refused");
-        }
-    }
-
-    /// As `log`, of a client that may go on.
-    pub(crate) fn warn(&self, client: &str, text: &'static str) {
-        if self.is_news(client, text) {
-            tracing::warn!(client, "{text}");
-        }
-    }
-
-    fn is_news(&self, client: &str, reason: &str) -> bool {
-        let (is_told, silent) = self.0.lock().take(client, reason, Instant::now());
-        if silent > 0 {
-            tracing::info!(silent, "further clients were refused without a line");
-        }
-        is_told
-    }
-}
-
-impl CurrentMinute {
-    /// Whether this refusal has a line, and how many had none in the minute that is over.
-    fn take(&mut self, client: &str, reason: &str, now: Instant) -> (bool, u64) {
-        let mut silent = 0;
-        if self
-            .began
-            .is_none_or(|began| now.saturating_duration_since(began) >= WHILE)
-        {
-            silent = self.silent;
-            *self = Self {
-                began: Some(now),
-                ..Self::default()
-            };
-        }
-        if self.told.len() < CLIENTS && !self.told.contains_key(client) {
-            self.told.insert(client.into(), Vec::new());
-        }
-        let reason = xxh3_64(reason.as_bytes());
-        let is_told = match self.told.get_mut(client) {
-            Some(reasons) if reasons.len() < LINES && !reasons.contains(&reason) => {
-                reasons.push(reason);
-                true
-            }
-            _ => {
-                self.silent += 1;
-                false
-            }
-        };
-        (is_told, silent)
     }
 }
 

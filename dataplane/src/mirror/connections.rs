@@ -9,7 +9,7 @@ use quorumsql_config::{HostgroupId, Protocol, Server};
 use quorumsql_io::{IdleCheck, driver};
 use quorumsql_servers::pool::pick::pick;
 use quorumsql_servers::pool::{
-    ConnectError, DatabaseUse, Dialect, LastWord, PoolKey, ServerRow, close_and_wait,
+    ConnectError, DatabaseUse, Dialect, PoolKey, ReportedTransaction, ServerRow, close_and_wait,
 };
 
 use super::{Backend, Job, Request};
@@ -114,7 +114,7 @@ impl<R: Request> Connections<R> {
     /// Keeps a connection for the next copy, unless a transaction is open on it.
     pub(super) fn put(self: &Rc<Self>, ctx: &Rc<WorkerContext>, mut connection: Connection<R>) {
         let evidence = R::Dialect::evidence(&mut connection.backend);
-        if evidence.responses_due || evidence.last_word != LastWord::Idle {
+        if evidence.responses_due || evidence.transaction != ReportedTransaction::Idle {
             return;
         }
         connection.last_used = ctx.ticker().now();
@@ -190,7 +190,7 @@ impl<R: Request> Connection<R> {
     pub(super) fn close(mut self) {
         if R::Dialect::PROTOCOL == Protocol::Pgsql {
             let row = Arc::clone(&self.row);
-            R::Dialect::link(&mut self.backend).send_bytes(R::Dialect::goodbye());
+            R::Dialect::link(&mut self.backend).send_bytes(R::Dialect::quit_message());
             close_and_wait(
                 self,
                 |own| R::Dialect::link(&mut own.backend),
@@ -221,6 +221,6 @@ impl<R: Request> Connection<R> {
 impl<R: Request> Drop for Connection<R> {
     /// Servers log a connection that ends without a good-bye.
     fn drop(&mut self) {
-        R::Dialect::link(&mut self.backend).send_bytes(R::Dialect::goodbye());
+        R::Dialect::link(&mut self.backend).send_bytes(R::Dialect::quit_message());
     }
 }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use quorumsql_config::{ProbeAccount, Server, ServerAddress};
-use quorumsql_observe::mirror::Unanswered;
+use quorumsql_observe::mirror::CopyError;
 use quorumsql_servers::pool::{ConnectError, Dialect, PoolKey};
 use quorumsql_servers::probe::{Identity, ProbeConnector, ProbedServer, Replication};
 use quorumsql_servers::sharing::ClientLogin;
@@ -64,7 +64,7 @@ impl WriteGuard {
         ctx: &WorkerContext,
         job: &Job<R>,
         connection: &mut Connection<R>,
-    ) -> Result<(), Unanswered> {
+    ) -> Result<(), CopyError> {
         if !job.plan.repeats_write {
             return Ok(());
         }
@@ -84,7 +84,7 @@ impl WriteGuard {
             }
         };
         let target = &connection.server.address;
-        Err(Unanswered::Skipped(format!(
+        Err(CopyError::Skipped(format!(
             "a write is not copied, because {target} {reason}"
         )))
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use quorumsql_config::Server;
 use quorumsql_config::origin::Origin;
-use quorumsql_observe::mirror::{Answer, MirrorPlan, Tally};
+use quorumsql_observe::mirror::{Answer, MirrorPlan, SummaryBuilder};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::pool::{Dialect, PoolKey};
 use quorumsql_servers::sharing::ClientLogin;
@@ -45,7 +45,11 @@ pub(crate) trait Request: Sized + 'static {
     }
 
     /// Sends it and reads the answer into `tally`. An error = the connection is of no use any more.
-    async fn run(&self, server: &mut Backend<Self>, tally: &mut Tally) -> Result<(), String>;
+    async fn run(
+        &self,
+        server: &mut Backend<Self>,
+        tally: &mut SummaryBuilder,
+    ) -> Result<(), String>;
 
     /// Ends it on its server, since closing the connection alone lets it run on.
     async fn stop(ctx: &Rc<WorkerContext>, client: &Client<Self>, at: &Server, on: &Backend<Self>);

@@ -8,8 +8,8 @@ use quorumsql_config::Protocol;
 use quorumsql_config::workload::Class;
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
-use quorumsql_observe::mirror::{Answer, Tally, Unanswered};
-use quorumsql_policy::workload::{Entry, Standing, Ticket};
+use quorumsql_observe::mirror::{Answer, CopyError, SummaryBuilder};
+use quorumsql_policy::workload::{Entry, SessionHolds, Ticket};
 use quorumsql_servers::backend::STOP_LIMIT;
 use quorumsql_servers::pool::Dialect;
 use quorumsql_wire::sql::StatementClass;
@@ -132,11 +132,11 @@ impl<R: Request> Queue<R> {
     }
 
     /// The copy's answer, or why it has none.
-    async fn run(&self, ctx: &Rc<WorkerContext>, job: &Job<R>) -> Result<Answer, Unanswered> {
+    async fn run(&self, ctx: &Rc<WorkerContext>, job: &Job<R>) -> Result<Answer, CopyError> {
         let (protocol, plan) = (R::Dialect::PROTOCOL, &job.plan);
         let used = ctx.rows.gate(protocol).enter(job.client.key.client().1);
         if used.is_paused() {
-            return Err(Unanswered::Skipped("the database is paused".into()));
+            return Err(CopyError::Skipped("the database is paused".into()));
         }
         let spare = concurrency(ctx, protocol).saturating_sub(running(ctx, protocol));
         let mut connection = self.connections.take(ctx, job, spare).await?;
@@ -152,7 +152,10 @@ impl<R: Request> Queue<R> {
             .config()
             .side(protocol)
             .query_timeout(plan.timeout, plan.hostgroup);
-        let (mut tally, started) = (Tally::new(job.original.checksum.is_some()), micros());
+        let (mut tally, started) = (
+            SummaryBuilder::new(job.original.checksum.is_some()),
+            micros(),
+        );
         ctx.row_cells(&connection.row).queries.add(1);
         let answering = Box::pin(job.request.run(&mut connection.backend, &mut tally));
         let Ok(outcome) = ctx.ticker().guard(limit, answering).await else {
@@ -199,7 +202,12 @@ async fn admit<R: Request>(
         return true;
     };
     let gate = (&ctx.workload, R::Dialect::PROTOCOL);
-    match ticket.enter(gate, &job.client.origin, job.plan.hostgroup, Standing::Free) {
+    match ticket.enter(
+        gate,
+        &job.client.origin,
+        job.plan.hostgroup,
+        SessionHolds::Nothing,
+    ) {
         Entry::Run => true,
         Entry::Wait => ticket.turn().await.is_ok(),
         Entry::Divert(_) | Entry::Refuse(_) => false,

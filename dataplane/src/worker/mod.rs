@@ -43,7 +43,7 @@ use quorumsql_observe::logs::WorkerLogs;
 use quorumsql_observe::mirror::Report;
 use quorumsql_observe::statement::{KnownStatement, StatementCache};
 use quorumsql_observe::stats::commands::classify;
-use quorumsql_observe::stats::digests::{Counted, DigestKey, Digests, RowCounts};
+use quorumsql_observe::stats::digests::{DigestKey, Digests, RowCounts, StatementCounters};
 use quorumsql_policy::firewall::Unlisted;
 use quorumsql_policy::pipeline::hints::IgnoredKeys;
 use quorumsql_policy::workload::Admission;
@@ -171,15 +171,16 @@ impl WorkerContext {
                 entry.command.set(classify(protocol, scanned.class, text));
             }
             entry.workload.set(class as u64);
-            Counted {
+            StatementCounters {
                 entry,
                 class,
                 cells: cells(),
             }
         };
-        let may_count =
-            |last: &Counted| last.class == class && last.entry.may_count(hostgroup, by_client);
-        let record = |Counted { entry, cells, .. }: &Counted| {
+        let may_count = |last: &StatementCounters| {
+            last.class == class && last.entry.may_count(hostgroup, by_client)
+        };
+        let record = |StatementCounters { entry, cells, .. }: &StatementCounters| {
             entry.record(tick, taken, rows);
             if let Some(cells) = cells {
                 cells.record(taken);

@@ -37,7 +37,7 @@ impl Probe for MonitorConnection {
         if cause != Cause::Schedule {
             self.replication.expire();
         }
-        if let Some(connection) = self.open.take().filter(|open| !open.has_left()) {
+        if let Some(connection) = self.open.take().filter(|open| !open.has_stale_address()) {
             self.refresh_name(&connection, cause);
             match self.ask_on(connection, check, deadline).await {
                 Ok(answer) => return Ok(answer),

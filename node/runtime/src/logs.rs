@@ -14,7 +14,7 @@ pub(super) fn settings(from: &Prefixed<'_>) -> Option<Arc<LogSettings>> {
     let settings = LogSettings {
         files: LogKind::ALL.map(|kind| file(from, kind)),
         default_log: from.flag("eventslog_default_log", false),
-        one_in: from.number("eventslog_rate_limit", 1),
+        sample_one_in: from.number("eventslog_rate_limit", 1),
         parameters: from.flag("eventslog_stmt_parameters", false),
         extended: from.flag("eventslog_extended", false),
         ring_events: from.number("eventslog_buffer_history_size", 0),

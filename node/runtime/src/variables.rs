@@ -239,9 +239,9 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             "kill_backend_connection_when_disconnect",
             d.kills_on_disconnect,
         ),
-        outlives_transaction: from.flag(
+        keeps_client_on_lost_transaction: from.flag(
             "preserve_client_on_broken_backend_in_tx",
-            d.outlives_transaction,
+            d.keeps_client_on_lost_transaction,
         ),
         bytes_per_second: from.number(
             "throttle_max_bytes_per_second_to_client",

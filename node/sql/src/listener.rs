@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use quorumsql_config::tls::ClientTls;
-use quorumsql_dataplane::logins::RefusalLog;
+use quorumsql_observe::logs::RefusalLog;
 use quorumsql_raft::{PendingLogin, PendingLogins};
 use quorumsql_servers::hashing::Hashing;
 use tokio::net::{TcpListener, TcpStream};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, TryFutureExt as _, future};
 use quorumsql_ai_retrieval::nearest::{self, Neighbors, Question};
-use quorumsql_policy::vector::{IndexError, Indexed, Neighbor, Reply, Search, VectorIndex};
+use quorumsql_policy::vector::{IndexError, IndexedColumn, Neighbor, Reply, Search, VectorIndex};
 use quorumsql_proto::ai::{self, Topic};
 use quorumsql_runtime::Runtime;
 use serde::de::DeserializeOwned;
@@ -79,7 +79,12 @@ async fn ask_worker<T: DeserializeOwned>(link: &Link, question: Question) -> Res
 }
 
 impl VectorIndex for WorkerIndex {
-    fn describe(&self, schema: String, table: String, column: String) -> Reply<Option<Indexed>> {
+    fn describe(
+        &self,
+        schema: String,
+        table: String,
+        column: String,
+    ) -> Reply<Option<IndexedColumn>> {
         let mcp = Arc::clone(&self.runtime.effective().committed.mcp);
         let is_named = |one: &ai::VectorColumn| one.schemaname == schema && one.tablename == table;
         // Other tables do not depend on the worker.
@@ -89,7 +94,7 @@ impl VectorIndex for WorkerIndex {
         if !mcp.has_rag() {
             return future::err(unavailable("genai-rag_enabled is false")).boxed();
         }
-        let convert = |found: nearest::Indexed| Indexed {
+        let convert = |found: nearest::Indexed| IndexedColumn {
             source_id: found.source_id,
             origin: found.origin,
             schema: found.schema,

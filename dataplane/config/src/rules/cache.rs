@@ -8,7 +8,7 @@ use quorumsql_types::HostgroupId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::evaluate::RuleInput;
-use crate::intern::Recent;
+use crate::intern::RecentCache;
 use crate::origin::Origin;
 
 /// The entries and bytes of one generation of the cache.
@@ -21,7 +21,7 @@ pub(super) const MAX_TEXT: usize = 4096;
 #[derive(Debug)]
 pub struct RuleCache {
     stamp: u64,
-    known: Recent<Rc<CandidateRules>>,
+    known: RecentCache<Rc<CandidateRules>>,
 }
 
 /// The rules that can still match, given one combination of digest, user, schema and listener.
@@ -69,7 +69,7 @@ impl Default for RuleCache {
     fn default() -> Self {
         Self {
             stamp: 0,
-            known: Recent::new(MAX_COMBINATIONS, MAX_BYTES),
+            known: RecentCache::new(MAX_COMBINATIONS, MAX_BYTES),
         }
     }
 }

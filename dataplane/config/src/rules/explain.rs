@@ -7,7 +7,7 @@ use super::evaluate::{Evaluation, Next, RuleInput, RuleOutcome};
 
 /// One step of an explained evaluation: a rule and its result.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Tried {
+pub struct RuleStep {
     /// The rule's id; `None` for a fast route.
     pub rule_id: Option<RuleId>,
     /// `matched`, `applied` (matched and ended the evaluation), `not matched`, or `skipped` (the
@@ -23,7 +23,7 @@ impl RuleSet {
     /// Returns the outcome of [`Self::evaluate`] with a step for each rule that was tried. After a
     /// restart, skipped rules are omitted. Counts no hits.
     #[must_use]
-    pub fn explain(&self, input: &RuleInput<'_>) -> (Vec<Tried>, RuleOutcome) {
+    pub fn explain(&self, input: &RuleInput<'_>) -> (Vec<RuleStep>, RuleOutcome) {
         let (mut tried, mut state, mut position) = (Vec::new(), Evaluation::new(input), 0);
         while let Some(rule) = self.rules.get(position) {
             let (step, next) = self.try_rule(rule, position, input, &mut state);
@@ -40,7 +40,7 @@ impl RuleSet {
         if let Some(route) = self.fast_route(input.origin, flag) {
             state.outcome.set_fast_route(route.destination);
             let (user, schema) = (&route.user, &input.origin.schema);
-            tried.push(Tried {
+            tried.push(RuleStep {
                 rule_id: None,
                 result: "applied",
                 detail: format!("user '{user}', schema '{schema}', flagIN {flag}"),
@@ -56,8 +56,8 @@ impl RuleSet {
         position: usize,
         input: &RuleInput<'_>,
         state: &mut Evaluation,
-    ) -> (Tried, Next) {
-        let tried = |result, detail, effect| Tried {
+    ) -> (RuleStep, Next) {
+        let tried = |result, detail, effect| RuleStep {
             rule_id: Some(rule.id),
             result,
             detail,

@@ -31,7 +31,7 @@ pub use actions::{MAX_DELAY, RuleActions};
 pub use cache::{CandidateRules, RuleCache};
 pub use compile::{CompileOptions, RuleError, RuleHits, RuleSet};
 pub use evaluate::{Rewritten, RuleInput, RuleOutcome};
-pub use explain::Tried;
+pub use explain::RuleStep;
 pub use fast_routing::{FastRoute, FastRoutes};
 pub use flags::{MAX_RESTARTS, WeightedFlag, looping_rule};
 

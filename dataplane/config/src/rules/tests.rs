@@ -59,8 +59,8 @@ fn evaluate(
     let mut hits = [Vec::new(), Vec::new()];
     let (tried, plain) = rules.explain(input);
     let matched =
-        |tried: &Tried| tried.rule_id.is_some() && matches!(tried.result, "matched" | "applied");
-    let position = |tried: &Tried| rules.ids().position(|id| Some(id) == tried.rule_id);
+        |tried: &RuleStep| tried.rule_id.is_some() && matches!(tried.result, "matched" | "applied");
+    let position = |tried: &RuleStep| rules.ids().position(|id| Some(id) == tried.rule_id);
     let told = tried.iter().filter(|tried| matched(tried));
     let told: Vec<usize> = told.filter_map(position).collect();
     let fresh = rules.evaluate(input, &OriginCache::default(), cache, |position| {

@@ -16,12 +16,12 @@ impl WorkloadConfig {
     /// Whether statements of `class` may need admission control.
     pub fn concerns(&self, class: Class) -> bool {
         !self.tenants.is_empty()
-            || self.is_watched(class)
+            || self.may_shed(class)
             || self.limits.iter().any(|limit| limit.has_class(class))
     }
 
     /// Whether a breaker may shed this class.
-    pub fn is_watched(&self, class: Class) -> bool {
+    pub fn may_shed(&self, class: Class) -> bool {
         let mut breakers = self.breakers.iter();
         class.may_be_shed() && breakers.any(|breaker| breaker.classes.contains(&class))
     }

@@ -23,7 +23,7 @@ pub struct Answer {
 
 /// Builds an [`Answer`] while a response is arriving.
 #[derive(Debug)]
-pub struct Tally {
+pub struct SummaryBuilder {
     started: u64,
     error: Option<(String, String)>,
     /// The rows affected and returned so far.
@@ -40,7 +40,7 @@ struct Checksum {
     is_in_row: bool,
 }
 
-impl Tally {
+impl SummaryBuilder {
     /// Starts a summary and its clock. Rows are hashed only if `compares` is set.
     pub fn new(compares: bool) -> Self {
         Self {
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     fn checksum(rows: &[&[&str]]) -> Option<u64> {
-        let mut tally = Tally::new(true);
+        let mut tally = SummaryBuilder::new(true);
         for parts in rows {
             tally.begin_message(true);
             parts

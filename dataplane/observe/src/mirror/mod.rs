@@ -10,7 +10,7 @@ use quorumsql_types::HostgroupId;
 
 use crate::statement::KnownStatement;
 
-pub use answer::{Answer, Tally};
+pub use answer::{Answer, SummaryBuilder};
 pub use report::{MirrorKey, MirrorRow, Report, merge};
 
 /// The plan for the mirrored copy of a statement.
@@ -53,20 +53,20 @@ pub struct Capture {
     /// The scan of the original.
     pub facts: Rc<KnownStatement>,
     /// The summary of the original's response so far.
-    pub tally: Tally,
+    pub tally: SummaryBuilder,
     /// The encoded messages of the copy, if they cannot be built after the original has ended.
     pub messages: Vec<u8>,
 }
 
 /// The reason why a queued copy got no response.
-pub enum Unanswered {
+pub enum CopyError {
     /// The copy was deliberately not sent.
     Skipped(String),
     /// The attempt to run the copy failed.
     Failed(String),
 }
 
-impl From<String> for Unanswered {
+impl From<String> for CopyError {
     fn from(cause: String) -> Self {
         Self::Failed(cause)
     }

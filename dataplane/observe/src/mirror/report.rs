@@ -6,7 +6,7 @@ use quorumsql_config::HostgroupId;
 use quorumsql_config::origin::Origin;
 use quorumsql_wire::sql::StatementFacts;
 
-use super::{Answer, Unanswered};
+use super::{Answer, CopyError};
 use crate::stats::ProtocolCells;
 use crate::stats::recent::{RecentRows, excerpt, unix_seconds};
 
@@ -125,7 +125,7 @@ impl Report {
         (origin, hostgroup): (&Origin, HostgroupId),
         facts: &StatementFacts,
         original: &Answer,
-        outcome: &Result<Answer, Unanswered>,
+        outcome: &Result<Answer, CopyError>,
     ) {
         let key = MirrorKey {
             hostgroup,
@@ -143,11 +143,11 @@ impl Report {
                 stats.mirror_mismatches.add(differs.into());
                 return stats.mirror_answered.add(1);
             }
-            Err(Unanswered::Skipped(cause)) => {
+            Err(CopyError::Skipped(cause)) => {
                 stats.mirror_skipped.add(1);
                 ("was skipped", cause)
             }
-            Err(Unanswered::Failed(cause)) => {
+            Err(CopyError::Failed(cause)) => {
                 stats.mirror_failed.add(1);
                 row.failed += 1;
                 ("failed", cause)

@@ -71,7 +71,7 @@ pub struct RowCounts {
 
 /// The counters in which the executions of a statement are recorded.
 #[derive(Debug)]
-pub struct Counted {
+pub struct StatementCounters {
     /// The statement's digest entry.
     pub entry: Arc<DigestEntry>,
     /// The statement's workload class.

@@ -11,13 +11,6 @@ use quorumsql_io::{Endpoint, Link};
 use quorumsql_types::{HostgroupId, ServerAddress};
 use rustls::ProtocolVersion;
 
-use super::recent::excerpt;
-
-/// Truncates a text for display in a statistics table.
-pub fn shown(text: &[u8]) -> String {
-    excerpt(text)
-}
-
 /// The TLS version of a connection; empty for plain text.
 pub fn tls_version(link: &Link) -> &'static str {
     match link.tls().and_then(|tls| tls.protocol_version()) {

@@ -41,7 +41,7 @@ pub struct CachePolicy {
     pub wrote: u64,
     /// The hostgroup that received all of the session's writes, if there was only one. A result
     /// from that hostgroup needs no check of the replication position.
-    pub wrote_in: Option<HostgroupId>,
+    pub write_hostgroup: Option<HostgroupId>,
     /// A usable result must reflect everything that the writer had committed at this time.
     pub since: u64,
     /// The cache variables, with the rules' overrides applied.
@@ -52,7 +52,7 @@ impl CachePolicy {
     /// The time up to which a result from `hostgroup` must be known to reflect the writer's
     /// commits.
     fn required_time(&self, hostgroup: HostgroupId) -> u64 {
-        if self.wrote_in == Some(hostgroup) {
+        if self.write_hostgroup == Some(hostgroup) {
             0
         } else {
             self.since

@@ -14,7 +14,7 @@ fn policy() -> CachePolicy {
         ttl: Duration::from_secs(10),
         max_wait: Duration::MAX,
         wrote: 0,
-        wrote_in: None,
+        write_hostgroup: None,
         since: 0,
         settings: CacheSettings::default(),
     }

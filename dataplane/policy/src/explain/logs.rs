@@ -23,7 +23,7 @@ pub(super) fn explain(variables: &Variables, rule: Option<bool>) -> Vec<ExplainS
         let file = settings.file(LogKind::Events).map(|file| file.name.clone());
         let ring = (settings.ring_events > 0).then(|| "the event buffer".to_owned());
         let places: Vec<_> = file.into_iter().chain(ring).collect();
-        let share = match settings.one_in {
+        let share = match settings.sample_one_in {
             0 | 1 => String::new(),
             count => format!(", one time in {count}"),
         };

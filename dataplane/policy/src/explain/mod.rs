@@ -25,7 +25,7 @@ use quorumsql_config::{
 use quorumsql_observe::statement::{KnownStatement, StatementCache};
 use quorumsql_observe::stats::PoolRow;
 use quorumsql_servers::consistency::{ReaderChoice, Refusals};
-use quorumsql_servers::pins::mysql::is_vouched;
+use quorumsql_servers::pins::mysql::is_declared_stateless;
 use quorumsql_servers::sharing::Databases;
 use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
 
@@ -242,13 +242,14 @@ impl SessionFacts for NewSession<'_> {
         let default_hostgroup = self.mapping.hostgroup.unwrap_or(of_user);
         // A PostgreSQL session's knowledge of read-only functions belongs to its worker, and is not
         // available here.
-        let is_vouched = protocol == Protocol::Mysql && is_vouched(rules.multiplex);
+        let is_declared_stateless =
+            protocol == Protocol::Mysql && is_declared_stateless(rules.multiplex);
         RouteInput {
             set_is_tracked: protocol == Protocol::Pgsql
                 && facts.class == StatementClass::Set
                 && facts.effects == Effects::SESSION_SETTING,
             functions_may_write: facts.effects.contains(Effects::CALLS_UNKNOWN)
-                && !is_vouched
+                && !is_declared_stateless
                 && !facts.calls_only_vectors,
             ..RouteInput::new(config.side(protocol), facts, rules, default_hostgroup)
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorumsql_config::rules::Tried;
+use quorumsql_config::rules::RuleStep;
 use quorumsql_config::{
     Balance, GuardMode, HostgroupId, Placement, Protocol, ReadConsistency, ReplicationPair, Server,
     ServerStatus, User, VersionSource,
@@ -30,12 +30,12 @@ pub(super) fn parsed(scan: &StatementFacts) -> ExplainStep {
 }
 
 pub(super) fn rule(
-    Tried {
+    RuleStep {
         rule_id,
         result,
         detail,
         effect,
-    }: Tried,
+    }: RuleStep,
 ) -> ExplainStep {
     ExplainStep {
         rule_id,

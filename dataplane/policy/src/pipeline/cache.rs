@@ -75,7 +75,7 @@ pub(super) fn apply(
             .cache_timeout
             .map_or(Duration::MAX, Duration::from_millis),
         wrote: own.wrote,
-        wrote_in: own.wrote_in,
+        write_hostgroup: own.write_hostgroup,
         since: needed.max(read.since),
         settings: CacheSettings {
             stores_empty_result: actions

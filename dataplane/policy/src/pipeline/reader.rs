@@ -30,7 +30,7 @@ pub struct ReaderFacts {
     /// The time of the session's last write, in microseconds of the node's clock; 0 = never.
     pub wrote: u64,
     /// The hostgroup that received all of the session's writes, if there was only one.
-    pub wrote_in: Option<HostgroupId>,
+    pub write_hostgroup: Option<HostgroupId>,
 }
 
 impl ReaderFacts {

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use quorumsql_config::rules::RuleOutcome;
 use quorumsql_config::{HintOrder, ProtocolConfig};
-use quorumsql_observe::statement::{KnownStatement, Written};
+use quorumsql_observe::statement::{KnownStatement, OriginalText};
 
 use super::scan::scan_in_session;
 use super::{Context, SessionFacts, hints};
@@ -40,7 +40,7 @@ pub fn remember(
     written: &[u8],
     facts: Rc<KnownStatement>,
 ) -> Rc<KnownStatement> {
-    sent.rewritten_from(Written {
+    sent.rewritten_from(OriginalText {
         sql: written.into(),
         facts: facts.kept(),
     })

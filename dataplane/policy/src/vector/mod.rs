@@ -34,7 +34,12 @@ pub type Reply<T> = Pin<Box<dyn Future<Output = Result<T, IndexError>> + Send>>;
 /// A nearest-neighbour index over table rows. Implementations must time out their own replies.
 pub trait VectorIndex: Send + Sync {
     /// Describes the index on a column, or returns `None` if the column has none.
-    fn describe(&self, schema: String, table: String, column: String) -> Reply<Option<Indexed>>;
+    fn describe(
+        &self,
+        schema: String,
+        table: String,
+        column: String,
+    ) -> Reply<Option<IndexedColumn>>;
 
     /// Finds the nearest rows, nearest first. Rows at equal distance always come in the same order.
     fn nearest(&self, search: Search) -> Reply<Vec<Neighbor>>;
@@ -42,7 +47,7 @@ pub trait VectorIndex: Send + Sync {
 
 /// An indexed column: the source table that its vectors were computed from.
 #[derive(Clone, Debug)]
-pub struct Indexed {
+pub struct IndexedColumn {
     /// The id of the source in the index.
     pub source_id: i64,
     /// Identifies the source's target and table. A search fails if this has changed, because the
@@ -64,9 +69,9 @@ pub struct Indexed {
 /// A request for the nearest rows.
 #[derive(Clone, Debug)]
 pub struct Search {
-    /// [`Indexed::source_id`].
+    /// [`IndexedColumn::source_id`].
     pub source_id: i64,
-    /// [`Indexed::origin`].
+    /// [`IndexedColumn::origin`].
     pub origin: String,
     /// The query vector.
     pub vector: Vec<f32>,
@@ -126,7 +131,7 @@ pub enum Refusal {
     #[error(
         "DISTANCE() is not emulated in a transaction that has written: the index lacks its rows"
     )]
-    Written,
+    OriginalText,
     /// A temporary table has the indexed table's name.
     #[error("DISTANCE() is not emulated while a temporary table hides the indexed one")]
     Hidden,
@@ -148,7 +153,7 @@ impl Refusal {
             Self::Rows
             | Self::Filter
             | Self::Length
-            | Self::Written
+            | Self::OriginalText
             | Self::Hidden
             | Self::KeyType
             | Self::Names => error_code::NOT_SUPPORTED,

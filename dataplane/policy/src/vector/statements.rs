@@ -3,13 +3,13 @@
 use quorumsql_wire::sql::NearestRows;
 
 use super::keys::KeyType;
-use super::{Indexed, Neighbor};
+use super::{IndexedColumn, Neighbor};
 
 fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-impl Indexed {
+impl IndexedColumn {
     fn path(&self) -> String {
         format!("{}.{}", quoted(&self.schema), quoted(&self.table))
     }
@@ -33,8 +33,8 @@ impl Indexed {
     }
 }
 
-/// Whether the result of [`Indexed::definition`] certainly describes a permanent table or a view.
-pub fn is_lasting(definition: &[u8]) -> bool {
+/// Whether the result of [`IndexedColumn::definition`] certainly describes a permanent table or a view.
+pub fn is_permanent(definition: &[u8]) -> bool {
     // Results may be in UTF-16 or UTF-32.
     let letters = definition.iter().copied().filter(|byte| *byte != 0);
     let start: Vec<u8> = letters.take(16).collect();
@@ -65,7 +65,7 @@ impl<'a> Rewriter<'a> {
 
     /// A query for up to `limit` keys of rows that meet the condition, optionally only `among` the
     /// given rows.
-    pub fn qualifying(&self, among: Option<&[Neighbor]>, limit: usize) -> Vec<u8> {
+    pub fn matching_keys_query(&self, among: Option<&[Neighbor]>, limit: usize) -> Vec<u8> {
         let (before, behind) = self.key_type.selection();
         let parts: [&[u8]; 8] = [
             b"SELECT ",

@@ -31,15 +31,15 @@ const MAX_ACCOUNTS: usize = 4096;
 
 /// The resources that a session holds when its statement asks for admission.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum SessionHolds {
     /// The session holds nothing that other sessions could be waiting for.
-    Free,
+    Nothing,
     /// The session holds a transaction or locks. The statement counts against the limits but is
     /// neither queued nor shed, because the statements that hold the slots may be waiting for this
     /// session.
-    Holding,
+    Locks,
     /// The session's transaction already has a slot that covers all of its statements.
-    Admitted,
+    TransactionSlot,
 }
 
 /// The admission decision that [`Ticket::enter`] returns.
@@ -359,7 +359,7 @@ impl Ticket {
         (admission, protocol): (&Rc<Admission>, Protocol),
         origin: &Arc<Origin>,
         hostgroup: HostgroupId,
-        standing: Standing,
+        standing: SessionHolds,
     ) -> Entry {
         match self.state {
             State::New => {}
@@ -383,7 +383,7 @@ impl Ticket {
             };
             return Entry::Refuse(self.refusal(&cells(), hostgroup, cause));
         }
-        let Some(mut demand) = demand.filter(|_| standing != Standing::Admitted) else {
+        let Some(mut demand) = demand.filter(|_| standing != SessionHolds::TransactionSlot) else {
             self.state = State::Admitted(None);
             return Entry::Run;
         };

@@ -39,8 +39,10 @@ use breaker::Breakers;
 use gate::Gate;
 use policy::Policy;
 
-pub use admission::{Admission, Entry, Standing, Ticket};
-pub use breaker::{BreakerEvent, BreakerReport, BreakerRow, Position, Reading, Scene, Trigger};
+pub use admission::{Admission, Entry, SessionHolds, Ticket};
+pub use breaker::{
+    BreakerEvent, BreakerInputs, BreakerReport, BreakerRow, Position, Reading, Trigger,
+};
 pub use refusal::Refusal;
 pub use stats::{LimitRow, TenantRow};
 
@@ -139,7 +141,7 @@ impl Workload {
     }
 
     /// Advances the breakers and adaptive limits of one protocol. Called periodically.
-    pub fn steer(&self, scene: &Scene<'_>) {
+    pub fn steer(&self, scene: &BreakerInputs<'_>) {
         let side = self.side(scene.protocol);
         let open = (side.breakers.lock()).advance(scene, || side.classes.rows(), micros());
         let (mut governors, mut gate) = (side.governors.lock(), side.gate.lock());

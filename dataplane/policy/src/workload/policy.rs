@@ -48,7 +48,7 @@ impl Policy {
             .chain(rows().map(|(own, _)| own))
             .chain(rows().filter_map(|(_, adaptive)| adaptive))
             .collect();
-        (!meters.is_empty() || self.config.is_watched(class)).then_some(Demand {
+        (!meters.is_empty() || self.config.may_shed(class)).then_some(Demand {
             class,
             hostgroup,
             tenant,

@@ -133,7 +133,10 @@ impl PositionSource {
     async fn ask_on_any_connection(&mut self) -> Result<Position, ConnectError> {
         // Retry on a new connection: the old one may have been closed although the server is
         // healthy.
-        if let Some(open) = self.open.take().filter(|(open, _)| !open.has_left())
+        if let Some(open) = self
+            .open
+            .take()
+            .filter(|(open, _)| !open.has_stale_address())
             && let Ok(position) = self.ask_on(open).await
         {
             return Ok(position);

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_observe::stats::ProtocolCells;
-use quorumsql_observe::stats::inventory::shown;
+use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_wire::sql::StatementFacts;
 
 use crate::pool::AcquireError;
@@ -80,7 +80,7 @@ impl PinCauses {
             let digest_text = if digest == 0 {
                 String::new()
             } else {
-                shown(&facts.digest_text)
+                excerpt(&facts.digest_text)
             };
             Arc::new(Cause {
                 reason,

@@ -69,10 +69,10 @@ pub struct ConnectionAffinity {
     pub routine: bool,
     /// The last insert id that the connection reported; 0 if none. It differs from
     /// `LAST_INSERT_ID()` if the statement gave the id explicitly.
-    pub told_id: u64,
+    pub reported_insert_id: u64,
     /// `LAST_INSERT_ID()` may have changed without a response reporting it, as after a CALL. Does
     /// not pin, but the value must be read before the connection is released.
-    pub untold_id: bool,
+    pub has_unreported_insert_id: bool,
 }
 
 /// The locks and temporary tables of a session whose names are known from its statements.
@@ -146,7 +146,7 @@ pub struct StatementTraits {
 }
 
 /// Whether a rule declares that the statement leaves no state on its connection.
-pub fn is_vouched(multiplex: Option<Multiplex>) -> bool {
+pub fn is_declared_stateless(multiplex: Option<Multiplex>) -> bool {
     matches!(
         multiplex,
         Some(Multiplex::Unpin | Multiplex::AssumeStateless)
@@ -198,7 +198,7 @@ impl StatementTraits {
     /// Whether the statement calls code with unknown effects on the session, and no rule declares
     /// it stateless.
     pub fn is_opaque(&self) -> bool {
-        self.effects.contains(Effects::CALLS_UNKNOWN) && !is_vouched(self.multiplex)
+        self.effects.contains(Effects::CALLS_UNKNOWN) && !is_declared_stateless(self.multiplex)
     }
 
     /// Whether the statement cannot commit an open transaction. If the connection is lost
@@ -249,7 +249,7 @@ impl StatementTraits {
 
     /// Whether to trust the text over the server's report of a state change. That holds for a SET,
     /// for a statement under `multiplex = 2`, and for a read that sets variables only for itself.
-    pub fn tells_all(&self) -> bool {
+    pub fn text_shows_all_changes(&self) -> bool {
         let sets_for_itself =
             self.class == StatementClass::Read && self.effects.contains(Effects::SETS_FOR_ITSELF);
         self.class == StatementClass::Set
@@ -320,7 +320,7 @@ impl ConnectionAffinity {
 
     /// Whether losing the connection would cost the session more than a transaction.
     pub fn is_irreplaceable(&self) -> bool {
-        self.beyond_transaction() || self.untold_id
+        self.beyond_transaction() || self.has_unreported_insert_id
     }
 
     /// Whether any reason, hard or soft, holds the connection.

@@ -14,7 +14,7 @@ use quorumsql_observe::logs::{Phase, SessionLog};
 use super::choice::Contender;
 use super::connection::{PooledConnection, ServerConnection};
 use super::error::{AcquireError, Cause, ConnectError, Fault};
-use super::failover::Avoid;
+use super::failover::AvoidedServer;
 use super::key::PoolKey;
 use super::pick::pick;
 use super::row::ServerRow;
@@ -34,7 +34,7 @@ pub struct ConnectionRequest<'a, D: Dialect> {
     /// The hostgroup from which to pick a server.
     pub hostgroup: HostgroupId,
     /// The server on which the statement has just failed.
-    pub avoid: Option<Avoid>,
+    pub avoid: Option<AvoidedServer>,
     /// The server must have applied everything that its writer had committed at this time. With 0,
     /// any server will do.
     pub since: u64,
@@ -281,7 +281,7 @@ impl<D: Dialect> Pool<D> {
                         }
                     }
                     avoided.retain(|other| other.row != row.id);
-                    avoided.push(Avoid {
+                    avoided.push(AvoidedServer {
                         row: row.id,
                         until: ticker.now() + if is_warming { 0 } else { pause },
                     });
@@ -320,7 +320,7 @@ impl<D: Dialect> Pool<D> {
         &self,
         config: &Snapshot,
         request: &ConnectionRequest<'_, D>,
-        avoided: &[Avoid],
+        avoided: &[AvoidedServer],
     ) -> Offer<D> {
         let candidates = self.worker.candidates();
         let candidates = candidates.of(D::PROTOCOL, request.hostgroup);

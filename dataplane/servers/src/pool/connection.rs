@@ -101,15 +101,17 @@ impl<D: Dialect> ServerConnection<D> {
     /// Whether the connection still matches `server` in IP address, TLS settings, `init_connect`
     /// and multiplexing.
     pub(super) fn is_made_for(&self, server: &Server) -> bool {
-        !self.has_left()
+        !self.has_stale_address()
             && self.tls == server.tls
             && self.setup == server.attributes.setup
             && self.is_reserved != server.attributes.multiplex
     }
 
     /// Whether the server's host name no longer resolves to this connection's address.
-    pub(super) fn has_left(&self) -> bool {
-        self.address.as_ref().is_some_and(AddressWatch::has_left)
+    pub(super) fn has_stale_address(&self) -> bool {
+        self.address
+            .as_ref()
+            .is_some_and(AddressWatch::has_stale_address)
     }
 
     /// Whether the connection has reached `max_age`, less its jitter.
@@ -132,7 +134,7 @@ impl<D: Dialect> ServerConnection<D> {
     /// Sends the protocol's quit message, closes the connection and returns its slot.
     #[cold]
     pub(super) fn close(mut self) -> Slot {
-        D::link(&mut self.backend).send_bytes(D::goodbye());
+        D::link(&mut self.backend).send_bytes(D::quit_message());
         self.end(|| false)
     }
 
@@ -221,7 +223,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// should give up a pinned connection as soon as its state allows.
     #[must_use]
     pub fn is_current(&self) -> bool {
-        self.row().keeps_connections() && !self.inner().has_left()
+        self.row().keeps_connections() && !self.inner().has_stale_address()
     }
 
     /// Whether the connection will be closed on release: it is too old, an operator has retired it,
@@ -237,7 +239,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// statement on a connection that it has kept.
     #[must_use]
     pub fn is_cut(&self) -> bool {
-        self.row().is_cut() || self.inner().has_left() && self.is_of_writer()
+        self.row().is_cut() || self.inner().has_stale_address() && self.is_of_writer()
     }
 
     /// The address and TLS settings for a second login to the same server, which may no longer be
@@ -293,7 +295,7 @@ impl<D: Dialect> PooledConnection<D> {
         // Swap only within one row, so that the row's counters stay right.
         let found = others.iter().rposition(|other| {
             let is_alike = other.slot.id == mine.slot.id && other.setup == mine.setup;
-            is_alike && !other.has_left() && wanted(&other.backend)
+            is_alike && !other.has_stale_address() && wanted(&other.backend)
         });
         let Some(at) = found.filter(|at| others[*at].is_alive()) else {
             return false;
@@ -399,7 +401,7 @@ impl<D: Dialect> Pool<D> {
     pub(super) fn is_unwanted(&self, connection: &ServerConnection<D>, now: u64) -> bool {
         let row = &connection.slot;
         !row.keeps_connections()
-            || connection.has_left()
+            || connection.has_stale_address()
             || row.slots.held() > row.slots.ceiling()
             || self.is_retired(connection, now)
     }

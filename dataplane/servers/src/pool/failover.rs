@@ -25,7 +25,7 @@ const AFTER_REFUSAL: u64 = 15;
 /// A server that a retried statement skips until a given tick of the worker's clock. After that
 /// tick, the statement uses the server only if there is no other.
 #[derive(Clone, Copy, Debug)]
-pub struct Avoid {
+pub struct AvoidedServer {
     pub(super) row: u64,
     pub(super) until: u64,
 }
@@ -37,7 +37,7 @@ impl<D: Dialect> Pool<D> {
         let names = &self.worker.dialer.names[D::PROTOCOL.index()];
         let has_moved = server
             .probed_at
-            .is_some_and(|address| names.has_left(&server.address, address));
+            .is_some_and(|address| names.has_stale_address(&server.address, address));
         if has_moved {
             self.worker.rows.suspect(row);
         }
@@ -82,18 +82,18 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// Keeps a retry away from this server after the connection was lost.
-    pub fn avoid_lost(&self) -> Avoid {
+    pub fn avoid_lost(&self) -> AvoidedServer {
         self.avoid(AFTER_LOSS)
     }
 
     /// Keeps a retry away from this server after it rejected the statement.
-    pub fn avoid_refusing(&self) -> Avoid {
+    pub fn avoid_refusing(&self) -> AvoidedServer {
         self.avoid(AFTER_REFUSAL)
     }
 
     /// Caps `ticks` at half of `connect_timeout_server_max`, so that the retry has time left to try
     /// this server again.
-    fn avoid(&self, ticks: u64) -> Avoid {
+    fn avoid(&self, ticks: u64) -> AvoidedServer {
         let limit = self
             .pool
             .worker
@@ -101,7 +101,7 @@ impl<D: Dialect> PooledConnection<D> {
             .variables(D::PROTOCOL)
             .connect_timeout_server_max;
         let half = u64::try_from(limit.as_millis() / TICK.as_millis() / 2).unwrap_or(u64::MAX);
-        Avoid {
+        AvoidedServer {
             row: self.row().id,
             until: self.pool.worker.ticker().now() + ticks.min(half),
         }
@@ -110,7 +110,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// The error message for a transaction that ends with this connection.
     pub fn rollback_text(&self) -> String {
         let (hostgroup, inner) = (self.hostgroup().0, self.inner());
-        if self.row().is_demoted() || inner.has_left() && self.is_of_writer() {
+        if self.row().is_demoted() || inner.has_stale_address() && self.is_of_writer() {
             format!("transaction rolled back: the writer of hostgroup {hostgroup} changed")
         } else if inner.is_refused {
             format!("transaction rolled back: the writer of hostgroup {hostgroup} is read-only")

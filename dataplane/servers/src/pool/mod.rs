@@ -79,7 +79,7 @@ pub use acquire::ConnectionRequest;
 pub use closing::close_and_wait;
 pub use connection::PooledConnection;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
-pub use failover::{Avoid, ROLLED_BACK};
+pub use failover::{AvoidedServer, ROLLED_BACK};
 pub use gate::{DatabaseUse, Gate};
 pub use key::{KeyParts, PoolKey};
 pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
@@ -149,7 +149,7 @@ pub trait Dialect: Sized + 'static {
 
     /// The message that is sent, without waiting, before a healthy connection is closed
     /// (`COM_QUIT`, `Terminate`).
-    fn goodbye() -> &'static [u8];
+    fn quit_message() -> &'static [u8];
 }
 
 /// The facts that decide whether a released connection is clean enough for another session. There
@@ -159,19 +159,19 @@ pub struct Evidence {
     /// A response from the server is outstanding or only partly read.
     pub responses_due: bool,
     /// The transaction status that the server last reported.
-    pub last_word: LastWord,
+    pub transaction: ReportedTransaction,
     /// A cancel request may still reach the connection.
     pub cancelled: bool,
     /// A statement since the last reset may have left state that the server does not report, such
     /// as a lock or a role.
     pub leftovers: bool,
     /// The connection holds or has revealed something private to its session, such as its id.
-    pub is_ones_own: bool,
+    pub is_dedicated: bool,
 }
 
 /// The transaction status that a server last reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LastWord {
+pub enum ReportedTransaction {
     /// No transaction is open.
     Idle,
     /// A transaction is open.
@@ -198,21 +198,21 @@ impl Evidence {
                 cancelled: true, ..
             } => Err("a cancel request is on its way to it"),
             Self {
-                last_word: LastWord::InTransaction,
+                transaction: ReportedTransaction::InTransaction,
                 ..
             } => Err("a transaction is open"),
             Self {
-                last_word: LastWord::Unknown,
+                transaction: ReportedTransaction::Unknown,
                 ..
             } => Err("a transaction may be open"),
             Self {
                 leftovers: true, ..
             } => Err("what a routine left may be on it"),
             Self {
-                is_ones_own: true, ..
+                is_dedicated: true, ..
             } => Err("it is its session's own"),
             Self {
-                last_word: LastWord::Idle,
+                transaction: ReportedTransaction::Idle,
                 ..
             } => Ok(()),
         }

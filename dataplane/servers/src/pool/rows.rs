@@ -195,18 +195,18 @@ impl ServerRows {
             })
             .collect();
         for (key, row) in all.iter() {
-            let has_left = !present.contains(&row.id);
+            let has_stale_address = !present.contains(&row.id);
             // Depose a server that has left a writer hostgroup without a drain time, or its open
             // transactions would go on writing to a former writer.
             let has_left_domain =
-                has_left && state.config.side(row.protocol).is_writer(row.hostgroup());
+                has_stale_address && state.config.side(row.protocol).is_writer(row.hostgroup());
             let drain = drains
                 .get(key)
                 .copied()
-                .filter(|_| has_left || !row.is_online())
+                .filter(|_| has_stale_address || !row.is_online())
                 .or(has_left_domain.then_some(Duration::ZERO));
             row.hand_over(now, |handover| handover.placed(drain, now));
-            if has_left {
+            if has_stale_address {
                 let pair = state
                     .config
                     .side(row.protocol)

@@ -245,9 +245,9 @@ impl ProbeConnection {
 
     /// Whether the host name no longer resolves to [`Self::address`].
     #[must_use]
-    pub fn has_left(&self) -> bool {
+    pub fn has_stale_address(&self) -> bool {
         let address = self.address.as_ref();
-        address.is_some_and(|(_, watch)| watch.has_left())
+        address.is_some_and(|(_, watch)| watch.has_stale_address())
     }
 
     /// Whether the server introduced itself as MariaDB.
@@ -315,8 +315,8 @@ impl Drop for ProbeConnection {
             return;
         };
         link.send_bytes(match self.protocol {
-            Protocol::Mysql => Mysql::goodbye(),
-            Protocol::Pgsql => Pgsql::goodbye(),
+            Protocol::Mysql => Mysql::quit_message(),
+            Protocol::Pgsql => Pgsql::quit_message(),
         });
         if self.protocol == Protocol::Pgsql && !self.uses.is_empty() {
             close_and_wait(

@@ -254,7 +254,7 @@ impl Catalog {
     }
 
     /// Whether implicitly run code may read the session's last generated id.
-    pub fn may_read_numbers(&self) -> bool {
+    pub fn may_read_last_id(&self) -> bool {
         self.reads_numbers || !self.is_read
     }
 

@@ -10,8 +10,8 @@ use std::thread;
 use quorumsql_config::{HostgroupId, Server};
 use quorumsql_io::{Chunk, Link, connect, driver};
 use quorumsql_servers::pool::{
-    ConnectError, ConnectionRequest, Dialect, Evidence, KeyParts, LastWord, Pool, PoolKey,
-    WorkerResources,
+    ConnectError, ConnectionRequest, Dialect, Evidence, KeyParts, Pool, PoolKey,
+    ReportedTransaction, WorkerResources,
 };
 use quorumsql_servers::testing::{config, server};
 
@@ -58,10 +58,10 @@ impl Dialect for Lines {
     fn evidence(_backend: &mut Link) -> Evidence {
         Evidence {
             responses_due: false,
-            last_word: LastWord::Idle,
+            transaction: ReportedTransaction::Idle,
             cancelled: false,
             leftovers: false,
-            is_ones_own: false,
+            is_dedicated: false,
         }
     }
 
@@ -69,7 +69,7 @@ impl Dialect for Lines {
         Ok(())
     }
 
-    fn goodbye() -> &'static [u8] {
+    fn quit_message() -> &'static [u8] {
         b""
     }
 }

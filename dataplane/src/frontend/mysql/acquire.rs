@@ -13,7 +13,7 @@ use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::workload::Entry;
 use quorumsql_servers::backend::mysql::align::AlignError;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
-use quorumsql_servers::backend::mysql::{Backend, Mysql, Traces};
+use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql};
 use quorumsql_servers::pool::{self, Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
@@ -278,7 +278,7 @@ impl MysqlSession {
                         "DO LAST_INSERT_ID(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()))"
                     ))
                     .await?;
-                server.state.leave(Traces::OfStatement);
+                server.state.leave(Leftovers::OfStatement);
                 server.state.has_insert_id = true;
             }
             if let Some(statement) = statement.filter(|it| !server.state.prepared.has(it)) {

@@ -51,7 +51,7 @@ impl MysqlSession {
                 Err(next) => return next,
             },
         };
-        server.state.is_ones_own = true;
+        server.state.is_dedicated = true;
         if request.payload().first() == Some(&REGISTER_REPLICA) {
             self.register_replica(server, &request).await
         } else {

@@ -5,7 +5,7 @@
 use quorumsql_config::Protocol;
 use quorumsql_io::TICK;
 use quorumsql_servers::backend::STOP_LIMIT;
-use quorumsql_servers::backend::mysql::{Mysql, Traces};
+use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pool::{Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
@@ -45,7 +45,7 @@ impl MysqlSession {
 
     /// Gives a connection back that nothing holds any more.
     pub(super) fn release(&mut self, server: PooledConnection<Mysql>) -> Next {
-        if server.state.traces != Traces::Nothing {
+        if server.state.traces != Leftovers::Nothing {
             return self.begin(Task::GiveBack(server));
         }
         server.release();
@@ -56,7 +56,7 @@ impl MysqlSession {
     pub(super) async fn give_back(&mut self, mut server: PooledConnection<Mysql>) -> Next {
         if !server.state.kills.is_empty() {
             let affinity = &self.state.affinity;
-            if !((affinity.any() || affinity.untold_id)
+            if !((affinity.any() || affinity.has_unreported_insert_id)
                 && outlives_kills(&self.ctx, &mut server).await)
             {
                 // It is closed: the KILL would hit the next statement.
@@ -66,7 +66,7 @@ impl MysqlSession {
         }
         if self.take_traces(&mut server).await {
             server.release();
-        } else if self.state.affinity.untold_id {
+        } else if self.state.affinity.has_unreported_insert_id {
             return Next::End;
         }
         Next::Wait
@@ -80,7 +80,7 @@ impl MysqlSession {
             "SELECT LAST_INSERT_ID(), LAST_INSERT_ID(0) FROM (SELECT 1) AS t LIMIT 1";
         const OF_SESSION: &str = "SELECT LAST_INSERT_ID(), RELEASE_ALL_LOCKS() LIMIT 1";
         // A connection that is never shared is never reset.
-        let needs_reset = server.state.traces == Traces::OfSession
+        let needs_reset = server.state.traces == Leftovers::OfSession
             && self
                 .ctx
                 .config()
@@ -113,7 +113,10 @@ impl MysqlSession {
             .ok()
             .filter(|id| *id != 0)
             .unwrap_or(self.state.last_insert_id);
-        (self.state.affinity.told_id, self.state.affinity.untold_id) = (0, false);
+        (
+            self.state.affinity.reported_insert_id,
+            self.state.affinity.has_unreported_insert_id,
+        ) = (0, false);
         if needs_reset && locks.as_deref() != Some("0") {
             tracing::warn!(
                 client = %self.link.peer_addr(),
@@ -122,7 +125,7 @@ impl MysqlSession {
             );
             self.session.signal(Signal::Kill);
         }
-        (server.state.traces, server.state.has_insert_id) = (Traces::Nothing, false);
+        (server.state.traces, server.state.has_insert_id) = (Leftovers::Nothing, false);
         !needs_reset || reset(&self.ctx, server).await
     }
 
@@ -137,7 +140,7 @@ impl MysqlSession {
         if let Some(mut held) = self.held.take_if(will_be_closed) {
             let reset = Box::pin(held.call(ResponseKind::Simple, &[byte::RESET_CONNECTION]));
             if let Ok(Ok(_)) = self.ctx.ticker().guard(RESET_LIMIT, reset).await {
-                held.link.send_bytes(Mysql::goodbye());
+                held.link.send_bytes(Mysql::quit_message());
             }
         }
         self.give_up_connection().await;
@@ -151,15 +154,15 @@ impl MysqlSession {
         };
         let affinity = std::mem::take(&mut self.state.affinity);
         // A transaction has been rolled back when the client is answered; closing its connection makes it sure.
-        let is_clean = if affinity.hard() || held.state.traces == Traces::OfSession {
+        let is_clean = if affinity.hard() || held.state.traces == Leftovers::OfSession {
             reset(&self.ctx, &mut held).await && !affinity.transaction
         } else {
-            held.state.traces == Traces::Nothing || self.take_traces(&mut held).await
+            held.state.traces == Leftovers::Nothing || self.take_traces(&mut held).await
         };
         if is_clean {
             held.release();
         } else if self.is_fast_forward() {
-            held.link.send_bytes(Mysql::goodbye());
+            held.link.send_bytes(Mysql::quit_message());
         }
     }
 }

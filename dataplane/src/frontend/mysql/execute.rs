@@ -46,7 +46,7 @@ impl MysqlSession {
         let Some(id) = self
             .state
             .statements
-            .next_id(sql.len() + facts.written_len())
+            .next_id(sql.len() + facts.original_len())
         else {
             let text = "Can't create more than max_prepared_stmt_count statements in this session";
             return self.send_error(packet.sequence, error_code::MAX_PREPARED, text);

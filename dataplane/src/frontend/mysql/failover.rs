@@ -4,7 +4,7 @@ use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::fence;
-use quorumsql_servers::pool::{Avoid, PooledConnection};
+use quorumsql_servers::pool::{AvoidedServer, PooledConnection};
 use quorumsql_wire::mysql::{ErrPacket, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};
 
@@ -42,7 +42,7 @@ impl Symptom {
 /// The action that replaces the relay of an answer.
 pub(super) enum Remedy {
     /// The statement has changed nothing, and runs on another server.
-    RunAgain(Avoid),
+    RunAgain(AvoidedServer),
     /// A reader has refused the statement, which runs in this writer hostgroup.
     RunOnWriter(HostgroupId),
     /// The transaction cannot be committed on this server: the session loses its connection.
@@ -163,7 +163,7 @@ impl MysqlSession {
                 request.on_held = false;
                 // It is asked for its LAST_INSERT_ID(), and closed.
                 self.state.last_insert_id = self.state.known_insert_id();
-                server.state.is_ones_own = true;
+                server.state.is_dedicated = true;
                 let code = scanner.answer().error.as_ref().map(|error| error.code);
                 let task = if code == Some(CONNECTION_KILLED) && !server.is_cut() {
                     Task::RunUnlessKilled(request, server.server())
@@ -187,7 +187,7 @@ impl MysqlSession {
                 request.on_held = false;
                 request.assume_write();
                 // The rest of its answer may be unread.
-                server.state.is_ones_own = true;
+                server.state.is_dedicated = true;
                 self.held = Some(server);
                 self.begin(Task::Acquire(request, None))
             }

@@ -1,8 +1,9 @@
 //! A MySQL session in process lists and gauges.
 
 use quorumsql_observe::stats::inventory::{
-    PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
+    PreparedHandles, PreparedRow, SessionRow, SessionSummary,
 };
+use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pool::PooledConnection;
 
@@ -95,7 +96,7 @@ impl Inspect for MysqlSession {
                     user: self.identity.user.name.clone(),
                     schema: statement.bound.text.schema.to_string(),
                     digest: statement.scan.digest,
-                    text: shown(&statement.scan.digest_text),
+                    text: excerpt(&statement.scan.digest_text),
                     columns: statement.columns,
                     parameters: statement.parameters.into(),
                     ..PreparedRow::default()

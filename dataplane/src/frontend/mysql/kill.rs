@@ -147,7 +147,7 @@ impl MysqlSession {
             let login = Mysql::connect(&self.ctx, server, &self.account.key, &self.account.login);
             let mut other = login.await.ok()?;
             let has_killed = other.has_killed().await.ok();
-            other.link.send_bytes(Mysql::goodbye());
+            other.link.send_bytes(Mysql::quit_message());
             has_killed
         });
         if self.ctx.ticker().guard(RESET_LIMIT, asked).await != Ok(Some(true)) {

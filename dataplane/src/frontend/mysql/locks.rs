@@ -3,7 +3,7 @@
 //! A server cannot list a connection's locks, so the session remembers their names.
 
 use quorumsql_io::TICK;
-use quorumsql_servers::backend::mysql::{Mysql, Product, Traces};
+use quorumsql_servers::backend::mysql::{Leftovers, Mysql, Product};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::params::{ExecuteBody, ParameterKind, Value};
@@ -46,7 +46,7 @@ impl SessionState {
                     set.sql_mode || !set.variables.is_empty() || !set.computed.is_empty()
                 });
             // The reset makes sure that no lock reaches the next client.
-            server.state.leave(Traces::OfSession);
+            server.state.leave(Leftovers::OfSession);
         }
     }
 

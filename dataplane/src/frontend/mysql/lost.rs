@@ -237,7 +237,7 @@ impl MysqlSession {
                 let may_run = (answer.is_none()
                     || told.is_none() && request.is_harmless(autocommit))
                     && (!is_attempt || request.has_retry(failure));
-                if may_run && !affinity.hard() && !affinity.untold_id {
+                if may_run && !affinity.hard() && !affinity.has_unreported_insert_id {
                     request
                         .attempts
                         .retry_elsewhere(server.avoid_lost(), is_attempt);

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use quorumsql_config::Server;
 use quorumsql_io::driver;
-use quorumsql_observe::mirror::{Capture, MirrorPlan, Tally};
+use quorumsql_observe::mirror::{Capture, MirrorPlan, SummaryBuilder};
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
 use quorumsql_servers::backend::mysql::align::AlignError;
@@ -115,7 +115,7 @@ impl MysqlSession {
     }
 }
 
-fn note_answer(tally: &mut Tally, answer: &ServerResponse) {
+fn note_answer(tally: &mut SummaryBuilder, answer: &ServerResponse) {
     tally.rows = RowCounts {
         affected: answer.rows_affected,
         sent: answer.rows,
@@ -140,7 +140,7 @@ impl mirror::Request for MysqlCopy {
         server.state.settings.can_become(&self.settings)
     }
 
-    async fn run(&self, server: &mut Backend, tally: &mut Tally) -> Result<(), String> {
+    async fn run(&self, server: &mut Backend, tally: &mut SummaryBuilder) -> Result<(), String> {
         match self.send(server, tally).await {
             Ok(()) => Ok(()),
             Err(AlignError::Broken(error)) => Err(error.to_string()),
@@ -155,13 +155,17 @@ impl mirror::Request for MysqlCopy {
     async fn stop(ctx: &Rc<WorkerContext>, client: &Client<Self>, at: &Server, on: &Backend) {
         if let Ok(mut killer) = Mysql::connect(ctx, at, &client.key, &client.login).await {
             let _ended_or_gone = killer.run(&format!("KILL {}", on.state.thread_id)).await;
-            killer.link.send_bytes(Mysql::goodbye());
+            killer.link.send_bytes(Mysql::quit_message());
         }
     }
 }
 
 impl MysqlCopy {
-    async fn send(&self, server: &mut Backend, tally: &mut Tally) -> Result<(), AlignError> {
+    async fn send(
+        &self,
+        server: &mut Backend,
+        tally: &mut SummaryBuilder,
+    ) -> Result<(), AlignError> {
         server.align(&self.settings, false).await?;
         let Some(prepare) = &self.prepare else {
             return Ok(read_answer(server, &self.command, tally).await?);
@@ -205,7 +209,7 @@ impl MysqlCopy {
 async fn read_answer(
     server: &mut Backend,
     command: &[u8],
-    tally: &mut Tally,
+    tally: &mut SummaryBuilder,
 ) -> Result<(), BrokenBackend> {
     let capabilities = server.state.capabilities;
     let mut scanner = ResponseScanner::new(ResponseKind::Results, capabilities, capabilities);
@@ -273,7 +277,7 @@ impl RowFinder {
         }
     }
 
-    fn feed(&mut self, mut bytes: &[u8], tally: &mut Tally) {
+    fn feed(&mut self, mut bytes: &[u8], tally: &mut SummaryBuilder) {
         while tally.compares()
             && let [first, rest @ ..] = bytes
         {
@@ -327,7 +331,7 @@ mod tests {
         for payload in packets {
             writer.payload(payload);
         }
-        let (mut rows, mut tally) = (RowFinder::new(capabilities), Tally::new(true));
+        let (mut rows, mut tally) = (RowFinder::new(capabilities), SummaryBuilder::new(true));
         for part in bytes.chunks(piece) {
             rows.feed(part, &mut tally);
         }
@@ -339,7 +343,7 @@ mod tests {
         let long = vec![0xfe; RowFinder::FULL_PACKET + 2];
         let (eof, ok): (&[u8], &[u8]) = (b"\xfe\0\0\x02\0", b"\0\0\0\x02\0\0\0");
         for row in [&b"\x01a"[..], b"\0", &long] {
-            let mut rows = Tally::new(true);
+            let mut rows = SummaryBuilder::new(true);
             for bytes in [row, b"\x05other"] {
                 rows.begin_message(true);
                 rows.add_bytes(bytes);

@@ -14,10 +14,10 @@ use std::task::Poll;
 use quorumsql_config::workload::Class;
 use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
 use quorumsql_policy::vector::keys::KeyType;
-use quorumsql_policy::vector::statements::{Rewriter, is_lasting};
+use quorumsql_policy::vector::statements::{Rewriter, is_permanent};
 use quorumsql_policy::vector::{
-    IndexError, Indexed, MAX_BYTES, MAX_CANDIDATES, MAX_LISTED, MAX_ROWS, Neighbor, Refusal, Reply,
-    Search, VectorIndex, is_repeatable,
+    IndexError, IndexedColumn, MAX_BYTES, MAX_CANDIDATES, MAX_LISTED, MAX_ROWS, Neighbor, Refusal,
+    Reply, Search, VectorIndex, is_repeatable,
 };
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
@@ -167,7 +167,7 @@ impl MysqlSession {
         &mut self,
         server: &mut Server,
         request: &Request,
-        indexed: &Indexed,
+        indexed: &IndexedColumn,
     ) -> Result<KeyType, Failure> {
         let check = indexed.rights_check();
         if self.state.settings.encoding(check.as_bytes()) != Encoding::Plain {
@@ -182,7 +182,7 @@ impl MysqlSession {
                 .select(server, indexed.definition().as_bytes(), 1)
                 .await
             {
-                Ok(shown) if shown.values.first().is_some_and(|it| is_lasting(it)) => {}
+                Ok(shown) if shown.values.first().is_some_and(|it| is_permanent(it)) => {}
                 Ok(_) => return Err(Refusal::Hidden.into()),
                 Err(Failure::Server(payload)) if is_denied(&payload) => {}
                 Err(failure) => return Err(failure),
@@ -206,7 +206,7 @@ impl MysqlSession {
         loop {
             let mut rows = self.await_index(index.nearest(search.clone())).await?;
             let is_all = rows.len() < search.rows;
-            let sql = rewriter.qualifying(Some(&rows), MAX_LISTED + 1);
+            let sql = rewriter.matching_keys_query(Some(&rows), MAX_LISTED + 1);
             let keys = self.select_keys(server, rewriter, &sql).await?;
             let keys: HashSet<_> = keys.ok_or(Refusal::Filter)?.into_iter().collect();
             rows.retain(|row| keys.contains(&row.key));
@@ -217,7 +217,7 @@ impl MysqlSession {
                 return Err(Refusal::Filter.into());
             }
             // The condition keeps few of the nearest rows, so it probably keeps few at all.
-            let sql = rewriter.qualifying(None, MAX_LISTED + 1);
+            let sql = rewriter.matching_keys_query(None, MAX_LISTED + 1);
             search.among = self.select_keys(server, rewriter, &sql).await?;
             if search.among.is_some() {
                 return self.await_index(index.nearest(search)).await;
@@ -303,13 +303,13 @@ fn search_of(
     state: &SessionState,
     request: &Request,
     shape: &NearestRows,
-    indexed: &Indexed,
+    indexed: &IndexedColumn,
 ) -> Result<(usize, Search), Refusal> {
     if !request.command.runs() {
         return Err(Refusal::Prepared);
     }
     if state.affinity.transaction && state.affinity.has_written {
-        return Err(Refusal::Written);
+        return Err(Refusal::OriginalText);
     }
     let wanted = usize::try_from(shape.rows).ok();
     let wanted = wanted

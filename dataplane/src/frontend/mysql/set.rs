@@ -34,7 +34,7 @@ impl Request {
         let Some(set) = self.changes() else {
             return Ok(Vec::new());
         };
-        if set.sets_reports && server.has_reports() {
+        if set.sets_reports && server.has_session_tracking() {
             let _told = server.run(REPORT_CHANGES).await?;
         }
         let computed = set.computed.iter().map(|place| set.variables[*place].0);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorumsql_config::{ConnectionSetup, Protocol};
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_observe::stats::digests::RowCounts;
-use quorumsql_servers::backend::mysql::{BackendState, Mysql, Product, SessionChanges, Traces};
+use quorumsql_servers::backend::mysql::{BackendState, Leftovers, Mysql, Product, SessionChanges};
 use quorumsql_servers::pins::mysql::{Failed, StatementTraits};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::command::byte;
@@ -43,7 +43,7 @@ fn needs_status_query(
             || sent.effects.contains(Effects::CALLS_UNKNOWN);
     }
     answer.last_rows.is_some()
-        && state.tells_late()
+        && state.reports_changes_late()
         && sent
             .effects
             .intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
@@ -61,7 +61,7 @@ fn has_unknown_state(request: &Request, answer: &ServerResponse, changed: Sessio
     let is_half_set = effects.contains(Effects::SESSION_SETTING)
         && request.changes().is_some()
         && answer.error.is_some();
-    is_changed && !request.traits.tells_all() || has_run_more || is_half_set
+    is_changed && !request.traits.text_shows_all_changes() || has_run_more || is_half_set
 }
 
 /// Whether a statement may have opened a table. With autocommit off, MySQL keeps its metadata lock until COMMIT, also where no
@@ -96,7 +96,7 @@ impl SessionState {
                 .any(|(name, _)| setup.ignores(name))
         };
         if server.state.setup.as_deref().is_some_and(spoils) {
-            server.state.leave(Traces::OfSession);
+            server.state.leave(Leftovers::OfSession);
         }
         // The open transaction keeps what the session had before.
         let sets_modes = changes
@@ -176,12 +176,12 @@ impl SessionState {
                 .hostgroups
                 .of(request.route.hostgroup())
                 .handle_warnings;
-        server.state.is_ones_own |= affinity.state
+        server.state.is_dedicated |= affinity.state
             && sent
                 .effects
                 .intersects(Effects::CONNECTION_ID | Effects::AMBIGUOUS);
         if affinity.by_rule || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
-            server.state.leave(Traces::OfSession);
+            server.state.leave(Leftovers::OfSession);
         }
         if affinity.state {
             self.follow_names(server, request, failed, is_unknown);
@@ -206,13 +206,16 @@ impl SessionState {
         let hides_id = returned || sent.hides_insert_id();
         if sent.class == StatementClass::Write && sent.effects.contains(Effects::LAST_INSERT_ID) {
             // `LAST_INSERT_ID(5)` sets it, which the answer to a DELETE does not tell. Nor does that to LOAD DATA.
-            server.state.leave(Traces::OfStatement);
+            server.state.leave(Leftovers::OfStatement);
         }
         if answer.insert_id > 0 {
-            (affinity.told_id, affinity.untold_id) = (answer.insert_id, false);
+            (
+                affinity.reported_insert_id,
+                affinity.has_unreported_insert_id,
+            ) = (answer.insert_id, false);
         } else if hides_id {
-            affinity.untold_id = true;
-            server.state.leave(Traces::OfStatement);
+            affinity.has_unreported_insert_id = true;
+            server.state.leave(Leftovers::OfStatement);
         }
         if (returned || answer.affected > 0 && answer.insert_id > 0) && failed == Failed::No {
             affinity.insert_id = request

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
-use quorumsql_servers::backend::mysql::{Mysql, Traces};
+use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::PooledConnection;
@@ -197,12 +197,12 @@ impl MysqlSession {
             writer != server.hostgroup() && is_guarded(side, &self.default_hostgroup);
         if !is_on_reader
             || request.traits.class != StatementClass::Read
-            || request.traits.tells_all()
+            || request.traits.text_shows_all_changes()
         {
             return true;
         }
         // No session is tied to a reader. The writer keeps what such a statement leaves from now on.
-        server.state.leave(Traces::OfSession);
+        server.state.leave(Leftovers::OfSession);
         if !is_proved {
             self.scope()
                 .refusals()
@@ -234,7 +234,7 @@ impl MysqlSession {
                 && request.facts.statements == 1
                 && is_missing()
             {
-                server.state.leave(Traces::OfSession);
+                server.state.leave(Leftovers::OfSession);
             } else {
                 self.state.affinity.hidden.get_or_insert(reason);
             }

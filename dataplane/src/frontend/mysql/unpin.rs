@@ -1,6 +1,6 @@
 //! Pins that end when the last temporary table is dropped.
 
-use quorumsql_servers::backend::mysql::{Mysql, Traces};
+use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::mysql::Failed;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::sql::{Effects, StatementClass, TableName, TemporaryTables, temporary_tables};
@@ -48,7 +48,7 @@ impl SessionState {
                     named.tables.retain(|known| *known != table);
                 }
                 if named.tables.is_empty() && affinity.end_temporary_tables() {
-                    server.state.leave(Traces::OfSession);
+                    server.state.leave(Leftovers::OfSession);
                 }
             }
             _ => {

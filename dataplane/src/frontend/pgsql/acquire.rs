@@ -6,7 +6,7 @@ use std::pin::pin;
 use quorumsql_config::Protocol;
 use quorumsql_observe::logs;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
-use quorumsql_servers::backend::pgsql::settings::means_literals;
+use quorumsql_servers::backend::pgsql::settings::affects_literals;
 use quorumsql_servers::backend::pgsql::{PgBackend, Pgsql};
 use quorumsql_servers::pins::pgsql::PinSet;
 use quorumsql_servers::pool::snapshot::Snapshot;
@@ -50,7 +50,7 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return Break(MessageStep::Dialogue);
         };
-        if !server.conn.is_spared() {
+        if !server.conn.has_no_pending_cancel() {
             return Break(MessageStep::Dialogue);
         }
         if !server.is_ready(&self.state, request) {
@@ -171,7 +171,7 @@ impl AttachedServer {
         steps.extend(state.steps_to(&settings));
         let mut commands = Vec::with_capacity(256);
         state.encode_steps(&mut commands, &steps);
-        state.has_other_literals |= steps.iter().any(|(name, _)| means_literals(name));
+        state.has_other_literals |= steps.iter().any(|(name, _)| affects_literals(name));
         session
             .made_names
             .iter()

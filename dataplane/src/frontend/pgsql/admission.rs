@@ -4,7 +4,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_config::workload::Class;
-use quorumsql_policy::workload::{Entry, Refusal, Standing};
+use quorumsql_policy::workload::{Entry, Refusal, SessionHolds};
 use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -20,7 +20,7 @@ use super::{AttachedServer, PgsqlSession};
 use crate::session::parts::{Admission, Route, Scope};
 
 impl AttachedServer {
-    fn standing(&self, class: Class) -> Standing {
+    fn standing(&self, class: Class) -> SessionHolds {
         let is_open = self.conn.status != TransactionStatus::Idle || self.conn.due.awaits_sync();
         self.transaction
             .slot
@@ -34,7 +34,8 @@ impl AttachedServer {
         config: &Snapshot,
         late: Admission,
     ) -> Result<(), ErrorFields> {
-        let standing = (late.limited_class()).map_or(Standing::Free, |class| self.standing(class));
+        let standing =
+            (late.limited_class()).map_or(SessionHolds::Nothing, |class| self.standing(class));
         let route = Route::to(self.conn.hostgroup());
         let joined = self
             .request
@@ -76,10 +77,13 @@ impl PgsqlSession {
             request.awaits_resume = true;
             return Break(self.phase.wait(request, MessageStep::Dialogue));
         }
-        let standing = self.server.as_mut().map_or(Standing::Free, |server| {
-            request.admission.take_over(&mut server.transaction.slot);
-            server.standing(class)
-        });
+        let standing = self
+            .server
+            .as_mut()
+            .map_or(SessionHolds::Nothing, |server| {
+                request.admission.take_over(&mut server.transaction.slot);
+                server.standing(class)
+            });
         let may_divert = request.verdict.pin.is_none() && self.server.is_none();
         let (admission, route) = (&mut request.admission, &mut request.route);
         match admission.enter(self.scope(), &config.pgsql, route, standing, may_divert) {
@@ -96,7 +100,7 @@ impl PgsqlSession {
                 // Statements sent after a BEGIN or SET must not run without it.
                 let is_idle = self.status() == TransactionStatus::Idle;
                 Break(
-                    if request.sets_context && standing == Standing::Free && is_idle {
+                    if request.sets_context && standing == SessionHolds::Nothing && is_idle {
                         MessageStep::End(failed_context(&error))
                     } else {
                         self.refuse(&error, header)

@@ -41,7 +41,7 @@ struct BatchFacts {
 impl PgsqlIdentity {
     /// What the client prepares by this text.
     pub(super) fn new_statement(&self, text: Rc<StatementText>) -> PreparedStatement {
-        if text.says_all() {
+        if text.needs_no_description() {
             self.worker.registry.borrow_mut().plain(text)
         } else {
             PreparedStatement::new(text)
@@ -87,7 +87,7 @@ impl PgsqlSession {
                     && !self.state.statements.contains_key(parse.name) =>
             {
                 let text = self.text(config, parse.sql, parse.parameter_types);
-                if !text.says_all() {
+                if !text.needs_no_description() {
                     return Continue(());
                 }
                 self.state

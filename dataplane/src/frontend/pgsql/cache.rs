@@ -205,7 +205,7 @@ impl PgsqlSession {
         // The catalog has taken the effect from calls of functions that cannot write.
         let may_write = request.effects.contains(Effects::CALLS_UNKNOWN);
         let has_effects =
-            may_write || request.verdict.pin.is_some() || request.verdict.may_read_numbers;
+            may_write || request.verdict.pin.is_some() || request.verdict.may_read_last_id;
         let Request {
             cache,
             route,

@@ -111,7 +111,7 @@ impl PgsqlSession {
             || rest.is_some()
             || conn.link.unsent() > 0
             || conn.tainted
-            || !conn.is_spared()
+            || !conn.has_no_pending_cancel()
         {
             return;
         }

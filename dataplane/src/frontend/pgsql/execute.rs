@@ -151,7 +151,7 @@ impl PgsqlSession {
             _ => text.written().map(|_| text.sql.to_vec()),
         };
         let sql = replaced.as_deref().unwrap_or(parse.sql);
-        let says_all = text.says_all();
+        let needs_no_description = text.needs_no_description();
         let statement = self.identity.new_statement(text);
         let number = if parse.name.is_empty() { 0 } else { next_id() };
         let on_success = OnSuccess::Define {
@@ -165,7 +165,8 @@ impl PgsqlSession {
             ..PendingResponse::new(Expects::Parse)
         });
         // What it means is to be known where it is executed later: the client asks for that, or we do. An unnamed one that is bound at once is not.
-        let is_described = says_all || is_followed_up(parse.name, &input[header.size()..]);
+        let is_described =
+            needs_no_description || is_followed_up(parse.name, &input[header.size()..]);
         if number == 0 && replaced.is_none() && is_described {
             return Break(forward(header));
         }

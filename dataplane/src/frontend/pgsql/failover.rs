@@ -226,7 +226,7 @@ impl PgsqlSession {
         cancellation.reason = reason;
         let gate = may_commit.then(|| cancellation.commit.gate(self.guard.entry()));
         // Two requests under way would need two waits for their ends.
-        if server.conn.is_spared() {
+        if server.conn.has_no_pending_cancel() {
             let is_wanted = async move {
                 if let Some(may_go_on) = gate {
                     may_go_on(asked.await)

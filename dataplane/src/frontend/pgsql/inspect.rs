@@ -3,6 +3,7 @@
 use quorumsql_observe::stats::inventory::{
     PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,
 };
+use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
@@ -37,7 +38,7 @@ impl Inspect for PgsqlSession {
     fn describe(&self, row: &mut SessionRow) {
         row.command = "Sleep";
         row.tls = tls_version(&self.link);
-        row.application_name = shown(
+        row.application_name = excerpt(
             self.state
                 .settings
                 .get("application_name")
@@ -64,7 +65,7 @@ impl Inspect for PgsqlSession {
                 .due
                 .running()
                 .or(request.text.as_ref())
-                .map(|facts| shown(&facts.digest_text));
+                .map(|facts| excerpt(&facts.digest_text));
         }
 
         let flags = [
@@ -90,7 +91,7 @@ impl Inspect for PgsqlSession {
                 user: origin.user.to_string(),
                 schema: origin.schema.to_string(),
                 digest: statement.text.scanned.digest,
-                text: shown(&statement.text.scanned.digest_text),
+                text: excerpt(&statement.text.scanned.digest_text),
                 parameters: statement.text.types.len() / size_of::<u32>(),
                 ..PreparedRow::default()
             });

@@ -106,7 +106,7 @@ pub(super) fn log_failure(
 ) {
     // The refusal was logged when it was made.
     if let Audience::ClientRefused(_) = failed.audience {
-        return trace.take_back(false);
+        return trace.discard_open(false);
     }
     // A Bind whose Execute has not come yet, or the commit behind the last Execute.
     let is_of_planned = matches!(failed.expects, Expects::Bind | Expects::Sync);

@@ -131,7 +131,14 @@ impl PgsqlSession {
         if unfinished.is_some() {
             self.guard.log.with(|trace| trace.lose(&(&fields).into()));
         }
-        if in_transaction && !self.ctx.config().pgsql.variables.outlives_transaction {
+        if in_transaction
+            && !self
+                .ctx
+                .config()
+                .pgsql
+                .variables
+                .keeps_client_on_lost_transaction
+        {
             return Err(failed_context(&fields));
         }
         if in_transaction {

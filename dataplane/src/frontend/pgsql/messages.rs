@@ -477,6 +477,6 @@ impl ClientInput {
     pub(super) fn has_said_goodbye(&self) -> bool {
         self.bytes
             .as_ref()
-            .is_some_and(|input| input.ends_with(Pgsql::goodbye()))
+            .is_some_and(|input| input.ends_with(Pgsql::quit_message()))
     }
 }

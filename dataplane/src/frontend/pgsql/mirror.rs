@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use quorumsql_config::{Protocol, Server};
 use quorumsql_io::driver;
-use quorumsql_observe::mirror::{Capture, Tally};
+use quorumsql_observe::mirror::{Capture, SummaryBuilder};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
 use quorumsql_servers::backend::pgsql::names::SettingNames;
@@ -179,7 +179,7 @@ pub(super) fn raises_isolation(begin: &KnownStatement) -> bool {
     })
 }
 
-fn note_message(tally: &mut Tally, message: u8, body: &[u8]) {
+fn note_message(tally: &mut SummaryBuilder, message: u8, body: &[u8]) {
     tally.begin_message(matches!(message, tag::DATA_ROW | tag::COPY_DATA));
     tally.add_bytes(body);
     match message {
@@ -213,7 +213,11 @@ impl mirror::Request for PgsqlCopy {
         }
     }
 
-    async fn run(&self, server: &mut Box<PgBackend>, tally: &mut Tally) -> Result<(), String> {
+    async fn run(
+        &self,
+        server: &mut Box<PgBackend>,
+        tally: &mut SummaryBuilder,
+    ) -> Result<(), String> {
         let outcome = match self.align(server).await {
             Ok(()) => read_answer(server, &self.messages, tally).await,
             refused => refused,
@@ -249,7 +253,7 @@ impl PgsqlCopy {
 async fn read_answer(
     server: &mut PgBackend,
     messages: &[u8],
-    tally: &mut Tally,
+    tally: &mut SummaryBuilder,
 ) -> Result<(), BackendError> {
     tally.start_clock();
     server.link.send_bytes(messages).await?;
@@ -273,7 +277,7 @@ async fn read_answer(
 fn read_messages(
     server: &mut PgBackend,
     bytes: &[u8],
-    tally: &mut Tally,
+    tally: &mut SummaryBuilder,
 ) -> Result<Option<usize>, BackendError> {
     let mut at = 0;
     loop {

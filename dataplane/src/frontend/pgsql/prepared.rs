@@ -8,7 +8,7 @@ use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResp
 use quorumsql_servers::backend::pgsql::prepared::{
     ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id,
 };
-use quorumsql_servers::backend::pgsql::settings::{SET, encode_step, means_literals};
+use quorumsql_servers::backend::pgsql::settings::{SET, affects_literals, encode_step};
 use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -31,7 +31,7 @@ impl AttachedServer {
         let Some(parsed) = statement
             .parsed
             .as_ref()
-            .filter(|parsed| !parsed.is_private && !parsed.text.says_all())
+            .filter(|parsed| !parsed.is_private && !parsed.text.needs_no_description())
         else {
             return statement.key();
         };
@@ -39,7 +39,7 @@ impl AttachedServer {
             .transaction
             .local
             .iter()
-            .any(|name| means_literals(name));
+            .any(|name| affects_literals(name));
         if has_local || self.pins.has(Pin::Unread) || self.conn.due.may_change_literals() {
             if !self.transaction.spoiled.contains(&parsed.id) {
                 self.transaction.spoiled.push(parsed.id);
@@ -151,8 +151,8 @@ impl PgsqlSession {
         let Some(parsed) = &statement.parsed else {
             return Break(self.refuse(&unknown_statement(b""), header));
         };
-        let have = server.conn.state.settings.of_texts();
-        let is_plain = statement.text.says_all();
+        let have = server.conn.state.settings.parse_parameters();
+        let is_plain = statement.text.needs_no_description();
         // What was set out of sight could not be restored.
         let is_unknown = [Pin::Set, Pin::Hidden, Pin::Unread]
             .into_iter()

@@ -142,7 +142,7 @@ impl PgsqlSession {
             .iter()
             .for_each(|name| drop(self.state.statements.remove(name)));
         self.state.portals.clear();
-        self.guard.log.with(|trace| trace.take_back(true));
+        self.guard.log.with(|trace| trace.discard_open(true));
         let avoid = if request.repeat_on == Some(RepeatOn::Refusal) {
             conn.avoid_refusing()
         } else {

@@ -49,8 +49,8 @@ impl PgsqlSession {
         let Some(hostgroup) = self.server.as_ref().map(|server| server.conn.hostgroup()) else {
             return OnSuccess::Nothing;
         };
-        let is_vouched = multiplex == Some(Multiplex::AssumeStateless);
-        let judgement = if is_vouched {
+        let is_declared_stateless = multiplex == Some(Multiplex::AssumeStateless);
+        let judgement = if is_declared_stateless {
             Judgement::default()
         } else {
             self.judge_text(config, hostgroup, text)
@@ -59,7 +59,7 @@ impl PgsqlSession {
             return OnSuccess::Nothing;
         };
         server.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
-        let is_judged = server.request.verdict.is_verified && !is_vouched;
+        let is_judged = server.request.verdict.is_verified && !is_declared_stateless;
         server.note_local_settings(text, is_judged.then_some(judgement));
         if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
             return OnSuccess::Nothing;
@@ -78,12 +78,12 @@ impl PgsqlSession {
                 names.add(UNKNOWN_NAMES);
             }
         }
-        let mut pins = if is_vouched {
+        let mut pins = if is_declared_stateless {
             PinSet::default()
         } else {
             PinSet::of(text.effects)
         };
-        if !is_vouched && changes.contains(&SessionChange::Unfollowed) {
+        if !is_declared_stateless && changes.contains(&SessionChange::Unfollowed) {
             pins.add(Pin::Set);
         }
         if let Some(pin) = judgement
@@ -216,7 +216,7 @@ impl PgsqlSession {
                     .settle(ParsedStatement {
                         id: statement.id(),
                         text: Rc::clone(&statement.text),
-                        settings: conn.state.settings.of_texts(),
+                        settings: conn.state.settings.parse_parameters(),
                         types: std::mem::take(types),
                         rows: shape(body),
                         is_private: !server.transaction.local.is_empty()

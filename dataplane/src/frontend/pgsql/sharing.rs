@@ -35,7 +35,7 @@ pub(super) struct Verdict {
     /// Plans in that database may hold the settings of the session that made them.
     freezes_settings: bool,
     /// Stored code in that database may read a session's sequence state.
-    pub(super) may_read_numbers: bool,
+    pub(super) may_read_last_id: bool,
 }
 
 impl Verdict {
@@ -181,7 +181,7 @@ impl PgsqlSession {
         if request.verdict.is_reached {
             return Continue(());
         }
-        let is_vouched = request.multiplex == Some(Multiplex::AssumeStateless);
+        let is_declared_stateless = request.multiplex == Some(Multiplex::AssumeStateless);
         for text in &request.texts {
             self.identity
                 .account
@@ -205,16 +205,18 @@ impl PgsqlSession {
                     let calls = request
                         .texts
                         .iter()
-                        .filter(|text| !is_vouched && !text.calls.is_empty());
+                        .filter(|text| !is_declared_stateless && !text.calls.is_empty());
                     calls.for_each(|text| view.ask_for_calls("", text));
                     if !self.identity.has_catalog(&self.ctx, &view) {
                         request.verdict.catalog = Some(view);
                         return Break(MessageStep::Dialogue);
                     }
                 }
-                self.judge_by(&view, request, is_vouched);
+                self.judge_by(&view, request, is_declared_stateless);
             }
-            None if self.identity.sharing.mode() == UserSharing::Never && !is_vouched => {
+            None if self.identity.sharing.mode() == UserSharing::Never
+                && !is_declared_stateless =>
+            {
                 request.verdict.pin = Some(Pin::User)
             }
             None => {}
@@ -247,15 +249,15 @@ impl PgsqlSession {
     }
 
     #[inline]
-    fn judge_by(&mut self, view: &View, request: &mut Request, is_vouched: bool) {
+    fn judge_by(&mut self, view: &View, request: &mut Request, is_declared_stateless: bool) {
         let (catalog, login) = (view.catalog(), &mut self.identity.account.login);
         login.born = login.born.max(view.oldest_connection());
         (
             request.verdict.freezes_settings,
-            request.verdict.may_read_numbers,
-        ) = (catalog.may_freeze_settings(), catalog.may_read_numbers());
+            request.verdict.may_read_last_id,
+        ) = (catalog.may_freeze_settings(), catalog.may_read_last_id());
         request.verdict.is_verified = catalog.is_read();
-        if is_vouched {
+        if is_declared_stateless {
             return;
         }
         let calls = request

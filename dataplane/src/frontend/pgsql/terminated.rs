@@ -62,7 +62,7 @@ impl PgsqlSession {
             .await
         {
             Ok(Ok(mut login)) => {
-                login.link.send_bytes(Pgsql::goodbye());
+                login.link.send_bytes(Pgsql::quit_message());
                 true
             }
             Ok(Err(error)) => matches!(

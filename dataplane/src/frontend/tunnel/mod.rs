@@ -307,7 +307,7 @@ impl<S: Stream> Tunnel<'_, S> {
             } = self;
             let is_idle = matches!(stream.activity(), Activity::Idle | Activity::InTransaction);
             if is_idle {
-                server.link().send_bytes(S::Dialect::goodbye());
+                server.link().send_bytes(S::Dialect::quit_message());
             }
             drop(server);
             if *ending != Ending::Finished && !stream.is_within() {

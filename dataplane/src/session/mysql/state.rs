@@ -112,10 +112,10 @@ impl SessionState {
 
     /// `LAST_INSERT_ID()`, as far as it is known without the connection in hand.
     pub(crate) fn known_insert_id(&self) -> u64 {
-        if self.affinity.told_id == 0 {
+        if self.affinity.reported_insert_id == 0 {
             self.last_insert_id
         } else {
-            self.affinity.told_id
+            self.affinity.reported_insert_id
         }
     }
 

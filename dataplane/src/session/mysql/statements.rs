@@ -50,7 +50,7 @@ impl ClientStatement {
     }
 
     fn text_bytes(&self) -> usize {
-        self.bound.text.sql.len() + self.scan.written_len()
+        self.bound.text.sql.len() + self.scan.original_len()
     }
 }
 

@@ -3,7 +3,7 @@
 use quorumsql_config::ProtocolConfig;
 use quorumsql_config::workload::{Class, WorkloadConfig};
 use quorumsql_policy::pipeline::Run;
-use quorumsql_policy::workload::{Entry, Refusal, Standing, Ticket};
+use quorumsql_policy::workload::{Entry, Refusal, SessionHolds, Ticket};
 
 use super::reader::Route;
 use super::scope::Scope;
@@ -74,7 +74,7 @@ impl Admission {
         scope: Scope<'_>,
         side: &ProtocolConfig,
         route: &mut Route,
-        standing: Standing,
+        standing: SessionHolds,
         may_divert: bool,
     ) -> Entry {
         let Some(ticket) = &mut self.ticket else {
@@ -168,10 +168,10 @@ impl Admission {
         side: &ProtocolConfig,
         mut late: Self,
         mut route: Route,
-        standing: Standing,
+        standing: SessionHolds,
     ) -> Result<(), Box<Refusal>> {
         if let (Some(rows), Some(ticket)) = (&side.workload, &late.ticket)
-            && standing != Standing::Free
+            && standing != SessionHolds::Nothing
             && (self.ticket.as_ref()).is_none_or(|own| own.weight(rows) < ticket.weight(rows))
         {
             if let Entry::Refuse(refusal) = late.enter(scope, side, &mut route, standing, true) {
@@ -187,13 +187,13 @@ impl Admission {
 impl TransactionSlot {
     /// How the limits treat the session's next request of `class`. `holds_locks` is true if other
     /// sessions may be waiting for this one.
-    pub(crate) fn standing(&self, class: Class, holds_locks: bool) -> Standing {
+    pub(crate) fn standing(&self, class: Class, holds_locks: bool) -> SessionHolds {
         if self.0.as_ref().is_some_and(|slot| slot.covers(class)) {
-            Standing::Admitted
+            SessionHolds::TransactionSlot
         } else if holds_locks {
-            Standing::Holding
+            SessionHolds::Locks
         } else {
-            Standing::Free
+            SessionHolds::Nothing
         }
     }
 
@@ -235,16 +235,16 @@ mod tests {
     #[test]
     fn only_the_slot_of_an_open_transaction_outlasts_its_request() {
         for (sql, is_open, expected) in [
-            ("BEGIN", true, Standing::Admitted),
-            ("BEGIN", false, Standing::Holding),
-            ("SELECT a FROM t", true, Standing::Holding),
+            ("BEGIN", true, SessionHolds::TransactionSlot),
+            ("BEGIN", false, SessionHolds::Locks),
+            ("SELECT a FROM t", true, SessionHolds::Locks),
         ] {
             let mut admission = Admission::with_ticket(ticket(sql, Class::Analytic));
             let mut slot = TransactionSlot::default();
             admission.finish(&mut slot, is_open);
             assert!(!admission.is_limited());
             assert_eq!(slot.standing(Class::Analytic, true), expected, "{sql}");
-            assert_eq!(slot.standing(Class::Oltp, false), Standing::Free);
+            assert_eq!(slot.standing(Class::Oltp, false), SessionHolds::Nothing);
         }
     }
 

@@ -182,7 +182,7 @@ mod tests {
             ttl: Duration::from_secs(600),
             max_wait: Duration::from_secs(600),
             wrote: 0,
-            wrote_in: None,
+            write_hostgroup: None,
             since: 0,
             settings: Default::default(),
         };

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_config::Server;
-use quorumsql_observe::mirror::{Capture, MirrorPlan, Tally};
+use quorumsql_observe::mirror::{Capture, MirrorPlan, SummaryBuilder};
 use quorumsql_observe::statement::KnownStatement;
 
 use super::account::ServerAccount;
@@ -40,7 +40,7 @@ impl<R: Request> Mirror<R> {
             return None;
         }
         Some(Box::new(Capture {
-            tally: Tally::new(plan.compares),
+            tally: SummaryBuilder::new(plan.compares),
             plan,
             facts: Rc::clone(facts),
             messages: Vec::new(),

@@ -112,7 +112,7 @@ impl OwnWrites {
             keeps_connection,
             consistency: user.read_consistency(),
             wrote: self.0.time(),
-            wrote_in: self.0.hostgroup(),
+            write_hostgroup: self.0.hostgroup(),
         }
     }
 

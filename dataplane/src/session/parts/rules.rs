@@ -8,7 +8,7 @@ use quorumsql_config::{HostgroupId, ProtocolConfig, Variables};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::attempts::{self, Failure};
 use quorumsql_policy::pipeline::{Context as _, Run, rules};
-use quorumsql_servers::pool::Avoid;
+use quorumsql_servers::pool::AvoidedServer;
 
 use super::scope::Scope;
 use crate::worker::Preview;
@@ -25,7 +25,7 @@ pub(crate) struct Attempts {
     /// How often the request has been started again.
     repeats: u32,
     /// The server that failed the last attempt.
-    avoid: Option<Avoid>,
+    avoid: Option<AvoidedServer>,
 }
 
 impl Attempts {
@@ -100,13 +100,13 @@ impl Attempts {
 
     /// Prepares an attempt on another server. `was_attempt` is false if the request was only held
     /// back from a server that is out of service, which uses up no retry.
-    pub(crate) fn retry_elsewhere(&mut self, failed: Avoid, was_attempt: bool) {
+    pub(crate) fn retry_elsewhere(&mut self, failed: AvoidedServer, was_attempt: bool) {
         self.repeats += u32::from(was_attempt);
         self.avoid = Some(failed);
     }
 
     #[inline]
-    pub(super) fn avoid(&self) -> Option<Avoid> {
+    pub(super) fn avoid(&self) -> Option<AvoidedServer> {
         self.avoid
     }
 }

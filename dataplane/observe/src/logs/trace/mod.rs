@@ -247,7 +247,7 @@ impl Trace {
 
     /// Drops the open executions without logging them. With `runs_again`, the planned statement
     /// waits to be sent again.
-    pub fn take_back(&mut self, runs_again: bool) {
+    pub fn discard_open(&mut self, runs_again: bool) {
         self.open.clear();
         if let Some(planned) = self.planned.as_mut().filter(|_| runs_again) {
             planned.state = PlannedState::Waiting;

@@ -100,7 +100,7 @@ impl Statement {
 
     /// Whether any log, span, tail reader or counter needs this statement's timings.
     pub fn is_wanted(&self) -> bool {
-        let may_be_logged = self.is_selected || self.settings.judges_outcome();
+        let may_be_logged = self.is_selected || self.settings.logs_by_outcome();
         may_be_logged || self.is_tailed || self.span.is_some() || self.settings.times_servers
     }
 
@@ -215,7 +215,12 @@ impl Execution {
         }
         // Sample at random: taking every nth event could pick the same statement of a loop each
         // time.
-        if statement.is_selected && logs.random.draw().is_multiple_of(settings.one_in.max(1)) {
+        if statement.is_selected
+            && logs
+                .random
+                .draw()
+                .is_multiple_of(settings.sample_one_in.max(1))
+        {
             logs.log_event(protocol, settings, self.event(now, true));
         }
     }

@@ -70,7 +70,7 @@ pub struct BreakerReport {
 }
 
 /// The configuration and measurements of one protocol that breakers evaluate.
-pub struct Scene<'a> {
+pub struct BreakerInputs<'a> {
     /// The protocol whose breakers are evaluated.
     pub protocol: Protocol,
     /// The protocol's configuration.
@@ -104,7 +104,7 @@ impl Breakers {
     /// Ends the windows that are over at `now`, and returns the open breakers.
     pub(super) fn advance(
         &mut self,
-        scene: &Scene<'_>,
+        scene: &BreakerInputs<'_>,
         classes: impl Fn() -> Vec<ClassRow>,
         now: u64,
     ) -> Vec<Shedding> {
@@ -209,7 +209,7 @@ impl ActiveBreaker {
     fn end_window(
         &mut self,
         row: &Breaker,
-        scene: &Scene<'_>,
+        scene: &BreakerInputs<'_>,
         classes: &[ClassRow],
         now: u64,
     ) -> Option<BreakerEvent> {
@@ -265,7 +265,11 @@ impl ActiveBreaker {
     }
 }
 
-fn traffic(protected: &BTreeSet<HostgroupId>, classes: &[ClassRow], scene: &Scene<'_>) -> Traffic {
+fn traffic(
+    protected: &BTreeSet<HostgroupId>,
+    classes: &[ClassRow],
+    scene: &BreakerInputs<'_>,
+) -> Traffic {
     let mut sum = Traffic::default();
     let is_protected =
         |row: &&ClassRow| row.class == Class::Oltp && protected.contains(&row.hostgroup);
@@ -286,7 +290,7 @@ fn traffic(protected: &BTreeSet<HostgroupId>, classes: &[ClassRow], scene: &Scen
 
 /// The highest lag among the protected replicas. A replica that is shunned for lag counts too,
 /// because its reads move to the others.
-fn worst_lag(protected: &BTreeSet<HostgroupId>, scene: &Scene<'_>) -> Option<Duration> {
+fn worst_lag(protected: &BTreeSet<HostgroupId>, scene: &BreakerInputs<'_>) -> Option<Duration> {
     let servers = || scene.servers.iter();
     let is_writer = |server: &Server| {
         servers().any(|it| it.address == server.address && scene.side.is_writer(it.hostgroup))
@@ -306,7 +310,11 @@ fn worst_lag(protected: &BTreeSet<HostgroupId>, scene: &Scene<'_>) -> Option<Dur
 /// The hostgroups in which a breaker sheds: the protected ones with their replication pairs, those
 /// that share a server with them, and those to which routes and limits send their statements.
 /// Unrelated databases are not affected.
-fn shed_hostgroups(row: &Breaker, config: &WorkloadConfig, scene: &Scene<'_>) -> Vec<HostgroupId> {
+fn shed_hostgroups(
+    row: &Breaker,
+    config: &WorkloadConfig,
+    scene: &BreakerInputs<'_>,
+) -> Vec<HostgroupId> {
     let mut all = row.protected_with_readers(&scene.side.pairs);
     let pairs = scene.side.pairs.iter();
     let writers = pairs.filter(|pair| all.contains(&pair.reader));

@@ -19,7 +19,7 @@ use super::policy::{Demand, Policy};
 use super::queue::{Place, Queue, Shares, Waiter};
 use super::refusal::{Cause, Verdict};
 use super::shedding::{self, Watched};
-use super::{Shedding, Standing};
+use super::{SessionHolds, Shedding};
 
 /// The number of watched (class, hostgroup) pairs at which the idle ones are dropped. The bound is
 /// needed because a hint can name any hostgroup.
@@ -82,12 +82,12 @@ impl Gate {
     pub(super) fn arrive(
         &mut self,
         mut demand: Demand,
-        standing: Standing,
+        standing: SessionHolds,
         may_divert: bool,
         now: u64,
     ) -> Outcome {
         self.dispatch(now);
-        if self.policy.config.is_watched(demand.class) {
+        if self.policy.config.may_shed(demand.class) {
             let meter = self.watch(demand.class, demand.hostgroup);
             // Insert the breaker's meter before the adaptive limit, whose queue is unbounded.
             let is_adaptive = |id| self.meters.get(id).is_some_and(|it| it.adaptive.is_some());
@@ -95,7 +95,7 @@ impl Gate {
             demand
                 .meters
                 .insert(position.unwrap_or(demand.meters.len()), meter);
-            if standing == Standing::Free
+            if standing == SessionHolds::Nothing
                 && let Some(cause) = self.shed(&demand, now)
             {
                 return self.refuse(&demand, meter, cause);
@@ -113,7 +113,7 @@ impl Gate {
         // may be shed.
         let rejects = |meter: &Meter| {
             meter.over_action == OverAction::Reject
-                && (standing == Standing::Free
+                && (standing == SessionHolds::Nothing
                     || demand.class.may_be_shed() && meter.breaker_retry.is_none())
         };
         if let Some((id, meter)) = lacking().find(|(_, meter)| rejects(meter)) {
@@ -128,7 +128,7 @@ impl Gate {
             lacking().next().map(|(id, _)| id),
             lacking().find_map(diverts),
         );
-        match (home.filter(|_| standing == Standing::Free), other) {
+        match (home.filter(|_| standing == SessionHolds::Nothing), other) {
             (None, _) => Outcome::Run(self.grant(demand, now, now)),
             (Some(_), Some(hostgroup)) => Outcome::Divert(hostgroup),
             (Some(home), None) => self.enqueue(demand, home, now),

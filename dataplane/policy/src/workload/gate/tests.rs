@@ -99,7 +99,7 @@ impl Bench {
         self.collect();
     }
 
-    fn arrive(&mut self, user: &'static str, class: Class, standing: Standing) -> Outcome {
+    fn arrive(&mut self, user: &'static str, class: Class, standing: SessionHolds) -> Outcome {
         let origin = Origin {
             user: user.into(),
             ..Origin::default()
@@ -121,7 +121,7 @@ impl Bench {
         (self.gate).arrive(demand, standing, user == "reader", self.now)
     }
 
-    fn send_as(&mut self, user: &'static str, class: Class, standing: Standing) {
+    fn send_as(&mut self, user: &'static str, class: Class, standing: SessionHolds) {
         match self.arrive(user, class, standing) {
             Outcome::Run(grant) => self.running.push((user, grant)),
             Outcome::Wait(queued) => self.waiting.push((user, queued)),
@@ -132,7 +132,7 @@ impl Bench {
     }
 
     fn send(&mut self, count: usize, user: &'static str, class: Class) {
-        (0..count).for_each(|_| self.send_as(user, class, Standing::Free));
+        (0..count).for_each(|_| self.send_as(user, class, SessionHolds::Nothing));
     }
 
     /// Moves answered statements from `waiting` to `running` or `refused`.
@@ -203,7 +203,7 @@ fn some_run_some_wait_and_the_rest_hear_why_not() {
     let full = "queue full 2/2 (limit class=vector: max_concurrency 4); retry after 1000ms";
     assert_eq!(bench.refused[0].1, full);
     bench.send(1, "app", Class::Oltp);
-    bench.send_as("app", Class::Vector, Standing::Holding);
+    bench.send_as("app", Class::Vector, SessionHolds::Locks);
     assert_eq!(bench.counts(), [6, 2, 2]);
     // The transaction's statement counts too, so the first finish frees no slot.
     bench.finish();
@@ -243,12 +243,12 @@ fn reject_and_divert() {
     };
     let mut bench = Bench::new(&[over(OverAction::Reject)], &[]);
     bench.send(2, "app", Class::Oltp);
-    bench.send_as("app", Class::Vector, Standing::Holding);
+    bench.send_as("app", Class::Vector, SessionHolds::Locks);
     assert_eq!(bench.counts(), [1, 0, 2]);
-    bench.send_as("app", Class::Oltp, Standing::Holding);
+    bench.send_as("app", Class::Oltp, SessionHolds::Locks);
     assert_eq!(bench.counts(), [2, 0, 2]);
     bench.load(&[over(OverAction::Divert(HostgroupId(2)))], &[]);
-    let outcome = bench.arrive("reader", Class::Oltp, Standing::Free);
+    let outcome = bench.arrive("reader", Class::Oltp, SessionHolds::Nothing);
     assert!(matches!(outcome, Outcome::Divert(HostgroupId(2))));
     bench.send(1, "writer", Class::Oltp);
     assert_eq!(bench.counts(), [2, 1, 2]);
@@ -273,7 +273,7 @@ fn a_rate_allows_one_second_at_once_and_transactions_owe_theirs() {
     assert_eq!(pause, Some(Duration::from_millis(200)));
     bench.pass(SECOND / 10);
     assert_eq!(bench.counts(), [11, 2, 1]);
-    bench.send_as("app", Class::Oltp, Standing::Holding);
+    bench.send_as("app", Class::Oltp, SessionHolds::Locks);
     bench.pass(SECOND / 10);
     assert_eq!(bench.counts(), [12, 2, 1]);
     bench.pass(3600 * SECOND);
@@ -404,7 +404,7 @@ fn a_class_without_a_limit_is_cut_down_from_what_ran() {
     assert_eq!(bench.counts(), [4, 0, 4]);
     let shed = "breaker 'b' level 3 (lag); retry after 2000ms";
     assert_eq!(bench.refused[0].1, shed);
-    bench.send_as("app", Class::Vector, Standing::Holding);
+    bench.send_as("app", Class::Vector, SessionHolds::Locks);
     assert_eq!(bench.counts(), [5, 0, 4]);
     bench.open(1, 10);
     bench.send(20, "app", Class::RagIngest);

@@ -19,7 +19,7 @@ use super::packets::Packets;
 use super::reset::LoginState;
 use super::settings::{Settings, handshake_id};
 use super::{
-    Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces,
+    Backend, BackendState, KEY_CAPABILITIES, Leftovers, PreparedStatements, Product, ServerLogin,
 };
 use crate::backend::{LoginTarget, start_tls};
 use crate::known_servers::Fingerprint;
@@ -159,11 +159,11 @@ pub(super) async fn connect(
             status,
             in_doubt: false,
             kills: Vec::new(),
-            traces: Traces::Nothing,
+            traces: Leftovers::Nothing,
             has_insert_id: false,
             login: LoginState::default(),
             is_new: true,
-            is_ones_own: login.born == crate::pool::DEDICATED,
+            is_dedicated: login.born == crate::pool::DEDICATED,
             born: worker.dialer.new_defaults.load(Ordering::Relaxed),
             prepared: PreparedStatements::new(product),
         },

@@ -30,7 +30,7 @@ use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Capabilities, Status};
 use tokio::sync::oneshot;
 
-use crate::pool::{ConnectError, Dialect, Evidence, LastWord, PoolKey, WorkerResources};
+use crate::pool::{ConnectError, Dialect, Evidence, PoolKey, ReportedTransaction, WorkerResources};
 use crate::versions::is_mariadb;
 use prepared::PreparedStatements;
 use reset::LoginState;
@@ -123,7 +123,7 @@ pub struct BackendState {
     /// receiver completes when the server has processed its command.
     pub kills: Vec<oneshot::Receiver<()>>,
     /// Leftover state that the next session would see.
-    pub traces: Traces,
+    pub traces: Leftovers,
     /// The connection's `LAST_INSERT_ID()` is known to be the session's.
     pub has_insert_id: bool,
     /// The state right after the login, which a reset must restore.
@@ -132,7 +132,7 @@ pub struct BackendState {
     pub(crate) is_new: bool,
     /// The connection must never serve another session, even after a reset: for example, a client
     /// has learned its id, or it keeps statement texts.
-    pub is_ones_own: bool,
+    pub is_dedicated: bool,
     /// The value of `Dialer::new_defaults` when the connection was opened.
     pub(crate) born: u64,
     /// The statements prepared on the connection.
@@ -141,7 +141,7 @@ pub struct BackendState {
 
 /// State besides settings that a session may have left on a connection, from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Traces {
+pub enum Leftovers {
     /// No leftovers.
     Nothing,
     /// The warnings, error or insert id of a statement.
@@ -168,12 +168,12 @@ impl BackendState {
 
     /// Whether the server reports a state change only in the next OK packet. MySQL does not report
     /// it in the EOF of the result set that caused it.
-    pub fn tells_late(&self) -> bool {
+    pub fn reports_changes_late(&self) -> bool {
         self.product == Product::Mysql && !self.capabilities.contains(Capabilities::DEPRECATE_EOF)
     }
 
     /// Records leftover state; a higher level that is already recorded stays.
-    pub fn leave(&mut self, traces: Traces) {
+    pub fn leave(&mut self, traces: Leftovers) {
         self.traces = self.traces.max(traces);
     }
 
@@ -184,7 +184,7 @@ impl BackendState {
             self.settings.autocommit = status.contains(Status::AUTOCOMMIT);
         }
         if answer.warnings > 0 || answer.insert_id > 0 || answer.error.is_some() {
-            self.leave(Traces::OfStatement);
+            self.leave(Leftovers::OfStatement);
         }
         let mut changed = SessionChanges::default();
         let mut state = false;
@@ -247,18 +247,18 @@ impl Dialect for Mysql {
 
     fn evidence(backend: &mut Backend) -> Evidence {
         let state = &backend.state;
-        let last_word = match (state.in_transaction(), state.in_doubt) {
-            (true, _) => LastWord::InTransaction,
-            (false, true) => LastWord::Unknown,
-            (false, false) => LastWord::Idle,
+        let transaction = match (state.in_transaction(), state.in_doubt) {
+            (true, _) => ReportedTransaction::InTransaction,
+            (false, true) => ReportedTransaction::Unknown,
+            (false, false) => ReportedTransaction::Idle,
         };
-        let (leftovers, is_ones_own) = (state.traces != Traces::Nothing, state.is_ones_own);
+        let (leftovers, is_dedicated) = (state.traces != Leftovers::Nothing, state.is_dedicated);
         Evidence {
             responses_due: state.due > 0,
-            last_word,
+            transaction,
             cancelled: !state.kills.is_empty(),
             leftovers,
-            is_ones_own,
+            is_dedicated,
         }
     }
 
@@ -280,7 +280,7 @@ impl Dialect for Mysql {
         }
     }
 
-    fn goodbye() -> &'static [u8] {
+    fn quit_message() -> &'static [u8] {
         &[1, 0, 0, 0, 1]
     }
 }

@@ -11,7 +11,7 @@ use quorumsql_wire::mysql::{Capabilities, charset};
 
 use super::call::{BrokenBackend, query};
 use super::settings::{REPORT_CHANGES, Settings, handshake_id};
-use super::{Backend, Product, Traces};
+use super::{Backend, Leftovers, Product};
 
 /// The columns of [`ObservedState`]. Names are cast to binary to be independent of
 /// `character_set_results`.
@@ -103,7 +103,7 @@ impl Backend {
         if let Err(reason) = self.run_init_connect().await? {
             return Ok(Err(reason));
         }
-        if self.has_reports() {
+        if self.has_session_tracking() {
             let _told = self.run(REPORT_CHANGES).await?;
         }
         let product = self.state.product;
@@ -125,7 +125,7 @@ impl Backend {
 
     /// Whether [`Self::reset`] can succeed. If not, the connection is closed after its session.
     pub fn may_be_reset_for_others(&self) -> bool {
-        !self.state.login.is_lost_by_reset && !self.state.is_ones_own
+        !self.state.login.is_lost_by_reset && !self.state.is_dedicated
     }
 
     /// Clears all session state except the schema, so that the connection can serve another client.
@@ -170,7 +170,7 @@ impl Backend {
         {
             return Ok(false);
         }
-        if self.has_reports() {
+        if self.has_session_tracking() {
             commands.push(query(REPORT_CHANGES));
         }
         self.all_succeed(&commands).await
@@ -206,7 +206,7 @@ impl Backend {
     }
 
     /// Whether the server supports session state tracking.
-    pub fn has_reports(&self) -> bool {
+    pub fn has_session_tracking(&self) -> bool {
         self.state
             .capabilities
             .contains(Capabilities::SESSION_TRACK)
@@ -214,7 +214,7 @@ impl Backend {
 
     fn mark_new(&mut self) {
         let state = &mut self.state;
-        (state.is_new, state.traces, state.has_insert_id) = (true, Traces::Nothing, false);
+        (state.is_new, state.traces, state.has_insert_id) = (true, Leftovers::Nothing, false);
     }
 }
 

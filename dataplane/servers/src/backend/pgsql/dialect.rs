@@ -12,7 +12,8 @@ use super::login::connect;
 use super::names::SettingNames;
 use super::{BackendError, ConnectionState, Credentials, PgBackend};
 use crate::pool::{
-    ConnectError, Dialect, Evidence, Fault, LastWord, PoolKey, ServerError, WorkerResources,
+    ConnectError, Dialect, Evidence, Fault, PoolKey, ReportedTransaction, ServerError,
+    WorkerResources,
 };
 
 /// The pool's [`Dialect`] for PostgreSQL.
@@ -108,16 +109,16 @@ impl Dialect for Pgsql {
         backend.due.shrink();
         Evidence {
             responses_due: !backend.due.is_idle() || backend.scanner.pending() > 0,
-            last_word: if backend.status == TransactionStatus::Idle {
-                LastWord::Idle
+            transaction: if backend.status == TransactionStatus::Idle {
+                ReportedTransaction::Idle
             } else {
-                LastWord::InTransaction
+                ReportedTransaction::InTransaction
             },
-            cancelled: backend.tainted || !backend.is_spared(),
+            cancelled: backend.tainted || !backend.has_no_pending_cancel(),
             // Settings that functions may have changed are aligned when the next client takes the
             // connection.
             leftovers: false,
-            is_ones_own: false,
+            is_dedicated: false,
         }
     }
 
@@ -134,7 +135,7 @@ impl Dialect for Pgsql {
         backend.query("").await.map_err(io::Error::other)
     }
 
-    fn goodbye() -> &'static [u8] {
+    fn quit_message() -> &'static [u8] {
         b"X\0\0\0\x04"
     }
 }

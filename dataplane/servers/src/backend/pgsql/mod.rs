@@ -242,7 +242,7 @@ impl PgBackend {
     }
 
     /// Whether no cancel request is in flight.
-    pub fn is_spared(&mut self) -> bool {
+    pub fn has_no_pending_cancel(&mut self) -> bool {
         if self
             .cancel
             .as_mut()

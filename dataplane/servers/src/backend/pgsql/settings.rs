@@ -41,7 +41,7 @@ pub(crate) type ParameterChange<'s> = (&'s str, Option<&'s str>);
 /// The error for a change that cannot be replayed on another connection. The session must stay
 /// pinned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct NotFollowed;
+pub struct NotReplayable;
 
 impl Settings {
     /// The settings of a start-up packet. The last value of a repeated name wins.
@@ -94,7 +94,7 @@ impl Settings {
 
     /// The parameters that can affect how a statement is parsed: all but custom settings, which
     /// have a dot in their names.
-    pub fn of_texts(&self) -> Arc<Parameters> {
+    pub fn parse_parameters(&self) -> Arc<Parameters> {
         let is_own = |(name, _): &(String, String)| name.contains('.');
         if !self.parameters.0.iter().any(is_own) {
             return Arc::clone(&self.parameters);
@@ -117,7 +117,7 @@ impl Settings {
     /// Whether literals mean the same under these settings as under `others`.
     #[inline]
     pub fn reads_literals_as(&self, others: &Arc<Parameters>) -> bool {
-        let of_literals = |(name, _): &(&str, &str)| means_literals(name);
+        let of_literals = |(name, _): &(&str, &str)| affects_literals(name);
         Arc::ptr_eq(&self.parameters, others)
             || self
                 .parameters
@@ -168,7 +168,7 @@ impl Settings {
     ///
     /// # Errors
     /// The change cannot be replayed on another connection.
-    pub fn apply(&mut self, change: &SessionChange, start: &Self) -> Result<(), NotFollowed> {
+    pub fn apply(&mut self, change: &SessionChange, start: &Self) -> Result<(), NotReplayable> {
         match change {
             SessionChange::Set(name, SettingValue::Text(value)) if name == APPLICATION_NAME => {
                 self.application_name = value.as_str().into()
@@ -195,13 +195,13 @@ impl Settings {
             | SessionChange::Unread(_)
             | SessionChange::Call(_)
             | SessionChange::Unfollowed => {
-                return Err(NotFollowed);
+                return Err(NotReplayable);
             }
         }
         if self.can_be_sent() {
             Ok(())
         } else {
-            Err(NotFollowed)
+            Err(NotReplayable)
         }
     }
 
@@ -294,17 +294,17 @@ impl Parameters {
     pub fn align_literals<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
         self.align(have)
             .into_iter()
-            .filter(|(name, _)| means_literals(name))
+            .filter(|(name, _)| affects_literals(name))
             .collect()
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), NotFollowed> {
+    fn set(&mut self, name: &str, value: &str) -> Result<(), NotReplayable> {
         match self
             .0
             .binary_search_by(|(known, _)| known.as_str().cmp(name))
         {
             Ok(index) => value.clone_into(&mut self.0[index].1),
-            Err(_) if self.0.len() >= LIMIT => return Err(NotFollowed),
+            Err(_) if self.0.len() >= LIMIT => return Err(NotReplayable),
             Err(index) => self.0.insert(index, (name.to_owned(), value.to_owned())),
         }
         Ok(())
@@ -334,7 +334,7 @@ impl Parameters {
 
 /// Whether a parameter affects the meaning of literals. The empty name stands for an unknown
 /// parameter.
-pub fn means_literals(name: &str) -> bool {
+pub fn affects_literals(name: &str) -> bool {
     matches!(
         name,
         "" | ENCODING
@@ -355,7 +355,7 @@ pub fn changes_literals(change: &SessionChange) -> bool {
         SessionChange::Set(name, _)
         | SessionChange::Reset(name)
         | SessionChange::Local(name)
-        | SessionChange::Unread(name) => means_literals(name),
+        | SessionChange::Unread(name) => affects_literals(name),
         SessionChange::Deallocate(_) | SessionChange::DeallocateAll => false,
         SessionChange::ResetAll | SessionChange::Call(_) | SessionChange::Unfollowed => true,
     }
@@ -519,11 +519,11 @@ mod tests {
         let start = settings(&[("client_encoding", "SJIS")]);
         assert_eq!(
             start.clone().apply(&set("search_path", "\u{fc}"), &start),
-            Err(NotFollowed)
+            Err(NotReplayable)
         );
         assert_eq!(
             start.clone().apply(&SessionChange::Unfollowed, &start),
-            Err(NotFollowed)
+            Err(NotReplayable)
         );
         let mut full = Settings::default();
         let refused = (0..).find(|number| {

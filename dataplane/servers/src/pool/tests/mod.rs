@@ -134,10 +134,10 @@ impl Dialect for Fake {
     fn evidence(_backend: &mut Backend) -> Evidence {
         Evidence {
             responses_due: false,
-            last_word: LastWord::Idle,
+            transaction: ReportedTransaction::Idle,
             cancelled: false,
             leftovers: false,
-            is_ones_own: false,
+            is_dedicated: false,
         }
     }
 
@@ -149,7 +149,7 @@ impl Dialect for Fake {
         }
     }
 
-    fn goodbye() -> &'static [u8] {
+    fn quit_message() -> &'static [u8] {
         b"bye"
     }
 }
@@ -344,19 +344,19 @@ fn idle_and_used_never_exceed_the_limit_and_nobody_is_forgotten() {
 fn only_the_server_s_own_word_makes_a_connection_clean() {
     let clean = Evidence {
         responses_due: false,
-        last_word: LastWord::Idle,
+        transaction: ReportedTransaction::Idle,
         cancelled: false,
         leftovers: false,
-        is_ones_own: false,
+        is_dedicated: false,
     };
     assert_eq!(clean.judge(), Ok(()));
     for unclean in [
         Evidence {
-            last_word: LastWord::InTransaction,
+            transaction: ReportedTransaction::InTransaction,
             ..clean
         },
         Evidence {
-            last_word: LastWord::Unknown,
+            transaction: ReportedTransaction::Unknown,
             ..clean
         },
         Evidence {
@@ -372,7 +372,7 @@ fn only_the_server_s_own_word_makes_a_connection_clean() {
             ..clean
         },
         Evidence {
-            is_ones_own: true,
+            is_dedicated: true,
             ..clean
         },
     ] {

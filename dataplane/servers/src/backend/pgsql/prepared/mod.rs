@@ -58,12 +58,12 @@ impl StatementText {
 
     /// The combined length of the sent and the original text.
     pub fn bytes(&self) -> usize {
-        self.sql.len() + self.scanned.written_len()
+        self.sql.len() + self.scanned.original_len()
     }
 
     /// Whether the statement means the same on every server at any time. Transaction control does:
     /// it names no object, has no parameters and returns no rows.
-    pub fn says_all(&self) -> bool {
+    pub fn needs_no_description(&self) -> bool {
         matches!(self.scanned.class, StatementClass::Transaction(_))
     }
 

@@ -67,7 +67,7 @@ impl Registry {
         }
     }
 
-    /// Makes a statement that needs no description from a server (see [`StatementText::says_all`]).
+    /// Makes a statement that needs no description from a server (see [`StatementText::needs_no_description`]).
     pub fn plain(&mut self, text: Rc<StatementText>) -> PreparedStatement {
         let types = text.types.clone();
         let parsed = ParsedStatement {
@@ -203,7 +203,7 @@ mod tests {
     ) -> u64 {
         let text = text(registry, sql, None, b"");
         let settings = Settings::from_startup(vec![("timezone".into(), zone.into())]);
-        let settings = settings.of_texts();
+        let settings = settings.parse_parameters();
         registry
             .settle(ParsedStatement {
                 id: next_id(),

@@ -1,4 +1,0 @@
-//! Tests of the limits on unauthenticated clients.
-
-mod cost;
-mod limits;
