@@ -1,4 +1,4 @@
-# A lab on one machine: docker compose up --wait. See docs/containers.md.
+# A lab on one machine: docker compose up --wait. See docs/start/containers.md.
 # Its passwords are public and its admin ports have no TLS, so all ports are published on 127.0.0.1 only.
 name: quorumsql-lab
 

@@ -1,5 +1,5 @@
 # Step 3: searches go to the replicas of hostgroup 30, and are shed when OLTP suffers.
-# See docs/workload.md.
+# See docs/configure/workload.md.
 workload_routes:
   - {protocol: mysql, class: vector, source_hostgroup: 10, destination_hostgroup: 30, fallback: source}
   - {protocol: mysql, class: vector, source_hostgroup: 20, destination_hostgroup: 30, fallback: source}

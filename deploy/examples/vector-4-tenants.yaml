@@ -1,4 +1,4 @@
-# Step 4: tenants share the limits by weight, and a backfill gets what is left. See docs/workload.md.
+# Step 4: tenants share the limits by weight, and a backfill gets what is left. See docs/configure/workload.md.
 workload_tenants:
   - {protocol: mysql, username: "shop_*", tenant: shop, weight: 300, priority: 1}
   - {protocol: mysql, username: "*", tenant: others, weight: 100, priority: 1, max_concurrency: 50}

@@ -1,4 +1,4 @@
-# Scrapes three nodes from another machine. docs/monitoring.md says how to make the account.
+# Scrapes three nodes from another machine. docs/operate/monitoring.md says how to make the account.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -1,4 +1,4 @@
-# Alerts for quorumsql. docs/alerts.md says what to do about each.
+# Alerts for quorumsql. docs/operate/alerts.md says what to do about each.
 groups:
   - name: quorumsql-cluster
     rules:

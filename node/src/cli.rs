@@ -69,7 +69,7 @@ pub(crate) enum CliCommand {
     ClientCertificate(ClientCertificateArgs),
     /// Asks a running node through gRPC.
     Ctl(CtlArgs),
-    /// Connects an MCP client that starts a program to a node's MCP server (docs/mcp.md).
+    /// Connects an MCP client that starts a program to a node's MCP server (docs/ai/mcp.md).
     McpStdio(StdioArgs),
     /// Reads the bootstrap file and the environment and prints what a node would use.
     CheckConfig(ConfigArgs),
@@ -105,7 +105,7 @@ pub(crate) enum CliCommand {
 /// Commands for a node that does not run, after a disaster.
 #[derive(Subcommand, Debug)]
 pub(crate) enum RecoveryCommand {
-    /// Makes a new cluster of a backup, in an empty data directory (docs/backup.md).
+    /// Makes a new cluster of a backup, in an empty data directory (docs/operate/backup.md).
     Restore {
         #[command(flatten)]
         config: ConfigArgs,
@@ -114,7 +114,7 @@ pub(crate) enum RecoveryCommand {
     },
     /// Prints how far the log of a stopped node goes.
     RaftInspect(ConfigArgs),
-    /// Makes a stopped survivor the only member of a new cluster, when the majority is lost for good (docs/lost-majority.md).
+    /// Makes a stopped survivor the only member of a new cluster, when the majority is lost for good (docs/operate/backup.md).
     ForceNewCluster {
         #[command(flatten)]
         config: ConfigArgs,

@@ -1,4 +1,4 @@
-//! Turns the data plane's sampled statements into OpenTelemetry's spans (docs/tracing.md).
+//! Turns the data plane's sampled statements into OpenTelemetry's spans (docs/operate/logs.md).
 
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::config::Protocol;

@@ -1,4 +1,4 @@
-# See docs/containers.md.
+# See docs/start/containers.md.
 
 image:
   # Where you have pushed the image of deploy/container/Containerfile. Required.

@@ -211,7 +211,7 @@ fn print(
     warnings: &[String],
 ) -> anyhow::Result<()> {
     format.print(answer, |_| match text {
-        "" => "no failover domain is loaded (docs/failover.md, Set it up)
+        "" => "no failover domain is loaded (docs/operate/failover.md, Set it up)
 "
         .into(),
         text => text.into(),

@@ -1,5 +1,5 @@
 //! A document is the configuration that somebody wants: rows by table, and values of variables
-//! (docs/files-and-grpc.md).
+//! (docs/configure/api.md).
 //!
 //! ```text
 //! YAML, JSON ─► yaml ──────┐

@@ -1,4 +1,4 @@
-//! What this node counts and sees, under ProxySQL's names (docs/monitoring.md).
+//! What this node counts and sees, under ProxySQL's names (docs/operate/monitoring.md).
 //!
 //! ```text
 //! data plane, monitor, process ─► figures ─┬─► tables ─► admin SQL

@@ -201,7 +201,7 @@ fn call_mcp(lab: &Lab) -> bool {
 /// Each rule without its threshold, which shows that its operands have matching labels. Each must
 /// also be in the manual.
 fn of_rules(prometheus: &Prometheus) -> impl Iterator<Item = Expectation> {
-    let manual = read(&shipped("docs/alerts.md"));
+    let manual = read(&shipped("docs/operate/alerts.md"));
     let rules = prometheus.rules();
     assert_eq!(rules.len(), manual.matches("\n| `").count());
     rules.into_iter().map(move |rule| {

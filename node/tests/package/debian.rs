@@ -31,7 +31,7 @@ fn the_three_node_chapter_works_from_the_package_as_its_user() {
         for host in ["node1", "node2", "node3", "laptop"] {
             hosts.run(host, "the installation", configure);
         }
-        let page = Page::read("docs/three-nodes.md");
+        let page = Page::read("docs/start/three-nodes.md");
         for block in page.blocks() {
             let command = format!(
                 "setpriv --reuid quorumsql --regid quorumsql --init-groups env HOME=/var/lib/quorumsql bash -exc {}",

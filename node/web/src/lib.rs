@@ -1,4 +1,4 @@
-//! The web console and the REST API on port 6080 (docs/console.md, docs/rest.md).
+//! The web console and the REST API on port 6080 (docs/operate/console.md, docs/configure/api.md).
 //!
 //! ```text
 //! request ─► access ─┬─► assets (the console's files)

@@ -3,7 +3,7 @@
 //! Everything else (DML, LOAD and SAVE, hashes, history, snapshots, upgrades) is one generic path over the [`Schema`] that a cluster
 //! has: a new module is a new description here.
 //!
-//! To add a table, a column, a value or a variable, see `docs/adding-a-table.md`. The descriptions
+//! To add a table, a column, a value or a variable, see `docs/develop/adding-a-table.md`. The descriptions
 //! of closed levels never change: clusters have stored them.
 
 mod cluster_hostgroups;

@@ -54,7 +54,7 @@ pub struct VariableDescription {
     pub max_or_allowed: &'static str,
     /// Whether a change needs a restart.
     pub restart: bool,
-    /// For variables in force, the text of `docs/variables.md`; for others, ProxySQL's meaning.
+    /// For variables in force, the text of `docs/reference/variables.md`; for others, ProxySQL's meaning.
     pub meaning: &'static str,
     /// Whether it has an effect in this build.
     pub effect: VariableEffect,

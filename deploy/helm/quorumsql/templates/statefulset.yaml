@@ -1,5 +1,5 @@
 {{- $name := include "quorumsql.name" . -}}
-{{- $repository := required "set image.repository to where you have pushed the image (docs/containers.md)" .Values.image.repository -}}
+{{- $repository := required "set image.repository to where you have pushed the image (docs/start/containers.md)" .Values.image.repository -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,4 +1,4 @@
-//! What PgBouncer's console shows, for the whole cluster (docs/pgbouncer-console.md).
+//! What PgBouncer's console shows, for the whole cluster (docs/start/from-pgbouncer.md).
 //!
 //! ```text
 //! each member: local ─► members (JSON) ─► the node that was asked: lists, with its settings

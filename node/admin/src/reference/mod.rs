@@ -1,4 +1,4 @@
-//! Generates `docs/variables.md` and `docs/tables.md` from the descriptions of this build.
+//! Generates `docs/reference/variables.md` and `docs/reference/tables.md` from the descriptions of this build.
 
 mod tables;
 mod variables;

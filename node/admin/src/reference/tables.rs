@@ -1,4 +1,4 @@
-//! `docs/tables.md`.
+//! `docs/reference/tables.md`.
 
 use quorumsql_raft::tables::{ModuleDescription, Schema, TableDescription};
 use quorumsql_runtime::unbuilt;
@@ -16,12 +16,12 @@ table's constraints. Key columns are in **bold**.
 - [Configuration tables](#configuration-tables) are replicated, and you edit them.
 - [Read-only tables](#read-only-tables) show the state of the cluster.
 - The schemas [stats](#schema-stats), [monitor](#schema-monitor) and \
-[stats_history](#schema-stats_history) are for [monitoring](monitoring.md).
+[stats_history](#schema-stats_history) are for [monitoring](../operate/monitoring.md).
 
 ## Configuration tables
 
 Each table `t` has three layers: `t` (MEMORY, which you edit), `runtime_t` (in force) and `disk.t` \
-(the saved copy). LOAD and SAVE move all tables of a module together; see [admin.md](admin.md). \
+(the saved copy). LOAD and SAVE move all tables of a module together; see [admin.md](../configure/admin.md). \
 What is marked *not built* is stored, but has no effect.
 
 | Module | Tables |

@@ -1,4 +1,4 @@
-//! `docs/variables.md`.
+//! `docs/reference/variables.md`.
 
 use quorumsql_raft::tables::{Schema, VariableDescription, VariableEffect, VariableKind};
 
@@ -9,7 +9,7 @@ const INTRODUCTION: &str = "\
 
 Variables are the rows of `global_variables`, under ProxySQL's names. Set one with `SET name = value`, \
 then run `LOAD MYSQL VARIABLES TO RUNTIME` (or `PGSQL`, `ADMIN`, `FAILOVER`, `MCP`, `GENAI`). \
-The value applies to the whole cluster; limits count per node. See [admin.md](admin.md).
+The value applies to the whole cluster; limits count per node. See [admin.md](../configure/admin.md).
 
 | Status | Meaning |
 |---|---|

@@ -1,4 +1,4 @@
-//! `ctl config`, `ctl apply`, `ctl import` and `ctl sql` (docs/files-and-grpc.md).
+//! `ctl config`, `ctl apply`, `ctl import` and `ctl sql` (docs/configure/api.md).
 
 use std::path::PathBuf;
 
@@ -7,12 +7,12 @@ use clap::{Args, Subcommand, ValueEnum};
 /// The verbs of `ctl` that call the services Config and Sql.
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
-    /// Makes the cluster's configuration equal to a file, as one revision (docs/files-and-grpc.md).
+    /// Makes the cluster's configuration equal to a file, as one revision (docs/configure/api.md).
     Apply(ApplyArgs),
     /// The configuration, its differences and its history.
     #[command(subcommand)]
     Config(ConfigVerb),
-    /// Reads the configuration of another program and shows what it would change (docs/from-proxysql.md).
+    /// Reads the configuration of another program and shows what it would change (docs/start/from-proxysql.md).
     #[command(subcommand)]
     Import(ImportSource),
     /// Runs statements of the admin ports.

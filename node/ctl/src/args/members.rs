@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
-/// Changes of members (docs/members.md).
+/// Changes of members (docs/operate/members.md).
 #[derive(Subcommand, Debug)]
 pub enum MemberVerb {
     /// Takes a member, dead or alive, out of the cluster for ever.
@@ -41,7 +41,7 @@ pub enum MemberVerb {
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
     },
-    /// Gives the asked node a new key and certificate for its peers (docs/certificates.md).
+    /// Gives the asked node a new key and certificate for its peers (docs/operate/members.md).
     RotatePeerKey,
 }
 

@@ -68,21 +68,21 @@ pub enum CtlVerb {
     Status,
     /// The build of this program, and that of the asked node.
     Version,
-    /// The statements that take the most time now, on all nodes (docs/top-and-tail.md).
+    /// The statements that take the most time now, on all nodes (docs/operate/console.md).
     Top(traffic::TopArgs),
-    /// Prints the statements of all nodes as they end, without their values (docs/top-and-tail.md).
+    /// Prints the statements of all nodes as they end, without their values (docs/operate/console.md).
     Tail(traffic::TailArgs),
     /// Changes of members.
     #[command(flatten)]
     Member(members::MemberVerb),
-    /// The whole replicated state as a file (docs/backup.md).
+    /// The whole replicated state as a file (docs/operate/backup.md).
     #[command(subcommand)]
     Backup(members::BackupVerb),
     /// What a newer build brings once all members run it.
     Upgrade(UpgradeArgs),
-    /// Which database server writes and why; freeze, switchover, quarantine (docs/failover.md).
+    /// Which database server writes and why; freeze, switchover, quarantine (docs/operate/failover.md).
     Failover(Box<failover::FailoverArgs>),
-    /// Retrieval over rows: status, ingest, search (docs/retrieval.md).
+    /// Retrieval over rows: status, ingest, search (docs/ai/retrieval.md).
     Rag(Box<rag::RagArgs>),
     /// Configuration, imports and SQL.
     #[command(flatten)]

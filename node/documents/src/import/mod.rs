@@ -1,5 +1,5 @@
 //! Turns the configuration of ProxySQL or PgBouncer into a [`Document`] and a report of what could not be taken as it was
-//! (docs/from-proxysql.md, docs/from-pgbouncer.md). Sources are only read, and the cluster is not
+//! (docs/start/from-proxysql.md, docs/start/from-pgbouncer.md). Sources are only read, and the cluster is not
 //! known here.
 
 mod files;

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What docs/containers.md promises of the lab.
+# What docs/start/containers.md promises of the lab.
 my() { mariadb -h haproxy -P 6033 -uapp -papp -Ne "$1"; }
 pg() { PGPASSWORD=app psql -h haproxy -p 6133 -U app -Atc "$1"; }
 admin() { mariadb -h haproxy -P 6032 -ulab -plab -Ne "$1"; }

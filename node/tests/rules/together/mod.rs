@@ -1,5 +1,5 @@
 //! Features in random combinations. Seeded clients run the same steps through nodes and directly,
-//! on a small pool, while an operator switches features on and off. See docs/testing.md.
+//! on a small pool, while an operator switches features on and off. See docs/develop/testing.md.
 
 mod connection;
 mod features;

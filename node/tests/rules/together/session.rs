@@ -16,11 +16,11 @@ use super::round::{CLIENTS, Round, database_of};
 use super::servers::{DIRECT_SUFFIX, OWNERS};
 use super::steps::{Action, FAILING, Script, Step};
 
-/// The errors of a session that loses its server, as docs/failover-clients.md has them.
+/// The errors of a session that loses its server, as docs/operate/failover.md has them.
 const LOST: [&str; 8] = [
     "1213", "1290", "2013", "40001", "08006", "08007", "57P01", CLOSED,
 ];
-/// Ends an error of docs/errors.md that no server has.
+/// Ends an error of docs/reference/errors.md that no server has.
 const CANNOT_PREPARE_AGAIN: &str = "a parameter which SET LOCAL has set";
 /// Errors that promise that nothing was committed.
 const ROLLED_BACK: [&str; 3] = ["1213", "1290", "40001"];

@@ -1,4 +1,4 @@
-//! The hosts of `docs/three-nodes.md`: each has its own name, network and system directories.
+//! The hosts of `docs/start/three-nodes.md`: each has its own name, network and system directories.
 //!
 //! They are namespaces on a bridge inside the test's sandbox, and end with it.
 

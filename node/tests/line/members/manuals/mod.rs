@@ -1,7 +1,7 @@
 //! The commands of the manual, run as they are printed.
 //!
 //! Blocks fenced `sh` and `sql` are run; `console` and `text` are not. The pages in [`RUNBOOKS`]
-//! run on the cluster of `docs/three-nodes.md`, and every other page against a demo of its own.
+//! run on the cluster of `docs/start/three-nodes.md`, and every other page against a demo of its own.
 
 mod hosts;
 mod pages;
@@ -26,13 +26,13 @@ use super::sandbox::sandboxed;
 
 /// In the order in which they run, each on the cluster that the one before has left.
 const RUNBOOKS: [&str; 7] = [
-    "docs/three-nodes.md",
-    "docs/members.md",
-    "docs/restart.md",
-    "docs/upgrade.md",
-    "docs/certificates.md",
-    "docs/backup.md",
-    "docs/lost-majority.md",
+    "docs/start/three-nodes.md",
+    "docs/operate/members.md",
+    "docs/operate/restart.md",
+    "docs/operate/upgrade.md",
+    "docs/operate/members.md",
+    "docs/operate/backup.md",
+    "docs/operate/backup.md",
 ];
 
 const LIMIT: Duration = Duration::from_secs(200);
@@ -127,7 +127,7 @@ fn the_runbooks_work_as_printed_on_separate_hosts() {
         let databases = [(source.port, primary.port), (replica.port, standby.port)];
         let hosts = Hosts::start(&workspace, databases);
         for name in RUNBOOKS {
-            if name == "docs/lost-majority.md" {
+            if name == "docs/operate/backup.md" {
                 hosts.run("node2", name, LOSE_NODE);
                 hosts.run("node3", name, LOSE_NODE);
                 hosts.run("node1", name, AWAIT_LOST_QUORUM);

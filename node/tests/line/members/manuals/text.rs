@@ -71,7 +71,7 @@ fn the_readme_and_the_changelog_are_short() {
 
 #[test]
 fn every_bootstrap_key_is_documented_in_its_section() {
-    let page = Page::read("docs/bootstrap.md").text;
+    let page = Page::read("docs/reference/bootstrap.md").text;
     let binary = binary().display().to_string();
     let defaults = run(&[&binary, "check-config", "--config", "/dev/null"]);
     assert!(defaults.contains("data_dir = "), "{defaults}");
@@ -88,7 +88,7 @@ fn every_bootstrap_key_is_documented_in_its_section() {
             } else {
                 format!("\n| `{key}` | `{value}` |")
             };
-            assert!(section.contains(&row), "docs/bootstrap.md lacks:{row}");
+            assert!(section.contains(&row), "docs/reference/bootstrap.md lacks:{row}");
         }
     }
 }
