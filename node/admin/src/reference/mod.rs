@@ -1,5 +1,6 @@
 //! Generates `docs/reference/variables.md` and `docs/reference/tables.md` from the descriptions of this build.
 
+mod columns;
 mod tables;
 mod variables;
 
@@ -32,7 +33,7 @@ fn level_note(since: u32) -> String {
 
 fn assert_current(name: &str, body: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../docs")
+        .join("../../docs/reference")
         .join(name);
     let page = format!("<!-- Generated; do not edit. To rewrite: {WRITE}=1 {COMMAND} -->\n{body}");
     if std::env::var_os(WRITE).is_some() {
@@ -40,7 +41,7 @@ fn assert_current(name: &str, body: &str) {
     }
     assert!(
         own_file::read_to_string(&path).is_ok_and(|committed| committed == page),
-        "docs/{name} is stale. To rewrite it: {WRITE}=1 {COMMAND}"
+        "docs/reference/{name} is stale. To rewrite it: {WRITE}=1 {COMMAND}"
     );
 }
 

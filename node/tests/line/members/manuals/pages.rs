@@ -9,20 +9,27 @@ pub(super) fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The repository's files with one of these extensions, by their paths from its root.
-pub(super) fn files(extensions: &[&str]) -> Vec<String> {
+/// Whether git, a build or another tool has written the entry with this name.
+fn is_generated(name: &str) -> bool {
+    let is_hidden = name.starts_with('.') && ![".ci", ".config"].contains(&name);
+    is_hidden || ["target", "node_modules"].contains(&name)
+}
+
+/// The repository's files, by their paths from its root.
+pub(super) fn files() -> Vec<String> {
     let (mut found, mut folders) = (Vec::new(), vec![PathBuf::new()]);
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(repository().join(&folder)).expect("a folder") {
             let entry = entry.expect("an entry");
             let name = entry.file_name().to_string_lossy().into_owned();
             let path = folder.join(&name);
-            if name.starts_with('.') || name == "target" || name == "node_modules" {
+            if is_generated(&name) {
                 continue;
             }
-            if entry.file_type().expect("a file type").is_dir() {
+            let kind = entry.file_type().expect("a file type");
+            if kind.is_dir() {
                 folders.push(path);
-            } else if extensions.iter().any(|end| name.ends_with(end)) {
+            } else if kind.is_file() {
                 found.push(path.display().to_string());
             }
         }
@@ -53,8 +60,9 @@ impl Page {
     }
 
     pub(super) fn all() -> Vec<Self> {
-        files(&[".md"])
+        files()
             .iter()
+            .filter(|name| name.ends_with(".md"))
             .map(|name| Self::read(name))
             .collect()
     }
@@ -62,6 +70,15 @@ impl Page {
     /// The text outside fenced blocks.
     pub(super) fn prose(&self) -> String {
         self.text.split("```").step_by(2).collect()
+    }
+
+    /// The targets of the links and pictures that name no other site.
+    pub(super) fn relative_links(&self) -> Vec<String> {
+        let prose = self.prose();
+        let after_labels = prose.split("](").skip(1);
+        let links = after_labels.filter_map(|rest| rest.split(')').next());
+        let relative = links.filter(|link| !link.contains("://"));
+        relative.map(String::from).collect()
     }
 
     pub(super) fn blocks(&self) -> Vec<Block> {

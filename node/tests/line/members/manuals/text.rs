@@ -15,28 +15,38 @@ fn anchor(heading: &str) -> String {
     kept.to_lowercase().replace(' ', "-")
 }
 
-fn resolves(page: &Page, link: &str) -> bool {
-    let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
-    let target = match file {
-        "" => page.name.clone().into(),
-        _ => Path::new(&page.name).with_file_name(file),
-    };
+/// Whether the file exists and, unless `fragment` is empty, has a heading with that anchor.
+fn exists(file: &str, fragment: &str) -> bool {
     let has_heading = || {
-        let prose = Page::read(&target.to_string_lossy()).prose();
+        let prose = Page::read(file).prose();
         let mut headings = prose.lines().filter(|line| line.starts_with('#'));
         headings.any(|line| anchor(line.trim_start_matches('#')) == fragment)
     };
-    repository().join(&target).exists() && (fragment.is_empty() || has_heading())
+    repository().join(file).exists() && (fragment.is_empty() || has_heading())
+}
+
+fn split_fragment(link: &str) -> (&str, &str) {
+    link.split_once('#').unwrap_or((link, ""))
+}
+
+/// The file that a link on `page` leads to, by a path from the repository's root that may have `..`.
+fn target(page: &Page, link: &str) -> String {
+    match split_fragment(link).0 {
+        "" => page.name.clone(),
+        file => (Path::new(&page.name).with_file_name(file).display()).to_string(),
+    }
+}
+
+fn manual() -> impl Iterator<Item = Page> {
+    (Page::all().into_iter()).filter(|page| page.name.starts_with("docs/"))
 }
 
 #[test]
 fn relative_links_lead_to_files_and_headings() {
     let mut broken = Vec::new();
     for page in Page::all() {
-        let prose = page.prose();
-        let after_labels = prose.split("](").skip(1);
-        for link in after_labels.filter_map(|rest| rest.split(')').next()) {
-            if !link.contains("://") && !resolves(&page, link) {
+        for link in page.relative_links() {
+            if !exists(&target(&page, &link), split_fragment(&link).1) {
                 broken.push(format!("{}: {link}", page.name));
             }
         }
@@ -44,17 +54,54 @@ fn relative_links_lead_to_files_and_headings() {
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
+/// The package ships `docs/` alone and under another name, so such a link would be dead there.
+#[test]
+fn no_link_leaves_the_manual() {
+    let mut leaving = Vec::new();
+    for page in manual() {
+        let folders_below_docs = page.name.matches('/').count() - 1;
+        for link in page.relative_links() {
+            if link.starts_with('/') || link.matches("../").count() > folders_below_docs {
+                leaving.push(format!("{}: {link}", page.name));
+            }
+        }
+    }
+    assert!(leaving.is_empty(), "{leaving:#?}");
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let index = Page::read("docs/README.md");
+    let links = index.relative_links();
+    let listed: Vec<_> = links.iter().map(|link| target(&index, link)).collect();
+    let unlisted: Vec<_> = manual()
+        .map(|page| page.name)
+        .filter(|name| *name != index.name && !listed.contains(name))
+        .collect();
+    assert!(unlisted.is_empty(), "{unlisted:#?}");
+}
+
+/// The pages that `text` names by their path in the repository or in the package, each with its anchor.
+fn named_pages(text: &str) -> impl Iterator<Item = (String, &str)> {
+    let is_in_link = |c: char| c.is_ascii_alphanumeric() || "/-_.#".contains(c);
+    let folders = ["docs/", "/usr/share/doc/quorumsql/manual/"].into_iter();
+    let rests = folders.flat_map(|folder| text.split(folder).skip(1));
+    rests.filter_map(move |rest| {
+        let link = rest.split(|c| !is_in_link(c)).next()?;
+        let (file, fragment) = split_fragment(link.trim_end_matches('.'));
+        (file.ends_with(".md")).then(|| (format!("docs/{file}"), fragment))
+    })
+}
+
 #[test]
 fn pages_that_the_source_names_exist() {
     let mut missing = Vec::new();
-    for file in files(&[".rs", ".proto", ".toml", ".sh", ".sql", ".py", ".md"]) {
-        let text = own_file::read_to_string(repository().join(&file)).expect(&file);
-        for rest in text.split("docs/").skip(1) {
-            let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '-');
-            let (name, rest) = rest.split_at(end.unwrap_or(rest.len()));
-            let page = format!("docs/{name}.md");
-            if rest.starts_with(".md") && !repository().join(&page).exists() {
-                missing.push(format!("{file}: {page}"));
+    for file in files() {
+        // A file that is not text names no page.
+        let text = own_file::read_to_string(repository().join(&file)).unwrap_or_default();
+        for (page, fragment) in named_pages(&text) {
+            if !exists(&page, fragment) {
+                missing.push(format!("{file}: {page} {fragment}"));
             }
         }
     }
@@ -88,7 +135,10 @@ fn every_bootstrap_key_is_documented_in_its_section() {
             } else {
                 format!("\n| `{key}` | `{value}` |")
             };
-            assert!(section.contains(&row), "docs/reference/bootstrap.md lacks:{row}");
+            assert!(
+                section.contains(&row),
+                "docs/reference/bootstrap.md lacks:{row}"
+            );
         }
     }
 }
