@@ -114,7 +114,7 @@ pub(crate) enum RecoveryCommand {
     },
     /// Prints how far the log of a stopped node goes.
     RaftInspect(ConfigArgs),
-    /// Makes a stopped survivor the only member of a new cluster, when the majority is lost for good (docs/operate/backup.md).
+    /// Makes a stopped survivor the only member of a new cluster, when the majority is lost for good (docs/operate/backup.md#lost-majority).
     ForceNewCluster {
         #[command(flatten)]
         config: ConfigArgs,

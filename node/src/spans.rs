@@ -1,4 +1,4 @@
-//! Turns the data plane's sampled statements into OpenTelemetry's spans (docs/operate/logs.md).
+//! Turns the data plane's sampled statements into OpenTelemetry's spans (docs/operate/logs.md#tracing-with-opentelemetry).
 
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::config::Protocol;

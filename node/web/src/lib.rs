@@ -1,4 +1,4 @@
-//! The web console and the REST API on port 6080 (docs/operate/console.md, docs/configure/api.md).
+//! The web console and the REST API on port 6080 (docs/operate/console.md, docs/configure/api.md#rest).
 //!
 //! ```text
 //! request ─► access ─┬─► assets (the console's files)

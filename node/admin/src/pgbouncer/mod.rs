@@ -1,4 +1,4 @@
-//! What PgBouncer's console shows, for the whole cluster (docs/start/from-pgbouncer.md).
+//! What PgBouncer's console shows, for the whole cluster (docs/start/from-pgbouncer.md#pgbouncers-console).
 //!
 //! ```text
 //! each member: local ─► members (JSON) ─► the node that was asked: lists, with its settings

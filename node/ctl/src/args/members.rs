@@ -41,7 +41,7 @@ pub enum MemberVerb {
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
     },
-    /// Gives the asked node a new key and certificate for its peers (docs/operate/members.md).
+    /// Gives the asked node a new key and certificate for its peers (docs/operate/members.md#certificates).
     RotatePeerKey,
 }
 

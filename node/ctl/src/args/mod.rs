@@ -68,9 +68,9 @@ pub enum CtlVerb {
     Status,
     /// The build of this program, and that of the asked node.
     Version,
-    /// The statements that take the most time now, on all nodes (docs/operate/console.md).
+    /// The statements that take the most time now, on all nodes (docs/operate/console.md#ctl-top-and-ctl-tail).
     Top(traffic::TopArgs),
-    /// Prints the statements of all nodes as they end, without their values (docs/operate/console.md).
+    /// Prints the statements of all nodes as they end, without their values (docs/operate/console.md#ctl-top-and-ctl-tail).
     Tail(traffic::TailArgs),
     /// Changes of members.
     #[command(flatten)]

@@ -16,7 +16,7 @@ use super::round::{CLIENTS, Round, database_of};
 use super::servers::{DIRECT_SUFFIX, OWNERS};
 use super::steps::{Action, FAILING, Script, Step};
 
-/// The errors of a session that loses its server, as docs/operate/failover.md has them.
+/// The errors of a session that loses its server, as docs/operate/failover.md#what-clients-see has them.
 const LOST: [&str; 8] = [
     "1213", "1290", "2013", "40001", "08006", "08007", "57P01", CLOSED,
 ];

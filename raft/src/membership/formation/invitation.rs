@@ -42,7 +42,7 @@ async fn invite(core: &Core, name: &str, address: &str) -> Result<Invitation, St
     // The words stay the same, so that the node that waits logs them once.
     core.barrier(ReadLevel::Linearizable, STEP_TIMEOUT)
         .await
-        .map_err(|_| "its cluster has no quorum (docs/operate/backup.md, if that is for good)")?;
+        .map_err(|_| "its cluster has no quorum (docs/operate/backup.md#lost-majority, if that is for good)")?;
     let rows = core.roster.refresh(core).map_err(|e| e.to_string())?;
     let replaces = match former_selves(&rows, name, address)?[..] {
         [] => None,
