@@ -201,7 +201,9 @@ fn call_mcp(lab: &Lab) -> bool {
 /// Each rule without its threshold, which shows that its operands have matching labels. Each must
 /// also be in the manual.
 fn of_rules(prometheus: &Prometheus) -> impl Iterator<Item = Expectation> {
-    let manual = read(&shipped("docs/operate/alerts.md"));
+    let mut manual = read(&shipped("docs/operate/alerts.md"));
+    // The alerts from this heading on are those of the nodes, not of Prometheus.
+    manual.truncate(manual.find("\n## Diagnose a failover\n").unwrap());
     let rules = prometheus.rules();
     assert_eq!(rules.len(), manual.matches("\n| `").count());
     rules.into_iter().map(move |rule| {

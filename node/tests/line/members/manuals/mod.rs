@@ -20,20 +20,23 @@ use quorumsql_harness::servers::{MariaDb, Postgres};
 use tempfile::TempDir;
 
 use self::hosts::Hosts;
-use self::pages::{Page, repository};
+use self::pages::{Page, Part, repository};
 use super::SLOW_TIMINGS;
 use super::sandbox::sandboxed;
 
 /// In the order in which they run, each on the cluster that the one before has left.
-const RUNBOOKS: [&str; 7] = [
-    "docs/start/three-nodes.md",
-    "docs/operate/members.md",
-    "docs/operate/restart.md",
-    "docs/operate/upgrade.md",
-    "docs/operate/members.md",
-    "docs/operate/backup.md",
-    "docs/operate/backup.md",
+const RUNBOOKS: [(&str, Part); 7] = [
+    ("docs/start/three-nodes.md", Part::Whole),
+    ("docs/operate/members.md", Part::Before("Certificates")),
+    ("docs/operate/restart.md", Part::Whole),
+    ("docs/operate/upgrade.md", Part::Whole),
+    ("docs/operate/members.md", Part::From("Certificates")),
+    ("docs/operate/backup.md", Part::Before(LOST_MAJORITY)),
+    ("docs/operate/backup.md", Part::From(LOST_MAJORITY)),
 ];
+
+/// The heading of the runbook that begins with two of three nodes lost.
+const LOST_MAJORITY: &str = "Lost majority";
 
 const LIMIT: Duration = Duration::from_secs(200);
 
@@ -126,13 +129,13 @@ fn the_runbooks_work_as_printed_on_separate_hosts() {
         let workspace = Workspace::new();
         let databases = [(source.port, primary.port), (replica.port, standby.port)];
         let hosts = Hosts::start(&workspace, databases);
-        for name in RUNBOOKS {
-            if name == "docs/operate/backup.md" {
+        for (name, part) in RUNBOOKS {
+            if part == Part::From(LOST_MAJORITY) {
                 hosts.run("node2", name, LOSE_NODE);
                 hosts.run("node3", name, LOSE_NODE);
                 hosts.run("node1", name, AWAIT_LOST_QUORUM);
             }
-            let blocks = Page::read(name).blocks();
+            let blocks = Page::read(name).part(part).blocks();
             assert!(!blocks.is_empty(), "{name} has no commands");
             for block in blocks {
                 let script = block.script(r#""$(cat /etc/quorumsql/admin-password)""#);
@@ -173,8 +176,9 @@ fn run_against_demo(page: &Page) -> Result<(), String> {
 #[test]
 fn all_other_pages_work_as_printed_against_the_demo() {
     let mut pages = Page::all();
+    pages.retain(|page| RUNBOOKS.iter().all(|(name, _)| page.name != *name));
     // chaos/tests/scenarios.rs runs the commands of its own page.
-    pages.retain(|page| !RUNBOOKS.contains(&page.name.as_str()) && page.name != "chaos/README.md");
+    pages.retain(|page| page.name != "chaos/README.md");
     pages.retain(|page| !page.blocks().is_empty());
     assert!(pages.iter().any(|page| page.name == "README.md"));
 

@@ -44,6 +44,14 @@ pub(super) struct Page {
     pub(super) text: String,
 }
 
+/// A page, or its text on one side of a second-level heading.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Part {
+    Whole,
+    Before(&'static str),
+    From(&'static str),
+}
+
 /// A fenced block that the tests run.
 pub(super) enum Block {
     Shell(String),
@@ -65,6 +73,19 @@ impl Page {
             .filter(|name| name.ends_with(".md"))
             .map(|name| Self::read(name))
             .collect()
+    }
+
+    pub(super) fn part(self, part: Part) -> Self {
+        let position = |heading| self.text.find(&format!("\n## {heading}\n")).expect(heading);
+        let text = match part {
+            Part::Whole => &self.text,
+            Part::Before(heading) => &self.text[..position(heading)],
+            Part::From(heading) => &self.text[position(heading)..],
+        };
+        Self {
+            text: text.into(),
+            name: self.name,
+        }
     }
 
     /// The text outside fenced blocks.
