@@ -50,7 +50,7 @@ struct Entry {
 
 pub(super) fn page() -> String {
     let schema = Schema::newest();
-    let entries = join_twins(schema.tables.iter().map(|table| configuration_entry(table)));
+    let entries = join_twins(schema.tables.iter().map(configuration_entry));
     let mut lines = vec![INTRODUCTION.to_owned()];
     lines.extend(schema.modules.iter().map(|one| module_row(one, &entries)));
     lines.extend(entries.iter().map(configuration_section));
