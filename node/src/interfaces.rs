@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::config::NodeConfig;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
 use quorumsql_host::own_file;
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 use quorumsql_runtime::Runtime;
+use quorumsql_store::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 
 use crate::handover::Sockets;
 

@@ -30,9 +30,9 @@ use quorumsql_ctl::output::Format;
 use quorumsql_host::config::{NodeConfig, TlsSection};
 use quorumsql_host::telemetry::Telemetry;
 use quorumsql_host::{admin_password, process, programs};
-use quorumsql_raft::command::Value;
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership::{self, ClientAuthority, SeedRow};
+use quorumsql_store::command::Value;
 use serde_json::json;
 
 use crate::cli::{
@@ -92,7 +92,7 @@ fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
         }
         CliCommand::McpStdio(args) => {
             let runtime = process::control_runtime()?;
-            let relayed = runtime.block_on(quorumsql_ai::stdio::run(&args));
+            let relayed = runtime.block_on(quorumsql_ai_mcp::stdio::run(&args));
             // A read of the input cannot be interrupted, and dropping the runtime would wait for it.
             runtime.shutdown_background();
             relayed
@@ -254,7 +254,7 @@ async fn raft_rebuild(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
 fn accept_server(args: &AcceptServerArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let file = wiring::known_servers(&config);
-    quorumsql_dataplane::tls::accept(&file, &args.server, args.fingerprint)
+    quorumsql_servers::known_servers::accept(&file, &args.server, args.fingerprint)
         .with_context(|| format!("cannot write {}", file.display()))?;
     output.print(&json!({ "server": args.server }), |_| {
         format!(

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::sharing::SharingRow;
+use quorumsql_config::Protocol;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_servers::sharing::SharingRow;
 
+use crate::fixtures::block_on;
 use crate::isolation::{close, direct, outcome};
-use crate::support::{Proxy, Setup, block_on, run, text};
+use crate::support::{Proxy, Setup, run, text};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

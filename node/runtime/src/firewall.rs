@@ -1,8 +1,8 @@
 //! The tables `*_firewall_whitelist_*`.
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::firewall::{Entry, UserMode, Whitelist};
-use quorumsql_raft::command::TableRows;
+use quorumsql_config::Protocol;
+use quorumsql_config::whitelist::{Entry, UserMode, Whitelist};
+use quorumsql_store::command::TableRows;
 
 use super::rows::{self, Row};
 use super::source::Committed;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{
     Demotion, HostgroupId, Hostgroups, Protocol, Server, ServerAddress, ServerStatus,
 };
-use quorumsql_dataplane::tls::ServerTls;
-use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_store::command::{TableRows, Value};
 use quorumsql_topology::{Domain, Observations};
 
 use super::attributes::{self, AttributeRows};

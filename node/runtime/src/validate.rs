@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_raft::command::{TableRows, Validator};
+use quorumsql_config::Protocol;
+use quorumsql_store::command::{TableRows, Validator};
 use quorumsql_topology::{Domain, DomainKind};
 
 use super::attributes;

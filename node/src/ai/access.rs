@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use quorumsql_ai::sql::Syntax;
+use quorumsql_ai_sql::dialect::Syntax;
+use quorumsql_config::{ConnectionSetup, ProbeAccount, Protocol, ServerStatus};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::{ConnectionSetup, Protocol, ServerStatus};
-use quorumsql_dataplane::pool::ConnectError;
 use quorumsql_dataplane::private::Target;
-use quorumsql_dataplane::probe::{ProbeAccount, ProbeConnector, ProbedServer, Prober};
 use quorumsql_proto::ai::access_server::{Access, AccessServer};
 use quorumsql_proto::ai::{self, AccessAnswer, AccessAnswers, AccessRequest};
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::{ProbeConnector, ProbedServer, Prober};
 use quorumsql_sql::lexer;
 use tokio::sync::oneshot;
 use tokio::time::timeout;

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::stats::{CommandRow, Stats};
+use quorumsql_config::Protocol;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
-use quorumsql_raft::command::now_ms;
+use quorumsql_observe::stats::{CommandRow, Stats};
 use quorumsql_stats::PROTOCOLS;
 use quorumsql_stats::views::View;
+use quorumsql_store::command::now_ms;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use quorumsql_store::command::{Op, Rejection, Value};
+
 use super::Consensus;
 use crate::Draft;
-use crate::command::{Op, Rejection, Value};
 use crate::network::request::MAX_TIMEOUT;
 
 /// The slowest pace that is expected of a change, about a tenth of what one core does.
@@ -38,11 +39,7 @@ impl Consensus {
 
     /// Waits until the entry at `index` is in force on all members. Returns the ids of those that did not confirm it in time.
     pub async fn wait_for_members(&self, index: u64, timeout: Duration) -> Vec<u64> {
-        let core = self.inner.core.clone();
-        let missing = self
-            .inner
-            .handle
-            .spawn(async move { core.wait_for_members(index, timeout).await });
+        let missing = self.spawn(|core| async move { core.wait_for_members(index, timeout).await });
         missing.await.unwrap_or_else(|_| {
             self.status()
                 .members

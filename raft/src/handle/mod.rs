@@ -2,9 +2,7 @@
 
 mod changes;
 mod failover;
-mod options;
 mod peers;
-mod status;
 mod upkeep;
 
 use std::{
@@ -13,26 +11,27 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorumsql_store::command::{
+    Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId, Transferred,
+    Validator, random_id,
+};
+use quorumsql_store::tables::Schema;
 use tokio::{
-    runtime::{Builder, Handle, Runtime},
+    runtime::{Handle, Runtime},
     sync::watch,
+    task::JoinHandle,
 };
 
-pub use self::{
-    options::{LogStoreKind, RaftOptions, Timings},
-    status::{ClusterStatus, LogStatus, MemberStatus},
-};
 use crate::{
-    command::{
-        Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId,
-        Transferred, Validator, random_id,
-    },
-    core::{self, Core, Peering},
+    core::{self, Core},
     divergence::Leave,
     error::StartError,
     identity::{Identity, Layout},
     membership::JoinToken,
-    tables::Schema,
+    options::RaftOptions,
+    peer_port,
+    runtime::own_runtime,
+    status::{ClusterStatus, LogStatus},
 };
 
 /// Consensus of this node. Cheap to clone; all clones are one. When the last is dropped without [`Consensus::shutdown`], this node
@@ -68,7 +67,12 @@ impl Consensus {
         let runtime = own_runtime()?;
         let handle = runtime.handle().clone();
         match handle
-            .spawn(Core::start(options, identity, validator, Peering::Listen))
+            .spawn(Core::start(
+                options,
+                identity,
+                validator,
+                Some(peer_port::serve),
+            ))
             .await
         {
             Ok(Ok(core)) => Ok(Self {
@@ -97,11 +101,8 @@ impl Consensus {
     ///
     /// Dropping the future does not undo the write.
     pub async fn submit(&self, request: Request) -> Outcome {
-        let (core, id, started) = (self.inner.core.clone(), request.id, Instant::now());
-        let outcome = self
-            .inner
-            .handle
-            .spawn(async move { core.submit(request).await });
+        let (id, started) = (request.id, Instant::now());
+        let outcome = self.spawn(|core| async move { core.submit(request).await });
         outcome.await.unwrap_or_else(|_| {
             Outcome::Unknown(Rejection::no_answer(
                 started.elapsed().as_millis(),
@@ -120,16 +121,8 @@ impl Consensus {
         level: ReadLevel,
         timeout: Duration,
     ) -> Result<ReadMark, Rejection> {
-        let core = self.inner.core.clone();
-        let mark = self
-            .inner
-            .handle
-            .spawn(async move { core.barrier(level, timeout).await });
-        mark.await.unwrap_or_else(|_| {
-            Err(Rejection::read_only(
-                "configuration is read-only: consensus has ended",
-            ))
-        })
+        let mark = self.spawn(|core| async move { core.barrier(level, timeout).await });
+        mark.await.unwrap_or_else(|_| Err(ended()))
     }
 
     /// A read-only connection to the replicated tables; TEMP tables may be written.
@@ -206,7 +199,7 @@ impl Consensus {
         let op = Op::JoinToken {
             sha256: token.secret_sha256(),
             voter,
-            expires_ms: u64::try_from(expires.as_millis()).unwrap_or(u64::MAX),
+            expires_ms: core::ms(expires),
         };
         let request = Request {
             id: RequestId { client, seq: 1 },
@@ -238,25 +231,14 @@ impl Consensus {
         to: Option<u64>,
         timeout: Duration,
     ) -> Result<Transferred, Rejection> {
-        let core = self.inner.core.clone();
-        let done = self
-            .inner
-            .handle
-            .spawn(async move { core.transfer_leadership(to, timeout).await });
-        done.await.unwrap_or_else(|_| {
-            Err(Rejection::read_only(
-                "configuration is read-only: consensus has ended",
-            ))
-        })
+        let done = self.spawn(|core| async move { core.transfer_leadership(to, timeout).await });
+        done.await.unwrap_or_else(|_| Err(ended()))
     }
 
     /// Before a planned stop: this node hands leadership over if it has it, and does not stand for election any more.
     pub async fn stand_down(&self) {
-        let core = self.inner.core.clone();
         if self
-            .inner
-            .handle
-            .spawn(async move { core.stand_down().await })
+            .spawn(|core| async move { core.stand_down().await })
             .await
             .is_err()
         {
@@ -299,11 +281,8 @@ impl Consensus {
         let Some(runtime) = self.inner.runtime.lock().take() else {
             return;
         };
-        let core = self.inner.core.clone();
         if self
-            .inner
-            .handle
-            .spawn(async move { core.shutdown().await })
+            .spawn(|core| async move { core.shutdown().await })
             .await
             .is_err()
         {
@@ -311,6 +290,18 @@ impl Consensus {
         }
         runtime.shutdown_background();
     }
+
+    /// Starts `work` on the runtime of consensus. The task fails if it panics or the runtime ends.
+    fn spawn<F>(&self, work: impl FnOnce(Arc<Core>) -> F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        self.inner.handle.spawn(work(self.inner.core.clone()))
+    }
+}
+
+fn ended() -> Rejection {
+    Rejection::read_only("configuration is read-only: consensus has ended")
 }
 
 #[cfg(test)]
@@ -338,24 +329,3 @@ impl Drop for Inner {
 
 /// For `create_join_token`, whose caller gives no deadline.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
-
-fn own_runtime() -> Result<Runtime, StartError> {
-    // One thread: all that could hold it up has threads of its own (log, proposer, blocking reads and applies), and a second one was
-    // woken for nothing at every heartbeat, which was a third of an idle node's wake-ups and CPU.
-    let runtime = Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name("consensus")
-        .enable_all()
-        .build();
-    runtime.map_err(|e| StartError::Consensus(format!("threads: {e}")))
-}
-
-/// Runs `init` or `join` on threads of their own, as everything of consensus.
-pub(crate) async fn on_own_runtime<T: Send + 'static>(
-    work: impl Future<Output = Result<T, StartError>> + Send + 'static,
-) -> Result<T, StartError> {
-    let runtime = own_runtime()?;
-    let result = runtime.spawn(work).await;
-    runtime.shutdown_background();
-    result.unwrap_or_else(|_| Err(StartError::Consensus("panicked".into())))
-}

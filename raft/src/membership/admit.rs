@@ -6,11 +6,12 @@ use std::{
 };
 
 use quorumsql_proto::{log as log_pb, peer as pb};
+use quorumsql_store::command::{Channel, Origin, RequestId, now_ms};
+use quorumsql_store::state_machine::{ApplyOutcome, ApplyResult};
 use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use crate::{
-    command::{Channel, Origin, RequestId, now_ms},
     core::{Core, left},
     error::StartError,
     network::{
@@ -19,7 +20,6 @@ use crate::{
         tls::KeyHash,
     },
     proposer::CommandAnswer,
-    state_machine::{ApplyOutcome, ApplyResult},
     type_config::Member,
 };
 
@@ -225,8 +225,7 @@ fn refuse_expired(core: &Core, token_sha256: &[u8; 32]) -> Result<(), Status> {
 /// through whom it joined has seen the whole request.
 fn refuse_replay(core: &Core, node_id: u64, key: KeyHash) -> Result<(), Status> {
     let rows = core
-        .roster
-        .refresh(core)
+        .refresh_roster()
         .map_err(|e| Status::unavailable(format!("cluster_nodes cannot be read: {e}")))?;
     let same = rows
         .get(&node_id)

@@ -5,7 +5,7 @@ use std::{fs, io::Write, sync::atomic::Ordering, time::Duration};
 use futures::future::join_all;
 use quorumsql_proto::peer as pb;
 
-use super::roster::{Rows, incarnation_text, removed_text};
+use crate::network::roster::{Rows, incarnation_text, removed_text};
 use crate::own_file;
 use crate::{
     core::Core,
@@ -93,7 +93,7 @@ pub(crate) async fn refuse_expelled(
     match refusals.into_iter().find(metadata::is_expelled) {
         None => Ok(()),
         Some(status) => {
-            mark(layout, status.message()).map_err(|e| StartError::Storage(e.to_string()))?;
+            mark(layout, status.message()).map_err(StartError::storage)?;
             Err(StartError::Removed(status.message().to_owned()))
         }
     }

@@ -1,6 +1,8 @@
 //! The leader's care for its members: allocated nodes become learners, learners that have caught up become voters or take the place
 //! of the node that they replace, demoted ones lose their vote, removed ones leave the membership, and what a dead leader left half
 //! done is finished.
+//!
+//! A member's row in `cluster_nodes` is the goal; this task brings Raft's membership in line with it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,22 +12,18 @@ use std::{
 
 use openraft::ServerState;
 use quorumsql_proto::log as log_pb;
+use quorumsql_store::command::{Channel, Origin, RequestId, random_id};
+use quorumsql_store::state_machine::ApplyOutcome;
 
 use super::{
     change::{
         CHANGE_TIMEOUT, add_learner, demote, exclude, finish_joint, is_joint, reachable_of,
         set_voters,
     },
-    roster::{MemberRow, Rows},
     transfer,
 };
-use crate::{
-    command::{Channel, Origin, RequestId, random_id},
-    core::Core,
-    proposer::CommandAnswer,
-    state_machine::ApplyOutcome,
-    type_config::Metrics,
-};
+use crate::network::roster::{MemberRow, Rows};
+use crate::{core::Core, proposer::CommandAnswer, type_config::Metrics};
 
 const TICK: Duration = Duration::from_millis(250);
 /// Between two looks while there is nothing to do and nothing is applied.
@@ -46,7 +44,7 @@ pub(crate) async fn supervise(core: Arc<Core>) {
         }
         tick.tick().await;
         applied.mark_unchanged();
-        let rows = match core.roster.refresh(&core) {
+        let rows = match core.refresh_roster() {
             Ok(rows) => rows,
             Err(e) => {
                 tracing::warn!(error = %e, "cluster_nodes cannot be read");
@@ -59,7 +57,7 @@ pub(crate) async fn supervise(core: Arc<Core>) {
             .filter(|row| row.gone)
             .and_then(|row| row.removed)
         {
-            core.expelled(&super::roster::removed_text(
+            core.expelled(&crate::network::roster::removed_text(
                 &core.identity.cluster_id,
                 own,
                 index,

@@ -7,15 +7,15 @@ use openraft::{
     storage::RaftStateMachine,
     testing::log::{StoreBuilder, Suite},
 };
+use quorumsql_store::state_machine::StateMachine;
 use tempfile::TempDir;
 
 use crate::{
     core::snapshot_if_ahead,
-    handle::LogStoreKind,
     log_store::{LogStore, Progress},
     machine::Machine,
+    options::LogStoreKind,
     snapshots::Snapshots,
-    state_machine::StateMachine,
     type_config::{Entry, TypeConfig, log_id},
 };
 

@@ -1,7 +1,7 @@
 //! `docs/reference/tables.md`. Tables that differ little share one entry.
 
-use quorumsql_raft::tables::{ModuleDescription, Schema, TableDescription};
 use quorumsql_runtime::unbuilt;
+use quorumsql_store::tables::{ModuleDescription, Schema, TableDescription};
 
 use super::columns::{self, Column};
 use super::{OLDEST_LEVEL, code, level_note};

@@ -1,6 +1,6 @@
 //! `docs/reference/variables.md`.
 
-use quorumsql_raft::tables::{Schema, VariableDescription, VariableEffect, VariableKind};
+use quorumsql_store::tables::{Schema, VariableDescription, VariableEffect, VariableKind};
 
 use super::{OLDEST_LEVEL, code, level_note};
 

@@ -1,9 +1,9 @@
 //! The holder's view of a domain, as operators are shown it. Pure.
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_config::ServerAddress;
 use quorumsql_proto::admin::{Alert, NodeVote, Plan, ServerPlan, ServerVerdict};
 use quorumsql_raft::ClusterStatus;
-use quorumsql_raft::failover::Pause;
+use quorumsql_store::failover::Pause;
 use quorumsql_topology::decide::{self, AlertKind, WriterCandidate};
 use quorumsql_topology::{Assignment, DomainId, Reason, Role};
 

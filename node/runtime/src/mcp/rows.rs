@@ -1,9 +1,9 @@
 //! Rows of the tables `mcp_*`. Each function takes the tables at hand, and finds nothing if its own
 //! is not among them.
 
-use quorumsql_dataplane::config::TlsMode;
+use quorumsql_config::TlsMode;
 use quorumsql_proto::ai;
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 
 use super::attributes::{self, RuleAttributes, TargetAttributes};
 use super::{McpTarget, list, networks};

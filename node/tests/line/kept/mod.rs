@@ -9,13 +9,13 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::{binary, own_net};
 use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::Process;
-use quorumsql_raft::command::Layer;
-use quorumsql_raft::tables::{Schema, newest_level};
+use quorumsql_store::command::Layer;
+use quorumsql_store::tables::{Schema, newest_level};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
 use crate::first_node::configure;
-use crate::support::{admin, eventually, one, run, text};
+use crate::support::{admin, eventually, one, refusal_of, run, text};
 use crate::upgrade::{NEXT, PATIENCE, ctl, done, said};
 
 const LEVEL_4: &str = include_str!("level-4.txt");
@@ -271,7 +271,7 @@ fn start_and_upgrade(level: u32) {
             (4, "LOAD SCHEDULER TO RUNTIME"),
         ];
         for (_, sql) in news.into_iter().filter(|(since, _)| level < *since) {
-            let refusal = conn.query_drop(sql).await.expect_err(sql).to_string();
+            let refusal = refusal_of(&mut conn, sql).await;
             assert!(refusal.contains("upgrade finalize"), "{refusal}");
         }
         for verb in [&["demote", "1"][..], &["rotate-peer-key"]] {

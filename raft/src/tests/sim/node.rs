@@ -10,6 +10,8 @@ use std::{
 use openraft::{Config, async_runtime::WatchReceiver};
 use parking_lot::Mutex;
 use quorumsql_proto::peer as pb;
+use quorumsql_store::command::{AcceptAll, Outcome, Request};
+use quorumsql_store::state_machine::StateMachine;
 
 use super::{
     disk::Disk,
@@ -17,15 +19,13 @@ use super::{
     runtime::Host,
 };
 use crate::{
-    command::{Outcome, Request, TableRows, Validator},
     core::{RaftLog, leadership, snapshot_if_ahead},
     log_store::LogStore,
-    machine::Machine,
+    machine::{Machine, Raft},
     network::request,
     proposer::{Proposer, ProposerAnswer},
     snapshots::Snapshots,
-    state_machine::StateMachine,
-    type_config::{Metrics, Raft},
+    type_config::Metrics,
 };
 
 /// What a life is made of.
@@ -100,7 +100,7 @@ impl Node {
         let (proposer, task) = Proposer::new(
             state.clone(),
             Arc::new(RaftLog { raft: raft.clone() }),
-            Arc::new(AnyRows),
+            Arc::new(AcceptAll),
         );
         host.spawn(task);
         let node = Arc::new(Self {
@@ -167,7 +167,7 @@ impl Node {
 
 /// The answer when none came.
 pub(crate) fn unknown() -> Outcome {
-    Outcome::Unknown(crate::command::Rejection::read_only("no answer"))
+    Outcome::Unknown(quorumsql_store::command::Rejection::read_only("no answer"))
 }
 
 fn decided(answer: ProposerAnswer) -> Option<Outcome> {
@@ -200,11 +200,3 @@ fn open_storage(
 
 /// How long a client waits for one attempt.
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(2);
-
-struct AnyRows;
-
-impl Validator for AnyRows {
-    fn validate(&self, _: &str, _: &[TableRows]) -> Result<Vec<String>, String> {
-        Ok(Vec::new())
-    }
-}

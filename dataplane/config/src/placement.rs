@@ -1,0 +1,121 @@
+//! The current assignment of servers to hostgroups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_types::{HostgroupId, Protocol, ServerAddress, ServerStatus};
+
+use crate::hostgroups::HostgroupAttributes;
+use crate::tls::ServerTls;
+
+/// The servers of each hostgroup on this node: the configured rows, adjusted by failover roles and
+/// by this node's health checks.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Placement {
+    /// MySQL's and PostgreSQL's servers, sorted by hostgroup, hostname and port.
+    servers: [Vec<Arc<Server>>; 2],
+    demotions: Vec<Demotion>,
+}
+
+/// A member of a failover domain that is not currently a writer. If the server was a writer before,
+/// `drain` decides the fate of the work that still runs on it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Demotion {
+    /// The domain's protocol.
+    pub protocol: Protocol,
+    /// The domain's writer hostgroup.
+    pub hostgroup: HostgroupId,
+    /// The server's address.
+    pub address: ServerAddress,
+    /// How long transactions and pinned connections may continue after a planned switchover. Zero
+    /// means a failover, which ends them at once.
+    pub drain: Duration,
+}
+
+impl Placement {
+    /// Creates a placement from servers in any order.
+    #[must_use]
+    pub fn new(mysql: Vec<Server>, pgsql: Vec<Server>) -> Self {
+        let sorted = |mut servers: Vec<Server>| {
+            servers.sort_by(|a, b| (a.hostgroup, &a.address).cmp(&(b.hostgroup, &b.address)));
+            servers.into_iter().map(Arc::new).collect()
+        };
+        Self {
+            servers: [sorted(mysql), sorted(pgsql)],
+            demotions: Vec::new(),
+        }
+    }
+
+    /// Sets the members of failover domains that are not writers.
+    #[must_use]
+    pub fn with_demotions(self, demotions: Vec<Demotion>) -> Self {
+        Self { demotions, ..self }
+    }
+
+    /// The members of failover domains that are not writers.
+    #[must_use]
+    pub fn demotions(&self) -> &[Demotion] {
+        &self.demotions
+    }
+
+    /// All servers of a protocol.
+    #[must_use]
+    pub fn servers(&self, protocol: Protocol) -> &[Arc<Server>] {
+        match protocol {
+            Protocol::Mysql => &self.servers[0],
+            Protocol::Pgsql => &self.servers[1],
+        }
+    }
+}
+
+/// One row of `*_servers`, with the values that are in effect on this node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Server {
+    /// The hostgroup that the server is currently in.
+    pub hostgroup: HostgroupId,
+    /// The server's host and port.
+    pub address: ServerAddress,
+    /// The configured status, combined with this node's health checks.
+    pub status: ServerStatus,
+    /// The server's share of the traffic; a server with weight 0 is never chosen.
+    pub weight: u32,
+    /// The maximum number of this node's connections to the server in this hostgroup, used and idle
+    /// together.
+    pub max_connections: u32,
+    /// The TLS settings that result from `use_ssl` and `*-ssl_p2s_*`.
+    pub tls: ServerTls,
+    /// The compression level, if the row enables `compression` (MySQL).
+    pub compression: Option<u32>,
+    /// The attributes of the server's hostgroup.
+    pub attributes: Arc<HostgroupAttributes>,
+    /// The monitor's last ping time in microseconds; 0 if unknown.
+    pub latency_us: u64,
+    /// The reason why the monitor cannot reach the server. Appears in the error of a statement that
+    /// gets no connection.
+    pub trouble: Option<Arc<str>>,
+    /// The IP address at which the monitor checked the server, if it is a domain's writer with a
+    /// host name. If the name has since moved to another address, that machine is not yet known to
+    /// be safe for writes.
+    pub probed_at: Option<std::net::IpAddr>,
+}
+
+impl Server {
+    /// Creates an ONLINE server with weight 1, without TLS and without results of health checks.
+    #[must_use]
+    pub fn new(hostgroup: HostgroupId, address: ServerAddress, max_connections: u32) -> Self {
+        let (status, tls) = (ServerStatus::Online, ServerTls::DISABLE);
+        Self {
+            hostgroup,
+            address,
+            status,
+            weight: 1,
+            max_connections,
+            tls,
+            compression: None,
+            attributes: Arc::default(),
+            latency_us: 0,
+            trouble: None,
+            probed_at: None,
+        }
+    }
+}

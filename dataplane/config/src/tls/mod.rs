@@ -1,0 +1,191 @@
+//! TLS settings for client connections ([`ClientTls`]) and for server connections ([`ServerTls`]).
+//! The crate `quorumsql-io` does the handshakes and the encryption.
+//!
+//! Both use rustls with ring, and TLS 1.2 or 1.3. Each rustls configuration names its crypto
+//! provider, so nothing depends on the process-wide default.
+
+mod client_certificates;
+mod servers;
+mod version1;
+
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+
+use quorumsql_types::Protocol;
+use quorumsql_wire::pgsql::channel_binding::server_end_point;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{KeyLog, ServerConfig};
+
+pub use client_certificates::{ClientAuthorities, NoIdentity};
+pub use servers::{Connector, ServerTls, TlsVersions, Trust};
+
+/// The ALPN name of PostgreSQL.
+pub const ALPN_POSTGRESQL: &[u8] = b"postgresql";
+
+/// A certificate chain and its private key.
+#[derive(Debug)]
+pub struct TlsIdentity {
+    /// The chain, leaf first, without the root.
+    pub chain: Vec<CertificateDer<'static>>,
+    /// The private key of the leaf certificate.
+    pub key: PrivateKeyDer<'static>,
+}
+
+impl TlsIdentity {
+    /// Parses a chain and a key from PEM text.
+    ///
+    /// # Errors
+    /// The certificate or the key is missing or malformed.
+    pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
+        let chain = CertificateDer::pem_slice_iter(chain)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(TlsError::pem)?;
+        if chain.is_empty() {
+            return Err(TlsError::Setup("no certificate in it".into()));
+        }
+        Ok(Self {
+            chain,
+            key: PrivateKeyDer::from_pem_slice(key).map_err(TlsError::pem)?,
+        })
+    }
+}
+
+impl Clone for TlsIdentity {
+    fn clone(&self) -> Self {
+        Self {
+            chain: self.chain.clone(),
+            key: self.key.clone_key(),
+        }
+    }
+}
+
+/// A failure to set up TLS. Callers must never fall back to plain text after it.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// The socket failed, or the peer closed it during the handshake.
+    #[error("{0}")]
+    Io(io::Error),
+    /// The peer violated the protocol, or its certificate is invalid. The matching TLS alert, if
+    /// any, has been sent.
+    #[error("{0}")]
+    Protocol(#[from] rustls::Error),
+    /// The local certificates, keys or settings are unusable.
+    #[error("{0}")]
+    Setup(String),
+    /// The server does not support TLS.
+    #[error("the server does not offer it")]
+    NotOffered,
+    /// Plain-text bytes followed the server's agreement to TLS. An attacker may have injected them
+    /// (CVE-2021-23222).
+    #[error("the server sent plain bytes after it agreed to it")]
+    PlainBytes,
+}
+
+impl TlsError {
+    fn pem(error: rustls::pki_types::pem::Error) -> Self {
+        Self::Setup(error.to_string())
+    }
+}
+
+impl From<io::Error> for TlsError {
+    fn from(error: io::Error) -> Self {
+        match error.downcast::<rustls::Error>() {
+            Ok(error) => Self::Protocol(error),
+            Err(error) => Self::Io(error),
+        }
+    }
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
+/// The TLS settings for the clients of one protocol: the proxy's certificate, and the CAs for
+/// client certificates.
+pub struct ClientTls {
+    config: Arc<ServerConfig>,
+    end_point: Option<Box<[u8]>>,
+    authorities: Option<Arc<ClientAuthorities>>,
+}
+
+impl ClientTls {
+    /// Creates settings that request no client certificate. A PostgreSQL client that uses ALPN must
+    /// offer `postgresql`.
+    ///
+    /// # Errors
+    /// The certificate and the key do not match, or their type is not supported.
+    pub fn new(
+        protocol: Protocol,
+        identity: &TlsIdentity,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
+        Self::with_authorities(protocol, identity, None, key_log)
+    }
+
+    /// Like [`Self::new`]. With `authorities`, the handshake requests an optional client
+    /// certificate.
+    ///
+    /// # Errors
+    /// The same as for [`Self::new`].
+    pub fn with_authorities(
+        protocol: Protocol,
+        identity: &TlsIdentity,
+        authorities: Option<ClientAuthorities>,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
+        let authorities = authorities.map(Arc::new);
+        let TlsIdentity { chain, key } = identity.clone();
+        let end_point = chain
+            .first()
+            .and_then(|leaf| server_end_point(leaf))
+            .map(Vec::into_boxed_slice);
+        let builder = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?;
+        let builder = match authorities.clone() {
+            Some(authorities) => builder.with_client_cert_verifier(authorities),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_single_cert(chain, key)?;
+        config.key_log = key_log;
+        // Session tickets need no state in the proxy, so any number of clients can resume. The
+        // ticket keys rotate every six hours and never leave this object.
+        config.ticketer = ring::Ticketer::new()?;
+        // One ticket is enough, because each resumption issues the next.
+        config.send_tls13_tickets = 1;
+        if protocol == Protocol::Pgsql {
+            config.alpn_protocols = vec![ALPN_POSTGRESQL.to_vec()];
+        }
+        Ok(Self {
+            config: Arc::new(config),
+            end_point,
+            authorities,
+        })
+    }
+
+    /// The CAs for client certificates; `None` if no certificate is requested.
+    pub fn authorities(&self) -> Option<&ClientAuthorities> {
+        self.authorities.as_deref()
+    }
+
+    /// The rustls configuration.
+    #[must_use]
+    pub fn config(&self) -> &Arc<ServerConfig> {
+        &self.config
+    }
+
+    /// The certificate's `tls-server-end-point` channel binding (RFC 5929), for SCRAM-SHA-256-PLUS;
+    /// `None` if the certificate has none.
+    #[must_use]
+    pub fn end_point(&self) -> Option<&[u8]> {
+        self.end_point.as_deref()
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientTls").finish_non_exhaustive()
+    }
+}

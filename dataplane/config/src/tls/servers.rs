@@ -1,0 +1,333 @@
+//! TLS settings and certificate verification for connections to database servers.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use quorumsql_types::TlsMode;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, KeyLog, RootCertStore,
+    SignatureScheme, SupportedProtocolVersion,
+};
+
+use super::version1::{self, as_version_3, is_version_1};
+use super::{TlsError, TlsIdentity};
+
+/// The TLS settings for a server: plain text, or a [`Connector`]. Cheap to clone.
+///
+/// Values are compared by the connector's address, so a connection is never mistaken for one that
+/// was opened with other settings.
+#[derive(Clone, Debug, Default)]
+pub struct ServerTls(Option<Arc<Connector>>);
+
+/// The trusted certificate authorities (CAs) and their revocation lists.
+#[derive(Clone, Debug, Default)]
+pub struct Trust {
+    /// The CA certificates.
+    pub roots: Vec<CertificateDer<'static>>,
+    /// The certificate revocation lists.
+    pub revoked: Vec<CertificateRevocationListDer<'static>>,
+}
+
+impl Trust {
+    pub(super) fn root_store(&self) -> Arc<RootCertStore> {
+        let mut roots = RootCertStore::empty();
+        let (_, unusable) = roots.add_parsable_certificates(self.roots.iter().cloned());
+        if unusable > 0 {
+            tracing::warn!(
+                unusable,
+                "certificates of authorities that cannot be used are passed over"
+            );
+        }
+        Arc::new(roots)
+    }
+}
+
+/// The versions of TLS that are offered to a server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TlsVersions {
+    /// 1.2 and 1.3.
+    Both,
+    /// 1.2.
+    Only12,
+    /// 1.3.
+    Only13,
+}
+
+/// The rustls configuration for one set of TLS settings, with its cache of sessions for resumption.
+pub struct Connector {
+    mode: TlsMode,
+    /// For unusable settings, the error message with which every connection fails.
+    config: Result<Arc<ClientConfig>, String>,
+    /// The users that have settings of their own.
+    users: HashMap<String, ServerTls>,
+}
+
+impl ServerTls {
+    /// Plain text.
+    pub const DISABLE: Self = Self(None);
+
+    /// Wraps `connector`. The result is plain text if the connector's mode is `Disable`.
+    #[must_use]
+    pub fn new(connector: Connector) -> Self {
+        Self((connector.mode != TlsMode::Disable).then(|| Arc::new(connector)))
+    }
+
+    /// The connector; `None` for plain text.
+    #[must_use]
+    pub fn connector(&self) -> Option<&Arc<Connector>> {
+        self.0.as_ref()
+    }
+
+    /// The settings for connections that log in as `user`.
+    #[must_use]
+    pub fn of_user(&self, user: &str) -> &Self {
+        let own = self.0.as_ref().and_then(|common| common.users.get(user));
+        own.unwrap_or(self)
+    }
+
+    /// The TLS mode; `Disable` for plain text.
+    #[must_use]
+    pub fn mode(&self) -> TlsMode {
+        self.0
+            .as_ref()
+            .map_or(TlsMode::Disable, |connector| connector.mode)
+    }
+
+    /// Whether the server's certificate is verified against a CA.
+    pub fn verifies(&self) -> bool {
+        matches!(self.mode(), TlsMode::VerifyCa | TlsMode::VerifyFull)
+    }
+
+    /// Decides about a server that does not offer TLS: `Ok` allows plain text.
+    pub fn not_offered(&self) -> Result<(), TlsError> {
+        if matches!(self.mode(), TlsMode::Disable | TlsMode::Prefer) {
+            Ok(())
+        } else {
+            Err(TlsError::NotOffered)
+        }
+    }
+
+    /// A number that identifies these settings for as long as they are in use; 0 for plain text.
+    pub fn tag(&self) -> u64 {
+        self.0
+            .as_ref()
+            .map_or(0, |connector| Arc::as_ptr(connector) as usize as u64)
+    }
+}
+
+impl PartialEq for ServerTls {
+    fn eq(&self, other: &Self) -> bool {
+        self.tag() == other.tag()
+    }
+}
+
+impl Eq for ServerTls {}
+
+impl Hash for ServerTls {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.tag().hash(state);
+    }
+}
+
+impl Connector {
+    /// Creates a connector. Only `verify_ca` and `verify_full` use `trust`. `identity` is the
+    /// client certificate for servers that request one.
+    ///
+    /// # Errors
+    /// A verifying mode has no CA, or a certificate, revocation list or key is unusable.
+    pub fn new(
+        mode: TlsMode,
+        trust: &Trust,
+        identity: Option<TlsIdentity>,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
+        Self::with_versions(mode, TlsVersions::Both, trust, identity, key_log)
+    }
+
+    /// Like [`Self::new`], but offers only `versions`.
+    ///
+    /// # Errors
+    /// The same as for [`Self::new`].
+    pub fn with_versions(
+        mode: TlsMode,
+        versions: TlsVersions,
+        trust: &Trust,
+        identity: Option<TlsIdentity>,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
+        let versions: &[&SupportedProtocolVersion] = match versions {
+            TlsVersions::Both => &[&TLS13, &TLS12],
+            TlsVersions::Only12 => &[&TLS12],
+            TlsVersions::Only13 => &[&TLS13],
+        };
+        let provider = Arc::new(version1::provider());
+        let verifier = verifier(mode, trust, &provider)?;
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(versions)?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
+        let mut config = match identity {
+            None => builder.with_no_client_auth(),
+            Some(TlsIdentity { chain, key }) => {
+                // rustls checks the key against the certificate, and can parse only version 3. The
+                // server still gets the original chain.
+                let read = chain.iter().map(as_version_3).collect();
+                let mut certified = CertifiedKey::from_der(read, key, &provider)?;
+                certified.cert = chain;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
+            }
+        };
+        config.key_log = key_log;
+        Ok(Self {
+            mode,
+            config: Ok(Arc::new(config)),
+            users: HashMap::new(),
+        })
+    }
+
+    /// Overrides the settings for these users.
+    #[must_use]
+    pub fn with_users(self, users: HashMap<String, ServerTls>) -> Self {
+        Self { users, ..self }
+    }
+
+    /// Creates a connector for unusable settings. Every connection fails with `reason` instead of
+    /// falling back to plain text.
+    #[must_use]
+    pub fn broken(mode: TlsMode, reason: String) -> Self {
+        Self {
+            mode,
+            config: Err(reason),
+            users: HashMap::new(),
+        }
+    }
+
+    /// The rustls configuration.
+    ///
+    /// # Errors
+    /// The settings cannot be used.
+    pub fn config(&self) -> Result<&Arc<ClientConfig>, TlsError> {
+        self.config
+            .as_ref()
+            .map_err(|reason| TlsError::Setup(reason.clone()))
+    }
+}
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connector")
+            .field("broken", &self.config.as_ref().err())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Builds the verifier for `mode`. `prefer` and `require` accept any certificate whose key the
+/// server has, `verify_ca` checks the chain, and `verify_full` also checks the host name.
+fn verifier(
+    mode: TlsMode,
+    trust: &Trust,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    let provider = Arc::clone(provider);
+    if matches!(mode, TlsMode::Disable | TlsMode::Prefer | TlsMode::Require) {
+        return Ok(Arc::new(Verifier {
+            chain: None,
+            checks_name: false,
+            provider,
+        }));
+    }
+    let chain =
+        WebPkiServerVerifier::builder_with_provider(trust.root_store(), Arc::clone(&provider))
+            // As in libpq and libmysqlclient: once there is any revocation list, an unexpired list
+            // must cover every certificate of the chain.
+            .with_crls(trust.revoked.iter().cloned())
+            .enforce_revocation_expiration()
+            .build()
+            .map_err(|error| TlsError::Setup(error.to_string()))?;
+    Ok(Arc::new(Verifier {
+        chain: Some(chain),
+        checks_name: mode == TlsMode::VerifyFull,
+        provider,
+    }))
+}
+
+/// Applies those of rustls's checks that the TLS mode requires, also to X.509 version 1
+/// certificates.
+#[derive(Debug)]
+struct Verifier {
+    checks_name: bool,
+    /// `None` for `prefer` and `require`, which protect against eavesdropping but not
+    /// impersonation.
+    chain: Option<Arc<WebPkiServerVerifier>>,
+    provider: Arc<CryptoProvider>,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(chain) = &self.chain else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        match chain.verify_server_cert(&as_version_3(leaf), intermediates, name, ocsp, now) {
+            // rustls checks the name last, so the chain, validity period and revocation have
+            // passed.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if !self.checks_name => Ok(ServerCertVerified::assertion()),
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if is_version_1(leaf) => Err(Error::General(
+                "a version 1 certificate has no subjectAltName, which verify_full needs: issue one that has, or use verify_ca".into(),
+            )),
+            verdict => verdict,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(
+            message,
+            &as_version_3(leaf),
+            signature,
+            &self.provider.signature_verification_algorithms,
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(
+            message,
+            &as_version_3(leaf),
+            signature,
+            &self.provider.signature_verification_algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider
+            .signature_verification_algorithms
+            .supported_schemes()
+    }
+}

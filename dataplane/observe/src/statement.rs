@@ -1,0 +1,295 @@
+//! The per-worker cache of statement scans. A scan yields a text's digest, class and effects on
+//! session state.
+//!
+//! The cache key is the text's *skeleton*: the text without its numbers and strings. So a text that
+//! differs from an earlier one only in its literals is not scanned again.
+
+use std::ops::Deref;
+use std::rc::Rc;
+
+use quorumsql_config::Protocol;
+use quorumsql_config::intern::Recent;
+use quorumsql_config::origin::OriginCache;
+use quorumsql_config::rules::CandidateRules;
+use quorumsql_wire::sql::{
+    Dialect, Encoding, ScanOptions, StatementFacts, scan_mysql, scan_pgsql, skeleton,
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::stats::digests::Counted;
+
+/// The entries and bytes of one generation of the cache.
+const MAX_TEXTS: usize = 2048;
+const MAX_BYTES: usize = 2 << 20;
+
+/// The scan of a statement text, with caches for its rules and its counters. Derefs to the scan.
+#[derive(Debug, Default)]
+pub struct KnownStatement {
+    scan: StatementFacts,
+    /// The cache key; empty if the statement is not cached.
+    skeleton: Box<[u8]>,
+    /// The candidate rules of the last execution.
+    pub rules: OriginCache<Rc<CandidateRules>>,
+    /// The counters in which the last execution was recorded.
+    pub counted: OriginCache<Counted>,
+    /// The client's original text, for a prepared statement that rules have rewritten.
+    pub written: Option<Box<Written>>,
+}
+
+/// The client's text of a rewritten prepared statement. Rules match against this text.
+#[derive(Clone, Debug)]
+pub struct Written {
+    /// The text before the rewrite.
+    pub sql: Box<[u8]>,
+    /// The scan of `sql`.
+    pub facts: Rc<KnownStatement>,
+}
+
+impl KnownStatement {
+    /// Wraps a scan, with empty caches.
+    pub fn new(scan: StatementFacts) -> Rc<Self> {
+        Rc::new(Self {
+            scan,
+            ..Self::default()
+        })
+    }
+
+    /// Returns a value that is suitable for long-term storage: `self`, or a compact copy if the
+    /// digest buffer has unused capacity.
+    pub fn kept(self: Rc<Self>) -> Rc<Self> {
+        let fits = self.scan.digest_text.capacity() == self.scan.digest_text.len();
+        if fits || self.written.is_some() {
+            self
+        } else {
+            Self::new(self.scan.clone())
+        }
+    }
+
+    /// The length of the client's original text; 0 if the statement was not rewritten.
+    pub fn written_len(&self) -> usize {
+        self.written.as_ref().map_or(0, |written| written.sql.len())
+    }
+
+    /// Returns a compact copy for one prepared statement, with the client's original text attached.
+    pub fn rewritten_from(&self, written: Written) -> Rc<Self> {
+        Rc::new(Self {
+            scan: self.scan.clone(),
+            written: Some(Box::new(written)),
+            ..Self::default()
+        })
+    }
+}
+
+impl Deref for KnownStatement {
+    type Target = StatementFacts;
+
+    fn deref(&self) -> &StatementFacts {
+        &self.scan
+    }
+}
+
+/// A worker's bounded cache of scans for one protocol. It empties itself when the digest options
+/// change.
+#[derive(Debug)]
+pub struct StatementCache {
+    dialect: Dialect,
+    options: ScanOptions,
+    known: Recent<Rc<KnownStatement>>,
+    /// A reusable buffer for the skeleton of the current text.
+    skeleton: Vec<u8>,
+    /// The target of each new scan. It is reused, without an allocation, if no one else holds it.
+    spare: Rc<KnownStatement>,
+}
+
+impl StatementCache {
+    /// Creates an empty cache for the SQL dialect of `protocol`.
+    pub fn new(protocol: Protocol) -> Self {
+        let (dialect, options) = match protocol {
+            Protocol::Mysql => (Dialect::Mysql, ScanOptions::MYSQL),
+            Protocol::Pgsql => (Dialect::Pgsql, ScanOptions::PGSQL),
+        };
+        Self {
+            dialect,
+            options,
+            known: Recent::new(MAX_TEXTS, MAX_BYTES),
+            skeleton: Vec::new(),
+            spare: Rc::default(),
+        }
+    }
+
+    /// Returns the scan of `sql` under the configured `options`, from the cache if possible.
+    ///
+    /// Cached scans do not depend on a session's SQL mode or character set. On a miss,
+    /// `session_mode` adjusts the options to the session and returns its encoding.
+    pub fn scan(
+        &mut self,
+        sql: &[u8],
+        options: &ScanOptions,
+        session_mode: impl FnOnce(&mut ScanOptions) -> Encoding,
+    ) -> Rc<KnownStatement> {
+        if self.options != *options {
+            self.options = *options;
+            self.known.clear();
+        }
+        let hash = skeleton(sql, self.dialect, &mut self.skeleton).then(|| xxh3_64(&self.skeleton));
+        if let Some(known) = hash.and_then(|hash| {
+            self.known
+                .get(hash, |known| *known.skeleton == *self.skeleton)
+        }) {
+            return known;
+        }
+        let mut options = *options;
+        let encoding = session_mode(&mut options);
+        self.scan_and_cache(&encoding.plain(sql), &options, hash)
+    }
+
+    /// Scans `sql`, and caches the result under `hash` if it holds for every text with the same
+    /// skeleton.
+    #[inline(never)]
+    fn scan_and_cache(
+        &mut self,
+        sql: &[u8],
+        options: &ScanOptions,
+        hash: Option<u64>,
+    ) -> Rc<KnownStatement> {
+        let scanned = self.scan_into_spare(sql, options);
+        let Some(hash) = hash.filter(|_| scanned.is_of_skeleton()) else {
+            return scanned;
+        };
+        // Cache a compact copy, because the buffer of `spare` is as large as the largest text so
+        // far.
+        let known = KnownStatement {
+            scan: scanned.scan.clone(),
+            skeleton: self.skeleton.as_slice().into(),
+            ..KnownStatement::default()
+        };
+        let (bytes, known) = (
+            size_of::<KnownStatement>() + known.skeleton.len() + known.digest_text.len(),
+            Rc::new(known),
+        );
+        self.known.insert(hash, bytes, Rc::clone(&known));
+        known
+    }
+
+    fn scan_into_spare(&mut self, sql: &[u8], options: &ScanOptions) -> Rc<KnownStatement> {
+        if Rc::get_mut(&mut self.spare).is_none() {
+            self.spare = Rc::default();
+        }
+        if let Some(KnownStatement {
+            scan,
+            rules,
+            counted,
+            ..
+        }) = Rc::get_mut(&mut self.spare)
+        {
+            match self.dialect {
+                Dialect::Mysql => scan_mysql(sql, options, scan),
+                Dialect::Pgsql => scan_pgsql(sql, options, scan),
+            }
+            rules.clear();
+            counted.clear();
+        }
+        Rc::clone(&self.spare)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_wire::sql::StatementClass;
+
+    use super::*;
+
+    fn scan(scans: &mut StatementCache, sql: &str) -> Rc<KnownStatement> {
+        scans.scan(sql.as_bytes(), &ScanOptions::MYSQL, |_| Encoding::Plain)
+    }
+
+    #[test]
+    fn what_is_held_for_long_holds_no_more_than_it_needs() {
+        let mut scans = StatementCache::new(Protocol::Mysql);
+        scan(
+            &mut scans,
+            &format!("SET @a = '{}', @b = 2", "x".repeat(10_000)),
+        );
+        scan(&mut scans, &format!("DO {}1", "1, ".repeat(1000)));
+        let (plain, unplain) = (
+            scan(&mut scans, "SELECT 1 FROM t"),
+            scan(&mut scans, "DO RELEASE_ALL_LOCKS()"),
+        );
+        assert!(unplain.digest_text.capacity() > unplain.digest_text.len());
+        assert!(Rc::ptr_eq(&plain, &Rc::clone(&plain).kept()));
+        let kept = Rc::clone(&unplain).kept();
+        assert_eq!(
+            (&kept.digest_text, kept.digest),
+            (&unplain.digest_text, unplain.digest)
+        );
+        assert_eq!(kept.digest_text.capacity(), kept.digest_text.len());
+    }
+
+    #[test]
+    fn another_literal_is_not_another_text() {
+        let mut scans = StatementCache::new(Protocol::Mysql);
+        let one = scan(&mut scans, "SELECT c FROM t WHERE id=1 AND a='x'");
+        let other = scan(&mut scans, "SELECT c FROM t WHERE id=22 AND a='yy'");
+        assert!(Rc::ptr_eq(&one, &other));
+        assert_eq!(other.digest_text, b"SELECT c FROM t WHERE id=? AND a=?");
+        let different = scan(&mut scans, "SELECT d FROM t WHERE id=22 AND a='yy'");
+        assert_ne!(different.digest, one.digest);
+    }
+
+    #[test]
+    fn what_has_no_skeleton_is_read_every_time() {
+        let mut scans = StatementCache::new(Protocol::Mysql);
+        let first = scan(&mut scans, "SELECT /* a */ 1");
+        assert_eq!(
+            (first.class, first.digest_text.as_slice()),
+            (StatementClass::Read, b"SELECT ?".as_slice())
+        );
+        let second = scan(&mut scans, "SET a = 1");
+        assert_eq!(
+            (first.class, second.class),
+            (StatementClass::Read, StatementClass::Set),
+            "one that is held is left alone"
+        );
+        drop(first);
+        let third = scan(&mut scans, "DELETE FROM t -- all");
+        assert_eq!(
+            (second.class, third.class),
+            (StatementClass::Set, StatementClass::Write)
+        );
+        assert!(scans.known.len() == 0);
+    }
+
+    #[test]
+    fn other_options_make_other_digests() {
+        let mut scans = StatementCache::new(Protocol::Mysql);
+        let text = b"SELECT a FROM T";
+        let one = scans.scan(text, &ScanOptions::MYSQL, |_| Encoding::Plain);
+        let again = scans.scan(text, &ScanOptions::MYSQL, |_| {
+            unreachable!("how strings are read does not matter without any")
+        });
+        assert!(Rc::ptr_eq(&one, &again));
+        let lower = scans.scan(
+            text,
+            &ScanOptions {
+                lowercase: true,
+                ..ScanOptions::MYSQL
+            },
+            |_| Encoding::Plain,
+        );
+        assert_eq!(lower.digest_text, b"select a from t");
+    }
+
+    #[test]
+    fn the_memory_is_bounded_and_keeps_what_is_used() {
+        let mut scans = StatementCache::new(Protocol::Mysql);
+        let kept = scan(&mut scans, "SELECT kept FROM t");
+        for number in 0..3 * MAX_TEXTS {
+            scan(&mut scans, &format!("SELECT a{number} FROM t"));
+            assert!(
+                Rc::ptr_eq(&kept, &scan(&mut scans, "SELECT kept FROM t")),
+                "{number}"
+            );
+        }
+        assert!(scans.known.len() <= 2 * MAX_TEXTS);
+    }
+}

@@ -1,0 +1,167 @@
+//! Emulates `DISTANCE()` for MySQL servers that lack it, in hostgroups whose `vector_mode` is
+//! `emulate`.
+//!
+//! A [`VectorIndex`] outside the data plane supplies the keys of the nearest rows. The server is
+//! asked which of those rows exist and meet the WHERE condition. It then runs the client's
+//! statement with those keys in place of the call, and its result is relayed like any other.
+//!
+//! This module builds the SQL texts. The MySQL session runs them on its own server connection
+//! (`dataplane/src/frontend/mysql/nearest.rs`).
+
+pub mod keys;
+pub mod statements;
+
+use std::future::Future;
+use std::pin::Pin;
+
+use quorumsql_wire::mysql::error_code::{self, ErrorCode};
+use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+
+/// The maximum of a statement's LIMIT plus OFFSET.
+pub const MAX_ROWS: usize = 1000;
+/// The maximum number of rows that meet the condition and are passed to the index to choose from.
+pub const MAX_LISTED: usize = 50_000;
+/// The maximum number of nearest rows to test against the condition, when too many rows meet it to
+/// list them.
+pub const MAX_CANDIDATES: usize = 10_000;
+/// The maximum size of a generated statement or a list of keys. A server closes the connection if a
+/// packet is too long.
+pub const MAX_BYTES: usize = 4 << 20;
+
+/// A pending answer from the index. Dropping it cancels the request.
+pub type Reply<T> = Pin<Box<dyn Future<Output = Result<T, IndexError>> + Send>>;
+
+/// A nearest-neighbour index over table rows. Implementations must time out their own replies.
+pub trait VectorIndex: Send + Sync {
+    /// Describes the index on a column, or returns `None` if the column has none.
+    fn describe(&self, schema: String, table: String, column: String) -> Reply<Option<Indexed>>;
+
+    /// Finds the nearest rows, nearest first. Rows at equal distance always come in the same order.
+    fn nearest(&self, search: Search) -> Reply<Vec<Neighbor>>;
+}
+
+/// An indexed column: the source table that its vectors were computed from.
+#[derive(Clone, Debug)]
+pub struct Indexed {
+    /// The id of the source in the index.
+    pub source_id: i64,
+    /// Identifies the source's target and table. A search fails if this has changed, because the
+    /// client's privileges were checked only for the old table.
+    pub origin: String,
+    /// The table's schema.
+    pub schema: String,
+    /// The table's name.
+    pub table: String,
+    /// The table's key column.
+    pub key: String,
+    /// The indexed columns. Distances reveal their content, so the client must be allowed to read
+    /// them.
+    pub columns: Vec<String>,
+    /// The default metric, for a call that names none.
+    pub metric: String,
+}
+
+/// A request for the nearest rows.
+#[derive(Clone, Debug)]
+pub struct Search {
+    /// [`Indexed::source_id`].
+    pub source_id: i64,
+    /// [`Indexed::origin`].
+    pub origin: String,
+    /// The query vector.
+    pub vector: Vec<f32>,
+    /// The name of the distance metric, in upper case.
+    pub metric: String,
+    /// The number of rows wanted. The index returns fewer only if it has no more.
+    pub rows: usize,
+    /// The keys to choose from; `None` = all.
+    pub among: Option<Vec<String>>,
+}
+
+/// A row found by a search.
+#[derive(Clone, Debug)]
+pub struct Neighbor {
+    /// The row's key as text; a binary key is in hexadecimal digits.
+    pub key: String,
+    /// The distance from the query vector; always finite.
+    pub distance: f64,
+}
+
+/// A failure of the vector index.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum IndexError {
+    /// The vector or the metric is invalid.
+    #[error("Incorrect arguments to DISTANCE: {0}")]
+    Arguments(String),
+    /// The index cannot answer now; the client may retry.
+    #[error("DISTANCE() has no index to ask: {0}")]
+    Unavailable(String),
+}
+
+/// The reason why a nearest-rows query cannot be emulated.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    /// The index failed.
+    #[error(transparent)]
+    Index(#[from] IndexError),
+    /// The vector argument is not a list of numbers.
+    #[error("Incorrect arguments to DISTANCE: a vector is a list of numbers, such as '[1, 0.5]'")]
+    Vector,
+    /// The call is in a prepared statement.
+    #[error("DISTANCE() is not emulated in prepared statements; send the statement as text")]
+    Prepared,
+    /// LIMIT plus OFFSET exceeds [`MAX_ROWS`].
+    #[error("DISTANCE() is emulated for up to {MAX_ROWS} rows, LIMIT and OFFSET together")]
+    Rows,
+    /// Too many rows meet the condition to list them, but too few of the nearest rows do.
+    #[error(
+        "DISTANCE() with this filter needs a full scan: more than {MAX_LISTED} rows or 4 MiB of \
+         keys meet it, but too few of the {MAX_CANDIDATES} nearest"
+    )]
+    Filter,
+    /// The rewritten statement would exceed [`MAX_BYTES`].
+    #[error("DISTANCE() would need a statement of more than 4 MiB; ask for fewer rows")]
+    Length,
+    /// The open transaction has written rows, which the index cannot contain yet.
+    #[error(
+        "DISTANCE() is not emulated in a transaction that has written: the index lacks its rows"
+    )]
+    Written,
+    /// A temporary table has the indexed table's name.
+    #[error("DISTANCE() is not emulated while a temporary table hides the indexed one")]
+    Hidden,
+    /// The key column has an unsupported type.
+    #[error("DISTANCE() needs a key that is an exact number, a string, a DATE or a DATETIME")]
+    KeyType,
+    /// The session's character set cannot carry the table's identifiers.
+    #[error("DISTANCE() needs the character set utf8mb4 for the names of this table")]
+    Names,
+}
+
+impl Refusal {
+    /// The MySQL error code for the client.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Index(IndexError::Unavailable(_)) => error_code::UNKNOWN,
+            Self::Index(IndexError::Arguments(_)) | Self::Vector => error_code::WRONG_ARGUMENTS,
+            Self::Prepared => error_code::UNSUPPORTED_PREPARE,
+            Self::Rows
+            | Self::Filter
+            | Self::Length
+            | Self::Written
+            | Self::Hidden
+            | Self::KeyType
+            | Self::Names => error_code::NOT_SUPPORTED,
+        }
+    }
+}
+
+/// Whether parts of the statement can run ahead of it, and repeatedly, without side effects.
+pub fn is_repeatable(facts: &StatementFacts) -> bool {
+    const HARMLESS: Effects = Effects::CALLS_UNKNOWN
+        .with(Effects::NAMES_SETTING)
+        .with(Effects::USER_VARIABLE);
+    facts.class == StatementClass::Read
+        && facts.calls_only_vectors
+        && facts.effects.without(HARMLESS).is_empty()
+}

@@ -1,0 +1,282 @@
+//! The proxy's internal commands to a MySQL server. Their responses are read whole and reach no
+//! client.
+
+use std::io;
+
+use quorumsql_config::Protocol;
+use quorumsql_io::IdleCheck;
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::packet::{HEADER_LEN, decode_packet};
+use quorumsql_wire::mysql::reader::Reader;
+use quorumsql_wire::mysql::scanner::{MAX_CONTROL, ResponseKind, ResponseScanner, ServerResponse};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
+use thiserror::Error;
+
+use super::Backend;
+use crate::backend::AckWait;
+
+/// `ER_NEW_ABORTING_CONNECTION`.
+const ABORTED: u16 = 1184;
+
+/// An error after which a server connection is unusable.
+#[derive(Debug, Error)]
+pub enum BrokenBackend {
+    /// The socket failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The server closed the connection.
+    #[error("server closed the connection")]
+    Closed,
+    /// The server ended the connection after the login, because its `init_connect` failed for the
+    /// account.
+    #[error("{}", .0.message)]
+    Aborted(ErrPacket),
+    /// The server violated the protocol.
+    #[error(transparent)]
+    Wire(#[from] WireError),
+}
+
+/// The result of a command: the response, or the payload of the ERR packet.
+pub(crate) type Outcome = Result<ServerResponse, Vec<u8>>;
+
+/// The payload of a COM_QUERY.
+pub(crate) fn query(sql: &str) -> Vec<u8> {
+    [&[byte::QUERY], sql.as_bytes()].concat()
+}
+
+impl Backend {
+    /// Sends a command and reads its whole response.
+    pub async fn call(
+        &mut self,
+        kind: ResponseKind,
+        payload: &[u8],
+    ) -> Result<Outcome, BrokenBackend> {
+        self.send_commands(&[payload]).await?;
+        let mut unread = Vec::new();
+        let (outcome, _) = self.read_response(kind, &mut unread).await?;
+        expect_end(&unread)?;
+        Ok(outcome)
+    }
+
+    /// Sends commands in one write and reads their responses, each of which must be a single packet
+    /// (OK, EOF or ERR).
+    pub(crate) async fn pipeline(
+        &mut self,
+        payloads: &[Vec<u8>],
+    ) -> Result<Vec<Outcome>, BrokenBackend> {
+        self.send_commands(&payloads.iter().map(Vec::as_slice).collect::<Vec<_>>())
+            .await?;
+        let mut unread = Vec::new();
+        let mut outcomes = Vec::with_capacity(payloads.len());
+        for _ in payloads {
+            outcomes.push(
+                self.read_response(ResponseKind::Simple, &mut unread)
+                    .await?
+                    .0,
+            );
+        }
+        expect_end(&unread)?;
+        Ok(outcomes)
+    }
+
+    /// Sends commands and counts their responses as due, so that the connection is not reused if
+    /// the caller stops waiting for them.
+    async fn send_commands(&mut self, payloads: &[&[u8]]) -> Result<(), BrokenBackend> {
+        let mut bytes = Vec::new();
+        for payload in payloads {
+            self.count(payload);
+            PacketWriter::new(&mut bytes, 0).payload(payload);
+        }
+        if !bytes.is_empty() {
+            self.state.due += u32::try_from(payloads.len()).unwrap_or(u32::MAX);
+            self.state.is_new = false;
+            self.link.send_bytes(&bytes).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads one response, and also returns the payloads of its packets. Later bytes stay in
+    /// `unread`. The size is capped, because internal commands have short responses.
+    async fn read_response(
+        &mut self,
+        kind: ResponseKind,
+        unread: &mut Vec<u8>,
+    ) -> Result<(Outcome, Vec<Vec<u8>>), BrokenBackend> {
+        let capabilities = self.state.capabilities;
+        let mut scanner = ResponseScanner::new(kind, capabilities, capabilities);
+        let (mut payloads, mut left) = (Vec::new(), MAX_CONTROL);
+        while !scanner.is_done() {
+            let Some(packet) = decode_packet(unread, left)? else {
+                let chunk = self.link.recv().await?;
+                if chunk.is_empty() {
+                    return Err(BrokenBackend::Closed);
+                }
+                unread.extend_from_slice(&chunk);
+                continue;
+            };
+            let (payload, consumed) = (packet.payload.into_owned(), packet.consumed);
+            scanner.scan(&mut unread[..consumed])?;
+            unread.drain(..consumed);
+            left = left.saturating_sub(consumed);
+            payloads.push(payload);
+        }
+        self.state.due -= 1;
+        let answer = scanner.into_answer();
+        self.state.on_answer(&answer);
+        if let Some(error) = answer.error.as_ref().filter(|error| error.code == ABORTED) {
+            return Err(BrokenBackend::Aborted(error.clone()));
+        }
+        let outcome = if answer.error.is_some() {
+            Err(payloads.pop().unwrap_or_default())
+        } else {
+            Ok(answer)
+        };
+        Ok((outcome, payloads))
+    }
+
+    /// Whether the connection is open and the server has sent nothing unrequested. A server does
+    /// that only to say why it closes; the next read returns those bytes.
+    pub fn is_quiet(&mut self) -> bool {
+        match self.link.check_idle() {
+            IdleCheck::Quiet => true,
+            IdleCheck::Closed => false,
+            IdleCheck::Bytes(bytes) => {
+                self.link.unread(bytes);
+                false
+            }
+        }
+    }
+
+    /// Sends one command that has a response; `bytes` includes the packet headers. Does not wait:
+    /// the next receive reports a broken connection.
+    pub fn send(&mut self, bytes: &[u8]) {
+        self.state.due += 1;
+        self.state.is_new = false;
+        self.count(bytes.get(HEADER_LEN..=HEADER_LEN).unwrap_or_default());
+        self.link.send_bytes(bytes);
+    }
+
+    /// Counts a command in the statistics, by the first bytes of its payload.
+    fn count(&self, payload: &[u8]) {
+        let stats = self.cells.protocol(Protocol::Mysql);
+        match payload {
+            [byte::STMT_EXECUTE | byte::STMT_BULK_EXECUTE, ..] => stats.server_executes.add(1),
+            [byte::STMT_PREPARE, ..] => stats.server_prepares.add(1),
+            [byte::STMT_CLOSE, ..] => stats.server_closes.add(1),
+            [byte::INIT_DB, ..] => stats.server_init_dbs.add(1),
+            [byte::QUERY, sql @ ..] if sql.starts_with(b"SET NAMES ") => {
+                stats.server_set_names.add(1)
+            }
+            _ => {}
+        }
+    }
+
+    /// Sends COM_STMT_CLOSE for these server-side statement ids. The command has no response.
+    pub fn close_statements(&mut self, ids: impl IntoIterator<Item = u32>) {
+        let mut bytes = Vec::new();
+        for id in ids {
+            self.count(&[byte::STMT_CLOSE]);
+            PacketWriter::new(&mut bytes, 0)
+                .payload(&[&[byte::STMT_CLOSE], &id.to_le_bytes()[..]].concat());
+        }
+        if !bytes.is_empty() {
+            self.link.send_bytes(&bytes);
+        }
+    }
+
+    /// Runs an internal query and returns its first row as text. The result is empty if the query
+    /// fails or has no rows.
+    pub async fn select_row(&mut self, sql: &str) -> Result<Vec<Option<String>>, BrokenBackend> {
+        self.send_commands(&[&query(sql)]).await?;
+        let mut unread = Vec::new();
+        let (outcome, payloads) = self
+            .read_response(ResponseKind::Results, &mut unread)
+            .await?;
+        expect_end(&unread)?;
+        // Before the row come the column count, the definitions and, without DEPRECATE_EOF, an EOF.
+        let columns = payloads
+            .first()
+            .and_then(|count| count.first())
+            .copied()
+            .filter(|count| *count < 0xfb)
+            .map_or(0, usize::from);
+        let before = if self
+            .state
+            .capabilities
+            .contains(Capabilities::DEPRECATE_EOF)
+        {
+            1 + columns
+        } else {
+            2 + columns
+        };
+        let Some(row) = payloads
+            .get(before)
+            .filter(|_| outcome.is_ok_and(|answer| answer.rows > 0))
+        else {
+            return Ok(Vec::new());
+        };
+        let mut reader = Reader::new(row);
+        let cells = (0..columns).map(|_| {
+            Ok(reader
+                .nullable_bytes("value")?
+                .map(|text| String::from_utf8_lossy(text).into_owned()))
+        });
+        Ok(cells.collect::<Result<_, WireError>>()?)
+    }
+
+    /// Asks whether commits of this user, and the commit of connection `thread` in particular, are
+    /// waiting for a semi-synchronous replica.
+    pub async fn ack_wait(&mut self, thread: u32) -> Result<AckWait, BrokenBackend> {
+        const IS_ON: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status') AND Value = 'ON'";
+        if self.select_row(IS_ON).await?.is_empty() {
+            return Ok(AckWait::Never);
+        }
+        let waiters = format!(
+            "SELECT MAX(ID = {thread}) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'"
+        );
+        Ok(AckWait::of_waiters(
+            self.select_row(&waiters)
+                .await?
+                .pop()
+                .flatten()
+                .as_deref()
+                .map(str::as_bytes),
+        ))
+    }
+
+    /// Reads these session variables. The result is empty if the server rejects the query.
+    pub async fn select_variables(
+        &mut self,
+        names: &[&str],
+    ) -> Result<Vec<Option<String>>, BrokenBackend> {
+        // The cast makes the values independent of `character_set_results`.
+        let column = |name| format!("CAST(@@SESSION.{name} AS BINARY)");
+        let columns: Vec<_> = names.iter().map(column).collect();
+        self.select_row(&format!("SELECT {} LIMIT 1", columns.join(", ")))
+            .await
+    }
+
+    /// Whether the server is in service and has run a KILL since it started.
+    pub async fn has_killed(&mut self) -> Result<bool, BrokenBackend> {
+        const KILLS: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'Com_kill' AND Value > 0";
+        // A Galera node that loses its cluster closes its connections but still accepts logins.
+        const IS_APART: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'wsrep_cluster_status' AND Value = 'non-Primary'";
+        Ok(
+            !self.select_row(KILLS).await?.is_empty()
+                && self.select_row(IS_APART).await?.is_empty(),
+        )
+    }
+
+    /// Runs a statement of our own that has no result set.
+    pub async fn run(&mut self, sql: &str) -> Result<Outcome, BrokenBackend> {
+        self.call(ResponseKind::Results, &query(sql)).await
+    }
+}
+
+fn expect_end(unread: &[u8]) -> Result<(), WireError> {
+    if unread.is_empty() {
+        Ok(())
+    } else {
+        Err(WireError::Malformed("bytes after the end of an answer"))
+    }
+}

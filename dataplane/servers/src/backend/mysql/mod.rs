@@ -1,0 +1,294 @@
+//! Connections to MySQL and MariaDB servers.
+//!
+//! A [`Backend`] is one connection, and its [`BackendState`] follows what the server's responses
+//! report. [`align`] gives it a session's [`settings`], [`prepared`] tracks its prepared
+//! statements, and [`call`] and [`rows`] run the proxy's internal commands.
+
+pub mod align;
+pub mod call;
+mod compression;
+mod init;
+pub(crate) mod login;
+pub(crate) mod packets;
+pub mod prepared;
+mod reset;
+pub mod rows;
+pub mod settings;
+
+use std::fmt;
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+
+use quorumsql_config::{ConnectionSetup, Protocol, Server};
+use quorumsql_io::{Chunk, Link};
+use quorumsql_observe::stats::WorkerCells;
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::scanner::ServerResponse;
+use quorumsql_wire::mysql::server_auth::Proof;
+use quorumsql_wire::mysql::track::{Change, changes};
+use quorumsql_wire::mysql::{Capabilities, Status};
+use tokio::sync::oneshot;
+
+use crate::pool::{ConnectError, Dialect, Evidence, LastWord, PoolKey, WorkerResources};
+use crate::versions::is_mariadb;
+use prepared::PreparedStatements;
+use reset::LoginState;
+use settings::Settings;
+
+/// Client capabilities that change a server's responses, and are therefore part of the pool key.
+pub const KEY_CAPABILITIES: Capabilities = Capabilities(
+    Capabilities::FOUND_ROWS.0
+        | Capabilities::LONG_FLAG.0
+        | Capabilities::NO_SCHEMA.0
+        | Capabilities::ODBC.0
+        | Capabilities::LOCAL_FILES.0
+        | Capabilities::INTERACTIVE.0
+        | Capabilities::TRANSACTIONS.0
+        | Capabilities::MULTI_STATEMENTS.0
+        | Capabilities::MULTI_RESULTS.0
+        | Capabilities::PS_MULTI_RESULTS.0
+        | Capabilities::DEPRECATE_EOF.0
+        | Capabilities::BULK.0
+        | Capabilities::EXTENDED_METADATA.0,
+);
+
+/// The pool's [`Dialect`] for MySQL and MariaDB.
+#[derive(Debug)]
+pub struct Mysql;
+
+/// The data that a login to a server needs besides the pool key.
+#[derive(Clone, Debug)]
+pub struct ServerLogin {
+    /// The credential obtained from the client's login.
+    pub proof: Proof,
+    /// The collation id from the client's handshake.
+    pub charset: u8,
+    /// The session takes no connection that was opened before this value of `Dialer::new_defaults`.
+    pub born: u64,
+}
+
+/// A logged-in server connection.
+pub struct Backend {
+    /// The socket, with its TLS and compression.
+    pub link: Link,
+    /// The connection's known state.
+    pub state: BackendState,
+    /// The counters of the worker that owns the connection.
+    cells: Arc<WorkerCells>,
+}
+
+/// The server's product.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Product {
+    /// MySQL.
+    Mysql,
+    /// MariaDB.
+    Mariadb,
+}
+
+impl Product {
+    /// Derives the product from the version in the server's greeting.
+    pub(crate) fn of(server_version: &str) -> Self {
+        if is_mariadb(server_version) {
+            Self::Mariadb
+        } else {
+            Self::Mysql
+        }
+    }
+}
+
+/// The proxy's knowledge of a server connection.
+#[derive(Debug)]
+pub struct BackendState {
+    /// The server's id for the connection, as KILL takes it.
+    pub thread_id: u32,
+    /// MySQL or MariaDB.
+    pub product: Product,
+    /// The negotiated capabilities.
+    pub capabilities: Capabilities,
+    /// The `init_connect` and ignored variables of the hostgroup that the connection was opened
+    /// for.
+    pub setup: Option<Arc<ConnectionSetup>>,
+    /// The connection's current settings.
+    pub settings: Settings,
+    /// The number of commands whose responses are not complete yet.
+    pub due: u32,
+    /// The status flags of the last response that had any.
+    pub status: Status,
+    /// A transaction may be open despite `status`: a later statement that can begin one failed, and
+    /// an ERR packet has no status flags.
+    pub in_doubt: bool,
+    /// KILL QUERY commands in flight, which could hit the connection's next statement. Each
+    /// receiver completes when the server has processed its command.
+    pub kills: Vec<oneshot::Receiver<()>>,
+    /// Leftover state that the next session would see.
+    pub traces: Traces,
+    /// The connection's `LAST_INSERT_ID()` is known to be the session's.
+    pub has_insert_id: bool,
+    /// The state right after the login, which a reset must restore.
+    login: LoginState,
+    /// No command has run since the login or the last reset.
+    pub(crate) is_new: bool,
+    /// The connection must never serve another session, even after a reset: for example, a client
+    /// has learned its id, or it keeps statement texts.
+    pub is_ones_own: bool,
+    /// The value of `Dialer::new_defaults` when the connection was opened.
+    pub(crate) born: u64,
+    /// The statements prepared on the connection.
+    pub prepared: PreparedStatements,
+}
+
+/// State besides settings that a session may have left on a connection, from least to most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Traces {
+    /// No leftovers.
+    Nothing,
+    /// The warnings, error or insert id of a statement.
+    OfStatement,
+    /// State that the server does not report, such as a lock, role or variable left by a statement
+    /// that failed halfway.
+    OfSession,
+}
+
+/// The session state changes that a response reported.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SessionChanges {
+    /// The schema changed; the new one is in [`BackendState::settings`].
+    pub schema: bool,
+    /// State changed that the proxy does not track.
+    pub untracked: bool,
+}
+
+impl BackendState {
+    /// Whether a transaction is open.
+    pub fn in_transaction(&self) -> bool {
+        self.status.contains(Status::IN_TRANS)
+    }
+
+    /// Whether the server reports a state change only in the next OK packet. MySQL does not report
+    /// it in the EOF of the result set that caused it.
+    pub fn tells_late(&self) -> bool {
+        self.product == Product::Mysql && !self.capabilities.contains(Capabilities::DEPRECATE_EOF)
+    }
+
+    /// Records leftover state; a higher level that is already recorded stays.
+    pub fn leave(&mut self, traces: Traces) {
+        self.traces = self.traces.max(traces);
+    }
+
+    /// Updates the state from a response's status flags and session tracking data.
+    pub fn on_answer(&mut self, answer: &ServerResponse) -> SessionChanges {
+        if let Some(status) = answer.status {
+            (self.status, self.in_doubt) = (status, false);
+            self.settings.autocommit = status.contains(Status::AUTOCOMMIT);
+        }
+        if answer.warnings > 0 || answer.insert_id > 0 || answer.error.is_some() {
+            self.leave(Traces::OfStatement);
+        }
+        let mut changed = SessionChanges::default();
+        let mut state = false;
+        for change in changes(&answer.state) {
+            match change {
+                Ok(Change::Schema(name)) => {
+                    self.settings.schema = String::from_utf8_lossy(name).into_owned();
+                    changed.schema = true;
+                }
+                Ok(Change::Variable { name, .. }) if is_tracked(name) => {}
+                // Tracking data that cannot be decoded counts as a change.
+                Ok(Change::Variable { .. }) | Err(_) => changed.untracked = true,
+                Ok(Change::State(on)) => state |= on,
+                Ok(Change::Other(_)) => {}
+            }
+        }
+        // The server also sets its "state changed" flag for a new schema.
+        changed.untracked |= state && !changed.schema;
+        changed
+    }
+}
+
+/// Whether the session learns this variable's value by other means, or the value does not matter to
+/// the next client.
+fn is_tracked(name: &[u8]) -> bool {
+    matches!(name, b"autocommit" | b"sql_mode" | b"statement_id")
+}
+
+impl Dialect for Mysql {
+    const PROTOCOL: Protocol = Protocol::Mysql;
+    type Backend = Backend;
+    type Login = ServerLogin;
+    type State = BackendState;
+
+    fn connect(
+        worker: &WorkerResources,
+        server: &Server,
+        key: &PoolKey,
+        login: &ServerLogin,
+    ) -> impl Future<Output = Result<Backend, ConnectError>> {
+        login::connect(worker, server, key, login)
+    }
+
+    fn link(backend: &mut Backend) -> &mut Link {
+        &mut backend.link
+    }
+
+    fn id_on_server(backend: &Backend) -> Option<u32> {
+        Some(backend.state.thread_id)
+    }
+
+    fn into_parts(backend: Backend) -> (Link, BackendState) {
+        (backend.link, backend.state)
+    }
+
+    fn from_parts(link: Link, state: BackendState, worker: &WorkerResources) -> Backend {
+        let cells = Arc::clone(&worker.cells);
+        Backend { link, state, cells }
+    }
+
+    fn evidence(backend: &mut Backend) -> Evidence {
+        let state = &backend.state;
+        let last_word = match (state.in_transaction(), state.in_doubt) {
+            (true, _) => LastWord::InTransaction,
+            (false, true) => LastWord::Unknown,
+            (false, false) => LastWord::Idle,
+        };
+        let (leftovers, is_ones_own) = (state.traces != Traces::Nothing, state.is_ones_own);
+        Evidence {
+            responses_due: state.due > 0,
+            last_word,
+            cancelled: !state.kills.is_empty(),
+            leftovers,
+            is_ones_own,
+        }
+    }
+
+    fn fits(backend: &Backend, login: &ServerLogin) -> bool {
+        backend.state.born >= login.born
+    }
+
+    fn on_idle_bytes(_backend: &mut Backend, bytes: &Chunk) -> bool {
+        // A server sends unrequested bytes only to say why it closes (timeout, shutdown, KILL).
+        tracing::debug!(bytes = bytes.len(), "an idle server connection spoke");
+        false
+    }
+
+    async fn ping(backend: &mut Backend) -> io::Result<()> {
+        match backend.pipeline(&[vec![byte::PING]]).await {
+            Ok(answers) if answers.iter().all(Result::is_ok) => Ok(()),
+            Ok(_) => Err(io::Error::other("the server refuses a ping")),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+
+    fn goodbye() -> &'static [u8] {
+        &[1, 0, 0, 0, 1]
+    }
+}
+
+impl fmt::Debug for Backend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backend")
+            .field("thread_id", &self.state.thread_id)
+            .finish_non_exhaustive()
+    }
+}

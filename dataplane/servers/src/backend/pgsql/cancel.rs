@@ -1,0 +1,90 @@
+//! Cancels a statement on a PostgreSQL server, and checks whether a commit waits for a standby.
+
+use std::sync::Arc;
+
+use quorumsql_config::tls::{ServerTls, TlsError};
+use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_wire::pgsql::{backend, frontend, startup};
+use tokio::sync::oneshot;
+
+use super::login::{encrypt, log_in};
+use super::messages::MessageReader;
+use super::{BackendError, Credentials};
+use crate::backend::{AckWait, LoginTarget, stop_in_background};
+use crate::pool::WorkerResources;
+
+/// The address and key that a cancel request for one connection needs.
+#[derive(Clone, Debug)]
+pub struct CancelKey {
+    /// The server's address.
+    pub address: ServerAddress,
+    pub(crate) tls: ServerTls,
+    /// The id of the connection's backend process.
+    pub pid: u32,
+    pub(crate) secret: Box<[u8]>,
+}
+
+/// Completes when the server has processed the cancel request, or when the attempt is given up.
+pub type CancelRequest = oneshot::Receiver<()>;
+
+/// Sends a cancel request in the background over a separate connection, unless `is_wanted` resolves
+/// to `false`. The server's only response is to close that connection.
+pub fn send_cancel(
+    worker: &WorkerResources,
+    key: CancelKey,
+    is_wanted: impl Future<Output = bool> + 'static,
+) -> CancelRequest {
+    let (dialer, chunks) = (Arc::clone(&worker.dialer), worker.chunks().clone());
+    stop_in_background(
+        worker.ticker(),
+        format!("a cancel request to {}", key.address),
+        async move {
+            if !is_wanted.await {
+                return Ok(());
+            }
+            let mut link = dialer.names[Protocol::Pgsql.index()]
+                .connect(&key.address, &chunks)
+                .await?;
+            encrypt(&mut link, &key.address, &key.tls).await?;
+            let mut request = Vec::with_capacity(16);
+            startup::cancel_request(&mut request, key.pid, &key.secret);
+            link.send_bytes(&request).await?;
+            // Until the server closes, its signal may not have reached the backend process yet.
+            while !link.recv().await?.is_empty() {}
+            Ok::<_, TlsError>(())
+        },
+    )
+}
+
+/// Asks over a separate connection whether commits of this user, and the commit of the connection
+/// with `key` in particular, are waiting for a synchronous standby.
+pub async fn ack_wait(
+    worker: &WorkerResources,
+    key: &CancelKey,
+    credentials: Credentials<'_>,
+) -> Result<AckWait, BackendError> {
+    const MAX_ANSWER: usize = 64 * 1024;
+    let target = LoginTarget {
+        address: &key.address,
+        tls: &key.tls,
+        dialer: &worker.dialer,
+        chunks: worker.chunks(),
+    };
+    let mut link = log_in(target, credentials).await?.link;
+    let sql = format!(
+        "SELECT pg_catalog.max((pid = {})::int) FROM pg_catalog.pg_stat_activity WHERE wait_event = 'SyncRep' \
+         HAVING pg_catalog.current_setting('synchronous_standby_names') <> ''",
+        key.pid
+    );
+    let (mut request, mut wait) = (Vec::new(), AckWait::Never);
+    frontend::query(&mut request, sql.as_bytes());
+    link.send_bytes(&request).await?;
+    let answer = MessageReader::new(&mut link, MAX_ANSWER).answer(|tag, body| {
+        if tag == backend::tag::DATA_ROW {
+            wait = AckWait::of_waiters(backend::decode_data_row(body)?.pop().flatten());
+        }
+        Ok(())
+    });
+    answer.await?;
+    Ok(wait)
+}

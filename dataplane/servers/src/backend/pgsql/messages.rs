@@ -1,0 +1,216 @@
+//! Reads a server's messages whole, one at a time, for logins and for internal commands on an
+//! otherwise idle connection. Sessions relay responses instead.
+
+use quorumsql_io::{Chunk, Link};
+use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::{WireError, frame, frontend};
+
+use super::names::SettingNames;
+use super::pending::{Expects, OnSuccess, PendingResponse};
+use super::settings::{Settings, encode};
+use super::{BackendError, PgBackend, ends_connection};
+
+/// The most bytes that a server may send in response to an internal command.
+const ANSWER_LIMIT: usize = 1 << 20;
+
+/// Reads whole messages from a server, up to a total size.
+pub struct MessageReader<'a> {
+    /// The connection to read from.
+    pub link: &'a mut Link,
+    buffer: Vec<u8>,
+    /// How many more bytes the server may send.
+    limit: usize,
+}
+
+impl<'a> MessageReader<'a> {
+    /// A reader that accepts at most `limit` bytes in total.
+    pub fn new(link: &'a mut Link, limit: usize) -> Self {
+        Self {
+            link,
+            buffer: Vec::new(),
+            limit,
+        }
+    }
+
+    /// The tag and body of the next message.
+    pub async fn next(&mut self) -> Result<(u8, Vec<u8>), BackendError> {
+        loop {
+            if let Some(frame) = frame::decode(&self.buffer, self.limit)? {
+                let message = (frame.tag, frame.body.to_vec());
+                let size = frame.size();
+                self.buffer.drain(..size);
+                self.limit = self.limit.saturating_sub(size);
+                return Ok(message);
+            }
+            let chunk = self.link.recv().await?;
+            if chunk.is_empty() {
+                return Err(BackendError::Closed);
+            }
+            self.buffer.extend_from_slice(&chunk);
+        }
+    }
+
+    /// Reads a response up to its ReadyForQuery, and passes each message to `on_message`. Reading
+    /// continues after an error unless the error ends the connection.
+    pub(crate) async fn answer(
+        mut self,
+        mut on_message: impl FnMut(u8, &[u8]) -> Result<(), WireError>,
+    ) -> Result<(), BackendError> {
+        let mut refused = Ok(());
+        loop {
+            let (message, body) = self.next().await?;
+            if message == tag::ERROR {
+                let fields = ErrorFields::decode(&body)?;
+                let is_last = ends_connection(fields.severity);
+                refused = Err(BackendError::Server(Box::new(fields)));
+                if is_last {
+                    return refused;
+                }
+            }
+            on_message(message, &body)?;
+            if message == tag::READY {
+                self.end()?;
+                return refused;
+            }
+        }
+    }
+
+    /// Puts the buffered bytes back into the link for its next reader.
+    pub fn unread(self) {
+        self.link.unread(Chunk::from_vec(self.buffer));
+    }
+
+    /// Ends the exchange. Fails if the server has sent more than was read.
+    pub(crate) fn end(self) -> Result<(), BackendError> {
+        self.buffer
+            .first()
+            .map_or(Ok(()), |tag| Err(BackendError::Unexpected(*tag)))
+    }
+}
+
+impl PgBackend {
+    /// Gives the connection the settings of a session.
+    ///
+    /// # Errors
+    /// [`BackendError::Server`] if the server rejects a value. After any other error the connection
+    /// must be closed.
+    pub async fn align(&mut self, want: &Settings) -> Result<(), BackendError> {
+        let steps = self.state.steps_to(want);
+        if !steps.is_empty() {
+            let mut request = Vec::with_capacity(256);
+            self.state.encode_steps(&mut request, &steps);
+            self.run(&request).await?;
+        }
+        self.state.settings = want.clone();
+        Ok(())
+    }
+
+    /// Defines, without a value, each of these custom settings that the connection has not seen.
+    pub async fn define(&mut self, names: &SettingNames) -> Result<(), BackendError> {
+        let unknown = names.iter().filter(|name| !self.state.names.has(name));
+        let steps: Vec<_> = unknown.map(|name| (name, None)).collect();
+        if steps.is_empty() {
+            return Ok(());
+        }
+        let mut request = Vec::new();
+        encode(&mut request, &steps);
+        self.run(&request).await.map(drop)
+    }
+
+    /// Rolls back a client's open transaction and clears all session state. `RESET ROLE` is needed
+    /// because DISCARD ALL drops the login's role on older servers ([`Settings::discarded`]).
+    ///
+    /// # Errors
+    /// After any error the connection must be closed.
+    pub async fn reset(&mut self) -> Result<(), BackendError> {
+        let rollback = if self.status == TransactionStatus::Idle {
+            ""
+        } else {
+            "ROLLBACK"
+        };
+        for sql in [rollback, "DISCARD ALL", "RESET ROLE"] {
+            self.query(sql).await?;
+        }
+        self.state.forget();
+        self.state.settings = self.state.opened.clone();
+        self.run_init_connect().await?;
+        let is_restored = self.read_state().await? == self.state.at_login;
+        is_restored.then_some(()).ok_or(BackendError::NotRestored)
+    }
+
+    /// Returns a fingerprint of the connection's state: the reported parameters and, on servers
+    /// with login triggers (17 and later), the user and `search_path`, which such triggers often
+    /// set.
+    pub(super) async fn read_state(&mut self) -> Result<Vec<u8>, BackendError> {
+        const QUESTION: &[u8] = b"SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtevent OPERATOR(pg_catalog.=) 'login'), \
+    current_user, pg_catalog.current_setting('search_path')";
+        let mut state = Vec::new();
+        if self.state.major_version() >= Some(17) {
+            let mut request = Vec::new();
+            frontend::query(&mut request, QUESTION);
+            match self.run(&request).await {
+                Err(BackendError::Server(fields)) if !ends_connection(fields.severity) => {}
+                row => state = row?,
+            }
+            let row = backend::decode_data_row(&state).unwrap_or_default();
+            self.state.has_login_trigger = row.first() != Some(&Some(&b"f"[..]));
+        }
+        self.state.welcome(&mut state);
+        Ok(state)
+    }
+
+    /// Runs `init_connect` if it does more than set parameters. Then restores the client's start-up
+    /// parameters, which take precedence.
+    pub(super) async fn run_init_connect(&mut self) -> Result<(), BackendError> {
+        let Some(sql) = self.state.init_connect() else {
+            return Ok(());
+        };
+        self.query(&sql).await?;
+        let mut resets = Vec::new();
+        encode(&mut resets, &Settings::default().align(&self.state.opened));
+        self.run(&resets).await.map(drop)
+    }
+
+    /// Runs a statement and discards its rows. An empty statement serves as a ping.
+    ///
+    /// # Errors
+    /// After any error the connection must be closed.
+    pub(crate) async fn query(&mut self, sql: &str) -> Result<(), BackendError> {
+        let mut request = Vec::with_capacity(sql.len() + 6);
+        frontend::query(&mut request, sql.as_bytes());
+        self.run(&request).await.map(drop)
+    }
+
+    /// Sends a request that yields one ReadyForQuery and waits for it. Returns the last row.
+    async fn run(&mut self, request: &[u8]) -> Result<Vec<u8>, BackendError> {
+        // The pending entry keeps the connection from being reused if the caller stops waiting.
+        self.due.push(PendingResponse::own(
+            Expects::OwnCommands,
+            OnSuccess::Nothing,
+        ));
+        self.link.send_bytes(request).await?;
+        let Self {
+            link,
+            state,
+            status,
+            due,
+            ..
+        } = self;
+        state.prepared.unnamed = 0;
+        let mut row = Vec::new();
+        let answer = MessageReader::new(link, ANSWER_LIMIT).answer(|message, body| {
+            match message {
+                tag::PARAMETER_STATUS => state.on_parameter_status(body),
+                tag::DATA_ROW => row = body.to_vec(),
+                tag::READY => {
+                    *status = TransactionStatus::decode(body)?;
+                    let _answered = due.take(message);
+                }
+                _ => {}
+            }
+            Ok(())
+        });
+        answer.await.map(|()| row)
+    }
+}

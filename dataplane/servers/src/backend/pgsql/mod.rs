@@ -1,0 +1,291 @@
+//! Connections to PostgreSQL servers.
+//!
+//! A [`PgBackend`] is one connection. [`pending`] lists the responses that it owes, [`settings`]
+//! and [`names`] track its parameters, [`prepared`] tracks its prepared statements, and
+//! [`messages`] runs the proxy's internal commands.
+
+mod cancel;
+mod dialect;
+pub mod login;
+pub mod messages;
+pub mod names;
+pub mod pending;
+pub mod prepared;
+mod read_only;
+pub mod settings;
+
+use std::fmt;
+use std::sync::Arc;
+
+use quorumsql_config::ConnectionSetup;
+use quorumsql_config::tls::TlsError;
+use quorumsql_io::Link;
+use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
+use quorumsql_wire::pgsql::scanner::{MessagePart, Scanner};
+use tokio::sync::oneshot::error::TryRecvError;
+
+use crate::known_servers::UnknownServer;
+use crate::notifiers::Notifier;
+use names::SettingNames;
+use pending::PendingResponses;
+use prepared::HeldStatements;
+use settings::{APPLICATION_NAME, ParameterChange, Settings, encode, name_before_16};
+
+pub use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
+pub use dialect::{Login, Pgsql};
+pub use login::{Credentials, nonce};
+
+/// The start-up parameter that asks for a replication connection.
+pub const REPLICATION: &str = "replication";
+
+/// The most reported parameters that are remembered. PostgreSQL 18 reports 16.
+const REPORT_LIMIT: usize = 64;
+
+/// Name and value of a ParameterStatus.
+type ReportedParameter = (Box<[u8]>, Box<[u8]>);
+
+/// A server connection and its known state.
+pub struct PgBackend {
+    /// The socket, with its TLS.
+    pub link: Link,
+    /// Finds the message boundaries in the server's bytes.
+    pub scanner: Scanner,
+    /// The transaction status of the last ReadyForQuery.
+    pub status: TransactionStatus,
+    /// The responses that the server still owes.
+    pub due: PendingResponses,
+    /// A cancel request in flight, which could hit whatever runs next.
+    pub cancel: Option<CancelRequest>,
+    /// The connection has state that no reset clears, and must not serve another client.
+    pub tainted: bool,
+    /// The state that outlasts a statement.
+    pub state: ConnectionState,
+}
+
+/// The state of a connection that outlasts its statements and moves with it between workers.
+#[derive(Default)]
+pub struct ConnectionState {
+    /// The statements prepared on the connection.
+    pub prepared: HeldStatements,
+    /// The settings that the connection was opened with. RESET returns to these.
+    pub opened: Settings,
+    /// The `init_connect` and ignored parameters of the hostgroup that the connection was opened
+    /// for.
+    pub(crate) setup: Option<Arc<ConnectionSetup>>,
+    /// The connection's current settings.
+    pub settings: Settings,
+    /// The value of `Dialer::new_defaults` when the connection was opened.
+    pub(crate) born: u64,
+    /// The stamp of the last session that used sequences on the connection; 0 if none has.
+    pub sequences: u64,
+    /// The role or database is read-only by default, although the server accepts writes.
+    pub is_read_only_account: bool,
+    /// The custom settings that the connection may have seen.
+    pub names: SettingNames,
+    /// The session whose cached plans the connection holds; 0 if none, `u32::MAX` if several.
+    pub planned_by: u32,
+    /// Settings that affect literals have changed since the connection's plans were last discarded.
+    pub has_other_literals: bool,
+    /// A login event trigger may have run on the connection.
+    pub has_login_trigger: bool,
+    /// The fingerprint of the state after the login, which a reset must restore.
+    at_login: Vec<u8>,
+    /// The last value of each reported parameter, in the order of first appearance.
+    report: Vec<ReportedParameter>,
+    /// The key for cancel requests; `None` if the server sent none.
+    pub key: Option<CancelKey>,
+    /// Tells listening sessions which session sent a notification from this connection.
+    pub notifier: Option<Notifier>,
+}
+
+/// Whether the server closes the connection after an error of this severity.
+pub fn ends_connection(severity: Severity) -> bool {
+    matches!(severity, Severity::Fatal | Severity::Panic)
+}
+
+/// Why a login or an internal command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum BackendError {
+    /// The server sent an ErrorResponse.
+    #[error("{}", .0.message)]
+    Server(Box<ErrorFields>),
+    /// The socket failed.
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+    /// A reset did not restore the state of the login.
+    #[error("a reset does not restore the state of its login")]
+    NotRestored,
+    /// The server closed the connection.
+    #[error("server closed the connection unexpectedly")]
+    Closed,
+    /// The server sent a malformed message.
+    #[error("protocol error of the server: {0}")]
+    Protocol(#[from] quorumsql_wire::pgsql::WireError),
+    /// The server sent a message that is not valid at this point.
+    #[error("unexpected message \"{}\" from server", *.0 as char)]
+    Unexpected(u8),
+    /// The proxy could not authenticate.
+    #[error("server login failed: {0}")]
+    Auth(#[from] quorumsql_wire::pgsql::auth::ClientAuthError),
+    /// The server asked for the password itself, and its certificate is not the known one.
+    #[error("{0}")]
+    UnknownServer(#[from] Box<UnknownServer>),
+    /// TLS could not be established.
+    #[error("TLS: {0}")]
+    Tls(#[from] TlsError),
+}
+
+impl ConnectionState {
+    /// Records a parameter that the server reported.
+    pub fn note_parameter(&mut self, name: &[u8], value: &[u8]) {
+        if let Some((_, known)) = self.report.iter_mut().find(|(known, _)| **known == *name) {
+            *known = value.into();
+        } else if self.report.len() < REPORT_LIMIT {
+            self.report.push((name.into(), value.into()));
+        }
+    }
+
+    /// Records the parameter in the body of a ParameterStatus.
+    pub(crate) fn on_parameter_status(&mut self, body: &[u8]) {
+        if let Ok((name, value)) = backend::decode_parameter_status(body) {
+            self.note_parameter(name, value);
+        }
+    }
+
+    /// The last value that the server reported for `name`.
+    pub fn reported(&self, name: &str) -> Option<&str> {
+        let (_, value) = self
+            .report
+            .iter()
+            .find(|(known, _)| **known == *name.as_bytes())?;
+        std::str::from_utf8(value).ok()
+    }
+
+    /// The names and last values of all reported parameters.
+    pub fn reports(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.report.iter().map(|(name, value)| (&**name, &**value))
+    }
+
+    /// Appends a ParameterStatus for each reported parameter, as a server does after a login.
+    pub fn welcome(&self, out: &mut Vec<u8>) {
+        self.report
+            .iter()
+            .for_each(|(name, value)| backend::parameter_status(out, name, value));
+    }
+
+    /// The changes that give the connection the settings `want`. Parameters that its hostgroup
+    /// ignores are reset instead of set.
+    pub fn steps_to<'s>(&'s self, want: &'s Settings) -> Vec<ParameterChange<'s>> {
+        let is_ignored = |name| self.setup.as_ref().is_some_and(|setup| setup.ignores(name));
+        want.align(&self.settings)
+            .into_iter()
+            .map(|(name, value)| (name, value.filter(|_| !is_ignored(name))))
+            .collect()
+    }
+
+    /// The first number of the server's version.
+    pub(crate) fn major_version(&self) -> Option<u32> {
+        let version = self.reported("server_version")?;
+        version
+            .split(|symbol: char| !symbol.is_ascii_digit())
+            .next()?
+            .parse()
+            .ok()
+    }
+
+    /// Appends the messages that make these changes, in the form that the server's version needs.
+    pub fn encode_steps(&self, out: &mut Vec<u8>, steps: &[ParameterChange<'_>]) {
+        // `application_name` is always the last step.
+        if let [others @ .., (APPLICATION_NAME, Some(name))] = steps
+            && name.contains('\\')
+            && self.major_version() < Some(16)
+        {
+            let name = name_before_16(name);
+            return encode(out, &[others, &[(APPLICATION_NAME, Some(&name))]].concat());
+        }
+        encode(out, steps);
+    }
+
+    /// `init_connect`, if it does more than set parameters.
+    pub fn init_connect(&self) -> Option<String> {
+        self.setup
+            .as_ref()
+            .map(|setup| setup.statements.clone())
+            .filter(|sql| !sql.is_empty())
+    }
+
+    /// Records that DISCARD ALL has run on the connection.
+    pub fn forget(&mut self) {
+        self.prepared.clear();
+        (self.sequences, self.planned_by) = (0, 0);
+    }
+}
+
+impl PgBackend {
+    /// An idle connection.
+    pub(crate) fn new(link: Link, state: ConnectionState) -> Self {
+        let (scanner, due, status) = (
+            Scanner::default(),
+            PendingResponses::default(),
+            TransactionStatus::Idle,
+        );
+        Self {
+            link,
+            scanner,
+            status,
+            due,
+            cancel: None,
+            tainted: false,
+            state,
+        }
+    }
+
+    /// Whether no cancel request is in flight.
+    pub fn is_spared(&mut self) -> bool {
+        if self
+            .cancel
+            .as_mut()
+            .is_some_and(|request| matches!(request.try_recv(), Err(TryRecvError::Closed) | Ok(())))
+        {
+            self.cancel = None;
+        }
+        self.cancel.is_none()
+    }
+
+    /// Handles bytes that arrive on an idle connection: records parameters and skips notices.
+    ///
+    /// Returns `false` if the connection must be closed. A notification means an untracked LISTEN,
+    /// and any other message means that the server is closing.
+    pub(crate) fn on_idle_bytes(&mut self, mut bytes: &[u8]) -> bool {
+        while !bytes.is_empty() {
+            match self.scanner.next(bytes) {
+                Ok(MessagePart::Whole {
+                    tag: tag::PARAMETER_STATUS,
+                    body,
+                    size,
+                }) => {
+                    self.state.on_parameter_status(body);
+                    bytes = &bytes[size..];
+                }
+                Ok(MessagePart::Whole {
+                    tag: tag::NOTICE,
+                    size,
+                    ..
+                }) => bytes = &bytes[size..],
+                // A partial message also closes the connection, which is easy to replace.
+                Ok(_) | Err(_) => return false,
+            }
+        }
+        true
+    }
+}
+
+impl fmt::Debug for PgBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PgBackend")
+            .field("link", &self.link)
+            .field("status", &self.status)
+            .finish_non_exhaustive()
+    }
+}

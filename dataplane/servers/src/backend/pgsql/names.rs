@@ -1,0 +1,78 @@
+//! The names of custom settings, such as `app.tenant`, that a session or a connection has used.
+//!
+//! A PostgreSQL connection never forgets such a name. Where a new connection returns error 42704 or
+//! NULL, a connection that has seen the name returns `''`, even after DISCARD ALL. So a connection
+//! suits only clients that have used all of its names themselves.
+
+use quorumsql_wire::sql::SessionChange;
+
+/// A placeholder for names that no statement text shows, such as those that a function sets.
+pub const UNKNOWN_NAMES: &str = "";
+/// The most names in a set. Further names count as [`UNKNOWN_NAMES`].
+const LIMIT: usize = 256;
+
+/// A sorted set of custom setting names.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
+pub struct SettingNames(Vec<Box<str>>);
+
+impl SettingNames {
+    /// Adds a name, unless it is a built-in setting (one without a dot).
+    pub fn add(&mut self, name: &str) {
+        let name = if self.0.len() < LIMIT || self.has(name) {
+            name
+        } else {
+            UNKNOWN_NAMES
+        };
+        if (name.contains('.') || name == UNKNOWN_NAMES)
+            && let Err(at) = self.find(name)
+        {
+            self.0.insert(at, name.into());
+        }
+    }
+
+    /// Adds the names that these changes define. A RESET also defines its name.
+    pub fn add_those_of(&mut self, changes: &[SessionChange]) {
+        for change in changes {
+            match change {
+                SessionChange::Unread(name) if name.is_empty() => {}
+                SessionChange::Set(name, _)
+                | SessionChange::Reset(name)
+                | SessionChange::Local(name)
+                | SessionChange::Unread(name) => self.add(name),
+                SessionChange::Unfollowed => self.add(UNKNOWN_NAMES),
+                _ => {}
+            }
+        }
+    }
+
+    /// Removes a name.
+    pub fn remove(&mut self, name: &str) {
+        self.0.retain(|known| **known != *name);
+    }
+
+    /// Whether the set contains `name`.
+    pub fn has(&self, name: &str) -> bool {
+        self.find(name).is_ok()
+    }
+
+    /// Whether the set is a subset of `others`.
+    #[inline(always)]
+    pub fn is_within(&self, others: &Self) -> bool {
+        self.0.is_empty() || self.are_all_in(others)
+    }
+
+    /// Out of line, because most sessions have no names.
+    #[inline(never)]
+    fn are_all_in(&self, others: &Self) -> bool {
+        self.iter().all(|name| others.has(name))
+    }
+
+    /// The names, in order.
+    pub fn iter(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|name| &**name)
+    }
+
+    fn find(&self, name: &str) -> Result<usize, usize> {
+        self.0.binary_search_by(|known| (**known).cmp(name))
+    }
+}

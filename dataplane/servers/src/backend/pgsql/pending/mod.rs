@@ -1,0 +1,495 @@
+//! The queue of responses that a server owes: the only record of what is outstanding on a
+//! connection.
+//!
+//! Each message sent has one entry. The entry holds the message's effect on the session, which is
+//! applied only when the message succeeds. A failed or skipped entry is dropped with its effect, so
+//! nothing is ever undone. A server message that does not fit the head of the queue is a protocol
+//! error; there is no resynchronisation.
+//!
+//! A client's unit (a Query, or a batch up to its Sync) is sent once the earlier units are
+//! answered. The proxy's internal commands may precede it in the queue.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU32;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorumsql_observe::mirror::Capture;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::sql::SessionChange;
+
+use super::prepared::PreparedStatement;
+use super::settings::{Settings, changes_literals};
+use crate::pins::pgsql::PinSet;
+
+/// The queue capacity that an idle connection keeps.
+const IDLE_CAPACITY: usize = 16;
+/// Nothing more is sent once this many responses are due, because looking up a statement's name
+/// scans the whole queue.
+const LIMIT: usize = 1000;
+
+/// The outstanding responses of one server connection, oldest first.
+#[derive(Debug, Default)]
+pub struct PendingResponses {
+    due: VecDeque<PendingResponse>,
+    /// Messages were sent after the last Sync. The server stays in one transaction until the next
+    /// Sync, even if all of them are answered.
+    awaits_sync: bool,
+    /// Only a part of the last message has been sent.
+    is_cut: bool,
+}
+
+/// The outstanding response to one message.
+#[derive(Debug)]
+pub struct PendingResponse {
+    /// The messages that make up the response.
+    pub expects: Expects,
+    /// Who receives the response.
+    pub audience: Audience,
+    /// The effect to apply if the message succeeds.
+    pub on_success: OnSuccess,
+    /// The measurements of the statement that the response ends, if any.
+    pub timer: Option<StatementTimer>,
+    /// The time limit of an Execute's statement, in milliseconds.
+    pub limit: Option<NonZeroU32>,
+    /// This response ends the oldest execution in the session's trace.
+    pub is_logged: bool,
+    /// The data kept of the response, if the statement is mirrored.
+    pub mirrored: Option<Box<Capture>>,
+}
+
+/// The messages that make up a response, by the kind of request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Expects {
+    /// Everything up to one ReadyForQuery, for a Query or a FunctionCall.
+    Query,
+    /// Any messages up to one ReadyForQuery, for the proxy's internal commands.
+    OwnCommands,
+    /// ReadyForQuery.
+    Sync,
+    /// ParseComplete.
+    Parse,
+    /// BindComplete.
+    Bind,
+    /// RowDescription or NoData. For a statement, a ParameterDescription comes first.
+    Describe,
+    /// Rows or COPY data, then CommandComplete, EmptyQueryResponse or PortalSuspended.
+    Execute,
+    /// CloseComplete.
+    Close,
+}
+
+/// The recipient of a response.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Audience {
+    /// The client.
+    Client,
+    /// Only the proxy, except that an error within the client's batch goes to the client.
+    Proxy,
+    /// The proxy provokes a server error on purpose, and the client gets this error instead.
+    ClientRefused(Box<ErrorFields>),
+}
+
+/// The effect of a message on the session and the connection, applied if the message succeeds.
+#[derive(Debug, Default)]
+pub enum OnSuccess {
+    /// No effect.
+    #[default]
+    Nothing,
+    /// The client has prepared a statement, and the server holds it.
+    Define {
+        /// The client's name for the statement.
+        name: Box<[u8]>,
+        /// The new statement.
+        statement: PreparedStatement,
+        /// The number in its server-side name; 0 for the unnamed statement.
+        number: u64,
+    },
+    /// The server holds a statement that the client prepared earlier.
+    Hold {
+        /// The statement's [`PreparedStatement::key`].
+        key: u64,
+        /// The number in its server-side name.
+        number: u64,
+    },
+    /// The server has described a client's statement.
+    Describe {
+        /// The client's name for the statement.
+        name: Box<[u8]>,
+        /// The parameter types, which arrive before the row description.
+        types: Box<[u8]>,
+    },
+    /// The server has described a statement again; its row shape must not have changed.
+    Compare {
+        /// The statement's [`PreparedStatement::key`].
+        key: u64,
+        /// The row shape that the client knows.
+        rows: u64,
+    },
+    /// The client's statement of this name is closed.
+    Forget(Box<[u8]>),
+    /// A statement has run that may change the session's state.
+    Run(Box<TextEffects>),
+    /// The connection has these settings.
+    Align(Settings),
+    /// The server has begun the transaction of a deferred BEGIN.
+    Begin,
+    /// The rows hold the current values of session settings.
+    ReadSettings,
+    /// If there are no rows, the state that pinned the session is gone.
+    Unpin,
+}
+
+/// The effects of a statement on its session.
+#[derive(Debug)]
+pub struct TextEffects {
+    /// The scanned statement.
+    pub text: Rc<KnownStatement>,
+    /// The statement's changes with the values of its Bind filled in.
+    pub bound: Option<Vec<SessionChange>>,
+    /// The pins that the statement causes even if it fails.
+    pub pins: PinSet,
+}
+
+impl TextEffects {
+    /// The statement's changes to the session, with bound values if there are any.
+    pub fn changes(&self) -> &[SessionChange] {
+        self.bound.as_deref().unwrap_or(&self.text.changes)
+    }
+}
+
+/// The measurements of a running statement, for the statistics.
+#[derive(Debug)]
+pub struct StatementTimer {
+    /// The scanned statement.
+    pub facts: Rc<KnownStatement>,
+    /// The statement's workload class.
+    pub workload: quorumsql_config::workload::Class,
+    /// The start time, from [`quorumsql_io::ticker::micros`].
+    pub started: u64,
+    /// The rows counted so far.
+    pub rows: RowCounts,
+}
+
+/// The tag of a server message that fits no outstanding response.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("unexpected message \"{}\" from server", self.0 as char)]
+pub struct Unexpected(pub u8);
+
+/// The kind of client request that is not completely answered yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unfinished {
+    /// A Query or FunctionCall.
+    Query,
+    /// A batch whose Sync was sent.
+    Batch,
+    /// A batch whose Sync was not sent yet.
+    OpenBatch,
+}
+
+impl Expects {
+    fn ends_unit(self) -> bool {
+        matches!(self, Self::Query | Self::OwnCommands | Self::Sync)
+    }
+}
+
+impl PendingResponse {
+    /// The response to a client's message that has no effect on the session.
+    pub fn new(expects: Expects) -> Self {
+        Self {
+            expects,
+            audience: Audience::Client,
+            on_success: OnSuccess::Nothing,
+            timer: None,
+            limit: None,
+            is_logged: false,
+            mirrored: None,
+        }
+    }
+
+    /// The response to one of the proxy's internal messages.
+    pub fn own(expects: Expects, on_success: OnSuccess) -> Self {
+        Self {
+            audience: Audience::Proxy,
+            on_success,
+            ..Self::new(expects)
+        }
+    }
+
+    /// Whether `message` completes this response. Fails if `message` cannot be part of it.
+    fn is_completed_by(&self, message: u8) -> Result<bool, Unexpected> {
+        let is_over = match (self.expects, message) {
+            (Expects::OwnCommands, _) => message == tag::READY,
+            (Expects::Query | Expects::Sync, tag::READY)
+            | (Expects::Parse, tag::PARSE_COMPLETE)
+            | (Expects::Bind, tag::BIND_COMPLETE)
+            | (Expects::Close, tag::CLOSE_COMPLETE)
+            | (Expects::Describe, tag::ROW_DESCRIPTION | tag::NO_DATA)
+            | (
+                Expects::Execute,
+                tag::COMMAND_COMPLETE | tag::EMPTY_QUERY | tag::PORTAL_SUSPENDED,
+            ) => true,
+            (
+                Expects::Query,
+                tag::ROW_DESCRIPTION
+                | tag::COMMAND_COMPLETE
+                | tag::EMPTY_QUERY
+                | tag::FUNCTION_CALL,
+            )
+            | (
+                Expects::Query | Expects::Execute,
+                tag::DATA_ROW | tag::COPY_IN | tag::COPY_OUT | tag::COPY_DATA | tag::COPY_DONE,
+            )
+            | (Expects::Describe, tag::PARAMETER_DESCRIPTION) => false,
+            _ => return Err(Unexpected(message)),
+        };
+        Ok(is_over)
+    }
+}
+
+impl PendingResponses {
+    /// The oldest timed statement that has not ended.
+    pub fn running(&self) -> Option<&Rc<KnownStatement>> {
+        self.due
+            .iter()
+            .find_map(|response| Some(&response.timer.as_ref()?.facts))
+    }
+
+    /// The time limit of the oldest unfinished statement that has one.
+    pub fn limit(&self) -> Option<Duration> {
+        let millis = self.due.iter().find_map(|response| response.limit)?;
+        Some(Duration::from_millis(millis.get().into()))
+    }
+
+    /// Whether a deferred BEGIN is outstanding.
+    pub fn is_beginning(&self) -> bool {
+        (self.due.iter()).any(|due| matches!(due.on_success, OnSuccess::Begin))
+    }
+
+    /// Frees the capacity that only a long pipeline needs.
+    pub(crate) fn shrink(&mut self) {
+        if self.due.capacity() > IDLE_CAPACITY {
+            self.due.shrink_to(IDLE_CAPACITY);
+        }
+    }
+
+    /// Adds the response to a message that was sent.
+    pub fn push(&mut self, response: PendingResponse) {
+        self.awaits_sync = !response.expects.ends_unit();
+        self.due.push_back(response);
+    }
+
+    /// Records whether a part of the last message is still to be sent.
+    pub fn set_cut(&mut self, is_cut: bool) {
+        self.is_cut = is_cut;
+    }
+
+    /// Whether so many responses are due that nothing more may be sent.
+    pub fn is_full(&self) -> bool {
+        self.due.len() >= LIMIT
+    }
+
+    /// Whether no response is due.
+    pub fn is_empty(&self) -> bool {
+        self.due.is_empty()
+    }
+
+    /// Whether no response is due, and the server waits for neither a Sync nor the rest of a
+    /// message.
+    pub fn is_idle(&self) -> bool {
+        self.due.is_empty() && !self.awaits_sync && !self.is_cut
+    }
+
+    /// Whether the server is in a batch whose Sync has not been sent.
+    pub fn awaits_sync(&self) -> bool {
+        self.awaits_sync
+    }
+
+    /// The response that comes next.
+    pub fn head(&self) -> Option<&PendingResponse> {
+        self.due.front()
+    }
+
+    /// Whether the next response answers a message of the proxy's own.
+    #[inline]
+    pub fn is_own_next(&self) -> bool {
+        self.head()
+            .is_some_and(|head| head.audience == Audience::Proxy)
+    }
+
+    /// Whether rows for the client may come next.
+    pub fn relays_rows(&self) -> bool {
+        self.head().is_some_and(|head| {
+            matches!(
+                (head.expects, &head.audience),
+                (Expects::Query | Expects::Execute, Audience::Client)
+            )
+        })
+    }
+
+    /// The response that comes next, for recording its progress.
+    pub fn head_mut(&mut self) -> Option<&mut PendingResponse> {
+        self.due.front_mut()
+    }
+
+    /// Matches a server message to the head of the queue. Removes and returns the response if the
+    /// message completes it.
+    ///
+    /// # Errors
+    /// The message does not fit the head of the queue.
+    pub fn take(&mut self, message: u8) -> Result<Option<PendingResponse>, Unexpected> {
+        let is_over = self
+            .due
+            .front()
+            .ok_or(Unexpected(message))?
+            .is_completed_by(message)?;
+        Ok(if is_over { self.due.pop_front() } else { None })
+    }
+
+    /// Handles an ErrorResponse, and returns the response that failed.
+    ///
+    /// In a batch the server skips all messages up to the Sync, so their entries are dropped. An
+    /// entry that ends with ReadyForQuery stays queued without its effect.
+    pub fn fail(&mut self) -> Option<PendingResponse> {
+        let head = self.due.front_mut()?;
+        if head.expects.ends_unit() {
+            let (audience, on_success) =
+                (head.audience.clone(), std::mem::take(&mut head.on_success));
+            return Some(PendingResponse {
+                audience,
+                on_success,
+                ..PendingResponse::new(head.expects)
+            });
+        }
+        let mut failed = self.due.pop_front()?;
+        let skipped = self
+            .due
+            .iter()
+            .position(|due| due.expects == Expects::Sync)
+            .unwrap_or(self.due.len());
+        // A statement that fails at its Bind counts as executed.
+        let timer = self.due.drain(..skipped).find_map(|due| due.timer);
+        failed.timer = failed.timer.or(timer);
+        // The server also discards a Query that follows the error, and still waits for a Sync.
+        self.awaits_sync |= self.due.is_empty();
+        Some(failed)
+    }
+
+    /// Whether the client has sent the Sync of the batch that failed.
+    pub fn has_client_sync(&self) -> bool {
+        self.due
+            .front()
+            .is_some_and(|next| next.audience == Audience::Client)
+    }
+
+    /// The outstanding responses, newest first.
+    fn latest(&self) -> impl Iterator<Item = &PendingResponse> {
+        self.due.iter().rev()
+    }
+
+    /// The statement that the client's `name` will refer to once everything is answered;
+    /// `Some(None)` if it will be closed. `None` means that no outstanding message affects the
+    /// name.
+    pub fn statement(&self, name: &[u8]) -> Option<Option<&PreparedStatement>> {
+        self.latest().find_map(|due| match &due.on_success {
+            OnSuccess::Define {
+                name: known,
+                statement,
+                ..
+            } if **known == *name => Some(Some(statement)),
+            OnSuccess::Forget(known) if **known == *name => Some(None),
+            OnSuccess::Run(effects)
+                if effects.changes().iter().any(|change| forgets(change, name)) =>
+            {
+                Some(None)
+            }
+            // A Query destroys the unnamed statement.
+            _ => (name.is_empty() && due.expects == Expects::Query).then_some(None),
+        })
+    }
+
+    /// The number in the server-side name of the statement with `key`, if its Parse is outstanding.
+    pub fn number_of(&self, key: u64) -> Option<u64> {
+        self.latest().find_map(|due| match &due.on_success {
+            OnSuccess::Define {
+                statement, number, ..
+            } if statement.key() == key && *number > 0 => Some(*number),
+            OnSuccess::Hold { key: known, number } if *known == key => Some(*number),
+            _ => None,
+        })
+    }
+
+    /// The id of the server's unnamed statement once everything is answered; 0 if there will be
+    /// none. `None` means that no outstanding message affects it.
+    pub fn unnamed(&self) -> Option<u64> {
+        self.latest().find_map(|due| match &due.on_success {
+            OnSuccess::Define {
+                statement,
+                number: 0,
+                ..
+            } => Some(statement.id()),
+            _ => matches!(due.expects, Expects::Query | Expects::OwnCommands).then_some(0),
+        })
+    }
+
+    /// Whether the client's next message waits for the proxy's own Describe
+    /// ([`OnSuccess::Compare`]).
+    pub fn is_comparing(&self) -> bool {
+        matches!(
+            self.due.back(),
+            Some(PendingResponse {
+                on_success: OnSuccess::Compare { .. },
+                ..
+            })
+        )
+    }
+
+    /// Whether an outstanding statement may change the session's state.
+    pub fn may_change_session(&self) -> bool {
+        self.due
+            .iter()
+            .any(|due| matches!(due.on_success, OnSuccess::Run(_)))
+    }
+
+    /// Whether an outstanding statement may change a setting that affects literals.
+    #[inline]
+    pub fn may_change_literals(&self) -> bool {
+        self.due.iter().any(|due| matches!(&due.on_success, OnSuccess::Run(effects) if effects.changes().iter().any(changes_literals)))
+    }
+
+    /// The client request that is not completely answered, if any.
+    pub fn unfinished(&self) -> Option<Unfinished> {
+        match self.due.back() {
+            _ if self.awaits_sync => Some(Unfinished::OpenBatch),
+            Some(PendingResponse {
+                expects: Expects::Query,
+                ..
+            }) => Some(Unfinished::Query),
+            Some(PendingResponse {
+                expects: Expects::Sync,
+                audience: Audience::Proxy,
+                ..
+            }) => Some(Unfinished::OpenBatch),
+            Some(PendingResponse {
+                expects: Expects::Sync,
+                ..
+            }) => Some(Unfinished::Batch),
+            _ => None,
+        }
+    }
+}
+
+/// Whether `change` deallocates the statement `name`.
+fn forgets(change: &SessionChange, name: &[u8]) -> bool {
+    match change {
+        SessionChange::DeallocateAll => !name.is_empty(),
+        SessionChange::Deallocate(known) => known.as_bytes() == name,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests;

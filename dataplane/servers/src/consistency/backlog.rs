@@ -1,0 +1,178 @@
+//! The writer positions that one reader is not yet known to have applied. Times are in
+//! microseconds.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use super::position::Position;
+
+/// The replication lag that is assumed when positions cannot be compared.
+const ASSUMED_LAG: u64 = 5_000_000;
+/// Reads do not wait for a reader that lags by more than this.
+const LONGEST_WAIT: u64 = 50_000;
+/// Shortest and longest pause between two polls of a lagging reader.
+const PAUSE: (u64, u64) = (1_000, 250_000);
+/// Most samples in a backlog. When it is full the newest sample is replaced, so that a lagging
+/// reader can still reach the oldest.
+const MAX_SAMPLES: usize = 256;
+
+/// The positions that the writers had committed at one time.
+#[derive(Clone, Debug)]
+pub(super) struct WriterSample {
+    /// The time just before the writers were queried.
+    pub(super) time: u64,
+    /// One position for each writer.
+    pub(super) positions: Rc<[Position]>,
+}
+
+impl WriterSample {
+    /// Whether `reader` has applied all these positions; `None` if they cannot be compared.
+    fn is_applied_by(&self, reader: &Position) -> Option<bool> {
+        let mut writers = self.positions.iter();
+        writers.try_fold(true, |all, writer| Some(reader.contains(writer)? && all))
+    }
+}
+
+/// The result of comparing a reader's position with its backlog.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct ReaderStatus {
+    /// The reader has applied everything that the writer had committed at this time; 0 if nothing
+    /// new is known.
+    pub(super) applied: u64,
+    /// Reads should not wait for this reader.
+    pub(super) is_late: bool,
+    /// `applied` follows from [`ASSUMED_LAG`], not from positions.
+    pub(super) is_assumed: bool,
+}
+
+/// The writer samples that one reader has yet to reach, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Backlog(VecDeque<WriterSample>);
+
+impl Backlog {
+    pub(super) fn push(&mut self, sample: WriterSample) {
+        if self.0.len() >= MAX_SAMPLES {
+            self.0.pop_back();
+        }
+        self.0.push_back(sample);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a reader at this position has reached all samples.
+    pub(super) fn is_met_by(&self, reader: &Position) -> bool {
+        self.0
+            .back()
+            .and_then(|sample| sample.is_applied_by(reader))
+            == Some(true)
+    }
+
+    /// Whether the newest sample has a position for every writer. If not, polling the reader is
+    /// useless.
+    pub(super) fn has_positions(&self) -> bool {
+        let is_whole = |sample: &WriterSample| !sample.positions.contains(&Position::Absent);
+        self.0.back().is_some_and(is_whole)
+    }
+
+    /// Drops the samples that a reader at this position has reached, and reports how current it is.
+    pub(super) fn settle(&mut self, reader: &Position, now: u64) -> ReaderStatus {
+        let is_assumed = self
+            .0
+            .back()
+            .is_some_and(|sample| sample.is_applied_by(reader).is_none());
+        let applied = if is_assumed {
+            now.saturating_sub(ASSUMED_LAG)
+        } else {
+            let newest = self
+                .0
+                .iter()
+                .rfind(|sample| sample.is_applied_by(reader) == Some(true));
+            newest.map_or(0, |sample| sample.time)
+        };
+        self.0.retain(|sample| sample.time > applied);
+        let is_old = |sample: &WriterSample| now.saturating_sub(sample.time) >= LONGEST_WAIT;
+        ReaderStatus {
+            applied,
+            is_late: is_assumed || self.0.front().is_some_and(is_old),
+            is_assumed,
+        }
+    }
+
+    /// The time until the next poll of the reader. It is short while the newest sample is young,
+    /// because a read may be waiting for the answer.
+    pub(super) fn pause(&self, now: u64) -> u64 {
+        let age = |sample: &WriterSample| now.saturating_sub(sample.time);
+        self.0.back().map_or(0, age).clamp(PAUSE.0, PAUSE.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: u64 = 100_000_000;
+
+    fn at(lsn: u64) -> Position {
+        Position::Lsn {
+            timeline: Some(1),
+            lsn,
+        }
+    }
+
+    fn sample(time: u64, positions: &[Position]) -> WriterSample {
+        WriterSample {
+            time: START + time,
+            positions: positions.into(),
+        }
+    }
+
+    #[test]
+    fn a_reader_has_applied_the_time_of_the_newest_sample_that_it_has() {
+        let mut backlog = Backlog::default();
+        for (time, lsn) in [(1, 10), (2, 20), (3, 30)] {
+            backlog.push(sample(time, &[at(lsn)]));
+        }
+        let mut settle = |lsn, now| {
+            let status = backlog.settle(&at(lsn), START + now);
+            (status.applied, status.is_late)
+        };
+        assert_eq!(settle(9, 4), (0, false));
+        assert_eq!(settle(29, 5), (START + 2, false));
+        assert_eq!(
+            settle(29, 2 * ASSUMED_LAG),
+            (0, true),
+            "time is no position"
+        );
+        assert_eq!(settle(30, 2 * ASSUMED_LAG), (START + 3, false));
+        assert!(backlog.is_empty());
+    }
+
+    #[test]
+    fn every_writer_counts() {
+        let mut backlog = Backlog::default();
+        backlog.push(sample(1, &[at(10), at(12)]));
+        assert!(!backlog.is_met_by(&at(11)) && backlog.is_met_by(&at(12)));
+    }
+
+    #[test]
+    fn without_positions_time_decides() {
+        let mut backlog = Backlog::default();
+        backlog.push(sample(0, &[Position::Absent]));
+        assert!(!backlog.has_positions());
+        let early = backlog.settle(&Position::Absent, START + ASSUMED_LAG - 1);
+        assert!(early.applied < START && early.is_late && !backlog.is_empty());
+        let due = backlog.settle(&Position::Absent, START + ASSUMED_LAG);
+        assert!(due.applied == START && due.is_late && backlog.is_empty());
+    }
+
+    #[test]
+    fn a_full_backlog_keeps_its_oldest_and_its_newest() {
+        let mut backlog = Backlog::default();
+        (1..=1000).for_each(|step| backlog.push(sample(step, &[at(step)])));
+        assert_eq!(backlog.0.len(), MAX_SAMPLES);
+        assert_eq!(backlog.settle(&at(5), START).applied, START + 5);
+        assert_eq!(backlog.settle(&at(1000), START).applied, START + 1000);
+    }
+}

@@ -1,0 +1,201 @@
+//! Read consistency: a read uses a replica only if the replica has applied the commits that the
+//! read must see.
+//!
+//! ```text
+//! session: wrote at t ─► choose ─► a reader has applied t ─► the pool picks only such readers
+//!                          └─ none has ─► use the writer, and ask the watcher for positions
+//! watcher: gets the writer's position at T ─► polls each reader until it is there ─► applied = T
+//! ```
+//! Workers compare only timestamps of this node's clock ([`micros`]). Replication positions (GTIDs,
+//! LSNs) stay with the [`PositionWatcher`]. A reader that has reached the position which the writer
+//! reported after time T has every commit acknowledged before T, through any node.
+//!
+//! A *pair* is a configured writer hostgroup and its reader hostgroup. A *follower* is a hostgroup
+//! outside the pairs that also serves a writer's reads. [`Refusals`] remembers the statements that
+//! readers have rejected.
+
+mod acquire;
+mod backlog;
+mod domains;
+mod followers;
+mod last_write;
+mod position;
+mod refusals;
+mod source;
+mod survey;
+mod watcher;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair};
+use quorumsql_io::ticker::micros;
+
+use crate::pool::snapshot::Candidate;
+use crate::pool::{Progress, ServerRow, WorkerResources};
+use domains::Demand;
+
+pub use acquire::ReadRoute;
+pub use domains::Domains;
+pub use last_write::LastWrite;
+pub use refusals::Refusals;
+pub use watcher::PositionWatcher;
+
+/// Where a read can run and still see the commits that it must.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReaderChoice {
+    /// On a reader that has applied the commits up to this time.
+    Ready(u64),
+    /// On a reader, after waiting for it to apply the commits up to this time.
+    Awaited(u64),
+    /// Only on the writer.
+    Writer,
+}
+
+/// One worker's view of how far the replicas have caught up.
+pub struct Readers {
+    worker: Rc<WorkerResources>,
+    domains: Arc<Domains>,
+}
+
+impl Readers {
+    /// Creates a worker's view of `domains`, which all workers share.
+    #[must_use]
+    pub fn new(worker: Rc<WorkerResources>, domains: Arc<Domains>) -> Self {
+        Self { worker, domains }
+    }
+
+    /// The time up to which a result read from `row` is proven to include the writer's commits. If
+    /// that is before `needed`, the watcher is asked for newer positions, which benefit the next
+    /// result.
+    pub fn proven_time(
+        &self,
+        (protocol, side): (Protocol, &ProtocolConfig),
+        row: &ServerRow,
+        needed: u64,
+    ) -> u64 {
+        let (hostgroup, progress, domains) = (row.hostgroup(), &row.progress, &*self.domains);
+        if !side.is_in_domain(hostgroup) {
+            let is_new = !progress.fills_cache.swap(true, Ordering::Relaxed);
+            if is_new || needed > 0 {
+                domains.demand_survey(protocol, is_new);
+            }
+            if micros() < progress.sole_writer_until.load(Ordering::Relaxed) {
+                return Progress::WRITER;
+            }
+        } else if side.writer_of(hostgroup) == hostgroup {
+            return Progress::WRITER;
+        }
+        let proven = progress.proven.load(Ordering::Acquire);
+        if proven < needed {
+            domains.demand(protocol, side.writer_of(hostgroup), Demand::Soon);
+        }
+        proven
+    }
+
+    /// Whether `pair.reader` follows `pair.writer` and does not contain the writer itself, so that
+    /// a read there cannot have written.
+    pub fn has_only_replicas(&self, protocol: Protocol, pair: ReplicationPair) -> bool {
+        let is_writer = |server: &Candidate| server.row.progress.has(Progress::WRITER);
+        self.domains.is_followed(protocol, pair)
+            && !self
+                .worker
+                .candidates()
+                .of(protocol, pair.reader)
+                .iter()
+                .any(is_writer)
+    }
+
+    /// Decides where to run a read that must see all commits up to `since`. `level` must not be
+    /// `Eventual`.
+    pub fn choose(
+        &self,
+        protocol: Protocol,
+        pair: ReplicationPair,
+        level: ReadConsistency,
+        since: u64,
+    ) -> ReaderChoice {
+        let is_strong = level == ReadConsistency::Strong;
+        let domains = &*self.domains;
+        match self.check_readers(protocol, pair.reader, since) {
+            ready @ ReaderChoice::Ready(_) => {
+                if is_strong {
+                    // Keep the positions fresh, or reads that allow some lag stop finding a reader.
+                    domains.demand(protocol, pair.writer, Demand::Soon);
+                }
+                ready
+            }
+            awaited @ ReaderChoice::Awaited(_) if is_strong => {
+                domains.demand(protocol, pair.writer, Demand::Now);
+                awaited
+            }
+            _ => {
+                domains.demand(protocol, pair.writer, Demand::Soon);
+                // Count only the pairs' readers. A read that a follower cannot serve stays in its
+                // source hostgroup, which need not be the writer.
+                if self
+                    .worker
+                    .config()
+                    .side(protocol)
+                    .is_in_domain(pair.reader)
+                {
+                    self.count_on_writer(protocol, is_strong);
+                }
+                ReaderChoice::Writer
+            }
+        }
+    }
+
+    /// Whether a server of `pair.reader` has applied all commits up to `since`. If none has, the
+    /// watcher is asked for newer positions.
+    pub fn has_caught_up(&self, protocol: Protocol, pair: ReplicationPair, since: u64) -> bool {
+        let is_ready =
+            self.check_readers(protocol, pair.reader, since) == ReaderChoice::Ready(since);
+        if !is_ready {
+            self.domains.demand(protocol, pair.writer, Demand::Soon);
+        }
+        is_ready
+    }
+
+    fn count_on_writer(&self, protocol: Protocol, is_strong: bool) {
+        let stats = self.worker.stats(protocol);
+        if is_strong {
+            stats.strong_reads_on_writer.add(1);
+        } else {
+            stats.session_reads_on_writer.add(1);
+        }
+    }
+
+    /// Whether a server of `hostgroup` can serve a read that must see all commits up to `since`, at
+    /// once or after a wait. The writer counts as a reader only if there is no other; otherwise it
+    /// would take every read that has to wait.
+    fn check_readers(
+        &self,
+        protocol: Protocol,
+        hostgroup: HostgroupId,
+        since: u64,
+    ) -> ReaderChoice {
+        let candidates = self.worker.candidates();
+        let readers = candidates.of(protocol, hostgroup);
+        let (mut has_writer, mut has_replica, mut has_prompt) = (false, false, false);
+        for reader in readers.iter().filter(|reader| reader.takes_work()) {
+            let progress = &reader.row.progress;
+            if progress.has(Progress::WRITER) {
+                has_writer = true;
+            } else if progress.has(since) {
+                return ReaderChoice::Ready(since);
+            } else {
+                has_replica = true;
+                has_prompt |= !progress.is_late.load(Ordering::Relaxed);
+            }
+        }
+        if has_prompt {
+            ReaderChoice::Awaited(since)
+        } else if has_writer && !has_replica {
+            ReaderChoice::Ready(since)
+        } else {
+            ReaderChoice::Writer
+        }
+    }
+}

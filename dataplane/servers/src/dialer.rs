@@ -1,0 +1,34 @@
+//! The state shared by all logins to servers: those of the pools, the monitor and user lookups.
+
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex};
+
+use quorumsql_wire::pgsql::client_keys::KnownKeys;
+
+use crate::dns::NameCache;
+use crate::hashing::Hashing;
+use crate::known_servers::KnownServers;
+use crate::versions::ServerVersions;
+
+/// The caches that a node uses to open server connections, and the facts learned from earlier
+/// logins.
+#[derive(Default)]
+pub struct Dialer {
+    /// Computes password proofs for servers. Client logins have a separate queue, so that a flood
+    /// of them delays no server connection.
+    pub(crate) hashing: Hashing,
+    /// SCRAM keys that were derived for PostgreSQL servers.
+    pub(crate) keys: Arc<Mutex<KnownKeys>>,
+    /// The DNS caches for MySQL and PostgreSQL servers.
+    pub names: [NameCache; 2],
+    /// The servers that may be sent a readable password.
+    pub known_servers: KnownServers,
+    /// The greetings of MySQL servers.
+    pub versions: ServerVersions,
+    /// The largest `max_allowed_packet` that a MySQL server has reported.
+    pub max_packet: AtomicU32,
+    /// Incremented when existing server connections no longer suit new sessions: PostgreSQL's
+    /// defaults have changed (`ALTER ROLE … SET`), or a catalog has shown stored code that leaves
+    /// session state.
+    pub new_defaults: AtomicU64,
+}

@@ -1,0 +1,309 @@
+//! The DNS cache for server host names (`*-monitor_local_dns_cache_*`).
+//!
+//! The pools and the monitor share the cache, so that the monitor probes the same machine that gets
+//! the statements.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorumsql_config::{ServerAddress, Variables};
+use quorumsql_io::{ChunkPool, Link, connect};
+
+/// Lookup interval for a name whose addresses accept no connection: the server may have moved.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// With the cache disabled, an address counts as removed from its name only after it has been
+/// missing from all answers for this long. Every connection then does its own lookup, and DNS
+/// answers may rotate.
+const REMOVAL_DELAY: Duration = Duration::from_secs(10);
+
+/// A flag shared by the connections to one IP address. It is set when the server's host name no
+/// longer resolves to that address.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AddressWatch(Arc<AtomicBool>);
+
+impl AddressWatch {
+    pub(crate) fn has_left(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn is_used(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
+/// The DNS cache for the servers of one protocol.
+#[derive(Default)]
+pub struct NameCache(Mutex<Names>);
+
+#[derive(Default)]
+struct Names {
+    /// Interval between two lookups of a name.
+    refresh: Duration,
+    /// How long cached addresses stay in use while lookups fail. Zero disables the cache.
+    ttl: Duration,
+    keepalive: connect::Keepalive,
+    entries: HashMap<ServerAddress, CachedName>,
+    /// The addresses that have connections, each with the time of the last answer that listed it.
+    watched: HashMap<ServerAddress, HashMap<IpAddr, (AddressWatch, Instant)>>,
+}
+
+impl Names {
+    fn has_left(&self, server: &ServerAddress, address: IpAddr) -> bool {
+        let entry = self.entries.get(server);
+        entry.is_some_and(|entry| entry.addresses.iter().all(|one| one.ip() != address))
+    }
+}
+
+struct CachedName {
+    addresses: Vec<SocketAddr>,
+    resolved: Instant,
+    /// When the last lookup began.
+    asked: Instant,
+    /// The latest connection attempt has failed or is still running.
+    in_doubt: bool,
+}
+
+impl NameCache {
+    /// Applies the DNS and keepalive variables, and drops expired entries.
+    pub fn configure(&self, variables: &Variables) {
+        let mut names = self.0.lock();
+        let ttl = if variables.dns_refresh_interval.is_zero() {
+            Duration::ZERO
+        } else {
+            variables.dns_ttl
+        };
+        (names.refresh, names.ttl) = (variables.dns_refresh_interval, ttl);
+        names.keepalive = variables.keepalive;
+        names
+            .entries
+            .retain(|_, entry| entry.resolved.elapsed() < ttl);
+        names
+            .watched
+            .retain(|_, addresses| addresses.values().any(|(watch, _)| watch.is_used()));
+    }
+
+    /// Opens a socket to `server`.
+    pub(crate) async fn connect(
+        &self,
+        server: &ServerAddress,
+        chunks: &ChunkPool,
+    ) -> io::Result<Link> {
+        let keepalive = self.0.lock().keepalive;
+        if !is_name(server) {
+            return connect::connect(&server.host, server.port, keepalive, chunks).await;
+        }
+        let addresses = self
+            .addresses(
+                server,
+                Instant::now(),
+                connect::addresses(&server.host, server.port),
+            )
+            .await?;
+        // Set before the attempt, because a timeout drops this future.
+        self.set_in_doubt(server, true);
+        let link = connect::connect_to(&addresses, keepalive, chunks).await?;
+        self.set_in_doubt(server, false);
+        Ok(link)
+    }
+
+    /// Returns the cached addresses, or runs `lookup` if they are due for a refresh. Only one
+    /// caller waits for a refresh; the others keep using the old addresses.
+    async fn addresses(
+        &self,
+        server: &ServerAddress,
+        now: Instant,
+        lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
+    ) -> io::Result<Vec<SocketAddr>> {
+        let old = {
+            let Names {
+                refresh,
+                ttl,
+                entries,
+                ..
+            } = &mut *self.0.lock();
+            match entries
+                .get_mut(server)
+                .filter(|entry| now - entry.resolved < *ttl)
+            {
+                Some(entry)
+                    if now - entry.asked < *refresh
+                        && (!entry.in_doubt || now - entry.asked < RETRY_INTERVAL) =>
+                {
+                    return Ok(entry.addresses.clone());
+                }
+                Some(entry) => {
+                    entry.asked = now;
+                    Some(entry.addresses.clone())
+                }
+                None => None,
+            }
+        };
+        let store = |found: &Vec<SocketAddr>| self.store_lookup(server, found, now);
+        lookup
+            .await
+            .inspect(store)
+            .or_else(|error| old.ok_or(error))
+    }
+
+    /// Refreshes a name that is due, without opening a connection. If `urgent`, a lookup is due
+    /// every second.
+    pub(crate) async fn refresh(&self, server: &ServerAddress, urgent: bool) {
+        let now = Instant::now();
+        {
+            let names = &mut *self.0.lock();
+            let pause = if urgent || names.refresh.is_zero() {
+                RETRY_INTERVAL
+            } else {
+                names.refresh
+            };
+            match names.entries.get_mut(server) {
+                Some(entry) if now - entry.asked < pause => return,
+                Some(entry) => entry.asked = now,
+                None => {}
+            }
+        }
+        if let Ok(found) = connect::addresses(&server.host, server.port).await {
+            self.store_lookup(server, &found, now);
+        }
+    }
+
+    /// Caches the result of a lookup that began at `now`, and updates the name's watches.
+    fn store_lookup(&self, server: &ServerAddress, found: &[SocketAddr], now: Instant) {
+        let names = &mut *self.0.lock();
+        let entry = CachedName {
+            addresses: found.to_vec(),
+            resolved: now,
+            asked: now,
+            in_doubt: false,
+        };
+        names.entries.insert(server.clone(), entry);
+        let Some(watched) = names.watched.get_mut(server) else {
+            return;
+        };
+        watched.retain(|_, (watch, _)| watch.is_used());
+        for (address, (watch, seen)) in watched {
+            let is_found = found.iter().any(|one| one.ip() == *address);
+            if is_found {
+                *seen = now;
+            }
+            let has_left = !is_found && (!names.ttl.is_zero() || now - *seen >= REMOVAL_DELAY);
+            if !watch.0.swap(has_left, Ordering::Relaxed) && has_left {
+                tracing::info!(%server, %address, "the name no longer has this address; its connections end");
+            }
+        }
+    }
+
+    /// Returns the watch for a new connection, or `None` if the server has no host name.
+    pub(crate) fn watch(&self, server: &ServerAddress, link: &Link) -> Option<AddressWatch> {
+        let address = link.peer_addr().ip().filter(|_| is_name(server))?;
+        Some(self.watch_address(server, address, Instant::now()))
+    }
+
+    fn watch_address(&self, server: &ServerAddress, address: IpAddr, now: Instant) -> AddressWatch {
+        let mut names = self.0.lock();
+        // The name may have changed its address during the login.
+        let has_left = !names.ttl.is_zero() && names.has_left(server, address);
+        let watched = names.watched.entry(server.clone()).or_default();
+        let new = || (AddressWatch(Arc::new(has_left.into())), now);
+        watched.entry(address).or_insert_with(new).0.clone()
+    }
+
+    /// Whether `address` was missing from the last lookup of the server's name.
+    pub(crate) fn has_left(&self, server: &ServerAddress, address: IpAddr) -> bool {
+        self.0.lock().has_left(server, address)
+    }
+
+    fn set_in_doubt(&self, server: &ServerAddress, in_doubt: bool) {
+        if let Some(entry) = self.0.lock().entries.get_mut(server) {
+            entry.in_doubt = in_doubt;
+        }
+    }
+}
+
+/// Whether the server has a host name, as opposed to an IP address or a Unix socket.
+fn is_name(server: &ServerAddress) -> bool {
+    server.port != 0 && server.host.parse::<IpAddr>().is_err()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::server;
+
+    #[test]
+    fn connections_learn_that_their_address_has_left_the_name() {
+        let server = server(1, "db", 1).address;
+        let address = |last: u8| SocketAddr::from(([127, 0, 0, last], 1));
+        // Each case: the time in seconds, the lookup's result, and whether address 1 has left.
+        let cached: &[(u64, &[u8], bool)] =
+            &[(1, &[2, 1], false), (2, &[2], true), (3, &[1], false)];
+        let uncached: &[(u64, &[u8], bool)] =
+            &[(9, &[2], false), (9, &[1], false), (19, &[2], true)];
+        for (refresh, lookups) in [(60, cached), (0, uncached)] {
+            let (cache, start) = (NameCache::default(), Instant::now());
+            cache.configure(&Variables {
+                dns_refresh_interval: Duration::from_secs(refresh),
+                ..Variables::default()
+            });
+            let watch = cache.watch_address(&server, address(1).ip(), start);
+            for (second, found, has_left) in lookups {
+                let found: Vec<_> = found.iter().copied().map(address).collect();
+                cache.store_lookup(&server, &found, start + Duration::from_secs(*second));
+                assert_eq!(watch.has_left(), *has_left, "{refresh} {second}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_name_is_looked_up_when_it_is_due_and_outlives_its_resolver_for_the_ttl() {
+        let (cache, server, start) = (
+            NameCache::default(),
+            server(1, "db", 1).address,
+            Instant::now(),
+        );
+        // Addresses are told apart by their ports.
+        let ask = async |second, resolver: Option<u16>| {
+            let lookup = async {
+                resolver
+                    .map(|port| vec![([127, 0, 0, 1], port).into()])
+                    .ok_or_else(|| io::Error::other("no such name"))
+            };
+            cache
+                .addresses(&server, start + Duration::from_secs(second), lookup)
+                .await
+                .ok()
+                .map(|found| found[0].port())
+        };
+        cache.configure(&Variables::default());
+        for (second, in_doubt, resolver, expected) in [
+            (0, false, Some(1), Some(1)),
+            (59, false, Some(2), Some(1)),
+            (60, false, Some(2), Some(2)),
+            (60, true, Some(3), Some(2)),
+            (61, true, Some(3), Some(3)),
+            (360, false, None, Some(3)),
+            (361, false, None, None),
+        ] {
+            cache.set_in_doubt(&server, in_doubt);
+            assert_eq!(ask(second, resolver).await, expected, "second {second}");
+        }
+        cache.configure(&Variables {
+            dns_refresh_interval: Duration::ZERO,
+            ..Variables::default()
+        });
+        assert_eq!(
+            [
+                ask(400, Some(4)).await,
+                ask(400, Some(5)).await,
+                ask(400, None).await
+            ],
+            [Some(4), Some(5), None]
+        );
+    }
+}

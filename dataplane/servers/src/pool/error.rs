@@ -1,0 +1,169 @@
+//! The errors of opening and acquiring a server connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use quorumsql_config::tls::TlsError;
+use quorumsql_config::{HostgroupId, Server};
+
+use crate::known_servers::UnknownServer;
+
+/// The error with which a server rejected a login.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct ServerError {
+    /// MySQL error number; 0 for PostgreSQL.
+    pub code: u16,
+    /// SQLSTATE.
+    pub sqlstate: [u8; 5],
+    /// The error message.
+    pub message: String,
+    /// The ERR packet's payload or the ErrorResponse's body, to pass on verbatim.
+    pub raw: Vec<u8>,
+}
+
+/// Who is to blame for a failed login. The dialect decides by the server's error code.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fault {
+    /// The server is broken or shutting down. The login is retried, and counts towards shunning.
+    Server,
+    /// The server is starting up. The pool waits for it and never shuns it.
+    Starting,
+    /// The server, or the user on it, has too many connections. The login is retried after a pause,
+    /// and never causes shunning.
+    Full,
+    /// The client is wrong (bad password, unknown schema). It gets the error at once, and the
+    /// server is never shunned for it.
+    Client,
+}
+
+/// One attempt to open a connection failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// A socket operation or the name resolution failed.
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    /// `connect_timeout_server` expired.
+    #[error("connect timeout")]
+    Timeout,
+    /// The server answered with an error.
+    #[error("{error}")]
+    Server {
+        /// The server's error.
+        error: ServerError,
+        /// Who is to blame.
+        fault: Fault,
+    },
+    /// The server violated the protocol, or closed the connection during the login.
+    #[error("{0}")]
+    Protocol(String),
+    /// TLS is required, but the server does not offer it or its certificate is invalid. There is no
+    /// fallback to plain text; another server may succeed.
+    #[error("TLS: {0}")]
+    Tls(#[from] TlsError),
+    /// The server would see the password, but its key or certificate has changed. Another server
+    /// may succeed.
+    #[error("{0}")]
+    UnknownServer(#[from] Box<UnknownServer>),
+    /// The proxy cannot log in as configured, for example without a usable password. The login is
+    /// not retried and never causes shunning.
+    #[error("{0}")]
+    Unusable(String),
+}
+
+impl ConnectError {
+    /// The error for a failed `init_connect`, which is the operator's mistake and not the server's.
+    pub(crate) fn of_init_connect(reason: &str) -> Self {
+        Self::Unusable(format!("init_connect fails: {reason}"))
+    }
+
+    /// Who is to blame, which decides about retries and shunning.
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::Io(_)
+            | Self::Timeout
+            | Self::Protocol(_)
+            | Self::Tls(_)
+            | Self::UnknownServer(_) => Fault::Server,
+            Self::Server { fault, .. } => *fault,
+            Self::Unusable(_) => Fault::Client,
+        }
+    }
+
+    /// Whether the error suggests that the server is down or going down, not misconfigured.
+    pub(super) fn is_outage(&self) -> bool {
+        self.fault() == Fault::Server && !matches!(self, Self::Tls(_) | Self::UnknownServer(_))
+    }
+
+    /// Whether the server has denied the user access: a wrong or expired password, a locked
+    /// account, or a failure of the server's own `init_connect`. PostgreSQL reports SQLSTATE class
+    /// 28, also for an expired role.
+    pub(super) fn is_refusal(&self) -> bool {
+        let Self::Server { error, .. } = self else {
+            return false;
+        };
+        match error.code {
+            0 => error.sqlstate.starts_with(b"28"),
+            code => matches!(code, 1045 | 1184 | 1698 | 1862 | 3118 | 3955 | 4150 | 4151),
+        }
+    }
+}
+
+/// A statement could not get a server connection. The client's session continues.
+#[derive(Debug, thiserror::Error)]
+pub enum AcquireError {
+    /// `connect_timeout_server_max` expired (9001/HY000, 08001). The message is ProxySQL's.
+    #[error("Max connect timeout reached while reaching hostgroup {} after {}ms", hostgroup.0, waited.as_millis())]
+    Timeout {
+        /// The requested hostgroup.
+        hostgroup: HostgroupId,
+        /// How long the statement waited.
+        waited: Duration,
+        /// What the statement was waiting for, for logs.
+        cause: String,
+    },
+    /// The pool gave up connecting, and has no error from a server to pass on (9002/HY000, 08001).
+    #[error("Max connect failure while reaching hostgroup {}", hostgroup.0)]
+    Failed {
+        /// The requested hostgroup.
+        hostgroup: HostgroupId,
+        /// The last attempt's error.
+        cause: String,
+    },
+    /// The server rejected the login. The client gets [`ServerError::raw`] unchanged.
+    #[error("{0}")]
+    Refused(ServerError),
+}
+
+impl AcquireError {
+    /// The detailed reason, for logs. The client sees only the `Display` text.
+    #[must_use]
+    pub fn cause(&self) -> &str {
+        match self {
+            Self::Timeout { cause, .. } | Self::Failed { cause, .. } => cause,
+            Self::Refused(error) => &error.message,
+        }
+    }
+}
+
+/// Why a request has no connection yet.
+pub(super) enum Cause {
+    Unknown,
+    /// The server is at its limit, with this many connections. That is common, so the text is
+    /// formatted only if the request fails.
+    Full(u32, Arc<Server>),
+    Text(String),
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown => Ok(()),
+            Self::Full(held, server) => {
+                write!(f, "{held} connections of {} are in use", server.address)
+            }
+            Self::Text(text) => f.write_str(text),
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! Connections for the node's own queries to servers, such as the monitor's health checks.
+//!
+//! ```text
+//! Prober::spawn ─► ProbeConnector::connect ─► ProbeConnection::query ─► QueryRows
+//! ```
+//! A probe logs in as pooled connections do: with the same TLS, and it reveals a password only to a
+//! verified or [known](crate::known_servers::KnownServers) server. A [`Prober`] has its own thread,
+//! so health checks stay on time while workers are busy, and take no time from them.
+//!
+//! This module sets no deadlines. Dropping a query's future abandons the query and closes its
+//! connection.
+
+mod dump;
+mod identity;
+mod mysql;
+mod pgsql;
+
+use std::cell::Cell;
+use std::fmt;
+use std::io;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{ProbeAccount, Protocol, Server, ServerAddress};
+use quorumsql_io::{ChunkPool, Link, driver};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use crate::backend::LoginTarget;
+use crate::backend::mysql::{Mysql, Product, ServerLogin};
+use crate::backend::pgsql::Pgsql;
+use crate::dialer::Dialer;
+use crate::dns::AddressWatch;
+use crate::pool::{ConnectError, DatabaseUse, Dialect as _, WorkerResources, close_and_wait};
+
+pub use dump::{Dump, DumpStart};
+pub use identity::{Identity, Replication};
+
+/// The most bytes of a response.
+const MAX_ANSWER: usize = 1 << 20;
+
+/// A server to probe.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct ProbedServer {
+    /// The server's protocol.
+    pub protocol: Protocol,
+    /// The server's address.
+    pub address: ServerAddress,
+    /// The TLS settings for connections to the server.
+    pub tls: ServerTls,
+}
+
+impl ProbedServer {
+    /// The address and TLS settings of a configured server.
+    pub fn of(protocol: Protocol, server: &Server) -> Self {
+        Self {
+            protocol,
+            address: server.address.clone(),
+            tls: server.tls.clone(),
+        }
+    }
+}
+
+/// The result of a statement, with values in the server's text format.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct QueryRows {
+    /// The column names.
+    pub columns: Vec<String>,
+    /// The rows, each with one value per column; `None` is NULL.
+    pub rows: Vec<Vec<Option<String>>>,
+}
+
+/// The thread on which probes run. Dropping the prober ends its tasks and waits for the thread.
+pub struct Prober {
+    /// `None` stops the thread.
+    tasks: mpsc::UnboundedSender<Option<TaskStart>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+type TaskStart = Box<dyn FnOnce(ProbeConnector) + Send>;
+
+/// Opens connections for a task of the [`Prober`].
+pub struct ProbeConnector {
+    dialer: Arc<Dialer>,
+    chunks: ChunkPool,
+    /// A lookup of [`Self::refresh_name`] is under way.
+    is_looking_up: Rc<Cell<bool>>,
+}
+
+/// A logged-in connection outside the pools. Dropping it closes the connection.
+pub struct ProbeConnection {
+    protocol: Protocol,
+    /// Taken while a statement runs, so that abandoning the response closes the connection.
+    link: Option<Link>,
+    id: u32,
+    is_mariadb: bool,
+    /// `None` if the server is not configured by host name.
+    address: Option<(IpAddr, AddressWatch)>,
+    /// The databases whose PAUSE waits for the end of this connection.
+    pub uses: Vec<DatabaseUse>,
+}
+
+impl Prober {
+    /// Starts a thread called `name`. Fails outside a tokio runtime.
+    pub fn start(name: &str, dialer: Arc<Dialer>) -> io::Result<Self> {
+        let timers = Handle::try_current().map_err(io::Error::other)?;
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "holds tasks until they start: one for each configured server"
+        )]
+        let (tasks, mut waiting) = mpsc::unbounded_channel::<Option<TaskStart>>();
+        // Probes run one at a time, so io_uring would have nothing to batch.
+        let thread =
+            driver::start_thread(name.into(), driver::DriverKind::Epoll, async move || {
+                let (_timers, chunks) = (timers.enter(), ChunkPool::new());
+                while let Some(Some(start)) = waiting.recv().await {
+                    start(ProbeConnector {
+                        dialer: Arc::clone(&dialer),
+                        chunks: chunks.clone(),
+                        is_looking_up: Rc::default(),
+                    });
+                }
+            })?;
+        Ok(Self {
+            tasks,
+            thread: Some(thread),
+        })
+    }
+
+    /// Runs a task on the prober's thread. The task may use the timers of the tokio runtime in
+    /// which the prober was started.
+    pub fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        task: impl FnOnce(ProbeConnector) -> F + Send + 'static,
+    ) {
+        // The thread runs for as long as `self` exists.
+        let _ = self.tasks.send(Some(Box::new(move |connector| {
+            driver::spawn(task(connector))
+        })));
+    }
+}
+
+impl Drop for Prober {
+    /// Waits for the thread, because a task that outlived the runtime would panic at its next
+    /// timer.
+    fn drop(&mut self) {
+        let _ = self.tasks.send(None);
+        drop(self.thread.take().map(JoinHandle::join));
+    }
+}
+
+impl ProbeConnector {
+    /// A connector for a task on a worker's thread.
+    pub fn of_worker(worker: &WorkerResources) -> Self {
+        Self {
+            dialer: Arc::clone(&worker.dialer),
+            chunks: worker.chunks().clone(),
+            is_looking_up: Rc::default(),
+        }
+    }
+
+    /// Opens a connection and logs in.
+    ///
+    /// # Errors
+    /// As for pooled connections. [`ConnectError::Server`], `UnknownServer` and `Unusable` mean
+    /// that the server responded.
+    pub async fn connect(
+        &self,
+        server: &ProbedServer,
+        account: &ProbeAccount,
+    ) -> Result<ProbeConnection, ConnectError> {
+        self.connect_with(server, account, None).await
+    }
+
+    /// Like [`Self::connect`], but a MySQL login uses `proved`, the credential from a client's
+    /// login, instead of the account's password.
+    pub async fn connect_with(
+        &self,
+        server: &ProbedServer,
+        account: &ProbeAccount,
+        proved: Option<&ServerLogin>,
+    ) -> Result<ProbeConnection, ConnectError> {
+        let target = LoginTarget {
+            address: &server.address,
+            tls: &server.tls,
+            dialer: &self.dialer,
+            chunks: &self.chunks,
+        };
+        let (link, id, is_mariadb) = match server.protocol {
+            Protocol::Mysql => mysql::log_in(target, account, proved).await.map(|login| {
+                (
+                    login.link,
+                    login.thread_id,
+                    login.product == Product::Mariadb,
+                )
+            })?,
+            Protocol::Pgsql => pgsql::log_in(target, account)
+                .await
+                .map(|login| (login.link, login.key.map_or(0, |key| key.pid), false))?,
+        };
+        let watch = self.dialer.names[server.protocol.index()].watch(&server.address, &link);
+        Ok(ProbeConnection {
+            address: link.peer_addr().ip().zip(watch),
+            protocol: server.protocol,
+            link: Some(link),
+            uses: Vec::new(),
+            id,
+            is_mariadb,
+        })
+    }
+
+    /// Resolves a server's host name again if that is due, or once a second if `urgent`. The lookup
+    /// runs in the background, so that a slow resolver does not make the server look unresponsive.
+    pub fn refresh_name(&self, protocol: Protocol, server: &ServerAddress, urgent: bool) {
+        if self.is_looking_up.replace(true) {
+            return;
+        }
+        let (dialer, server) = (Arc::clone(&self.dialer), server.clone());
+        let is_looking_up = Rc::clone(&self.is_looking_up);
+        driver::spawn(async move {
+            dialer.names[protocol.index()]
+                .refresh(&server, urgent)
+                .await;
+            is_looking_up.set(false);
+        });
+    }
+}
+
+impl ProbeConnection {
+    /// The server's id for the connection: MySQL's connection id or PostgreSQL's process id.
+    #[must_use]
+    pub fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// The address that the server's host name resolved to; `None` if the server has no host name.
+    #[must_use]
+    pub fn address(&self) -> Option<IpAddr> {
+        self.address.as_ref().map(|(address, _)| *address)
+    }
+
+    /// Whether the host name no longer resolves to [`Self::address`].
+    #[must_use]
+    pub fn has_left(&self) -> bool {
+        let address = self.address.as_ref();
+        address.is_some_and(|(_, watch)| watch.has_left())
+    }
+
+    /// Whether the server introduced itself as MariaDB.
+    #[must_use]
+    pub fn is_mariadb(&self) -> bool {
+        self.is_mariadb
+    }
+
+    /// Measures a round trip: `COM_PING`, or PostgreSQL's empty query.
+    ///
+    /// # Errors
+    /// As for [`Self::query`].
+    pub async fn ping(&mut self) -> Result<Duration, ConnectError> {
+        let started = Instant::now();
+        self.query("").await.map(|_| started.elapsed())
+    }
+
+    /// Runs one statement.
+    ///
+    /// # Errors
+    /// After [`ConnectError::Server`] the connection stays usable, unless the server closes it. Any
+    /// other error closes the connection.
+    pub async fn query(&mut self, sql: &str) -> Result<QueryRows, ConnectError> {
+        self.query_up_to(sql, MAX_ANSWER).await
+    }
+
+    /// Runs a PostgreSQL statement with `value` as its `$1`, and returns its first two rows.
+    pub async fn query_for(&mut self, sql: &str, value: &str) -> Result<QueryRows, ConnectError> {
+        let mut link = self.take_link()?;
+        let rows = pgsql::query_for(&mut link, sql, value, MAX_ANSWER).await;
+        self.keep_if_usable(link, &rows);
+        rows
+    }
+
+    /// Like [`Self::query`], for a response of at most `limit` bytes.
+    pub(crate) async fn query_up_to(
+        &mut self,
+        sql: &str,
+        limit: usize,
+    ) -> Result<QueryRows, ConnectError> {
+        let mut link = self.take_link()?;
+        let rows = match self.protocol {
+            Protocol::Mysql => mysql::query(&mut link, sql, limit).await,
+            Protocol::Pgsql => pgsql::query(&mut link, sql, limit).await,
+        };
+        self.keep_if_usable(link, &rows);
+        rows
+    }
+
+    fn take_link(&mut self) -> Result<Link, ConnectError> {
+        let ended = || ConnectError::Protocol("the connection has ended".into());
+        self.link.take().ok_or_else(ended)
+    }
+
+    /// Keeps the connection open after a result or an error of the server's own.
+    fn keep_if_usable(&mut self, link: Link, rows: &Result<QueryRows, ConnectError>) {
+        self.link = matches!(rows, Ok(_) | Err(ConnectError::Server { .. })).then_some(link);
+    }
+}
+
+impl Drop for ProbeConnection {
+    /// Says goodbye, because servers count and log connections that end without it.
+    fn drop(&mut self) {
+        let Some(mut link) = self.link.take() else {
+            return;
+        };
+        link.send_bytes(match self.protocol {
+            Protocol::Mysql => Mysql::goodbye(),
+            Protocol::Pgsql => Pgsql::goodbye(),
+        });
+        if self.protocol == Protocol::Pgsql && !self.uses.is_empty() {
+            close_and_wait(
+                (link, std::mem::take(&mut self.uses)),
+                |(link, _)| link,
+                || false,
+            );
+        }
+    }
+}
+
+impl fmt::Debug for Prober {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Prober").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for ProbeConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProbeConnection")
+            .field("is_open", &self.link.is_some())
+            .finish_non_exhaustive()
+    }
+}

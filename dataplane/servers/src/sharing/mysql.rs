@@ -1,0 +1,243 @@
+//! Reads the stored code of MySQL and MariaDB.
+//!
+//! `information_schema` silently omits the objects that an account has no privileges for. So the
+//! results of the monitor and of a client are merged, and a schema is verified only if one of the
+//! two accounts may see its triggers.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Instant;
+
+use quorumsql_config::Protocol;
+use quorumsql_wire::sql::{Code, is_mysql_builtin, read_mysql_code};
+
+use super::accounts::{AccountKind, Accounts, Failure, Rows};
+use super::catalog::{Catalog, Object, Runs, Schema, routine_key};
+use super::grants::Grants;
+use super::reader::{PollState, ReadResult, judge_off_worker};
+
+const NOT_SYSTEM: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
+
+/// The catalog queries. Each row has: kind, schema, name, definition, `sql_mode`.
+fn queries() -> [String; 6] {
+    [
+        format!(
+            "SELECT 'schema', SCHEMA_NAME, '', '', '' FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_SYSTEM}"
+        ),
+        format!(
+            "SELECT 'trigger', TRIGGER_SCHEMA, TRIGGER_NAME, ACTION_STATEMENT, SQL_MODE FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA {NOT_SYSTEM}"
+        ),
+        format!(
+            "SELECT 'view', TABLE_SCHEMA, TABLE_NAME, VIEW_DEFINITION, '' FROM information_schema.VIEWS WHERE TABLE_SCHEMA {NOT_SYSTEM}"
+        ),
+        format!(
+            "SELECT LOWER(ROUTINE_TYPE), ROUTINE_SCHEMA, ROUTINE_NAME, IF(ROUTINE_BODY = 'SQL', ROUTINE_DEFINITION, NULL), SQL_MODE \
+             FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA {NOT_SYSTEM}"
+        ),
+        format!(
+            "SELECT CONCAT('parameter of ', LOWER(ROUTINE_TYPE)), SPECIFIC_SCHEMA, SPECIFIC_NAME, PARAMETER_NAME, '' \
+             FROM information_schema.PARAMETERS WHERE SPECIFIC_SCHEMA {NOT_SYSTEM}"
+        ),
+        // MySQL allows no session state in a default, and skips the comment.
+        format!(
+            "SELECT 'default of', TABLE_SCHEMA, CONCAT(TABLE_NAME, '.', COLUMN_NAME), COLUMN_DEFAULT, '' FROM information_schema.COLUMNS \
+             WHERE (0 /*M! OR 1 */) AND TABLE_SCHEMA {NOT_SYSTEM} AND COLUMN_DEFAULT REGEXP '@|(nextval|lastval|setval|connection_id|last_insert_id)[(]'"
+        ),
+    ]
+}
+
+/// The privileges of one account, and the catalog rows that it sees.
+#[derive(Hash)]
+struct AccountView {
+    user: String,
+    grants: Vec<String>,
+    rows: Rows,
+}
+
+impl AccountView {
+    fn grants(&self) -> Grants {
+        Grants::parse(self.grants.iter().map(String::as_str))
+    }
+
+    /// Whether the account sees all objects.
+    fn is_complete(&self) -> bool {
+        let grants = self.grants();
+        ["TRIGGER", "SELECT", "SHOW VIEW"]
+            .iter()
+            .all(|privilege| grants.allow(privilege, None))
+    }
+}
+
+/// Reads the whole catalog if it may have changed, or if a statement has requested that
+/// (`is_asked`).
+pub(super) async fn read(
+    accounts: &mut Accounts<'_>,
+    poll_state: &mut PollState,
+    is_asked: bool,
+) -> Result<ReadResult, Failure> {
+    poll_state.changes.poll(accounts).await?;
+    if is_asked {
+        poll_state.changes.require_read();
+    }
+    if !poll_state.changes.is_due() {
+        return Ok(ReadResult::default());
+    }
+    let mut views = Vec::new();
+    for who in [AccountKind::Monitor, AccountKind::Client] {
+        match read_as(accounts, who).await {
+            // Ignore a client's refusal only before the first catalog. Later, that would drop the
+            // objects that only the client's account sees.
+            Err(Failure::Refused(_))
+                if who == AccountKind::Monitor || !views.is_empty() && !accounts.has_catalog() => {}
+            view => views.push((who, view?)),
+        }
+        if views
+            .iter()
+            .any(|(who, view)| *who == AccountKind::Monitor && view.is_complete())
+        {
+            break;
+        }
+    }
+    // The monitor's connection is enough to detect changes.
+    if views[0].0 == AccountKind::Monitor {
+        accounts.close(AccountKind::Client);
+    }
+    let mut hasher = DefaultHasher::new();
+    views.iter().for_each(|(_, view)| view.hash(&mut hasher));
+    let mut answer = ReadResult::default();
+    if hasher.finish() != poll_state.hash {
+        answer.catalog = Some(judge_off_worker(accounts.catalogs, move || catalog(&views)).await?);
+    }
+    poll_state.hash = hasher.finish();
+    poll_state.changes.note_read(Instant::now());
+    Ok(answer)
+}
+
+async fn read_as(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<AccountView, Failure> {
+    let grants = accounts.grants(who).await?;
+    let mut rows = Vec::new();
+    for sql in queries() {
+        rows.append(&mut accounts.query(who, &sql).await?);
+    }
+    Ok(AccountView {
+        user: accounts.user(who).into(),
+        grants,
+        rows,
+    })
+}
+
+/// An object's definition, as the server returns it.
+#[derive(Default)]
+struct Definition<'r> {
+    /// Empty if no account may see the definition.
+    text: &'r str,
+    sql_mode: &'r str,
+    parameters: Vec<&'r str>,
+}
+
+/// Definitions by kind, schema and name.
+type Definitions<'r> = HashMap<(&'r str, &'r str, &'r str), Definition<'r>>;
+
+fn definitions<'r>(views: &'r [(AccountKind, AccountView)]) -> Definitions<'r> {
+    let mut all = Definitions::new();
+    for row in views.iter().flat_map(|(_, view)| &view.rows) {
+        let [kind, schema, name, text, sql_mode] = &row[..] else {
+            continue;
+        };
+        let routine = kind.strip_prefix("parameter of ");
+        let known = all
+            .entry((routine.unwrap_or(kind), schema, name))
+            .or_default();
+        if routine.is_some() {
+            known.parameters.push(text);
+        } else if !text.is_empty() {
+            (known.text, known.sql_mode) = (text, sql_mode);
+        }
+    }
+    all
+}
+
+fn catalog(views: &[(AccountKind, AccountView)]) -> Catalog {
+    let grants: Vec<_> = views.iter().map(|(_, view)| view.grants()).collect();
+    let allow = |privilege: &str, schema: Option<&str>| {
+        grants.iter().any(|grants| grants.allow(privilege, schema))
+    };
+    let (mut schemas, mut objects) = (BTreeMap::<Box<str>, Schema>::new(), Vec::new());
+    for ((kind, name, own), definition) in definitions(views) {
+        let schema = schemas.entry(name.to_lowercase().into()).or_default();
+        name.clone_into(&mut schema.name);
+        let is_hidden = matches!(kind, "trigger" | "view") && definition.text.is_empty();
+        if is_hidden || kind == "schema" && !allow("TRIGGER", Some(name)) {
+            schema.problem = Some(format!(
+                "no account sees its triggers and views: GRANT TRIGGER, SHOW VIEW, SELECT ON `{}`.* TO {}",
+                name.replace('`', "``"),
+                views[0].1.user
+            ));
+        } else if kind != "schema" {
+            objects.push(object((kind, name, own), &definition));
+        }
+    }
+    // Stored code can call routines that the client may not call, and therefore cannot see.
+    let known: HashSet<_> = objects
+        .iter()
+        .filter_map(|object| object.key.clone())
+        .collect();
+    let sees_routines = |key: &str| {
+        let schema = key
+            .split_once('.')
+            .and_then(|(schema, _)| schemas.get(schema));
+        schema.is_some_and(|schema| allow("EXECUTE", Some(&schema.name)) || allow("SELECT", None))
+    };
+    for Object { code, .. } in &mut objects {
+        if code
+            .calls
+            .iter()
+            .any(|key| !known.contains(key) && !sees_routines(key))
+        {
+            code.keep("calls a routine that no account sees");
+        }
+    }
+    let mut catalog = Catalog::new(Protocol::Mysql, &objects, schemas);
+    catalog.is_for_everybody = views[0].0 == AccountKind::Monitor && views[0].1.is_complete();
+    catalog.account = views
+        .iter()
+        .map(|(_, view)| &*view.user)
+        .collect::<Vec<_>>()
+        .join(", ");
+    catalog
+}
+
+fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>) -> Object {
+    let mut code = if definition.text.is_empty() {
+        Code {
+            keeps: Some("has a body that no account sees, or that is not SQL"),
+            writes: true,
+            ..Code::default()
+        }
+    } else {
+        read_mysql_code(
+            definition.text.as_bytes(),
+            definition.sql_mode,
+            &definition.parameters,
+        )
+    };
+    for call in &mut code.calls {
+        *call = routine_key(Protocol::Mysql, schema, call);
+    }
+    let is_routine = matches!(kind, "function" | "procedure");
+    Object {
+        schema: schema.to_lowercase().into(),
+        label: format!("{kind} {schema}.{name}"),
+        key: is_routine.then(|| format!("{schema}.{name}").to_lowercase().into()),
+        runs: match kind {
+            "trigger" | "default of" => Some(Runs::OnWrite),
+            "view" => Some(Runs::Always),
+            // The name is built into the other product (MySQL or MariaDB), so the lexer reports no
+            // call.
+            "function" if is_mysql_builtin(name) => Some(Runs::Always),
+            _ => None,
+        },
+        is_immutable: false,
+        code,
+    }
+}

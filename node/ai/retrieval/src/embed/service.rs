@@ -1,0 +1,250 @@
+//! The client of one OpenAI-compatible service: rate limits, retries, and finding the text for
+//! which a request fails.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Client, Response, Url};
+use serde_json::json;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::answer::{self, Fault};
+use super::{Call, EmbedError, PROBE, Vectors, back_off, client};
+use crate::config::Endpoint;
+
+/// How often a request is sent at most.
+const MAX_TRIES: u32 = 6;
+/// How often a text must fail alone, for an unclear reason, before it counts as refused.
+const FAILURES_ALONE: u32 = 3;
+/// The longest probe: about as long as a default chunk.
+const MAX_PROBE_WORDS: usize = 1000;
+/// The largest error answer.
+const MAX_ERROR_BYTES: usize = 1 << 20;
+
+/// The purpose of a request. Each purpose has its own `max_inflight` slots, so that no query waits
+/// for ingest.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Query,
+    Ingest,
+}
+
+pub(super) struct Service {
+    endpoint: Endpoint,
+    url: Url,
+    key: Option<String>,
+    client: Client,
+    in_flight: [Semaphore; 2],
+    pace: Mutex<Pace>,
+}
+
+struct Pace {
+    /// When `max_rps` allows the next request.
+    next_turn: Instant,
+    /// The end of the pause that the service has asked for.
+    held_until: Instant,
+}
+
+impl Service {
+    pub(super) fn new(endpoint: &Endpoint, base_url: &str) -> Result<Self, String> {
+        let url = client::address(base_url)?;
+        let now = Instant::now();
+        Ok(Self {
+            key: endpoint.api_key.clone()?.map(|secret| secret.0),
+            client: client::build(endpoint, &url)?,
+            in_flight: [(); 2].map(|()| Semaphore::new(endpoint.max_inflight.max(1))),
+            pace: Mutex::new(Pace {
+                next_turn: now,
+                held_until: now,
+            }),
+            endpoint: endpoint.clone(),
+            url,
+        })
+    }
+
+    pub(super) fn is_for(&self, endpoint: &Endpoint) -> bool {
+        self.endpoint == *endpoint
+    }
+
+    /// Embeds `texts`. A failed request is halved until each text at fault is alone. A text counts
+    /// as refused only if the service embeds a harmless text both before and after that search.
+    pub(super) async fn embed(
+        &self,
+        call: Call<'_>,
+        texts: &[String],
+        purpose: Purpose,
+    ) -> Result<Vectors, EmbedError> {
+        let mut vectors = vec![None; texts.len()];
+        // OpenAI refuses a whole request for an empty text.
+        let filled = (0..texts.len()).filter(|at| !texts[*at].trim().is_empty());
+        let mut requests: Vec<(Vec<usize>, u32)> = vec![(filled.collect(), 1)];
+        let mut is_probed = false;
+        while let Some((mut places, tries)) =
+            requests.pop().filter(|(places, _)| !places.is_empty())
+        {
+            let inputs: Vec<&str> = places.iter().map(|at| texts[*at].as_str()).collect();
+            let fault = match self
+                .send_with_retries(call, &inputs, purpose, Fault::is_outage)
+                .await
+            {
+                Ok(found) => {
+                    for (at, vector) in places.into_iter().zip(found) {
+                        vectors[at] = Some(vector);
+                    }
+                    continue;
+                }
+                Err(fault) if purpose == Purpose::Ingest && fault.may_be_caused_by_text() => fault,
+                Err(fault) => return Err(error(call, fault)),
+            };
+            let is_certain = !fault.is_retryable() || tries == FAILURES_ALONE;
+            let is_blamed = places.len() == 1 && is_certain;
+            if is_blamed || !is_probed {
+                self.probe(call, &fault, inputs[0]).await?;
+                is_probed = true;
+            }
+            if is_blamed {
+                let endpoint = &self.endpoint.id;
+                tracing::warn!(endpoint, "a text is set aside: {}", fault.cause());
+                continue;
+            }
+            call.counters
+                .retries
+                .fetch_add(fault.is_retryable().into(), Ordering::Relaxed);
+            if places.len() == 1 {
+                requests.push((places, tries + 1));
+            } else {
+                requests.push((places.split_off(places.len() / 2), 1));
+                requests.push((places, 1));
+            }
+        }
+        Ok(vectors)
+    }
+
+    /// Checks that the service embeds a harmless text, after it has failed for `suspect`.
+    async fn probe(&self, call: Call<'_>, fault: &Fault, suspect: &str) -> Result<(), EmbedError> {
+        // An overloaded service still answers a short text in time.
+        let words = match fault {
+            Fault::Timeout(_) => (suspect.len() / PROBE.len()).clamp(1, MAX_PROBE_WORDS),
+            _ => 1,
+        };
+        let text = vec![PROBE; words].join(" ");
+        let outcome = self
+            .send_with_retries(call, &[&text], Purpose::Ingest, Fault::is_retryable)
+            .await;
+        outcome.map(drop).map_err(|fault| error(call, fault))
+    }
+
+    /// Sends a request, and repeats it while `is_repeated` accepts its fault and `call.patience`
+    /// lasts.
+    async fn send_with_retries(
+        &self,
+        call: Call<'_>,
+        inputs: &[&str],
+        purpose: Purpose,
+        is_repeated: fn(&Fault) -> bool,
+    ) -> Result<Vec<Vec<f32>>, Fault> {
+        // A short pause that the service has asked for is waited out; a long one fails the request.
+        if self.held_for() > call.patience.max(Duration::from_secs(1)) {
+            return Err(Fault::Transient("it has asked for a pause".into()));
+        }
+        let (mut patience, mut tries) = (call.patience, 1);
+        loop {
+            sleep(self.held_for()).await;
+            let outcome = self.send(call, inputs, purpose).await;
+            let pause = back_off(tries).max(self.held_for());
+            let is_retryable = outcome.as_ref().is_err_and(is_repeated);
+            if !is_retryable || tries == MAX_TRIES || pause > patience {
+                return outcome;
+            }
+            sleep(pause).await;
+            patience -= pause;
+            tries += 1;
+            call.counters.retries.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn held_for(&self) -> Duration {
+        self.pace.lock().held_until - Instant::now()
+    }
+
+    /// Reserves the next moment at which `max_rps` allows a request. Fails if that moment is more
+    /// than `limit` ahead, because the caller would have gone by then.
+    fn take_turn(&self, limit: Duration) -> Result<Instant, Fault> {
+        let (mut pace, now) = (self.pace.lock(), Instant::now());
+        let turn = pace.next_turn.max(now);
+        if turn - now > limit {
+            return Err(Fault::Transient("max_rps is reached".into()));
+        }
+        let interval = Duration::from_secs(1).checked_div(self.endpoint.max_rps);
+        pace.next_turn = turn + interval.unwrap_or_default();
+        Ok(turn)
+    }
+
+    async fn send(
+        &self,
+        call: Call<'_>,
+        inputs: &[&str],
+        purpose: Purpose,
+    ) -> Result<Vec<Vec<f32>>, Fault> {
+        let mut body =
+            json!({"model": call.model.name, "input": inputs, "encoding_format": "float"});
+        if call.model.requests_dimension() {
+            body["dimensions"] = call.model.dim.into();
+        }
+        let request = self.client.post(self.url.clone()).timeout(call.timeout);
+        let request = request.header(CONTENT_TYPE, "application/json");
+        let _slot = self.in_flight[purpose as usize].acquire().await;
+        sleep_until(self.take_turn(call.timeout)?).await;
+        call.counters.calls.fetch_add(1, Ordering::Relaxed);
+        let response = request.body(body.to_string()).send().await;
+        let response = response.map_err(|error| lost(call, &error))?;
+        if let Some(pause) = answer::hold(response.headers()) {
+            let mut pace = self.pace.lock();
+            pace.held_until = pace.held_until.max(Instant::now() + pause);
+        }
+        let status = response.status();
+        if !status.is_success() {
+            let body = read(call, response, MAX_ERROR_BYTES).await;
+            let key = self.key.as_deref();
+            return Err(answer::fault(status, &body.unwrap_or_default(), key));
+        }
+        let body = read(call, response, answer::MAX_BYTES).await?;
+        answer::vectors(&body, inputs.len())
+    }
+}
+
+fn error(call: Call<'_>, fault: Fault) -> EmbedError {
+    match fault.is_retryable() {
+        true => call.unavailable(fault.cause()),
+        false => call.unusable(fault.cause()),
+    }
+}
+
+async fn read(call: Call<'_>, mut response: Response, limit: usize) -> Result<Vec<u8>, Fault> {
+    let mut body = Vec::new();
+    while let Some(part) = response.chunk().await.map_err(|it| lost(call, &it))? {
+        if body.len() + part.len() > limit {
+            let megabytes = limit >> 20;
+            return Err(Fault::Permanent(format!(
+                "its answer is above {megabytes} MiB"
+            )));
+        }
+        body.extend(&part);
+    }
+    Ok(body)
+}
+
+fn lost(call: Call<'_>, error: &reqwest::Error) -> Fault {
+    let cause = client::root_cause(error);
+    match (error.is_connect(), &call.endpoint.proxy) {
+        (true, Ok(Some(_))) => Fault::Transient(format!("through http_proxy: {cause}")),
+        (true, _) => Fault::Transient(cause),
+        _ if error.is_timeout() => {
+            Fault::Timeout(format!("no answer within {} ms", call.timeout.as_millis()))
+        }
+        _ => Fault::Unclear(cause),
+    }
+}

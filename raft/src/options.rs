@@ -1,0 +1,78 @@
+//! The settings with which consensus starts.
+
+use std::{io, net::TcpListener, path::PathBuf, time::Duration};
+
+use crate::{error::StartError, network::seeds::Seeds};
+
+/// The storage engine of the Raft log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum LogStoreKind {
+    /// A sled database, with the added syncs that make it durable.
+    #[default]
+    Sled,
+    /// One SQLite file.
+    Sqlite,
+}
+
+/// Raft's timings. They must be the same on all members.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Timings {
+    /// The interval of the leader's heartbeats, and the time that their answers may take. openraft
+    /// wakes five times in each interval.
+    pub heartbeat: Duration,
+    /// The shortest election timeout. The timeout starts when the leader lease has ended.
+    pub election_min: Duration,
+    /// Longest election timeout; also the leader lease.
+    pub election_max: Duration,
+    /// The longest time that one flush of the log may take. A slower flush stops this node's
+    /// consensus.
+    pub storage_timeout: Duration,
+}
+
+impl Default for Timings {
+    fn default() -> Self {
+        Self {
+            heartbeat: Duration::from_millis(200),
+            election_min: Duration::from_millis(300),
+            election_max: Duration::from_millis(600),
+            storage_timeout: Duration::from_secs(5),
+        }
+    }
+}
+
+/// The settings from the bootstrap file that consensus needs.
+#[derive(Clone, Debug)]
+pub struct RaftOptions {
+    /// The node's data directory.
+    pub data_dir: PathBuf,
+    /// The node's name.
+    pub name: String,
+    /// The storage engine of the log.
+    pub log_store: LogStoreKind,
+    /// Heartbeat, election and storage timeouts.
+    pub timings: Timings,
+    /// The address on which peers are accepted, e.g. `127.0.0.1:6035`.
+    pub peer_listen: String,
+    /// The address at which peers reach this node, e.g. `10.0.0.7:6035`.
+    pub advertise: String,
+    /// The build's version, as reported to other members.
+    pub build: String,
+    /// If set, the peer port invites empty nodes that have the seeds' secret.
+    pub seeds: Option<Seeds>,
+}
+
+impl RaftOptions {
+    /// Binds the peer port, to ensure that the node is not running and cannot start while its files
+    /// are changed.
+    pub(crate) fn reserve_peer_port(&self) -> Result<Option<TcpListener>, StartError> {
+        match TcpListener::bind(&self.peer_listen) {
+            Err(e) if e.kind() == io::ErrorKind::AddrInUse => Err(StartError::Options(format!(
+                "the node is running ({} is in use): stop it first",
+                self.peer_listen
+            ))),
+            // Other errors are ignored: the data directory may have been moved to a machine without
+            // this address.
+            bound => Ok(bound.ok()),
+        }
+    }
+}
