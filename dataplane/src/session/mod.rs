@@ -1,6 +1,10 @@
-//! One client's logical state: variables, transaction, prepared statements, pins. No sockets here.
+//! A client's state and the decisions about it, without sockets.
+//!
+//! [`parts`] has the features that both protocols share. [`mysql`] has a MySQL session's variables
+//! and prepared statements.
 
 mod default_hostgroup;
 pub(crate) mod mysql;
+pub(crate) mod parts;
 
 pub(crate) use default_hostgroup::DefaultHostgroup;

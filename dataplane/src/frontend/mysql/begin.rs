@@ -1,4 +1,4 @@
-//! How a transaction begins: by a [deferred BEGIN](crate::frontend::begin), or by a read with
+//! How a transaction begins: by a [deferred BEGIN](crate::session::parts::DeferredBegin), or by a read with
 //! autocommit off.
 
 use std::rc::Rc;
@@ -9,16 +9,32 @@ use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::route::{Affinity, RouteInput};
 use quorumsql_policy::pipeline::scan::scan;
 use quorumsql_policy::pipeline::{Context as _, Run, rules};
-use quorumsql_policy::workload::Ticket;
 use quorumsql_servers::pins::mysql::{Failed, StatementTraits};
 use quorumsql_wire::sql::{ACCESS_MODE, Dialect, MysqlCommand, StatementClass, Transaction};
 
 use super::MysqlSession;
-use super::run::PendingCommand;
-use crate::frontend::begin::DeferredBegin;
+use super::request::Request;
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::{DeferredBegin, Route};
 use crate::worker::Preview;
 
 const START_READ_ONLY: &[u8] = b"START TRANSACTION READ ONLY";
+
+impl SessionState {
+    /// Whether a statement that is meant for an open transaction would begin one: `COMMIT AND CHAIN`,
+    /// or a savepoint with autocommit off. Writes may follow, so it is routed as a BEGIN.
+    #[inline]
+    pub(super) fn may_begin_implicitly(&self, facts: &KnownStatement) -> bool {
+        let may_begin = match facts.class {
+            StatementClass::Transaction(Transaction::Savepoint) => !self.settings.autocommit,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback) => {
+                facts.command.as_deref() != Some(&MysqlCommand::EndTransaction)
+            }
+            _ => false,
+        };
+        may_begin && !self.is_in_transaction()
+    }
+}
 
 impl MysqlSession {
     /// Keeps a BEGIN for the first statement; `false` = a server must answer it.
@@ -29,10 +45,11 @@ impl MysqlSession {
         text: (&[u8], &Rc<KnownStatement>),
         run: &mut Run,
     ) -> bool {
-        let ties = &self.state.affinity;
+        let affinity = &self.state.affinity;
         // A BEGIN also commits, and unlocks tables.
-        let ends_something = self.state.is_in_transaction() || ties.needs_commit || ties.tables;
-        let leaves_held = ties.hard() && !run.destination.on_held;
+        let ends_something =
+            self.state.is_in_transaction() || affinity.needs_commit || affinity.tables;
+        let leaves_held = affinity.hard() && !run.destination.on_held;
         if ends_something || leaves_held || self.default_hostgroup.is_fixed() {
             return false;
         }
@@ -40,49 +57,38 @@ impl MysqlSession {
         self.state.begin.is_some()
     }
 
-    /// Makes `unit` the first command of a deferred transaction, if there is one. Returns the
-    /// delay of the BEGIN.
+    /// Makes `request` the first of a deferred transaction, if there is one.
     #[inline]
-    pub(super) fn follow_begin(&self, unit: &mut PendingCommand) -> u32 {
+    pub(super) fn follow_begin(&self, request: &mut Request) {
         let Some(begin) = &self.state.begin else {
-            return 0;
+            return;
         };
-        (unit.hostgroup, unit.read) = (begin.hostgroup, begin.read);
-        unit.on_held = self.held.as_ref().is_some_and(|held| {
-            self.state.affinity.hard() || begin.on_held && held.is_current() && !held.is_retired()
+        request.on_held = self.held.as_ref().is_some_and(|held| {
+            self.state.affinity.hard()
+                || begin.is_on_held() && held.is_current() && !held.is_retired()
         });
-        let (own, runs) = (unit.ticket.take(), unit.command.runs());
-        let of_begin = (begin.ticket.as_deref()).filter(|_| !unit.traits.ends_transaction());
-        unit.ticket = Ticket::of_first_statement(of_begin, own, runs);
-        begin.delay
+        let (runs, only_ends) = (request.command.runs(), request.traits.ends_transaction());
+        let Request {
+            route,
+            attempts,
+            admission,
+            ..
+        } = request;
+        begin.lead(route, attempts, admission, runs, only_ends);
     }
 
     /// The connection of the first command has run the deferred BEGIN, if there is one.
-    pub(super) fn on_begun(&mut self, unit: &mut PendingCommand) {
+    pub(super) fn on_begun(&mut self, request: &mut Request) {
         let Some(begin) = self.state.begin.take() else {
             return;
         };
-        let sent = StatementTraits::new(&begin.facts, begin.multiplex);
-        let ties = &mut self.state.affinity;
-        ties.in_transaction(true);
-        ties.after(sent, Failed::No, self.state.settings.autocommit);
-        ties.writes = !sent.class.is_plain_read();
-        unit.read = Default::default();
+        let sent = StatementTraits::new(begin.facts(), begin.multiplex());
+        let affinity = &mut self.state.affinity;
+        affinity.in_transaction(true);
+        affinity.after(sent, Failed::No, self.state.settings.autocommit);
+        affinity.writes = !sent.class.is_plain_read();
+        request.route = Route::to(request.route.hostgroup());
         self.session.transaction_began.set(self.ctx.ticker().now());
-    }
-
-    /// Whether a statement that is meant for an open transaction would begin one: `COMMIT AND CHAIN`,
-    /// or a savepoint with autocommit off. Writes may follow, so it is routed as a BEGIN.
-    #[inline]
-    pub(super) fn may_begin_implicitly(&self, facts: &KnownStatement) -> bool {
-        let may_begin = match facts.class {
-            StatementClass::Transaction(Transaction::Savepoint) => !self.state.settings.autocommit,
-            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback) => {
-                facts.command.as_deref() != Some(&MysqlCommand::EndTransaction)
-            }
-            _ => false,
-        };
-        may_begin && !self.state.is_in_transaction()
     }
 
     /// Routes the read that opens a transaction of a read-only session as
@@ -106,7 +112,7 @@ impl MysqlSession {
             Protocol::Mysql,
             side,
             START_READ_ONLY,
-            |options| self.text_mode(START_READ_ONLY, options),
+            |options| self.state.text_mode(START_READ_ONLY, options),
         );
         let start = rules::input(&self.state.origin, START_READ_ONLY, &facts);
         let rule = context.evaluate(Protocol::Mysql, side, &start, &facts);

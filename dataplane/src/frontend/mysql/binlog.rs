@@ -8,15 +8,14 @@ use quorumsql_servers::backend::mysql::align::AlignError;
 use quorumsql_servers::backend::mysql::{Mysql, ServerLogin};
 use quorumsql_servers::pool::{AcquireError, ConnectionRequest, DEDICATED, PooledConnection};
 use quorumsql_wire::mysql::binlog::{Dump, REGISTER_REPLICA};
-use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::packet::HEADER_LEN;
 use quorumsql_wire::mysql::scanner::ResponseKind;
-use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter};
+use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter, error_code};
 
 use super::MysqlSession;
 use super::fast_forward::code_of;
 use super::lost::LOST;
-use super::packet::Request;
+use super::packet::CommandPacket;
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
 use crate::frontend::tunnel::{self, Client, Passed, Stream};
@@ -28,7 +27,7 @@ const REPLICA: &str = "registered replica";
 impl MysqlSession {
     /// COM_REGISTER_SLAVE, COM_BINLOG_DUMP and COM_BINLOG_DUMP_GTID. A reader says what it wants in
     /// user variables, so they go to the connection that it is pinned to, if it has one.
-    pub(super) async fn replicate(&mut self, request: Request) -> Next {
+    pub(super) async fn replicate(&mut self, request: CommandPacket) -> Next {
         let sequence = request.sequence;
         if let Some(held) = self.held.take_if(|_| !self.state.affinity.hard()) {
             self.state.affinity.drop_soft();
@@ -69,20 +68,15 @@ impl MysqlSession {
         let config = self.ctx.config();
         let login = ServerLogin {
             born: DEDICATED,
-            ..self.server_login.clone()
+            ..self.account.login.clone()
         };
         let opened = async {
             let request = ConnectionRequest {
-                holder: self.session.holder(),
-                key: &self.key,
                 login: &login,
-                hostgroup,
-                avoid: None,
-                since: 0,
-                log: None,
+                ..self.account.any_in(&self.session, hostgroup)
             };
             let open = pin!(async {
-                let mut server = self.pool.acquire(&config, request).await?;
+                let mut server = self.account.pool.acquire(&config, request).await?;
                 let aligned = server.align(&self.state.settings, false).await;
                 Ok::<_, AcquireError>(aligned.map(|()| server))
             });
@@ -112,7 +106,7 @@ impl MysqlSession {
     async fn register_replica(
         &mut self,
         mut server: PooledConnection<Mysql>,
-        request: &Request,
+        request: &CommandPacket,
     ) -> Next {
         let answer = {
             let call = pin!(server.call(ResponseKind::Simple, request.payload()));
@@ -130,8 +124,8 @@ impl MysqlSession {
         }
     }
 
-    async fn dump(&mut self, mut server: PooledConnection<Mysql>, request: &Request) -> Next {
-        self.parked.clear();
+    async fn dump(&mut self, mut server: PooledConnection<Mysql>, request: &CommandPacket) -> Next {
+        self.sharing.close_parked();
         server.send(&request.raw);
         server.cells().queries.add(1);
         self.ctx.stats(Protocol::Mysql).queries.add(1);

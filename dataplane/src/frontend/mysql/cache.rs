@@ -1,12 +1,10 @@
-//! The query cache in a MySQL session: the key of a statement, and which answers may be shared.
+//! The cache step: the key of a MySQL statement, and which answers may be shared.
 
-use std::pin::pin;
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_config::Protocol;
 use quorumsql_observe::stats::digests::RowCounts;
-use quorumsql_policy::cache::{
-    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
-};
+use quorumsql_policy::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::ServerResponse;
@@ -15,58 +13,45 @@ use quorumsql_wire::sql::Effects;
 
 use super::execute::put_execute;
 use super::lost::TIMED_OUT;
-use super::run::{PendingCommand, ServerCommand};
+use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Task};
 use crate::frontend::drive::Next;
-
-impl PendingCommand {
-    /// The error for a command whose time is over.
-    pub(super) fn timeout_error(&self) -> (ErrorCode, &'static str) {
-        timeout_error(
-            self.cache
-                .as_deref()
-                .map_or(TimeoutKind::Node, CachedRead::timeout_kind),
-        )
-    }
-}
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::{Cache, CacheLookup};
 
 impl MysqlSession {
-    /// Whether no server connection has anything of the session's but its followed settings.
+    /// Whether the session has no state on any server, apart from the settings that it tracks.
     fn has_no_state(&self) -> bool {
-        !self.state.affinity.hard() && self.parked.is_empty() && self.state.settings.autocommit
+        !self.state.affinity.hard() && !self.sharing.has_parked() && self.state.settings.autocommit
     }
 
-    /// The command's way through the cache; `None` = it has none.
+    /// The request's use of the cache; `None` if its result may depend on more than the key.
     #[inline(never)]
-    pub(super) fn cached_read(
-        &self,
-        unit: &PendingCommand,
-        policy: CachePolicy,
-    ) -> Option<Box<CachedRead>> {
-        let payload = unit.request.payload();
+    pub(super) fn cache_for(&self, request: &Request, policy: CachePolicy) -> Option<Cache> {
+        let payload = request.packet.payload();
         // The catalog does not tell which stored functions write. Stored packets count from 1.
         if !self.has_no_state()
             || self.held.is_some()
-            || unit.traits.effects.contains(Effects::CALLS_UNKNOWN)
-            || unit.request.sequence != 1
+            || request.traits.effects.contains(Effects::CALLS_UNKNOWN)
+            || request.packet.sequence != 1
             || payload.len() > CacheKey::MAX_STATEMENT
         {
             return None;
         }
-        let on_server = self.key.parts();
-        let user = (
-            &self.identity.user.name,
-            &on_server.user,
-            on_server.credential,
-        );
-        let session = (
-            policy.hostgroup,
-            user,
-            &self.state.settings,
-            self.capabilities.0,
-        );
-        let (key, sql) = match unit.command {
-            ServerCommand::Query => (CacheKey::of((session, payload)), payload),
+        let session = (&self.state.settings, self.capabilities.0);
+        let (scope, account) = (self.scope(), self.account.key.parts());
+        match request.command {
+            ServerCommand::Query => {
+                let timeout = server_timeout(&self.state, payload);
+                Some(Cache::new(
+                    scope,
+                    policy,
+                    account,
+                    (session, payload),
+                    timeout,
+                    (),
+                ))
+            }
             ServerCommand::Execute { id, types_follow } => {
                 let statement = self.state.statements.get(id)?;
                 let text = &statement.bound.text;
@@ -76,79 +61,39 @@ impl MysqlSession {
                 }
                 let mut values = Vec::with_capacity(payload.len() + statement.types.len());
                 put_execute(payload, 0, statement, types_follow, &mut values);
-                (
-                    CacheKey::of((session, values, &*text.schema, &*text.sql)),
-                    &*text.sql,
-                )
+                let key = (session, values, &*text.schema, &*text.sql);
+                let timeout = server_timeout(&self.state, &text.sql);
+                Some(Cache::new(scope, policy, account, key, timeout, ()))
             }
-            _ => return None,
-        };
-        let timeout = self.server_timeout(sql);
-        Some(Box::new(CachedRead::new(
-            Protocol::Mysql,
-            key,
-            policy,
-            timeout,
-        )))
+            _ => None,
+        }
     }
 
-    /// The time limit that the session has set, unless the statement may have one of its own.
-    fn server_timeout(&self, sql: &[u8]) -> Option<Timeout> {
-        let settings = [
-            ("max_execution_time", TimeoutKind::Mysql),
-            ("max_statement_time", TimeoutKind::Mariadb),
-        ];
-        settings.into_iter().find_map(|(name, kind)| {
-            let timeout = Timeout::parse(kind, self.state.settings.variables.get(name)?)?;
-            let is_name = |word: &[u8]| word.eq_ignore_ascii_case(name.as_bytes());
-            (!sql.windows(name.len()).any(is_name)).then_some(timeout)
-        })
-    }
-
-    /// Answers a judged command from the cache, or sends it on its way.
+    /// Answers a judged request from the cache, or continues with it.
     #[inline(never)]
-    pub(super) fn run_cached(&mut self, mut unit: PendingCommand) -> Next {
-        unit.cache.take_if(|_| unit.pin.is_some());
-        let limit = unit.time_limit();
-        match unit.cache.as_mut().map(|read| {
-            read.step(
-                &self.ctx.shared().caches[Protocol::Mysql.index()],
-                self.ctx.stats(Protocol::Mysql),
-                limit,
-            )
-        }) {
-            Some(CacheStep::Hit(result)) => self.send_cached(&unit, &result),
-            Some(CacheStep::Wait) => self.begin(Task::AwaitResult(unit)),
-            Some(CacheStep::Run) | None => self.dispatch(unit),
-            Some(CacheStep::RunFor(millis)) => {
-                unit.timeout = Some(millis);
-                self.dispatch(unit)
-            }
-            Some(CacheStep::TimedOut(kind)) => {
-                let (code, text) = timeout_error(kind);
-                self.fail(unit, |client, sequence| {
-                    client.send_error(sequence, code, text)
-                })
-            }
-        }
+    pub(super) fn cache(&mut self, mut request: Request) -> ControlFlow<Next, Request> {
+        let Request {
+            cache,
+            config,
+            route,
+            attempts,
+            pin,
+            ..
+        } = &mut request;
+        Break(
+            match cache.look_up(self.scope(), &config.mysql, route, attempts, pin.is_some()) {
+                CacheLookup::Miss => return Continue(request),
+                CacheLookup::Hit(result) => self.send_cached(&request, &result),
+                CacheLookup::Wait => self.begin(Task::AwaitResult(request)),
+                CacheLookup::TimedOut(kind) => {
+                    let (code, text) = timeout_error(kind);
+                    self.fail(request, code, text)
+                }
+            },
+        )
     }
 
-    /// Waits for an equal statement of another session.
-    pub(super) async fn await_result(&mut self, unit: PendingCommand) -> Next {
-        let Some(wait) = unit
-            .cache
-            .as_ref()
-            .and_then(|read| read.wait(self.ctx.ticker()))
-        else {
-            return self.dispatch(unit);
-        };
-        match self.session.watch(&mut self.link, pin!(wait)).await {
-            Ok(()) => self.run_cached(unit),
-            Err(interruption) => self.on_interrupted_wait(unit, interruption),
-        }
-    }
-
-    fn send_cached(&mut self, unit: &PendingCommand, result: &CachedResult) -> Next {
+    fn send_cached(&mut self, request: &Request, result: &CachedResult) -> Next {
         self.link.send_bytes(&result.bytes);
         let stats = self.ctx.stats(Protocol::Mysql);
         stats.bytes_sent.add(result.bytes.len() as u64);
@@ -158,24 +103,17 @@ impl MysqlSession {
             sent: result.rows,
         };
         self.session.log.with(|trace| trace.stop(rows));
-        if let Some(started) = unit.started {
-            let (config, origin) = (&unit.config, &self.state.origin);
-            self.ctx.count(
-                config,
-                Protocol::Mysql,
-                origin,
-                None,
-                (&unit.facts, unit.workload),
-                started,
-                rows,
-            );
+        if let Some(started) = request.started {
+            let statement = (&*request.facts, request.admission.class());
+            self.log()
+                .count(&request.config, None, statement, started, rows);
         }
         Next::Wait
     }
 
-    /// The answer is settled. It is stored if it is one result set that has changed nothing.
+    /// Stores a settled answer if it is one result set that has changed nothing.
     #[inline(never)]
-    pub(super) fn store_result(&self, read: &mut CachedRead, answer: &ServerResponse) {
+    pub(super) fn store_result(&self, cache: &mut Cache, answer: &ServerResponse) {
         let is = |known: ErrorCode| {
             answer
                 .error
@@ -183,13 +121,13 @@ impl MysqlSession {
                 .is_some_and(|error| error.code == known.code)
         };
         if is(error_code::INTERRUPTED) {
-            return read.abandon();
+            return cache.abandon();
         } else if is(error_code::MAX_EXECUTION_TIME) {
-            return read.on_server_timeout(TimeoutKind::Mysql);
+            return cache.on_server_timeout(TimeoutKind::Mysql);
         } else if is(error_code::MAX_STATEMENT_TIME) {
-            return read.on_server_timeout(TimeoutKind::Mariadb);
+            return cache.on_server_timeout(TimeoutKind::Mariadb);
         }
-        read.finish(self.ctx.stats(Protocol::Mysql), |bytes, policy| {
+        cache.store(self.scope(), |bytes, policy| {
             let has_changed = |status: Status| status.contains(Status::SESSION_STATE_CHANGED);
             let is_plain = self.has_no_state()
                 && answer.error.is_none()
@@ -203,7 +141,8 @@ impl MysqlSession {
     }
 }
 
-fn timeout_error(kind: TimeoutKind) -> (ErrorCode, &'static str) {
+/// The error for a request whose time is over.
+pub(super) fn timeout_error(kind: TimeoutKind) -> (ErrorCode, &'static str) {
     match kind {
         TimeoutKind::Mysql => (
             error_code::MAX_EXECUTION_TIME,
@@ -233,6 +172,19 @@ fn clear_warnings(mut bytes: &mut [u8], capabilities: Capabilities) -> Option<()
         bytes = rest;
     }
     Some(())
+}
+
+/// The time limit that the session has set, unless the statement may have one of its own.
+fn server_timeout(state: &SessionState, sql: &[u8]) -> Option<Timeout> {
+    let settings = [
+        ("max_execution_time", TimeoutKind::Mysql),
+        ("max_statement_time", TimeoutKind::Mariadb),
+    ];
+    settings.into_iter().find_map(|(name, kind)| {
+        let timeout = Timeout::parse(kind, state.settings.variables.get(name)?)?;
+        let is_name = |word: &[u8]| word.eq_ignore_ascii_case(name.as_bytes());
+        (!sql.windows(name.len()).any(is_name)).then_some(timeout)
+    })
 }
 
 #[cfg(test)]

@@ -13,10 +13,11 @@ use quorumsql_wire::mysql::command::{has_no_response, refusal};
 use quorumsql_wire::mysql::{Command, WireError, binlog, error_code};
 use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
-use super::packet::Request;
-use super::run::ServerCommand;
+use super::packet::CommandPacket;
+use super::request::ServerCommand;
 use super::{MysqlSession, Task};
 use crate::frontend::drive::{BACKLOG, Next};
+use crate::worker::WorkerContext;
 
 impl MysqlSession {
     /// Begins the next command that the client has sent; `None` = no whole one is there, or it does not read its answers.
@@ -26,23 +27,12 @@ impl MysqlSession {
             .as_ref()
             .filter(|_| self.link.unsent() <= BACKLOG)?;
         let config = self.ctx.config();
-        let limit = self.max_packet(&config);
+        let limit = max_packet(&self.ctx, &config);
         match self.commands.next(limit, self.ctx.chunks()) {
             Ok(None) => None,
-            Ok(Some(request)) => Some(self.begin_command(request, config)),
+            Ok(Some(packet)) => Some(self.begin_command(packet, config)),
             Err(WireError::TooLong { .. }) => Some(self.refuse_packet()),
             Err(_) => Some(self.end()),
-        }
-    }
-
-    /// The largest command. Drivers size their batches by the server's `max_allowed_packet`, so the
-    /// default gives way to a larger one; a value that an operator has chosen does not.
-    fn max_packet(&self, config: &Snapshot) -> usize {
-        match config.variables(Protocol::Mysql).max_allowed_packet {
-            MAX_PACKET => {
-                MAX_PACKET.max(self.ctx.dialer.max_packet.load(Ordering::Relaxed)) as usize
-            }
-            chosen => chosen as usize,
         }
     }
 
@@ -56,16 +46,16 @@ impl MysqlSession {
         self.end()
     }
 
-    pub(super) fn begin_command(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
+    pub(super) fn begin_command(&mut self, packet: CommandPacket, config: Rc<Snapshot>) -> Next {
         self.session.forget_kill_query();
         if self.held.as_ref().is_some_and(PooledConnection::is_cut) && self.lose_held() == Next::End
         {
             return Next::End;
         }
-        let sequence = request.sequence;
-        let Ok(command) = Command::decode(request.payload()) else {
+        let sequence = packet.sequence;
+        let Ok(command) = Command::decode(packet.payload()) else {
             self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
-            if request
+            if packet
                 .payload()
                 .first()
                 .copied()
@@ -80,18 +70,18 @@ impl MysqlSession {
             );
         };
         match command {
-            Command::Query(_) => self.on_query(request, config),
+            Command::Query(_) => self.on_statement(packet, ServerCommand::Query, None, config),
             Command::Execute { statement, .. } | Command::BulkExecute { statement, .. } => {
-                self.execute(request, self.state.statements.resolve(statement), config)
+                self.execute(packet, self.state.statements.resolve(statement), config)
             }
-            Command::Prepare(_) => self.prepare(request, config),
+            Command::Prepare(_) => self.prepare(packet, config),
             Command::CloseStatement(id) => self.close_statement(id),
             Command::SendLongData {
                 statement,
                 parameter,
                 data,
             } => {
-                let limit = self.max_packet(&config);
+                let limit = max_packet(&self.ctx, &config);
                 let statement = self.state.statements.resolve(statement);
                 let is_known = self.state.statements.get(statement).is_some();
                 if is_known && !self.state.long_data.add(statement, parameter, data, limit) {
@@ -100,8 +90,8 @@ impl MysqlSession {
                     Next::Wait
                 }
             }
-            Command::ResetStatement(id) => self.reset_statement(request, id),
-            Command::Fetch { statement, .. } => self.fetch(request, statement),
+            Command::ResetStatement(id) => self.reset_statement(packet, id),
+            Command::Fetch { statement, .. } => self.fetch(packet, statement),
             Command::FieldList { table, .. } => {
                 if let Err(refusal) = self.pass_firewall(&config, &[b"COM_FIELD_LIST ", table]) {
                     return self.send_error(sequence, error_code::NOT_ALLOWED, refusal.to_string());
@@ -110,10 +100,10 @@ impl MysqlSession {
                     class: StatementClass::Neutral,
                     ..StatementFacts::new()
                 };
-                self.run_without_rules(request, ServerCommand::FieldList, facts)
+                self.run_without_rules(packet, ServerCommand::FieldList, facts)
             }
             Command::Quit => {
-                self.audit(AuditEvent::Quit);
+                self.log().audit(&self.link, AuditEvent::Quit);
                 self.end()
             }
             // A client that holds a lock pings to keep it, and to learn of its loss.
@@ -122,29 +112,29 @@ impl MysqlSession {
                     class: StatementClass::Neutral,
                     ..StatementFacts::new()
                 };
-                self.run_without_rules(request, ServerCommand::Ping, facts)
+                self.run_without_rules(packet, ServerCommand::Ping, facts)
             }
             Command::Ping => self.send_ok(sequence, ""),
             Command::InitDb(name) => {
                 let name = String::from_utf8_lossy(name).into_owned();
-                self.init_db(request, name)
+                self.init_db(packet, name)
             }
             Command::SetOption(_) | Command::ChangeUser(_) | Command::Refresh(_)
                 if self.session.is_private.get() =>
             {
-                self.refuse_command(&request)
+                self.refuse_command(&packet)
             }
-            Command::Refresh(flags) => self.refresh(request, flags, &config),
+            Command::Refresh(flags) => self.refresh(packet, flags, &config),
             Command::SetOption(option) if option <= 1 => {
                 self.state.settings.multi_statements = option == 0;
                 self.send_eof(sequence)
             }
             Command::Statistics => {
-                let text = self.statistics();
+                let text = statistics(&self.ctx);
                 self.send_payload(sequence, text.as_bytes())
             }
             Command::ResetConnection => self.begin(Task::ResetSession(sequence)),
-            Command::ChangeUser(_) => self.begin(Task::ChangeUser(request)),
+            Command::ChangeUser(_) => self.begin(Task::ChangeUser(packet)),
             Command::ProcessKill(id) => match self.pass_firewall(&config, &[b"COM_PROCESS_KILL"]) {
                 Ok(()) => self.begin(Task::Kill {
                     id,
@@ -159,31 +149,31 @@ impl MysqlSession {
             Command::Other(binlog::DUMP | binlog::DUMP_GTID | binlog::REGISTER_REPLICA)
                 if !self.session.is_private.get() =>
             {
-                self.begin(Task::Replicate(request))
+                self.begin(Task::Replicate(packet))
             }
             // As a server answers an option that it does not know.
             Command::SetOption(_) => self.send_error(
-                request.sequence,
+                packet.sequence,
                 error_code::UNKNOWN_COMMAND,
                 "Unknown command",
             ),
-            Command::Other(_) => self.refuse_command(&request),
+            Command::Other(_) => self.refuse_command(&packet),
         }
     }
 
     #[cold]
-    fn refuse_command(&mut self, request: &Request) -> Next {
+    fn refuse_command(&mut self, packet: &CommandPacket) -> Next {
         self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
-        let text = refusal(request.payload()[0]);
-        self.send_error(request.sequence, error_code::UNKNOWN_COMMAND, text)
+        let text = refusal(packet.payload()[0]);
+        self.send_error(packet.sequence, error_code::UNKNOWN_COMMAND, text)
     }
 
     /// COM_REFRESH. Like FLUSH, it commits an open transaction.
     #[cold]
-    fn refresh(&mut self, request: Request, flags: u8, config: &Snapshot) -> Next {
+    fn refresh(&mut self, packet: CommandPacket, flags: u8, config: &Snapshot) -> Next {
         /// RESET REPLICA and RESET MASTER. They destroy data, and no query rule could stop them.
         const RESETS: u8 = 64 | 128;
-        let sequence = request.sequence;
+        let sequence = packet.sequence;
         if flags & RESETS != 0 {
             let text = "quorumsql does not support COM_REFRESH with REFRESH_MASTER or REFRESH_SLAVE: use the RESET statement";
             return self.send_error(sequence, error_code::NOT_SUPPORTED, text);
@@ -195,7 +185,7 @@ impl MysqlSession {
         if let Some(text) = self.state.transaction_lost.take() {
             return self.send_error(sequence, error_code::DEADLOCK, String::from(text));
         }
-        self.run_without_rules(request, ServerCommand::Query, StatementFacts::new())
+        self.run_without_rules(packet, ServerCommand::Query, StatementFacts::new())
     }
 
     /// Asks the firewall about a command that has no SQL text, by the parts of its name.
@@ -204,16 +194,25 @@ impl MysqlSession {
         let (side, origin) = (&config.mysql, &self.state.origin);
         judge_command(&*self.ctx, Protocol::Mysql, side, origin, &name.concat())
     }
+}
 
-    /// COM_STATISTICS, of this worker.
-    #[cold]
-    fn statistics(&self) -> String {
-        let uptime = self.ctx.ticker().now() / 10;
-        let stats = self.ctx.stats(Protocol::Mysql);
-        format!(
-            "Uptime: {uptime} Threads: {}  Questions: {}  Slow queries: 0",
-            stats.connected.get(),
-            stats.queries.get()
-        )
+/// The largest command. Drivers size their batches by the server's `max_allowed_packet`, so the
+/// default gives way to a larger one; a value that an operator has chosen does not.
+fn max_packet(ctx: &WorkerContext, config: &Snapshot) -> usize {
+    match config.variables(Protocol::Mysql).max_allowed_packet {
+        MAX_PACKET => MAX_PACKET.max(ctx.dialer.max_packet.load(Ordering::Relaxed)) as usize,
+        chosen => chosen as usize,
     }
+}
+
+/// COM_STATISTICS, of this worker.
+#[cold]
+fn statistics(ctx: &WorkerContext) -> String {
+    let uptime = ctx.ticker().now() / 10;
+    let stats = ctx.stats(Protocol::Mysql);
+    format!(
+        "Uptime: {uptime} Threads: {}  Questions: {}  Slow queries: 0",
+        stats.connected.get(),
+        stats.queries.get()
+    )
 }

@@ -8,12 +8,11 @@ use quorumsql_config::{RuntimeConfig, UserSharing, Variables};
 use quorumsql_policy::pipeline::route::Destination;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pool::{DEDICATED, PooledConnection};
-use quorumsql_servers::sharing::Lookup;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 
 use super::MysqlSession;
-use super::packet::Request;
-use super::run::ServerCommand;
+use super::packet::CommandPacket;
+use super::request::ServerCommand;
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
 
@@ -30,8 +29,8 @@ impl MysqlSession {
         self.session.is_dedicated.set(true);
         self.default_hostgroup.set_fixed(true);
         // Nobody gets its connection, so what stored code leaves there does not matter.
-        self.sharing = Lookup::new(UserSharing::Always);
-        self.server_login.born = DEDICATED;
+        self.sharing.set_mode(UserSharing::Always);
+        self.account.login.born = DEDICATED;
         self.state.affinity.hidden = Some(PIN);
     }
 
@@ -59,12 +58,12 @@ impl MysqlSession {
     pub(super) fn is_observed(
         &self,
         variables: &Variables,
-        request: &Request,
+        packet: &CommandPacket,
         command: &ServerCommand,
     ) -> bool {
         let fits = |limit| match command.statement(&self.state) {
             Some(bound) => bound.text.sql.len() <= limit,
-            None => request.payload().len() <= limit,
+            None => packet.payload().len() <= limit,
         };
         !self.default_hostgroup.is_fixed()
             || !self.is_fast_forward()

@@ -1,13 +1,14 @@
 //! A MySQL session in process lists and gauges.
 
 use quorumsql_observe::stats::inventory::{
-    ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
+    PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
 };
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pool::PooledConnection;
 
-use super::run::ServerCommand;
+use super::request::ServerCommand;
 use super::{MysqlSession, Phase, Task};
+use crate::session::parts::HeldServer;
 use crate::worker::inspect::{Inspect, ServerIds};
 
 impl MysqlSession {
@@ -23,9 +24,9 @@ impl MysqlSession {
 impl Inspect for MysqlSession {
     fn summary(&self) -> SessionSummary {
         let hostgroup = if let Phase::Dialogue(task) = &self.phase
-            && let Task::Run(unit, _) | Task::AwaitTurn(unit) = &**task
+            && let Task::Acquire(request, _) | Task::AwaitTurn(request) = &**task
         {
-            Some(unit.hostgroup)
+            Some(request.route.hostgroup())
         } else {
             self.connection().map(PooledConnection::hostgroup)
         };
@@ -36,8 +37,8 @@ impl Inspect for MysqlSession {
         SessionSummary {
             hostgroup,
             running: match &self.phase {
-                Phase::Running(running) if running.unit.command.runs() => {
-                    Some(running.unit.workload)
+                Phase::Running(running) if running.request.command.runs() => {
+                    Some(running.request.admission.class())
                 }
                 _ => None,
             },
@@ -53,7 +54,7 @@ impl Inspect for MysqlSession {
 
     fn describe(&self, row: &mut SessionRow) {
         row.command = match &self.phase {
-            Phase::Running(running) => match running.unit.command {
+            Phase::Running(running) => match running.request.command {
                 ServerCommand::Prepare { .. } => "Prepare",
                 ServerCommand::Execute { .. } => "Execute",
                 _ => "Query",
@@ -63,46 +64,46 @@ impl Inspect for MysqlSession {
         if self.is_fast_forward() {
             row.command = crate::frontend::tunnel::FAST_FORWARD;
         }
-        let (Some(server), ties) = (self.connection(), &self.state.affinity) else {
+        let (Some(server), affinity) = (self.connection(), &self.state.affinity) else {
             return;
         };
-        row.server = Some(ConnectionEnds {
-            address: server.address().clone(),
+
+        let flags = [
+            (affinity.tables, 0x10),
+            (affinity.locks, 0x40),
+            (
+                affinity.state || affinity.by_rule || affinity.hidden.is_some(),
+                0x80,
+            ),
+            (affinity.found_rows, 0x200),
+            (affinity.warnings, 0x1000),
+        ];
+        HeldServer {
+            connection: server,
             local: *server.link.local_addr(),
             id: Some(server.state.thread_id),
-        });
-        row.held = server.held_for();
-        row.pins = ties.tickets.causes().collect();
-        let flags = [
-            (ties.tables, 0x10),
-            (ties.locks, 0x40),
-            (ties.state || ties.by_rule || ties.hidden.is_some(), 0x80),
-            (ties.found_rows, 0x200),
-            (ties.warnings, 0x1000),
-        ];
-        row.status_flags = Some(
-            flags
-                .iter()
-                .filter(|(is_set, _)| *is_set)
-                .map(|(_, bit)| bit)
-                .sum(),
-        );
+            pins: &affinity.tickets,
+            flags: &flags,
+        }
+        .describe(row);
     }
 
     fn add_prepared(&self, handles: &mut PreparedHandles) {
         for statement in self.state.statements.iter() {
-            handles.add_client(self.key.hash(), statement.bound.text.hash, || PreparedRow {
-                user: self.identity.user.name.clone(),
-                schema: statement.bound.text.schema.to_string(),
-                digest: statement.scan.digest,
-                text: shown(&statement.scan.digest_text),
-                columns: statement.columns,
-                parameters: statement.parameters.into(),
-                ..PreparedRow::default()
+            handles.add_client(self.account.key.hash(), statement.bound.text.hash, || {
+                PreparedRow {
+                    user: self.identity.user.name.clone(),
+                    schema: statement.bound.text.schema.to_string(),
+                    digest: statement.scan.digest,
+                    text: shown(&statement.scan.digest_text),
+                    columns: statement.columns,
+                    parameters: statement.parameters.into(),
+                    ..PreparedRow::default()
+                }
             });
         }
         handles.add_server(
-            self.key.hash(),
+            self.account.key.hash(),
             self.connection()
                 .into_iter()
                 .flat_map(|server| server.state.prepared.keys()),

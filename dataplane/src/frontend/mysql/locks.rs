@@ -9,29 +9,26 @@ use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::params::{ExecuteBody, ParameterKind, Value};
 use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, lock_names};
 
-use super::relay::RunningCommand;
-use super::run::PendingCommand;
+use super::relay::RunningRequest;
+use super::request::Request;
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::frontend::drive::Next;
+use crate::session::mysql::state::SessionState;
 
 /// Locks of a session that are followed.
 const MAX_LOCKS: usize = 64;
 /// Bytes of a parameter in a lock's name.
 const MAX_PARAMETER: usize = 256;
 
-impl MysqlSession {
+impl SessionState {
     /// A statement has run in a session that may have locks.
     #[cold]
-    pub(super) fn follow_locks(
-        &mut self,
-        server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
-    ) {
-        let effects = unit.traits.effects;
+    pub(super) fn follow_locks(&mut self, server: &mut PooledConnection<Mysql>, request: &Request) {
+        let effects = request.traits.effects;
         let names = effects
             .contains(Effects::LOCK)
-            .then(|| self.lock_names(unit));
-        let named = &mut self.state.affinity.named;
+            .then(|| self.lock_names(request));
+        let named = &mut self.affinity.named;
         named.has_unchecked_locks |= effects.intersects(Effects::LOCK | Effects::MAY_UNPIN);
         if let Some(names) = names {
             named.has_other_locks |= names.is_none();
@@ -44,8 +41,8 @@ impl MysqlSession {
         if !named.locks.iter().all(|name| is_plain(name)) {
             // Under another character set, SQL mode or schema, the expression may name another lock.
             named.has_other_locks |= effects.contains(Effects::MULTI)
-                || unit.schema().is_some()
-                || unit.changes().is_some_and(|set| {
+                || request.schema().is_some()
+                || request.changes().is_some_and(|set| {
                     set.sql_mode || !set.variables.is_empty() || !set.computed.is_empty()
                 });
             // The reset makes sure that no lock reaches the next client.
@@ -54,23 +51,21 @@ impl MysqlSession {
     }
 
     /// The names that a query or an execution gives to GET_LOCK; `None` = not all are known.
-    fn lock_names(&self, unit: &PendingCommand) -> Option<Vec<Box<str>>> {
+    fn lock_names(&self, request: &Request) -> Option<Vec<Box<str>>> {
         let mut options = ScanOptions::MYSQL;
-        if self.text_mode(unit.request.payload(), &mut options) != Encoding::Plain {
+        if self.text_mode(request.packet.payload(), &mut options) != Encoding::Plain {
             return None;
         }
-        let Some(bound) = unit.command.statement(&self.state) else {
-            return lock_names(unit.sql()?, &options, |_| None);
+        let Some(bound) = request.command.statement(self) else {
+            return lock_names(request.sql()?, &options, |_| None);
         };
-        let Ok(Command::Execute { body, .. }) = Command::decode(unit.request.payload()) else {
+        let Ok(Command::Execute { body, .. }) = Command::decode(request.packet.payload()) else {
             return None;
         };
-        let (statement, settings) = (self.state.statements.get(bound.id)?, &self.state.settings);
+        let (statement, settings) = (self.statements.get(bound.id)?, &self.settings);
         let values = ExecuteBody::decode(body, statement.parameters)
             .and_then(|body| {
-                body.decode_values(&statement.types, |at| {
-                    self.state.long_data.get(bound.id, at)
-                })
+                body.decode_values(&statement.types, |at| self.long_data.get(bound.id, at))
             })
             .ok()?;
         let names = lock_names(&bound.text.sql, &options, |at| {
@@ -91,7 +86,7 @@ impl MysqlSession {
     /// Whether the server can tell if the pin is over. The question waits for the end of a
     /// transaction, which keeps the connection anyway.
     pub(super) fn has_unchecked_locks(&self) -> bool {
-        let affinity = &self.state.affinity;
+        let affinity = &self.affinity;
         affinity.locks
             && affinity.named.has_unchecked_locks
             && !affinity.named.has_other_locks
@@ -100,15 +95,17 @@ impl MysqlSession {
 
     /// Whether to ask right behind a command. The question must not replace warnings or a count that
     /// the client is about to read. MariaDB keeps its warnings, since the question names no table.
-    pub(super) fn must_ask_for_locks(&self, running: &RunningCommand) -> bool {
-        let (affinity, server) = (&self.state.affinity, &running.server.state);
+    pub(super) fn must_ask_for_locks(&self, running: &RunningRequest) -> bool {
+        let (affinity, server) = (&self.affinity, &running.server.state);
         self.has_unchecked_locks()
             && !affinity.found_rows
             && (!affinity.warnings || server.product == Product::Mariadb)
-            && running.unit.command.runs()
+            && running.request.command.runs()
             && server.kills.is_empty()
     }
+}
 
+impl MysqlSession {
     /// An idle client has as long to read its warnings as it would have without GET_LOCK.
     pub(super) fn ask_for_locks_when_due(&mut self) -> Next {
         let is_due = self.ctx.ticker().now() >= self.kept_until;
@@ -118,7 +115,7 @@ impl MysqlSession {
             .take_if(|held| is_due || may_yield && held.is_wanted())
         {
             self.state.affinity.drop_soft();
-            return self.begin(Task::AskForLocks(held));
+            return self.begin(Task::QueryLocks(held));
         }
         self.session.timer.arm(TICK);
         Next::Wait

@@ -1,9 +1,8 @@
-//! Mirroring: what a session hands over of a statement, and how its copy is sent.
+//! Mirroring in MySQL: which statements can be copied, and the packets of a copy and its answer.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
-use quorumsql_config::{Protocol, Server};
+use quorumsql_config::Server;
 use quorumsql_io::driver;
 use quorumsql_observe::mirror::{Capture, MirrorPlan, Tally};
 use quorumsql_observe::stats::digests::RowCounts;
@@ -21,9 +20,10 @@ use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
 
 use super::MysqlSession;
 use super::execute::put_execute;
-use super::run::{PendingCommand, ServerCommand};
-use crate::mirror;
-use crate::mirror::{Client, Request};
+use super::request::{Request, ServerCommand};
+use crate::mirror::{self, Client};
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::Mirror;
 use crate::worker::WorkerContext;
 
 /// Where COM_STMT_EXECUTE has the id of its statement, and the flags that ask for a cursor.
@@ -37,11 +37,11 @@ pub(super) struct Mirrored {
 }
 
 /// The copy of a statement.
-struct MysqlCopy {
+pub(super) struct MysqlCopy {
     settings: Settings,
     /// The payload of its COM_STMT_PREPARE, if it is a prepared statement.
     prepare: Option<Vec<u8>>,
-    /// That of its COM_QUERY or COM_STMT_EXECUTE.
+    /// The payload of its COM_QUERY or COM_STMT_EXECUTE.
     command: Vec<u8>,
 }
 
@@ -60,9 +60,9 @@ impl Mirrored {
 impl MysqlSession {
     /// Begins to follow a command of which the rules want a copy.
     #[cold]
-    pub(super) fn begin_mirror(&self, unit: &mut PendingCommand, plan: Rc<MirrorPlan>) {
-        let (payload, state) = (unit.request.payload(), &self.state);
-        let (has_long_data, has_cursor) = match unit.command {
+    pub(super) fn begin_mirror(&self, request: &mut Request, plan: Rc<MirrorPlan>) {
+        let (payload, state) = (request.packet.payload(), &self.state);
+        let (has_long_data, has_cursor) = match request.command {
             ServerCommand::Query => (false, false),
             ServerCommand::Execute { id, .. } => (
                 state.long_data.of(id).next().is_some(),
@@ -74,13 +74,13 @@ impl MysqlSession {
         // Stored code may have set any variable.
         let cannot = state.affinity.state
             || state.affinity.hidden.is_some()
-            || !self.parked.is_empty()
+            || self.sharing.has_parked()
             || state.affinity.next_transaction
             || payload[0] == byte::STMT_BULK_EXECUTE
             || has_long_data
             || payload.len() > MAX_STATEMENT;
-        let capture = mirror::capture(&self.ctx, Protocol::Mysql, plan, &unit.facts, cannot);
-        unit.mirrored = capture.map(|mut capture| {
+        let capture = Mirror::<MysqlCopy>::capture(self.scope(), plan, &request.facts, cannot);
+        request.mirrored = capture.map(|mut capture| {
             if has_cursor {
                 capture.tally.forgo_comparison();
             }
@@ -91,51 +91,27 @@ impl MysqlSession {
         });
     }
 
-    /// The client has its answer: the copy may run.
+    /// Queues the copy of a request whose client has its answer.
     #[cold]
     pub(super) fn end_mirror(
         &self,
-        unit: &mut PendingCommand,
+        request: &mut Request,
         server: Server,
         answer: &ServerResponse,
     ) {
-        let Some(Mirrored { mut capture, .. }) = unit.mirrored.take().map(|boxed| *boxed) else {
+        let Some(Mirrored { mut capture, .. }) = request.mirrored.take().map(|boxed| *boxed) else {
             return;
         };
         note_answer(&mut capture.tally, answer);
-        let copy = self.copy_of(unit, &capture.plan);
-        let client = Client {
-            origin: Arc::clone(&self.state.origin),
-            key: self.key.clone(),
-            login: self.server_login.clone(),
-            server,
-            leaves_state: unit.pin.is_some(),
-        };
-        mirror::submit(capture, &self.ctx, client, copy);
-    }
-
-    fn copy_of(&self, unit: &PendingCommand, plan: &MirrorPlan) -> MysqlCopy {
-        let mut copy = MysqlCopy {
-            settings: Settings {
-                autocommit: true,
-                ..self.state.settings.clone()
-            },
-            prepare: None,
-            command: Vec::new(),
-        };
-        let payload = unit.request.payload();
-        if let ServerCommand::Execute { id, types_follow } = unit.command
-            && let Some(statement) = self.state.statements.get(id)
-        {
-            let text = &statement.bound.text;
-            copy.settings.schema = text.schema.to_string();
-            copy.prepare = Some([&[byte::STMT_PREPARE], plan.sql_or(&text.sql)].concat());
-            put_execute(payload, 0, statement, types_follow, &mut copy.command);
-            copy.command[CURSOR_FLAGS] = 0;
-        } else {
-            copy.command = [&[byte::QUERY], plan.sql_or(&payload[1..])].concat();
-        }
-        copy
+        let copy = MysqlCopy::of(&self.state, request, &capture.plan);
+        let (mirror, leaves_state) = (&self.worker.mirror, request.pin.is_some());
+        mirror.submit(
+            self.scope(),
+            &self.account,
+            (capture, server),
+            copy,
+            leaves_state,
+        );
     }
 }
 
@@ -149,7 +125,7 @@ fn note_answer(tally: &mut Tally, answer: &ServerResponse) {
     }
 }
 
-impl Request for MysqlCopy {
+impl mirror::Request for MysqlCopy {
     type Dialect = Mysql;
 
     fn bytes(&self) -> usize {
@@ -198,6 +174,30 @@ impl MysqlCopy {
         read_answer(server, &execute, tally).await?;
         server.close_statements([id]);
         Ok(())
+    }
+
+    fn of(state: &SessionState, request: &Request, plan: &MirrorPlan) -> Self {
+        let mut copy = Self {
+            settings: Settings {
+                autocommit: true,
+                ..state.settings.clone()
+            },
+            prepare: None,
+            command: Vec::new(),
+        };
+        let payload = request.packet.payload();
+        if let ServerCommand::Execute { id, types_follow } = request.command
+            && let Some(statement) = state.statements.get(id)
+        {
+            let text = &statement.bound.text;
+            copy.settings.schema = text.schema.to_string();
+            copy.prepare = Some([&[byte::STMT_PREPARE], plan.sql_or(&text.sql)].concat());
+            put_execute(payload, 0, statement, types_follow, &mut copy.command);
+            copy.command[CURSOR_FLAGS] = 0;
+        } else {
+            copy.command = [&[byte::QUERY], plan.sql_or(&payload[1..])].concat();
+        }
+        copy
     }
 }
 

@@ -2,14 +2,16 @@
 //!
 //! ```text
 //! login ─► Idle ── command ─► answered here (reply)
-//!           ▲  └─ statement ─► pipeline::plan ───────────► run: a connection that needs nothing is at hand, as usually ─► Running
-//!           │                                              └─ else Dialogue: acquire, align, prepare ─────────────────────┘   │
-//!           └── settle: keep the connection or give it back ◄── relay: the server's bytes, as they come ◄─────────────────────┘
+//!           ▲  └─ statement ─► run: plan … acquire ─► send ─────────────────► Running
+//!           │                       └─ Dialogue: a wait, or connect and align ─┘  │
+//!           └── run: settle ◄── relay, as the server's bytes arrive ◄─────────────┘
 //! ```
-//! One command at a time: what a client sends behind it stays unread. [`Phase`] owns what belongs to each step; what takes several waits in a
-//! row is a [`Task`].
+//! [`run`] shows the way of a statement. The session handles one command at a time; later commands
+//! stay unread. [`Phase`] owns the command in progress, and a [`Task`] is work that takes several
+//! waits in a row.
 
 mod accounts;
+mod acquire;
 mod admission;
 mod begin;
 mod binlog;
@@ -34,11 +36,11 @@ mod nearest;
 mod options;
 mod packet;
 mod proof;
-mod reader;
 mod relay;
 mod reply;
-mod rules;
+mod request;
 mod run;
+mod send;
 mod set;
 mod settle;
 mod sharing;
@@ -47,6 +49,7 @@ mod statement;
 mod unpin;
 mod upload;
 mod users;
+mod waits;
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -58,142 +61,144 @@ use std::time::Duration;
 use quorumsql_config::intern::Interner;
 use quorumsql_config::{Protocol, Server, User};
 use quorumsql_io::{Link, TICK, driver};
+use quorumsql_observe::logs::EventError;
 use quorumsql_policy::workload::Ticket;
 use quorumsql_servers::backend::mysql::prepared::StatementText;
-use quorumsql_servers::backend::mysql::{Mysql, ServerLogin, SessionChanges};
-use quorumsql_servers::consistency::LastWrite;
-use quorumsql_servers::pool::{Pool, PoolKey, PooledConnection};
-use quorumsql_servers::sharing::{Lookup, View};
+use quorumsql_servers::backend::mysql::{Mysql, SessionChanges};
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::sharing::View;
 use quorumsql_wire::mysql::upload::UploadScanner;
-use quorumsql_wire::mysql::{Capabilities, error_code};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, error_code};
 
+use super::PendingLogin;
+use super::pace::Pace;
 use crate::client_limits::Permit;
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
+use crate::session::parts::{
+    Log, Mirror, OwnWrites, SESSION_ENDED, Scope, ServerAccount, Sharing, TransactionSlot,
+};
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionGuard, Signal};
+use greeting::VersionSummary;
 use lost::LossCause;
+use mirror::MysqlCopy;
 use packet::CommandReader;
-use relay::RunningCommand;
-use run::PendingCommand;
+use relay::RunningRequest;
+use request::Request;
+use run::Progress;
 
-/// How long a question of our own, or the reset of a connection, may take.
+/// How long an internal query, or the reset of a connection, may take.
 const RESET_LIMIT: Duration = Duration::from_secs(1);
 
 /// Starts the task of a client.
-pub(crate) fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
-    session.view.client.set(*link.peer_addr());
-    driver::spawn(serve(Box::pin(login::log_in(link, session, ctx))));
+pub(super) fn spawn(pending: PendingLogin<MysqlWorker>) {
+    driver::spawn(serve(Box::pin(login::log_in(pending))));
 }
 
-/// Whether a client is let in, for tests of logins.
 #[cfg(test)]
-pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) -> bool {
-    login::log_in(link, session, ctx).await.is_some()
+pub(super) async fn logs_in(pending: PendingLogin<MysqlWorker>) -> bool {
+    login::log_in(pending).await.is_some()
 }
 
-/// A logged-in client.
+/// The state that the MySQL sessions of one worker share.
+#[derive(Default)]
+pub(super) struct MysqlWorker {
+    /// The texts of prepared statements.
+    texts: RefCell<Interner<StatementText>>,
+    versions: RefCell<VersionSummary>,
+    mirror: Mirror<MysqlCopy>,
+}
+
+/// The session of a logged-in client.
 struct MysqlSession {
     link: Link,
     session: SessionGuard,
     ctx: Rc<WorkerContext>,
-    /// What the sessions of this worker have prepared.
-    texts: Rc<RefCell<Interner<StatementText>>>,
-    pool: Rc<Pool<Mysql>>,
+    worker: Rc<MysqlWorker>,
+    account: ServerAccount<Mysql>,
     identity: MysqlIdentity,
     default_hostgroup: DefaultHostgroup,
-    last_write: LastWrite,
-    key: PoolKey,
-    server_login: ServerLogin,
-    /// What the client and we agreed on.
+    own_writes: OwnWrites,
+    /// The capabilities negotiated with the client.
     capabilities: Capabilities,
     state: SessionState,
     commands: CommandReader,
     /// The server connection that the session keeps between commands, for the reasons in `state.affinity`.
     held: Option<PooledConnection<Mysql>>,
-    /// Tick at which it is given back, if it is kept for a soft reason.
+    /// The tick at which `held` is given back, if only a soft reason keeps it.
     kept_until: u64,
-    sharing: Lookup,
-    parked: Vec<sharing::Parked>,
-    /// The admission of the open transaction, if it has one of its own.
-    transaction_slot: Option<Box<Ticket>>,
+    sharing: Sharing<sharing::Parked>,
+    transaction_slot: TransactionSlot,
     phase: Phase,
 }
 
-/// Who the client is.
+/// The client's user, and its places under the connection limits.
 struct MysqlIdentity {
     user: Arc<User>,
     _place: Permit,
     user_place: Permit,
 }
 
-/// What becomes of the client's command.
+/// The state of the client's command.
 enum Phase {
-    /// There is none.
+    /// No command is in progress.
     Idle,
-    /// A server answers it.
-    Running(Box<RunningCommand>),
-    /// Something takes several waits.
+    /// A server is answering the command.
+    Running(Box<RunningRequest>),
+    /// The session is about to run a dialogue.
     Dialogue(Box<Task>),
 }
 
-/// What takes several waits.
+/// Work that takes several waits in a row, and so runs as a dialogue.
 enum Task {
-    /// Runs a command on this connection, or one of the pool.
-    Run(PendingCommand, Option<PooledConnection<Mysql>>),
+    /// Prepares this connection, or one of the pool, and sends a request on it.
+    Acquire(Request, Option<PooledConnection<Mysql>>),
     /// Runs a read again that has lost its connection to this server, unless it was killed there.
-    RunUnlessKilled(PendingCommand, Server),
-    /// Waits so many milliseconds, and runs a command.
-    Delay(PendingCommand, u32),
+    RunUnlessKilled(Request, Server),
+    /// Waits for the end of a request's delay.
+    Delay(Request),
     /// Waits for the catalog by which a command is judged.
-    AwaitCatalog(PendingCommand, Rc<View>),
+    AwaitCatalog(Request, Rc<View>),
     /// Waits for the result of another session's equal statement.
-    AwaitResult(PendingCommand),
+    AwaitResult(Request),
     /// Waits until the workload limits have room for a command.
-    AwaitTurn(PendingCommand),
-    /// Asks a server what its answer could not tell.
-    Ask(Box<RunningCommand>, SessionChanges),
+    AwaitTurn(Request),
+    /// Asks the server for session state that its answer could not tell.
+    QuerySessionState(Box<RunningRequest>, SessionChanges),
     /// Passes a file of the client on to the server.
-    Upload(Box<RunningCommand>, UploadScanner),
+    Upload(Box<RunningRequest>, UploadScanner),
     /// Asks a server whether the session still has a lock.
-    AskForLocks(PooledConnection<Mysql>),
-    /// Gives a connection back on which something may be left.
+    QueryLocks(PooledConnection<Mysql>),
+    /// Cleans a connection on which state may be left, and gives it back.
     GiveBack(PooledConnection<Mysql>),
     Kill {
         id: u32,
         query_only: bool,
         sequence: u8,
-        /// The statements behind it in its text.
-        rest: Option<packet::Request>,
+        /// The statements after the KILL in the same text.
+        rest: Option<packet::CommandPacket>,
     },
     ShowProcesses {
         full: bool,
         sequence: u8,
     },
-    ChangeUser(packet::Request),
+    ChangeUser(packet::CommandPacket),
     ResetSession(u8),
     /// A command of a replica.
-    Replicate(packet::Request),
+    Replicate(packet::CommandPacket),
     End,
 }
 
-/// Serves one client to its end. Small while it waits: the login is in a box of its own.
+/// Serves one client to its end. The login is boxed, so that the task of a waiting session is
+/// small.
 async fn serve(login: Pin<Box<impl Future<Output = Option<Box<MysqlSession>>>>>) {
     let Some(client) = login.await.map(|client| Rc::new(RefCell::new(*client))) else {
         return;
     };
-    client.borrow_mut().start_compression();
-    client.borrow_mut().take_user_options();
-    client.borrow_mut().rest();
-    let rate = client
-        .borrow()
-        .ctx
-        .config()
-        .mysql
-        .variables
-        .bytes_per_second;
-    drive(client, super::pace::Pace::new(rate)).await;
+    let pace = client.borrow_mut().start();
+    drive(client, pace).await;
 }
 
 impl Session for MysqlSession {
@@ -202,7 +207,7 @@ impl Session for MysqlSession {
     fn needs(&mut self) -> Needs<'_, Mysql> {
         let may_drain = !self.state.is_in_transaction();
         let reads_ahead =
-            matches!(&self.phase, Phase::Running(running) if running.unit.is_recorded());
+            matches!(&self.phase, Phase::Running(running) if running.request.cache.is_recording());
         let (input, server) = match &mut self.phase {
             Phase::Running(running) => (
                 Input::Closing,
@@ -225,7 +230,7 @@ impl Session for MysqlSession {
 
     fn on_event(&mut self, event: SessionEvent) -> Next {
         let next = match event {
-            SessionEvent::Server => self.on_server(),
+            SessionEvent::Server => self.run(Progress::Answer).into(),
             SessionEvent::ServerClosed(cause) => self.on_loss(LossCause::Server(cause)),
             SessionEvent::Client | SessionEvent::Sent => Next::Wait,
             SessionEvent::Signal(Signal::KillQuery) => self.cancel_statement(),
@@ -250,19 +255,21 @@ impl Session for MysqlSession {
         let Phase::Dialogue(task) = std::mem::replace(&mut self.phase, Phase::Idle) else {
             return self.go_on(Next::Wait);
         };
-        // The large and rare ones have boxes of their own: each wait at a full pool copies this future.
+        // Large and rare tasks are boxed: each wait at a full pool copies this future.
         let next = match *task {
-            Task::Run(unit, server) => self.prepare_and_send(unit, server).await,
-            Task::RunUnlessKilled(unit, server) => {
-                Box::pin(self.run_unless_killed(unit, &server)).await
+            Task::Acquire(request, server) => self.prepare_and_send(request, server).await,
+            Task::RunUnlessKilled(request, server) => {
+                Box::pin(self.run_unless_killed(request, &server)).await
             }
-            Task::Delay(unit, millis) => self.delay(unit, millis).await,
-            Task::AwaitCatalog(unit, view) => self.await_catalog(unit, view).await,
-            Task::AwaitResult(unit) => self.await_result(unit).await,
-            Task::AwaitTurn(unit) => self.await_turn(unit).await,
-            Task::Ask(running, changed) => Box::pin(self.ask_for_changes(running, changed)).await,
+            Task::Delay(request) => self.await_delay(request).await,
+            Task::AwaitCatalog(request, view) => self.await_catalog(request, view).await,
+            Task::AwaitResult(request) => self.await_result(request).await,
+            Task::AwaitTurn(request) => self.await_turn(request).await,
+            Task::QuerySessionState(running, changed) => {
+                Box::pin(self.query_session_state(running, changed)).await
+            }
             Task::Upload(running, upload) => Box::pin(self.upload(running, upload)).await,
-            Task::AskForLocks(server) => self.ask_for_locks(server).await,
+            Task::QueryLocks(server) => self.ask_for_locks(server).await,
             Task::GiveBack(server) => self.give_back(server).await,
             Task::Kill {
                 id,
@@ -271,9 +278,9 @@ impl Session for MysqlSession {
                 rest,
             } => self.kill(id, query_only, sequence, rest).await,
             Task::ShowProcesses { full, sequence } => self.show_processes(full, sequence).await,
-            Task::ChangeUser(request) => Box::pin(self.change_user(&request)).await,
+            Task::ChangeUser(packet) => Box::pin(self.change_user(&packet)).await,
             Task::ResetSession(sequence) => Box::pin(self.reset_session(sequence)).await,
-            Task::Replicate(request) => Box::pin(self.replicate(request)).await,
+            Task::Replicate(packet) => Box::pin(self.replicate(packet)).await,
             Task::End => {
                 self.give_up_connection().await;
                 return Next::End;
@@ -283,12 +290,31 @@ impl Session for MysqlSession {
     }
 
     fn on_end(&self) {
-        self.log_close();
+        let error = || EventError::from(&ErrPacket::new(error_code::SERVER_LOST, SESSION_ENDED));
+        self.log().close(&self.link, error, "");
     }
 }
 
 impl MysqlSession {
-    /// Begins what takes several waits.
+    #[inline]
+    fn scope(&self) -> Scope<'_> {
+        self.state.scope(&self.ctx)
+    }
+
+    #[inline]
+    fn log(&self) -> Log<'_> {
+        Log::new(self.scope(), &self.session)
+    }
+
+    /// Prepares a session that has logged in for its first command, and returns its rate limit.
+    fn start(&mut self) -> Option<Box<Pace>> {
+        self.start_compression();
+        self.take_user_options();
+        self.rest();
+        Pace::new(self.ctx.config().mysql.variables.bytes_per_second)
+    }
+
+    /// Begins a dialogue.
     #[cold]
     fn begin(&mut self, task: Task) -> Next {
         self.phase = Phase::Dialogue(Box::new(task));
@@ -303,11 +329,11 @@ impl MysqlSession {
         matches!(self.phase, Phase::Idle)
     }
 
-    /// Runs the commands that have come until one has to wait, or there is none.
+    /// Runs the received commands until one has to wait or none is left.
     fn go_on(&mut self, mut next: Next) -> Next {
         while next == Next::Wait && self.is_idle() {
-            if self.transaction_slot.is_some() && !self.state.affinity.transaction {
-                self.transaction_slot = None;
+            if !self.state.affinity.transaction {
+                self.transaction_slot.release();
             }
             if self.session.log.is_tracing() {
                 self.session.log.rest();
@@ -323,7 +349,7 @@ impl MysqlSession {
         next
     }
 
-    /// The wait for the next command begins, or for the rest of one.
+    /// Starts the wait for the next command, or for the rest of one.
     fn rest(&mut self) {
         self.session
             .activity
@@ -340,7 +366,7 @@ impl MysqlSession {
         self.end()
     }
 
-    /// The session ends; its connection goes back clean, or is closed.
+    /// Ends the session. Its connection goes back clean, or is closed.
     #[cold]
     fn end(&mut self) -> Next {
         if self.held.is_some() {
@@ -350,15 +376,17 @@ impl MysqlSession {
         }
     }
 
-    /// Deadline of the wait for a command, or when to look whether somebody needs the connection.
+    /// The time limit of the wait for a command, or the time until the session checks whether
+    /// another needs its connection.
     fn idle_limit(&self) -> Duration {
         let config = self.ctx.config();
         let variables = &config.side(Protocol::Mysql).variables;
         let affinity = &self.state.affinity;
-        let may_give_back = !affinity.hard() || !affinity.transaction && self.has_unchecked_locks();
+        let may_give_back =
+            !affinity.hard() || !affinity.transaction && self.state.has_unchecked_locks();
         if self.held.is_some() && may_give_back {
             TICK
-        } else if (self.transaction_slot.as_deref()).is_some_and(Ticket::awaits_execution) {
+        } else if self.transaction_slot.awaits_execution() {
             Ticket::EXECUTION_LIMIT
         } else if self.state.is_in_transaction() {
             variables.max_transaction_idle_time
@@ -371,18 +399,15 @@ impl MysqlSession {
         }
     }
 
-    /// Nothing came in time: a soft hold ends, or the session does.
+    /// Handles the idle deadline: frees a slot or a softly held connection, or ends the session.
     #[cold]
     fn on_idle_expired(&mut self) -> Next {
-        if self
-            .transaction_slot
-            .take_if(|slot| slot.awaits_execution())
-            .is_some()
-        {
+        if self.transaction_slot.awaits_execution() {
+            self.transaction_slot.release();
             self.session.timer.arm(self.idle_limit());
             return Next::Wait;
         }
-        if self.has_unchecked_locks() && !self.state.affinity.transaction {
+        if self.state.has_unchecked_locks() && !self.state.affinity.transaction {
             return self.ask_for_locks_when_due();
         }
         if !self.state.affinity.hard()

@@ -32,8 +32,9 @@ use super::MysqlSession;
 use super::kill::KillTarget;
 use super::lost::{INTERRUPTED, LossCause, TIMED_OUT};
 use super::relay::KILLS;
-use super::run::{PendingCommand, ServerCommand};
+use super::request::{Request, ServerCommand};
 use crate::frontend::drive::Next;
+use crate::session::mysql::state::SessionState;
 
 /// Rows beyond those that are wanted, for those that are deleted before the statement runs.
 const SPARE_ROWS: usize = 32;
@@ -67,7 +68,7 @@ impl From<BrokenBackend> for Failure {
     }
 }
 
-impl PendingCommand {
+impl Request {
     /// It compares vectors, in a hostgroup whose servers cannot.
     #[inline]
     pub(super) fn may_need_index(&self) -> bool {
@@ -76,7 +77,7 @@ impl PendingCommand {
 
     #[cold]
     fn is_emulated(&self) -> bool {
-        let attributes = self.config.mysql.hostgroups.of(self.hostgroup);
+        let attributes = self.config.mysql.hostgroups.of(self.route.hostgroup());
         let has_text = matches!(
             self.command,
             ServerCommand::Query | ServerCommand::Prepare { .. }
@@ -86,29 +87,26 @@ impl PendingCommand {
 }
 
 impl MysqlSession {
-    /// Sends a command for which [`PendingCommand::may_need_index`] holds, rewritten if it can be.
-    pub(super) async fn send_nearest(
-        &mut self,
-        mut server: Server,
-        mut unit: PendingCommand,
-    ) -> Next {
-        self.session.timer.arm(unit.time_limit());
-        let failure = match self.rewrite_nearest(&mut server, &unit).await {
-            Ok(None) => return self.send_to_server(server, unit),
+    /// Sends a command for which [`Request::may_need_index`] holds, rewritten if it can be.
+    pub(super) async fn send_nearest(&mut self, mut server: Server, mut request: Request) -> Next {
+        self.session.timer.arm(request.time_limit());
+        let failure = match self.rewrite_nearest(&mut server, &request).await {
+            Ok(None) => return self.send(server, request),
             Ok(Some(sql)) => {
-                unit.request.set_text(&sql);
-                unit.mirrored.take_if(|_| sql.len() > MAX_STATEMENT);
-                return self.send_to_server(server, unit);
+                request.packet.set_text(&sql);
+                request.mirrored.take_if(|_| sql.len() > MAX_STATEMENT);
+                return self.send(server, request);
             }
             Err(failure) => failure,
         };
         let (code, text) = match failure {
-            Failure::Lost(cause) => return self.lose(server, unit, cause, None),
+            Failure::Lost(cause) => return self.lose(server, request, cause, None),
             Failure::Server(payload) => {
                 self.follow_transaction(&server);
-                let hostgroups = &unit.config.mysql.hostgroups;
-                self.state.affinity.warnings |= hostgroups.of(unit.hostgroup).handle_warnings;
-                return self.fail_on(server, unit, |client, sequence| {
+                let hostgroups = &request.config.mysql.hostgroups;
+                self.state.affinity.warnings |=
+                    hostgroups.of(request.route.hostgroup()).handle_warnings;
+                return self.fail_on(server, request, |client, sequence| {
                     client.send_payload(sequence, &payload)
                 });
             }
@@ -117,7 +115,7 @@ impl MysqlSession {
             Failure::TimedOut => (error_code::QUERY_TIMEOUT, TIMED_OUT.into()),
         };
         self.follow_transaction(&server);
-        self.fail_on(server, unit, |client, sequence| {
+        self.fail_on(server, request, |client, sequence| {
             client.send_error(sequence, code, text)
         })
     }
@@ -137,10 +135,10 @@ impl MysqlSession {
     async fn rewrite_nearest(
         &mut self,
         server: &mut Server,
-        unit: &PendingCommand,
+        request: &Request,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let (sql, mut options) = (&unit.request.payload()[1..], ScanOptions::MYSQL);
-        let plain = self.text_mode(sql, &mut options).plain(sql);
+        let (sql, mut options) = (&request.packet.payload()[1..], ScanOptions::MYSQL);
+        let plain = self.state.text_mode(sql, &mut options).plain(sql);
         let index = self.ctx.shared().vector_index.get().map(Arc::clone);
         let (Some(shape), Some(index)) = (nearest_rows(&plain, &options), index) else {
             return Ok(None);
@@ -151,8 +149,8 @@ impl MysqlSession {
         let Some(indexed) = self.await_index(described).await? else {
             return Ok(None);
         };
-        let (wanted, search) = self.search_of(unit, &shape, &indexed)?;
-        let key_type = self.check_rights(server, unit, &indexed).await?;
+        let (wanted, search) = search_of(&self.state, request, &shape, &indexed)?;
+        let key_type = self.check_rights(server, request, &indexed).await?;
         let rewriter = Rewriter::new(sql, &shape, &indexed.key, key_type);
         let found = self.find_rows(server, &*index, &rewriter, search, wanted);
         let mut rows = found.await?;
@@ -164,39 +162,11 @@ impl MysqlSession {
         Ok(Some(sql))
     }
 
-    /// How many rows the statement wants, and the first question for them.
-    fn search_of(
-        &self,
-        unit: &PendingCommand,
-        shape: &NearestRows,
-        indexed: &Indexed,
-    ) -> Result<(usize, Search), Refusal> {
-        if !unit.command.runs() {
-            return Err(Refusal::Prepared);
-        }
-        if self.state.affinity.transaction && self.state.affinity.has_written {
-            return Err(Refusal::Written);
-        }
-        let wanted = usize::try_from(shape.rows).ok();
-        let wanted = wanted
-            .filter(|rows| *rows <= MAX_ROWS)
-            .ok_or(Refusal::Rows)?;
-        let search = Search {
-            source_id: indexed.source_id,
-            origin: indexed.origin.clone(),
-            vector: shape.call.values().ok_or(Refusal::Vector)?,
-            metric: shape.call.metric.clone().unwrap_or(indexed.metric.clone()),
-            rows: (4 * wanted).max(100),
-            among: None,
-        };
-        Ok((wanted, search))
-    }
-
     /// Has the server confirm that the client may read what was indexed. Returns the key's type.
     async fn check_rights(
         &mut self,
         server: &mut Server,
-        unit: &PendingCommand,
+        request: &Request,
         indexed: &Indexed,
     ) -> Result<KeyType, Failure> {
         let check = indexed.rights_check();
@@ -204,7 +174,7 @@ impl MysqlSession {
             return Err(Refusal::Names.into());
         }
         // A client has all rights to a temporary table, and may give it the indexed table's name.
-        if unit.on_held {
+        if request.on_held {
             let is_denied = |payload: &[u8]| {
                 ErrPacket::decode(payload).is_ok_and(|error| SHOW_DENIED.contains(&error.code))
             };
@@ -287,7 +257,9 @@ impl MysqlSession {
             match self.await_step(server.selected(&mut selection)).await {
                 Ok(answer) => break answer?,
                 Err(LossCause::Stopped) if server.state.kills.len() < KILLS => {
-                    let kill = self.kill_on_server(server, KillTarget::Statement, None);
+                    let kill = self
+                        .account
+                        .kill(&self.ctx, server, KillTarget::Statement, None);
                     server.state.kills.push(kill);
                 }
                 Err(LossCause::Stopped) => {}
@@ -324,4 +296,32 @@ impl MysqlSession {
         });
         self.session.watch(&mut self.link, timed).await?
     }
+}
+
+/// How many rows the statement wants, and the first question for them.
+fn search_of(
+    state: &SessionState,
+    request: &Request,
+    shape: &NearestRows,
+    indexed: &Indexed,
+) -> Result<(usize, Search), Refusal> {
+    if !request.command.runs() {
+        return Err(Refusal::Prepared);
+    }
+    if state.affinity.transaction && state.affinity.has_written {
+        return Err(Refusal::Written);
+    }
+    let wanted = usize::try_from(shape.rows).ok();
+    let wanted = wanted
+        .filter(|rows| *rows <= MAX_ROWS)
+        .ok_or(Refusal::Rows)?;
+    let search = Search {
+        source_id: indexed.source_id,
+        origin: indexed.origin.clone(),
+        vector: shape.call.values().ok_or(Refusal::Vector)?,
+        metric: shape.call.metric.clone().unwrap_or(indexed.metric.clone()),
+        rows: (4 * wanted).max(100),
+        among: None,
+    };
+    Ok((wanted, search))
 }

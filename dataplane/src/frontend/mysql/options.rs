@@ -1,14 +1,14 @@
 //! The options of a session's user, and `select_version_forwarding`.
 
 use quorumsql_config::{Protocol, User, VersionSource};
-use quorumsql_servers::sharing::Lookup;
 use quorumsql_servers::versions::MARIADB_PREFIX;
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::{ISOLATION, SettingChanges};
 
-use super::MysqlSession;
 use super::greeting::own_version;
+use super::{MysqlIdentity, MysqlSession};
 use crate::frontend::drive::Next;
+use crate::session::mysql::state::SessionState;
 
 /// The text of error 1044, if a login of `user` must not ask for this schema.
 pub(super) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String> {
@@ -22,6 +22,16 @@ pub(super) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String
 
 fn locked(user: &str, schema: &str) -> String {
     format!("Access denied for user '{user}' to database '{schema}': the user has schema_locked")
+}
+
+impl MysqlIdentity {
+    /// Whether `schema_locked` keeps the session out of `schema`.
+    pub(super) fn is_locked_out(&self, state: &SessionState, schema: &str) -> bool {
+        let user = &self.user;
+        // Without a `default_schema`, the first that it enters counts.
+        let own = (user.default_schema.as_deref()).unwrap_or(&state.origin.schema);
+        user.options.schema_locked && !own.is_empty() && !schema.is_empty() && schema != own
+    }
 }
 
 impl MysqlSession {
@@ -43,17 +53,9 @@ impl MysqlSession {
             self.begin_fast_forward();
         } else if self.session.is_dedicated.replace(false) {
             self.default_hostgroup.set_fixed(false);
-            self.sharing = Lookup::new(user.sharing);
-            self.server_login.born = 0;
+            self.sharing.set_mode(user.sharing);
+            self.account.login.born = 0;
         }
-    }
-
-    /// Whether `schema_locked` keeps the session out of `schema`.
-    pub(super) fn is_locked_out(&self, schema: &str) -> bool {
-        let user = &self.identity.user;
-        // Without a `default_schema`, the first that it enters counts.
-        let own = (user.default_schema.as_deref()).unwrap_or(&self.state.origin.schema);
-        user.options.schema_locked && !own.is_empty() && !schema.is_empty() && schema != own
     }
 
     #[cold]
@@ -89,8 +91,14 @@ impl MysqlSession {
             VersionSource::Remembered => of_server().map(|version| version.text),
             VersionSource::Greeting => None,
         };
-        let text =
-            known.unwrap_or_else(|| own_version(&self.ctx, variables, self.link.local_addr()));
+        let text = known.unwrap_or_else(|| {
+            own_version(
+                &self.ctx,
+                &self.worker.versions,
+                variables,
+                self.link.local_addr(),
+            )
+        });
         Some(
             text.strip_prefix(MARIADB_PREFIX)
                 .unwrap_or(&text)

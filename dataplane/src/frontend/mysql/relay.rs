@@ -1,6 +1,8 @@
-//! A server's answer to the client: bounded memory, one write per read, rows unseen.
+//! The relay step: a server's answer goes to the client with bounded memory and one write per
+//! read. Rows are never decoded.
 
-use quorumsql_config::Protocol;
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use quorumsql_io::Chunk;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pool::PooledConnection;
@@ -8,61 +10,55 @@ use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner, error_code
 
 use super::kill::KillTarget;
 use super::lost::{LossCause, TIMED_OUT};
-use super::run::{PendingCommand, ServerCommand};
+use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Phase};
-use crate::frontend::commit::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED};
 use crate::frontend::drive::Next;
+use crate::session::parts::{CANCEL_LIMIT, CommitWatch, Log, UNACKNOWLEDGED};
 
 /// KILL QUERYs that are sent for one statement: the first may fail, and each needs a connection of its own.
 pub(super) const KILLS: usize = 3;
 
 /// A command that a server is answering.
-pub(super) struct RunningCommand {
+pub(super) struct RunningRequest {
     pub(super) server: PooledConnection<Mysql>,
-    pub(super) unit: PendingCommand,
+    pub(super) request: Request,
     pub(super) scanner: ResponseScanner,
     /// Bytes of the server that are not scanned yet, or must be read together with those behind them.
     pub(super) kept: Option<Chunk>,
-    /// It may commit, and is being stopped.
+    /// Set while a request that may commit is being cancelled.
     pub(super) commit: Option<CommitWatch>,
-    /// It is being stopped because its time is over.
+    /// The request is being cancelled because its time is over.
     pub(super) is_overdue: bool,
 }
 
 impl MysqlSession {
-    /// More of the answer. The usual one is one receive and one send.
-    pub(super) fn on_server(&mut self) -> Next {
+    /// Passes on more of the answer, and continues if it is complete. The usual answer takes one
+    /// receive and one send.
+    #[inline]
+    pub(super) fn relay(&mut self) -> ControlFlow<Next, Box<RunningRequest>> {
         let Phase::Running(running) = &mut self.phase else {
-            return Next::Wait;
+            return Break(Next::Wait);
         };
         let Some(mut chunk) = running.kept.take() else {
-            return Next::Wait;
+            return Break(Next::Wait);
         };
         let is_start = running.scanner.last_sequence().is_none();
         let scanned = match running.scanner.scan(&mut chunk) {
             Ok(scanned) => scanned,
-            Err(error) => return self.on_loss(LossCause::Protocol(error)),
+            Err(error) => return Break(self.on_loss(LossCause::Protocol(error))),
         };
+        let scope = self.state.scope(&self.ctx);
         if let Some(error) = &running.scanner.answer().error {
-            self.ctx.note_error(
-                running.server.row(),
-                &self.state.origin,
-                &error.code,
-                &error.message,
-            );
-            let (class, hostgroup) = (running.unit.workload, running.unit.hostgroup);
-            if running.unit.started.is_some() {
-                let cells = self
-                    .ctx
-                    .workload
-                    .class_cells(Protocol::Mysql, class, hostgroup);
-                cells.errors.add(1);
+            let (log, request) = (Log::new(scope, &self.session), &running.request);
+            log.note_error(running.server.row(), &error.code, &error.message);
+            if request.started.is_some() {
+                log.count_failure(request.admission.class(), request.route.hostgroup());
             }
         }
         if (running.scanner.answer().error.is_some() || self.state.affinity.writes)
             && let Some(remedy) = running.remedy(&self.state, is_start)
         {
-            return self.apply_remedy(remedy);
+            return Break(self.apply_remedy(remedy));
         }
         let rest = (scanned.forward < scanned.end).then(|| {
             self.ctx
@@ -73,12 +69,10 @@ impl MysqlSession {
         if running.is_overdue {
             running.report_timeout(&mut chunk);
         }
-        if let Some(mirrored) = &mut running.unit.mirrored {
+        if let Some(mirrored) = &mut running.request.mirrored {
             mirrored.on_bytes(&chunk);
         }
-        if let Some(read) = &mut running.unit.cache {
-            read.record(self.ctx.stats(Protocol::Mysql), &chunk);
-        }
+        running.request.cache.record(scope, &chunk);
         let is_done = running.scanner.is_done();
         let spare = if is_done {
             running.spare_statements()
@@ -86,44 +80,42 @@ impl MysqlSession {
             Vec::new()
         };
         // The slot is free before the client can send its next statement by another session.
-        if running.unit.ticket.is_some() && is_done {
-            let for_transaction = (running.unit.ticket.take()).filter(|it| it.outlasts_statement());
-            self.transaction_slot = self.transaction_slot.take().or(for_transaction);
+        if is_done {
+            let admission = &mut running.request.admission;
+            admission.finish(&mut self.transaction_slot, true);
         }
         if spare.is_empty() && !chunk.is_empty() {
-            self.ctx
-                .stats(Protocol::Mysql)
-                .bytes_sent
-                .add(chunk.len() as u64);
+            scope.stats().bytes_sent.add(chunk.len() as u64);
             self.link.send(chunk);
         }
         if !is_done {
             running.kept = rest;
             if running.scanner.asks_for_file() {
-                return self.on_file_request();
+                return Break(self.on_file_request());
             }
-            return Next::Wait;
+            return Break(Next::Wait);
         }
         let Phase::Running(mut running) = std::mem::replace(&mut self.phase, Phase::Idle) else {
-            return Next::Wait;
+            return Break(Next::Wait);
         };
         running.server.end_write(false);
         match rest {
             None => running.server.state.due -= 1,
-            // It says why it closes. The answer holds, the connection does not: it never becomes clean, and is found dead if it was to be kept.
+            // The server has added why it closes. The answer is valid, but the connection never
+            // becomes clean, and is found dead if the session keeps it.
             Some(rest) => running.server.link().unread(rest),
         }
         if spare.is_empty() {
-            return self.on_answer(running);
+            return Continue(running);
         }
-        let RunningCommand {
+        let RunningRequest {
             mut server,
-            mut unit,
+            mut request,
             ..
         } = *running;
         server.close_statements(spare);
-        unit.repeats += 1;
-        self.send_to_server(server, unit)
+        request.attempts.repeat();
+        Break(self.send(server, request))
     }
 
     /// KILL QUERY: the server is asked to end the statement, and its 1317 is relayed. Without a statement it means nothing.
@@ -132,26 +124,18 @@ impl MysqlSession {
         let Phase::Running(running) = &mut self.phase else {
             return Next::Wait;
         };
-        if let Some(read) = &mut running.unit.cache {
-            read.abandon();
-        }
-        if running.unit.may_commit(&self.state)
+        running.request.cache.abandon();
+        if running.request.may_commit(&self.state)
             && running.commit.get_or_insert_default().is_waiting()
         {
             return self.on_loss(LossCause::Server(UNACKNOWLEDGED.into()));
         }
-        let Phase::Running(running) = &self.phase else {
-            return Next::Wait;
-        };
         if running.server.state.kills.len() < KILLS {
-            let kill = self.kill_on_server(
-                &running.server,
-                KillTarget::Statement,
-                running.commit.as_ref(),
-            );
-            if let Phase::Running(running) = &mut self.phase {
-                running.server.state.kills.push(kill);
-            }
+            let gate = (running.commit.as_ref()).map(|watch| (watch, &self.session));
+            let kill = self
+                .account
+                .kill(&self.ctx, &running.server, KillTarget::Statement, gate);
+            running.server.state.kills.push(kill);
         }
         Next::Wait
     }
@@ -162,7 +146,7 @@ impl MysqlSession {
         let Phase::Running(running) = &mut self.phase else {
             return Next::Wait;
         };
-        if !running.unit.may_commit(&self.state) {
+        if !running.request.may_commit(&self.state) {
             return self.on_loss(LossCause::TimedOut);
         }
         if std::mem::replace(&mut running.is_overdue, true) {
@@ -175,7 +159,7 @@ impl MysqlSession {
     }
 }
 
-impl RunningCommand {
+impl RunningRequest {
     /// Replaces the server's 1317 at the end of `chunk` by the error of a timeout. In a text of
     /// several statements, it follows results that the client has to get.
     #[cold]
@@ -200,9 +184,9 @@ impl RunningCommand {
     /// The server refuses to prepare one statement more: those of this connection that nobody needs, to be closed for it.
     fn spare_statements(&mut self) -> Vec<u32> {
         let error = self.scanner.answer().error.as_ref();
-        let is_full = matches!(self.unit.command, ServerCommand::Prepare { .. })
+        let is_full = matches!(self.request.command, ServerCommand::Prepare { .. })
             && error.is_some_and(|error| error.code == error_code::MAX_PREPARED.code);
-        if is_full && self.unit.repeats == 0 {
+        if is_full && self.request.attempts.is_first() {
             self.server.state.prepared.take_all()
         } else {
             Vec::new()

@@ -7,12 +7,12 @@ use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::sql::SettingChanges;
 
-use super::run::PendingCommand;
+use super::request::Request;
 
 /// What a server has selected behind a SET: the computed variables, then `sql_mode` if it is asked.
 pub(super) type SetValues = Vec<Option<String>>;
 
-impl PendingCommand {
+impl Request {
     /// Whether it is a SET behind which the server must be asked, or told to report again.
     pub(super) fn has_open_settings(&self) -> bool {
         self.changes().is_some_and(|set| {

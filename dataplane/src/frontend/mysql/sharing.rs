@@ -1,21 +1,23 @@
-//! Stored code: whether it pins the session that sends a statement, and where that runs then.
+//! The judge step: whether stored code pins the session that sends a statement, and where the
+//! statement runs then.
 
-use std::pin::pin;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::rules::Multiplex;
-use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSharing};
+use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_servers::backend::mysql::{Mysql, Traces};
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::{ClientLogin, Judgement, View, leaves_domain, may_add_code};
+use quorumsql_servers::sharing::{Judgement, View, leaves_domain, may_add_code};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::run::PendingCommand;
-use super::{MysqlSession, Task};
-use crate::frontend::drive::Next;
+use super::MysqlSession;
+use super::request::Request;
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::{is_guarded, pin_on_writer};
 
 /// Errors of a statement that has not begun: its syntax, or a routine that does not exist or may not
 /// be called.
@@ -28,108 +30,94 @@ pub(super) struct Parked {
     affinity: ConnectionAffinity,
 }
 
-impl MysqlSession {
-    fn view(&self, unit: &PendingCommand) -> Option<Rc<View>> {
-        let side = (Protocol::Mysql, &*unit.config.mysql);
-        self.sharing.view(
-            &self.ctx.catalogs,
-            side,
-            unit.hostgroup,
-            &self.key.parts().user,
-        )
-    }
-
+impl SessionState {
     /// The schema whose tables and routines a command means.
-    fn schema_of<'a>(&'a self, unit: &PendingCommand) -> &'a str {
-        let prepared = unit.command.statement(&self.state);
-        prepared.map_or(&self.state.settings.schema, |bound| &bound.text.schema)
+    fn schema_of<'a>(&'a self, request: &Request) -> &'a str {
+        let prepared = request.command.statement(self);
+        prepared.map_or(&self.settings.schema, |bound| &bound.text.schema)
+    }
+}
+
+impl MysqlSession {
+    fn view(&self, request: &Request) -> Option<Rc<View>> {
+        let (side, user) = (&request.config.mysql, &self.account.key.parts().user);
+        self.sharing
+            .view(self.scope(), side, request.route.hostgroup(), user)
     }
 
-    /// Runs a command, when the catalog is known by which it is judged.
-    pub(super) fn run(&mut self, mut unit: PendingCommand) -> Next {
-        // These run no stored code, and do not wait for a writer.
-        let is_plain = matches!(unit.traits.class, StatementClass::Set | StatementClass::Use)
-            && !unit
-                .traits
-                .effects
-                .intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
-        if unit.command.runs()
+    /// Judges a request by the catalog of stored code. Breaks with a catalog that must be awaited.
+    #[inline]
+    pub(super) fn judge(&mut self, request: &mut Request) -> ControlFlow<Rc<View>> {
+        if request.is_judged {
+            return Continue(());
+        }
+        // A plain SET or USE runs no stored code, and does not wait for a writer.
+        let is_plain = matches!(
+            request.traits.class,
+            StatementClass::Set | StatementClass::Use
+        ) && !request
+            .traits
+            .effects
+            .intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
+        if request.command.runs()
             && !is_plain
-            && unit.traits.multiplex != Some(Multiplex::AssumeStateless)
+            && request.traits.multiplex != Some(Multiplex::AssumeStateless)
         {
-            match self.view(&unit) {
+            match self.view(request) {
                 Some(view) => {
-                    if unit.traits.is_opaque() {
-                        view.ask_for_calls(self.schema_of(&unit), &unit.facts);
+                    if request.traits.is_opaque() {
+                        view.ask_for_calls(self.state.schema_of(request), &request.facts);
                     }
-                    let login = || {
-                        ClientLogin::Mysql(self.key.parts().user.clone(), self.server_login.clone())
-                    };
-                    if !view.is_ready(&self.ctx.catalogs, login) {
-                        return self.begin(Task::AwaitCatalog(unit, view));
+                    if !view.is_ready(&self.ctx.catalogs, || self.account.catalog_login()) {
+                        return Break(view);
                     }
-                    self.judge(&mut unit, &view);
+                    self.judge_by(request, &view);
                 }
-                None => unit.pin = (self.sharing.mode == UserSharing::Never).then_some(pins::USER),
+                None => {
+                    request.pin = (self.sharing.mode() == UserSharing::Never).then_some(pins::USER)
+                }
             }
         }
-        self.run_judged(unit)
-    }
-
-    pub(super) async fn await_catalog(&mut self, mut unit: PendingCommand, view: Rc<View>) -> Next {
-        let ctx = Rc::clone(&self.ctx);
-        match self
-            .session
-            .watch(&mut self.link, pin!(view.ready(&ctx.catalogs)))
-            .await
-        {
-            Ok(()) => {
-                self.judge(&mut unit, &view);
-                self.run_judged(unit)
-            }
-            Err(interruption) => self.on_interrupted_wait(unit, interruption),
-        }
+        self.place(request);
+        Continue(())
     }
 
     #[inline]
-    fn judge(&mut self, unit: &mut PendingCommand, view: &View) {
-        self.server_login.born = self.server_login.born.max(view.oldest_connection());
-        let schema = self.schema_of(unit);
-        let calls = if unit.traits.is_opaque() {
-            view.judge_calls(schema, &unit.facts)
+    pub(super) fn judge_by(&mut self, request: &mut Request, view: &View) {
+        self.account.login.born = self.account.login.born.max(view.oldest_connection());
+        let schema = self.state.schema_of(request);
+        let calls = if request.traits.is_opaque() {
+            view.judge_calls(schema, &request.facts)
         } else {
             Judgement::default()
         };
-        unit.pin = view.catalog().judge(schema, &unit.facts, calls).pin;
+        request.pin = view.catalog().judge(schema, &request.facts, calls).pin;
         // Vector functions only read, and these are proved to leave nothing in the session.
-        if unit.facts.calls_only_vectors && unit.pin.is_none() {
-            unit.traits.effects = unit.traits.effects.without(Effects::CALLS_UNKNOWN);
+        if request.facts.calls_only_vectors && request.pin.is_none() {
+            request.traits.effects = request.traits.effects.without(Effects::CALLS_UNKNOWN);
         }
     }
 
+    /// Chooses the connection of a judged request: a parked one, or one of the writer if the
+    /// request will pin the session.
     #[inline]
-    fn run_judged(&mut self, mut unit: PendingCommand) -> Next {
-        if !unit.on_held && (self.state.affinity.hidden.is_some() || !self.parked.is_empty()) {
-            self.change_domain(&mut unit);
+    pub(super) fn place(&mut self, request: &mut Request) {
+        request.is_judged = true;
+        if !request.on_held && (self.state.affinity.hidden.is_some() || self.sharing.has_parked()) {
+            self.change_domain(request);
         }
-        // No session is tied to a reader.
-        let side = &unit.config.mysql;
-        if unit.pin.is_some()
+        if request.pin.is_some()
             && !self.state.affinity.hard()
-            && side.variables.routing_guard != GuardMode::Off
-            && !self.default_hostgroup.is_fixed()
+            && pin_on_writer(
+                &request.config.mysql,
+                &self.default_hostgroup,
+                &mut request.route,
+            )
         {
-            let writer = (unit.read.writer).unwrap_or(side.writer_of(unit.hostgroup));
-            unit.move_to_writer(writer);
-            unit.on_held = self
-                .held
-                .as_ref()
-                .is_some_and(|held| held.hostgroup() == unit.hostgroup && held.is_current());
+            let writer = request.route.hostgroup();
+            request.on_held = (self.held.as_ref())
+                .is_some_and(|held| held.hostgroup() == writer && held.is_current());
         }
-        if unit.cache.is_some() {
-            return self.run_cached(unit);
-        }
-        self.dispatch(unit)
     }
 
     /// Whether a statement for `wanted` may leave the connection in hand, to which nothing but stored
@@ -149,15 +137,13 @@ impl MysqlSession {
 
     /// Takes the session's own connection to the command's domain in hand, if it has one.
     #[cold]
-    fn change_domain(&mut self, unit: &mut PendingCommand) {
-        let side = &unit.config.mysql;
+    fn change_domain(&mut self, request: &mut Request) {
+        let side = &request.config.mysql;
+        let wanted = request.route.hostgroup();
         let is_near = |server: &PooledConnection<Mysql>| {
-            side.writer_of(server.hostgroup()) == side.writer_of(unit.hostgroup)
+            side.writer_of(server.hostgroup()) == side.writer_of(wanted)
         };
-        let own = self
-            .parked
-            .iter()
-            .position(|parked| is_near(&parked.server));
+        let own = self.sharing.unpark(side, wanted);
         let is_hidden = self.state.affinity.hidden.is_some();
         if let Some(server) = self
             .held
@@ -166,13 +152,13 @@ impl MysqlSession {
             self.state.last_insert_id = self.state.known_insert_id();
             let affinity = std::mem::take(&mut self.state.affinity);
             if is_hidden {
-                self.parked.push(Parked { server, affinity });
+                self.sharing
+                    .park(server.hostgroup(), Parked { server, affinity });
             } else {
                 server.release();
             }
         }
-        if let Some(at) = own {
-            let Parked { server, affinity } = self.parked.swap_remove(at);
+        if let Some(Parked { server, affinity }) = own {
             (self.held, self.state.affinity) = (Some(server), affinity);
         }
         if let Some(held) = self
@@ -181,8 +167,8 @@ impl MysqlSession {
             .filter(|_| self.state.affinity.hidden.is_some())
         {
             held.claim();
-            unit.move_to_writer(held.hostgroup());
-            unit.on_held = true;
+            request.route.move_to_writer(held.hostgroup());
+            request.on_held = true;
         }
     }
 
@@ -195,60 +181,68 @@ impl MysqlSession {
     pub(super) fn is_pinned_by_report(
         &self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
     ) -> bool {
         let is_verified = |view: Rc<View>| {
             view.catalog()
-                .is_verified(&self.schema_of(unit).to_lowercase())
+                .is_verified(&self.state.schema_of(request).to_lowercase())
         };
-        let is_proved = unit.pin.is_none() && self.view(unit).is_some_and(is_verified);
-        if unit.traits.class == StatementClass::Call && unit.traits.is_opaque() && is_proved {
+        let is_proved = request.pin.is_none() && self.view(request).is_some_and(is_verified);
+        if request.traits.class == StatementClass::Call && request.traits.is_opaque() && is_proved {
             return false;
         }
-        let side = &unit.config.mysql;
-        let writer = (unit.read.writer).unwrap_or(side.writer_of(server.hostgroup()));
-        let is_on_reader = writer != server.hostgroup()
-            && side.variables.routing_guard != GuardMode::Off
-            && !self.default_hostgroup.is_fixed();
-        if !is_on_reader || unit.traits.class != StatementClass::Read || unit.traits.tells_all() {
+        let side = &request.config.mysql;
+        let writer = (request.route.read().writer).unwrap_or(side.writer_of(server.hostgroup()));
+        let is_on_reader =
+            writer != server.hostgroup() && is_guarded(side, &self.default_hostgroup);
+        if !is_on_reader
+            || request.traits.class != StatementClass::Read
+            || request.traits.tells_all()
+        {
             return true;
         }
         // No session is tied to a reader. The writer keeps what such a statement leaves from now on.
         server.state.leave(Traces::OfSession);
         if !is_proved {
-            let refusals = &self.ctx.shared().refusals[Protocol::Mysql.index()];
-            refusals.add_statement(&self.state.origin, unit.facts.digest);
+            self.scope()
+                .refusals()
+                .add_statement(&self.state.origin, request.facts.digest);
         }
         false
     }
 
-    /// A command has run: the session is pinned if stored code may have left state, also by failing.
+    /// Pins the session after a request whose stored code may have left state, even by failing.
     #[inline]
     pub(super) fn note_stored_code(
         &mut self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
         answer: &ServerResponse,
     ) {
-        if let Some(reason) = unit.pin {
+        if let Some(reason) = request.pin {
             let is_refused = answer
                 .error
                 .as_ref()
                 .is_some_and(|error| NOT_CALLED.contains(&error.code));
             let is_missing = || {
-                self.view(unit)
-                    .is_some_and(|view| view.lacks_all(self.schema_of(unit), &unit.facts))
+                self.view(request).is_some_and(|view| {
+                    view.lacks_all(self.state.schema_of(request), &request.facts)
+                })
             };
-            if reason == pins::ROUTINE && is_refused && unit.facts.statements == 1 && is_missing() {
+            if reason == pins::ROUTINE
+                && is_refused
+                && request.facts.statements == 1
+                && is_missing()
+            {
                 server.state.leave(Traces::OfSession);
             } else {
                 self.state.affinity.hidden.get_or_insert(reason);
             }
         }
-        if may_add_code(Protocol::Mysql, &unit.facts) {
+        if may_add_code(Protocol::Mysql, &request.facts) {
             self.ctx.shared().databases.note_ddl(
                 Protocol::Mysql,
-                unit.config.mysql.writer_of(unit.hostgroup),
+                request.config.mysql.writer_of(request.route.hostgroup()),
                 "",
             );
         }
@@ -259,7 +253,7 @@ impl MysqlSession {
                 (&self.ctx.shared().pins, self.ctx.stats(Protocol::Mysql)),
                 (Protocol::Mysql, server.hostgroup()),
                 reasons.iter().copied(),
-                &unit.facts,
+                &request.facts,
             );
         }
     }

@@ -1,5 +1,7 @@
-//! A statement through the pipeline: what the session tells it, and how the plan is carried out.
+//! The plan step: the facts that a MySQL session gives the pipeline, and how the plan becomes a
+//! request or an answer.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,6 +11,7 @@ use quorumsql_config::workload::Class;
 use quorumsql_config::{HostgroupId, Protocol, RuntimeConfig};
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::ProtocolCells;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::pipeline::reader::ReaderFacts;
 use quorumsql_policy::pipeline::route::{
@@ -17,27 +20,37 @@ use quorumsql_policy::pipeline::route::{
 use quorumsql_policy::pipeline::rules::destination_for;
 use quorumsql_policy::pipeline::scan::scan;
 use quorumsql_policy::pipeline::{self, Action, Plan, SessionFacts, Text};
-use quorumsql_servers::consistency::ReadRoute;
 use quorumsql_servers::pins::mysql::StatementTraits;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{
-    Effects, Encoding, MysqlCommand, MysqlSet, NAMES, ScanOptions, StatementClass, StatementFacts,
-    Transaction,
+    Effects, Encoding, ISOLATION, MysqlCommand, MysqlSet, NAMES, ScanOptions, StatementClass,
+    StatementFacts, Transaction,
 };
 
-use super::packet::Request;
-use super::run::{PendingCommand, ServerCommand};
+use super::packet::CommandPacket;
+use super::request::{Request, ServerCommand};
+use super::run::{Progress, Source};
 use super::{MysqlSession, upload};
-use crate::frontend::begin::DeferredBegin;
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::Ending;
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::{Admission, Attempts, Cache, DeferredBegin, Route};
 
 /// Effects of statements that a server may see only if [`may_be_sent`].
 const RESTRICTED: Effects = Effects::READS_CLIENT.with(Effects::KILLS);
 
-/// What a session answers from its own state.
+/// A COM_QUERY, COM_STMT_PREPARE or COM_STMT_EXECUTE that is not planned yet.
+pub(super) struct NewStatement {
+    packet: CommandPacket,
+    command: ServerCommand,
+    /// The scan of a prepared statement.
+    scanned: Option<Rc<KnownStatement>>,
+    config: Rc<Snapshot>,
+}
+
+/// An answer that the session gives from its own state.
 enum LocalAnswer {
     /// The error for a transaction that was lost with its connection.
     TransactionLost,
@@ -51,59 +64,75 @@ enum LocalAnswer {
 struct Sender<'a> {
     session: &'a MysqlSession,
     command: &'a ServerCommand,
-    request: &'a Request,
+    packet: &'a CommandPacket,
     origin: &'a Arc<Origin>,
 }
 
-impl MysqlSession {
-    /// COM_QUERY.
-    pub(super) fn on_query(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
-        self.statement(request, ServerCommand::Query, None, config)
+impl SessionState {
+    pub(super) fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
+        options.backslash_escapes = !self.no_backslash_escapes();
+        options.ansi_quotes = self.settings.ansi_quotes();
+        self.settings.encoding(sql)
     }
+}
 
+impl MysqlSession {
     /// Scans the text of a statement that is prepared.
     pub(super) fn scan(&self, config: &Snapshot, sql: &[u8]) -> Rc<KnownStatement> {
         scan(&*self.ctx, Protocol::Mysql, &config.mysql, sql, |options| {
-            self.text_mode(sql, options)
+            self.state.text_mode(sql, options)
         })
     }
 
-    pub(super) fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
-        options.backslash_escapes = !self.state.no_backslash_escapes();
-        options.ansi_quotes = self.state.settings.ansi_quotes();
-        self.state.settings.encoding(sql)
-    }
-
-    /// Plans a statement, and answers it or runs it. `scanned` is the scan of a prepared one.
-    pub(super) fn statement(
+    /// Starts a statement on its way. `scanned` is the scan of a prepared one.
+    #[inline]
+    pub(super) fn on_statement(
         &mut self,
-        mut request: Request,
+        packet: CommandPacket,
         command: ServerCommand,
         scanned: Option<Rc<KnownStatement>>,
         config: Rc<Snapshot>,
     ) -> Next {
+        let statement = NewStatement {
+            packet,
+            command,
+            scanned,
+            config,
+        };
+        self.run(Progress::Request(Source::New(statement))).into()
+    }
+
+    /// Plans a statement. Breaks if the session has answered it without a server.
+    #[inline(always)]
+    pub(super) fn plan(&mut self, statement: NewStatement) -> ControlFlow<Next, Request> {
+        let NewStatement {
+            mut packet,
+            command,
+            scanned,
+            config,
+        } = statement;
         self.ctx.stats(Protocol::Mysql).queries.add(1);
         let variables = config.variables(Protocol::Mysql);
         let is_timed = command.runs() && config.mysql.times_statements();
-        let started = (is_timed && self.is_observed(variables, &request, &command)).then(micros);
+        let started = (is_timed && self.is_observed(variables, &packet, &command)).then(micros);
         let Plan {
             facts,
             mut action,
             rewritten,
             next_flag,
             log,
-        } = self.plan(&config, &request, &command, scanned);
+        } = self.ask_pipeline(&config, &packet, &command, scanned);
         if let Some(sql) = rewritten {
-            if self.adds_file(&request.payload()[1..], &sql, &facts) {
+            if self.state.adds_file(&packet.payload()[1..], &sql, &facts) {
                 action = Action::Refuse(RouteError::Rule(upload::REWRITTEN.into()));
             }
-            request.set_text(&sql);
+            packet.set_text(&sql);
         }
         if command.runs() {
             self.state.flag = next_flag;
         }
-        if variables.logs.is_some() || self.ctx.logs.exports_spans() || self.ctx.logs.is_tailed() {
-            self.log_statement(variables, (&request, &command), &facts, log);
+        if self.log().is_on(variables) {
+            self.log_statement(variables, (&packet, &command), &facts, log);
         }
         self.session
             .activity
@@ -117,70 +146,70 @@ impl MysqlSession {
             }
             action => {
                 let is_counted = command.runs() && !action.is_blocked();
-                let next = self.answer(action, &facts, &request, &command);
+                let next = self.answer(action, &facts, &packet, &command);
                 if is_counted {
                     self.count_answered(&config, &facts, started);
                 }
-                return next;
+                return Break(next);
             }
         };
         if command.runs() {
             // Only a ROLLBACK comes this far in a lost transaction, and it has what it wants.
             self.state.transaction_lost = None;
             if facts.command.is_some() || facts.class == StatementClass::LockingRead {
-                self.count_kind(&facts, false);
+                count_kind(self.ctx.stats(Protocol::Mysql), &self.state, &facts, false);
             }
         }
         if DeferredBegin::is_wanted(&config.mysql, facts.class)
             && matches!(command, ServerCommand::Query)
-            && self.defer_begin(&config.mysql, (&request.payload()[1..], &facts), &mut run)
+            && self.defer_begin(&config.mysql, (&packet.payload()[1..], &facts), &mut run)
         {
             self.state.note_counts(Some(0), None);
             self.count_answered(&config, &facts, started);
-            return self.send_ok(request.sequence, "");
+            return Break(self.send_ok(packet.sequence, ""));
         }
-        let mut unit = PendingCommand {
-            command,
-            request,
+        let mut request = Request {
             traits: StatementTraits::new(&facts, run.multiplex),
-            facts,
-            hostgroup: run.destination.hostgroup,
             on_held: run.destination.on_held,
-            config,
             started,
-            timeout: run.timeout,
-            actions: run.actions,
+            is_judged: false,
             pin: None,
-            repeats: 0,
-            avoid: None,
-            read: run.read,
-            workload: run.class,
-            ticket: run.ticket,
+            route: Route::planned(&run),
+            attempts: Attempts::planned(&mut run, variables, command.runs()),
+            cache: Cache::default(),
+            admission: Admission::planned(&mut run),
             mirrored: None,
-            cache: None,
+            command,
+            packet,
+            facts,
+            config,
         };
         if let Some(policy) = run.cache {
-            unit.cache = self.cached_read(&unit, *policy);
+            request.cache = self.cache_for(&request, *policy).unwrap_or_default();
         }
         if let Some(plan) = run.mirror {
-            self.begin_mirror(&mut unit, plan);
+            self.begin_mirror(&mut request, plan);
         }
         if run.read.may_write {
-            unit.assume_write();
+            request.assume_write();
         }
-        self.run_planned(unit)
+        self.follow_begin(&mut request);
+        if request.attempts.needs_new_connection() && !self.state.affinity.hard() {
+            request.on_held = false;
+        }
+        Continue(request)
     }
 
     #[inline]
-    fn plan(
+    fn ask_pipeline(
         &self,
         config: &Snapshot,
-        request: &Request,
+        packet: &CommandPacket,
         command: &ServerCommand,
         scanned: Option<Rc<KnownStatement>>,
     ) -> Plan<LocalAnswer> {
         let prepared = command.statement(&self.state).map(|bound| &*bound.text);
-        let sql = prepared.map_or_else(|| &request.payload()[1..], |text| &text.sql);
+        let sql = prepared.map_or_else(|| &packet.payload()[1..], |text| &text.sql);
         // A prepared statement means the tables of the schema in which it was prepared, so it
         // belongs to that schema's servers.
         let former = prepared
@@ -189,7 +218,7 @@ impl MysqlSession {
         let sender = Sender {
             session: self,
             command,
-            request,
+            packet,
             origin: former.as_ref().unwrap_or(&self.state.origin),
         };
         pipeline::plan(&*self.ctx, config, &sender, Text { sql, scanned })
@@ -201,23 +230,23 @@ impl MysqlSession {
         &mut self,
         action: Action<LocalAnswer>,
         facts: &KnownStatement,
-        request: &Request,
+        packet: &CommandPacket,
         command: &ServerCommand,
     ) -> Next {
-        let sequence = request.sequence;
+        let sequence = packet.sequence;
         let lost = self.state.transaction_lost.take_if(|_| command.runs());
         let (code, text) = match action {
             Action::Local(LocalAnswer::TransactionLost) => {
                 let text = String::from(lost.unwrap_or_default());
                 let next = self.send_error(sequence, error_code::DEADLOCK, text);
-                // What is sent behind a BEGIN or USE must not run without it.
+                // Statements sent after a BEGIN or USE must not run without it.
                 return if facts.sets_context() {
                     Next::End
                 } else {
                     next
                 };
             }
-            Action::Local(LocalAnswer::Result) => return self.answer_here(facts, command, request),
+            Action::Local(LocalAnswer::Result) => return self.answer_here(facts, command, packet),
             Action::Local(LocalAnswer::Ended(why)) => return self.end_fast_forward(&why, sequence),
             Action::Answer(text) => return self.send_ok(sequence, &text),
             Action::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),
@@ -238,75 +267,21 @@ impl MysqlSession {
     #[cold]
     fn count_answered(&self, config: &Snapshot, facts: &KnownStatement, started: Option<u64>) {
         if facts.command.is_some() || facts.class == StatementClass::LockingRead {
-            self.count_kind(facts, true);
+            count_kind(self.ctx.stats(Protocol::Mysql), &self.state, facts, true);
         }
-        self.count_unsent(config, facts, facts.workload, started);
-    }
-
-    /// Counts a statement that no server has seen under its digest.
-    #[cold]
-    pub(super) fn count_unsent(
-        &self,
-        config: &Snapshot,
-        facts: &KnownStatement,
-        class: Class,
-        started: Option<u64>,
-    ) {
         if let Some(started) = started {
-            let (origin, rows) = (&self.state.origin, RowCounts::default());
-            self.ctx.count(
-                config,
-                Protocol::Mysql,
-                origin,
-                None,
-                (facts, class),
-                started,
-                rows,
-            );
+            let statement = (facts, facts.workload);
+            self.log()
+                .count(config, None, statement, started, RowCounts::default());
         }
     }
 
-    /// The statements that `stats_mysql_global` counts by their kind. `is_answered` = no server gets it.
-    #[cold]
-    fn count_kind(&self, facts: &StatementFacts, is_answered: bool) {
-        let stats = self.ctx.stats(Protocol::Mysql);
-        match (facts.class, facts.command.as_deref()) {
-            (_, Some(MysqlCommand::Set(MysqlSet::Settings(changes)))) => {
-                stats.autocommits.add(changes.autocommit.is_some().into());
-                stats
-                    .autocommits_answered
-                    .add((changes.autocommit.is_some() && is_answered).into());
-                stats.set_names.add(
-                    changes
-                        .variables
-                        .iter()
-                        .any(|(name, _)| *name == NAMES)
-                        .into(),
-                );
-            }
-            (_, Some(MysqlCommand::Set(MysqlSet::Untracked)))
-                if !facts.effects.contains(Effects::TRANSACTION_SETTING) =>
-            {
-                stats.untracked_sets.add((!is_answered).into());
-            }
-            (StatementClass::Transaction(Transaction::Commit), _) => {
-                stats.commits_answered.add(is_answered.into())
-            }
-            (StatementClass::Transaction(Transaction::Rollback), _) => {
-                stats.rollbacks_answered.add(is_answered.into())
-            }
-            (StatementClass::LockingRead, _) if !self.state.settings.autocommit => {
-                stats.locking_reads.add(1)
-            }
-            _ => {}
-        }
-    }
-
-    /// What is no statement goes to the held connection, or to the user's default hostgroup; a change of schema to that schema's.
+    /// Runs a command that is no statement on the held connection or in the user's default
+    /// hostgroup. A change of schema goes to the new schema's hostgroup.
     #[cold]
     pub(super) fn run_without_rules(
         &mut self,
-        request: Request,
+        packet: CommandPacket,
         command: ServerCommand,
         facts: StatementFacts,
     ) -> Next {
@@ -321,48 +296,46 @@ impl MysqlSession {
                 destination_for(&config.mysql, &origin, b"", &facts)
             }
             // A connection that is kept for a moment may be a reader's.
-            _ if request.payload()[0] == byte::REFRESH && !self.state.affinity.hard() => None,
+            _ if packet.payload()[0] == byte::REFRESH && !self.state.affinity.hard() => None,
             _ => held,
         };
         let hostgroup = hostgroup.unwrap_or_else(|| self.default_hostgroup(&config));
         let (traits, on_held) = (StatementTraits::new(&facts, None), held == Some(hostgroup));
-        let mut unit = PendingCommand {
+        let mut request = Request {
             command,
-            request,
+            packet,
             facts,
             traits,
-            hostgroup,
-            on_held,
             config,
+            on_held,
             started: None,
-            timeout: None,
-            actions: None,
+            is_judged: false,
             pin: None,
-            repeats: 0,
-            avoid: None,
-            read: ReadRoute::default(),
-            workload: Class::Oltp,
-            ticket: None,
+            route: Route::to(hostgroup),
+            attempts: Attempts::default(),
+            cache: Cache::default(),
+            admission: Admission::default(),
             mirrored: None,
-            cache: None,
         };
-        self.follow_begin(&mut unit);
-        self.run(unit)
+        self.follow_begin(&mut request);
+        // Only statements are delayed.
+        request.attempts.take_delay();
+        self.resume(request)
     }
 
     /// COM_INIT_DB: only a server knows whether the schema exists and may be used. Its answer has the number of warnings that are there, and
     /// they stay.
-    pub(super) fn init_db(&mut self, request: Request, schema: String) -> Next {
+    pub(super) fn init_db(&mut self, packet: CommandPacket, schema: String) -> Next {
         self.ctx.stats(Protocol::Mysql).init_dbs.add(1);
         // A server's answer would say that no transaction is open, and MariaDB's drivers would leave out their COMMIT.
         if let Some(text) = self.state.transaction_lost.take() {
-            let _told = self.send_error(request.sequence, error_code::DEADLOCK, String::from(text));
+            let _told = self.send_error(packet.sequence, error_code::DEADLOCK, String::from(text));
             return Next::End;
         }
-        if self.is_locked_out(&schema) {
-            return self.refuse_schema(request.sequence, &schema);
+        if self.identity.is_locked_out(&self.state, &schema) {
+            return self.refuse_schema(packet.sequence, &schema);
         }
-        self.run_without_rules(request, ServerCommand::Query, use_facts(schema))
+        self.run_without_rules(packet, ServerCommand::Query, use_facts(schema))
     }
 
     /// The hostgroup for statements to which no rule gives one.
@@ -380,7 +353,7 @@ impl SessionFacts for Sender<'_> {
     }
 
     fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
-        self.session.text_mode(sql, options)
+        self.session.state.text_mode(sql, options)
     }
 
     fn origin(&self) -> &Arc<Origin> {
@@ -440,7 +413,15 @@ impl SessionFacts for Sender<'_> {
 
     #[inline]
     fn reader_facts(&self) -> ReaderFacts {
-        self.session.reader_facts(self.command, self.request)
+        let session = self.session;
+        let isolation = session.state.settings.variables.get(ISOLATION);
+        let is_serializable = isolation.is_some_and(|level| level == "SERIALIZABLE");
+        let keeps_connection = opens_cursor(self.command, self.packet);
+        session.own_writes.reader_facts(
+            &session.default_hostgroup,
+            is_serializable,
+            keeps_connection,
+        )
     }
 
     #[inline]
@@ -456,26 +437,28 @@ impl SessionFacts for Sender<'_> {
             Some(MysqlCommand::Set(set)) if !traits.effects.contains(Effects::HIDDEN) => set,
             _ => &MysqlSet::Untracked,
         };
-        let ties = &session.state.affinity;
+        let affinity = &session.state.affinity;
         let wanted = || {
             rules
                 .destination
                 .unwrap_or_else(|| session.default_hostgroup(config))
         };
-        let asks = || ties.concerns(&traits) && only_asks(facts, traits, ties.routine);
-        let affinity =
-            if ties.hidden.is_some() && session.may_park(side, facts.class, wanted()) && !asks() {
-                Affinity::None
-            } else if ties.beyond_transaction() && !ties.transaction {
-                Affinity::SessionState
-            } else if ties.hard() || matches!(set, MysqlSet::Settings(_)) || asks() {
-                Affinity::Transaction
-            } else {
-                Affinity::None
-            };
+        let asks = || affinity.concerns(&traits) && only_asks(facts, traits, affinity.routine);
+        let tie = if affinity.hidden.is_some()
+            && session.may_park(side, facts.class, wanted())
+            && !asks()
+        {
+            Affinity::None
+        } else if affinity.beyond_transaction() && !affinity.transaction {
+            Affinity::SessionState
+        } else if affinity.hard() || matches!(set, MysqlSet::Settings(_)) || asks() {
+            Affinity::Transaction
+        } else {
+            Affinity::None
+        };
         // A server that takes no new work, or a connection that is retired or has an older `init_connect`, keeps only what cannot run elsewhere.
         let must_stay = || {
-            ties.hard()
+            affinity.hard()
                 || traits
                     .effects
                     .intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS)
@@ -488,7 +471,7 @@ impl SessionFacts for Sender<'_> {
         });
         let held = held.map(|held| HeldConnection {
             hostgroup: held.hostgroup(),
-            affinity,
+            affinity: tie,
         });
         let begin = session.state.begin.as_deref();
         let mut input = RouteInput {
@@ -499,7 +482,7 @@ impl SessionFacts for Sender<'_> {
             functions_may_write: traits.is_opaque() && !facts.calls_only_vectors,
             ..RouteInput::new(side, facts, rules, session.default_hostgroup(config))
         };
-        if session.may_begin_implicitly(facts) {
+        if session.state.may_begin_implicitly(facts) {
             input.class = StatementClass::Transaction(Transaction::Begin { read_only: false });
         } else if input.read_opens_transaction {
             session.route_as_read_only(side, &mut input);
@@ -508,7 +491,7 @@ impl SessionFacts for Sender<'_> {
     }
 }
 
-/// What COM_INIT_DB is as a statement.
+/// The facts of COM_INIT_DB, taken as a USE statement.
 pub(super) fn use_facts(schema: String) -> StatementFacts {
     StatementFacts {
         class: StatementClass::Use,
@@ -534,21 +517,25 @@ fn may_be_sent(facts: &StatementFacts, command: &ServerCommand, config: &Snapsho
 #[cold]
 fn only_asks(facts: &StatementFacts, traits: StatementTraits, is_behind_routine: bool) -> bool {
     const COUNTS: Effects = Effects::SHOW_WARNINGS.with(Effects::FOUND_ROWS);
-    const ASKS: Effects = COUNTS
+    const READS_PREVIOUS_RESULT: Effects = COUNTS
         .with(Effects::LAST_INSERT_ID)
         .with(Effects::USER_VARIABLE);
     // Behind anything but a routine the connection may be a reader's. The id of an insert can be had elsewhere, counts cannot.
     let takes_variable =
         facts.effects.contains(Effects::USER_VARIABLE) && !facts.effects.intersects(COUNTS);
     let pins = !is_behind_routine
-        && (takes_variable || facts.effects.without(ASKS).intersects(Effects::PINS));
+        && (takes_variable
+            || facts
+                .effects
+                .without(READS_PREVIOUS_RESULT)
+                .intersects(Effects::PINS));
     let needs_data = facts.writes || facts.names_table || facts.class == StatementClass::Ddl;
     let may_do_more = pins
         || !traits.only_reads()
             && facts
                 .effects
                 .intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
-    facts.effects.intersects(ASKS) && !needs_data && !may_do_more
+    facts.effects.intersects(READS_PREVIOUS_RESULT) && !needs_data && !may_do_more
         || matches!(facts.command.as_deref(), Some(MysqlCommand::Select(..)))
 }
 
@@ -561,4 +548,54 @@ fn error_of(refusal: &RouteError) -> ErrorCode {
         RouteError::Locked { .. } => error_code::LOCKED,
         RouteError::NoServer { .. } => error_code::CONNECT_TIMEOUT,
     }
+}
+
+/// Counts a statement by its kind in `stats_mysql_global`. `is_answered` = no server gets it.
+#[cold]
+fn count_kind(
+    stats: &ProtocolCells,
+    state: &SessionState,
+    facts: &StatementFacts,
+    is_answered: bool,
+) {
+    match (facts.class, facts.command.as_deref()) {
+        (_, Some(MysqlCommand::Set(MysqlSet::Settings(changes)))) => {
+            stats.autocommits.add(changes.autocommit.is_some().into());
+            stats
+                .autocommits_answered
+                .add((changes.autocommit.is_some() && is_answered).into());
+            stats.set_names.add(
+                changes
+                    .variables
+                    .iter()
+                    .any(|(name, _)| *name == NAMES)
+                    .into(),
+            );
+        }
+        (_, Some(MysqlCommand::Set(MysqlSet::Untracked)))
+            if !facts.effects.contains(Effects::TRANSACTION_SETTING) =>
+        {
+            stats.untracked_sets.add((!is_answered).into());
+        }
+        (StatementClass::Transaction(Transaction::Commit), _) => {
+            stats.commits_answered.add(is_answered.into())
+        }
+        (StatementClass::Transaction(Transaction::Rollback), _) => {
+            stats.rollbacks_answered.add(is_answered.into())
+        }
+        (StatementClass::LockingRead, _) if !state.settings.autocommit => {
+            stats.locking_reads.add(1)
+        }
+        _ => {}
+    }
+}
+
+/// Whether a command asks for a cursor, which keeps its connection until the last row is fetched.
+fn opens_cursor(command: &ServerCommand, packet: &CommandPacket) -> bool {
+    /// The flags of COM_STMT_EXECUTE stand behind the command and the statement's id.
+    const FLAGS: usize = 5;
+    const CURSOR_TYPES: u8 = 0b111;
+    let asks = |flags: &u8| flags & CURSOR_TYPES != 0;
+    matches!(command, ServerCommand::Execute { .. })
+        && packet.payload().get(FLAGS).is_some_and(asks)
 }

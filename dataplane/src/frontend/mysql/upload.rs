@@ -1,7 +1,8 @@
 //! `LOAD DATA LOCAL`: the server's request for a file, and the file on its way from the client.
 //!
 //! A driver sends whatever file a server asks for. So a request reaches the client only if the
-//! client's own text names that file. The node never opens a file.
+//! client's own text names that file. The relay stops while the file passes. The node never opens a
+//! file.
 
 use std::future::poll_fn;
 
@@ -15,10 +16,11 @@ use quorumsql_wire::mysql::{ErrPacket, WireError, error_code};
 use quorumsql_wire::sql::{Effects, ScanOptions, local_files};
 
 use super::lost::LossCause;
-use super::relay::RunningCommand;
-use super::run::PendingCommand;
+use super::relay::RunningRequest;
+use super::request::Request;
 use super::{MysqlSession, Phase, Task};
 use crate::frontend::drive::{Input, Needs, Next, Session as _, SessionEvent, poll_event};
+use crate::session::mysql::state::SessionState;
 
 pub(super) const DISABLED: &str =
     "Unsupported 'LOAD DATA LOCAL INFILE' command: mysql-enable_load_data_local_infile is false";
@@ -26,7 +28,7 @@ pub(super) const REWRITTEN: &str =
     "A query rule has rewritten the statement to read a file that the client has not named";
 const NOT_NAMED: &str = "The server asks for a file that the statement does not name";
 
-impl MysqlSession {
+impl SessionState {
     fn files_of(&self, sql: &[u8]) -> Vec<Vec<u8>> {
         let mut options = ScanOptions::MYSQL;
         let encoding = self.text_mode(sql, &mut options);
@@ -44,16 +46,18 @@ impl MysqlSession {
         }
     }
 
-    fn names_file(&self, unit: &PendingCommand, file: &[u8]) -> bool {
-        let sql = match (&unit.facts.written, unit.command.statement(&self.state)) {
+    fn names_file(&self, request: &Request, file: &[u8]) -> bool {
+        let sql = match (&request.facts.written, request.command.statement(self)) {
             (Some(written), _) => &written.sql,
             (None, Some(prepared)) => &prepared.text.sql,
-            (None, None) => &unit.request.payload()[1..],
+            (None, None) => &request.packet.payload()[1..],
         };
-        unit.facts.effects.contains(Effects::READS_CLIENT)
+        request.facts.effects.contains(Effects::READS_CLIENT)
             && self.files_of(sql).iter().any(|named| named == file)
     }
+}
 
+impl MysqlSession {
     /// The scan of an answer has stopped before a request for a file.
     #[cold]
     pub(super) fn on_file_request(&mut self) -> Next {
@@ -66,10 +70,14 @@ impl MysqlSession {
         };
         // A server says nothing behind its request until it has the file.
         let is_alone = request.len() == HEADER_LEN + header.length;
-        if !is_alone || !self.names_file(&running.unit, &request[HEADER_LEN + 1..]) {
+        if !is_alone
+            || !self
+                .state
+                .names_file(&running.request, &request[HEADER_LEN + 1..])
+        {
             let file = String::from_utf8_lossy(&request[HEADER_LEN + 1..request.len().min(260)]);
             tracing::error!(?file, server = %running.server.address(), "{NOT_NAMED}");
-            self.end_unit(&running.unit, RowCounts::default());
+            self.end_request(&running.request, RowCounts::default());
             let _told = self.send_error(header.sequence, error_code::NOT_ALLOWED, NOT_NAMED);
             return Next::End;
         }
@@ -84,7 +92,7 @@ impl MysqlSession {
     /// Whatever ends the statement before ends the session, whose client is still sending.
     pub(super) async fn upload(
         &mut self,
-        running: Box<RunningCommand>,
+        running: Box<RunningRequest>,
         mut upload: UploadScanner,
     ) -> Next {
         self.phase = Phase::Running(running);
@@ -134,7 +142,7 @@ impl MysqlSession {
     }
 }
 
-impl RunningCommand {
+impl RunningRequest {
     /// Sends what `kept` has of the file.
     fn pass_file(
         &mut self,

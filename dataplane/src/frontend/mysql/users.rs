@@ -19,7 +19,7 @@ use quorumsql_wire::mysql::{Command, error_code};
 
 use super::MysqlSession;
 use super::login::{first_schema, pool_key};
-use super::packet::Request;
+use super::packet::CommandPacket;
 use super::proof::{Attempt, AuthOccasion, LoginWire};
 use super::statement::use_facts;
 use crate::frontend::drive::Next;
@@ -38,8 +38,8 @@ impl MysqlSession {
     }
 
     /// Logs in anew, always with a fresh scramble. A refusal closes the connection, as a server does.
-    pub(super) async fn change_user(&mut self, request: &Request) -> Next {
-        let Ok(Command::ChangeUser(body)) = Command::decode(request.payload()) else {
+    pub(super) async fn change_user(&mut self, packet: &CommandPacket) -> Next {
+        let Ok(Command::ChangeUser(body)) = Command::decode(packet.payload()) else {
             return Next::End;
         };
         // What it has sent behind the command belongs to the dialogue.
@@ -54,10 +54,7 @@ impl MysqlSession {
             .connect_timeout_client;
         let ticker = self.ctx.ticker().clone();
         match ticker
-            .guard(
-                limit,
-                Box::pin(self.try_change_user(body, request.sequence)),
-            )
+            .guard(limit, Box::pin(self.try_change_user(body, packet.sequence)))
             .await
         {
             Ok(Some(next)) => next,
@@ -126,13 +123,13 @@ impl MysqlSession {
         if !is_same && !schema.is_empty() {
             let asked = Box::pin(self.refusal_of_schema(&config));
             if let Ok(Some(refusal)) = self.ctx.ticker().guard(SCHEMA_LIMIT, asked).await {
-                self.audit(AuditEvent::ChangeUserRefused);
+                self.log().audit(&self.link, AuditEvent::ChangeUserRefused);
                 let _told = self.send_payload(sequence, &refusal);
                 return None;
             }
         }
         self.take_user_options();
-        self.audit(AuditEvent::ChangeUser);
+        self.log().audit(&self.link, AuditEvent::ChangeUser);
         Some(self.send_ok(sequence, ""))
     }
 
@@ -143,8 +140,9 @@ impl MysqlSession {
         let hostgroup = destination_for(&config.mysql, &self.state.origin, b"", &facts)
             .unwrap_or_else(|| self.default_hostgroup(config));
         let mut server = match self
+            .account
             .pool
-            .acquire(config, self.pool_request(hostgroup))
+            .acquire(config, self.account.any_in(&self.session, hostgroup))
             .await
         {
             Ok(server) => server,
@@ -172,13 +170,13 @@ impl MysqlSession {
             .ctx
             .origin(&self.link, &user.name, schema, mapping.is_looked_up);
         self.session.set_origin(&origin);
-        self.key = pool_key(&self.pool, &user.name, self.capabilities, charset);
-        self.server_login = ServerLogin {
+        self.account.key = pool_key(&self.account.pool, &user.name, self.capabilities, charset);
+        self.account.login = ServerLogin {
             proof,
             charset,
             born: 0,
         };
-        self.sharing = quorumsql_servers::sharing::Lookup::new(user.sharing);
+        self.sharing.set_mode(user.sharing);
         let of_login = SessionState::new(
             origin,
             charset,

@@ -3,32 +3,31 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
-use quorumsql_policy::pipeline::{Action, attempts, rewrite};
+use quorumsql_policy::pipeline::{Action, rewrite};
 use quorumsql_policy::workload::Ticket;
 use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, StatementText, next_id};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
-use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::pgsql::{backend, sqlstate};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::batch_route::opens_read_only;
 use super::begin::tag_of;
 use super::messages::{Handled, LONGEST, MessageStep, Passing, decode, drop_message};
-use super::reader::only_sets;
 use super::repeat::RepeatOn;
 use super::reply::{LocalBatch, empty_tag};
-use super::run::Unit;
+use super::request::{Request, only_sets};
+use super::run::{Progress, Source};
 use super::statement::{SentAs, run_or_error};
-use super::{PgsqlSession, Phase, SMALL_MESSAGE};
-use crate::frontend::begin::DeferredBegin;
+use super::{PgsqlIdentity, PgsqlSession, Phase, SMALL_MESSAGE};
+use crate::session::parts::{Admission, DeferredBegin};
 
 /// What stands in the input up to the end of the batch.
 #[derive(Default)]
 struct BatchFacts {
-    unit: Unit,
+    request: Request,
     /// The statements that it names, each once: most often there is one.
     first: Option<Rc<StatementText>>,
     others: Vec<Rc<StatementText>>,
@@ -37,6 +36,17 @@ struct BatchFacts {
     has_execute: bool,
     /// The place among the session's portals of the last one that it executes.
     portal: Option<usize>,
+}
+
+impl PgsqlIdentity {
+    /// What the client prepares by this text.
+    pub(super) fn new_statement(&self, text: Rc<StatementText>) -> PreparedStatement {
+        if text.says_all() {
+            self.worker.registry.borrow_mut().plain(text)
+        } else {
+            PreparedStatement::new(text)
+        }
+    }
 }
 
 impl PgsqlSession {
@@ -54,9 +64,7 @@ impl PgsqlSession {
             if self.server.is_none() && matches!(header.tag, b'C' | b'P') {
                 self.answer_alone(config, header, input)?;
             }
-            self.run(config, header, |session| {
-                session.decide_batch(config, header, input)
-            })?;
+            self.run(Progress::Request(config, header, Source::Batch(input)))?;
         }
         self.send_message(config, header, input)
     }
@@ -75,7 +83,7 @@ impl PgsqlSession {
             }
             FrontendMessage::Parse(parse)
                 if !parse.name.is_empty()
-                    && !self.has_too_many_statements(parse.sql.len())
+                    && !self.state.has_too_many_statements(parse.sql.len())
                     && !self.state.statements.contains_key(parse.name) =>
             {
                 let text = self.text(config, parse.sql, parse.parameter_types);
@@ -84,7 +92,7 @@ impl PgsqlSession {
                 }
                 self.state
                     .statements
-                    .insert(parse.name.into(), self.new_statement(text));
+                    .insert(parse.name.into(), self.identity.new_statement(text));
                 self.encode_to_client(backend::parse_complete);
             }
             _ => return Continue(()),
@@ -93,14 +101,14 @@ impl PgsqlSession {
     }
 
     /// Looks at the batch and routes it.
-    fn decide_batch(
+    pub(super) fn plan_batch(
         &mut self,
         config: &Snapshot,
         header: Header,
         input: &[u8],
-    ) -> ControlFlow<MessageStep, Unit> {
+    ) -> ControlFlow<MessageStep, Request> {
         let BatchFacts {
-            mut unit,
+            mut request,
             first,
             others,
             has_unknown,
@@ -109,24 +117,25 @@ impl PgsqlSession {
         } = self.look_ahead(config, input)?;
         // Nothing but portals, or statements that do not exist: the server says so in its own words.
         let Some(first) = first else {
-            let mut unit = Unit {
-                effects: unit.effects,
-                ..self.unknown_unit(config)
+            let mut request = Request {
+                effects: request.effects,
+                ..self.identity.unknown_request(config)
             };
             if let Some((at, rows)) = portal.zip(config.pgsql.workload.as_ref()) {
                 let portal = &self.state.portals[at];
-                unit.ticket = Ticket::new(rows, portal.workload, &portal.text.scanned);
+                let ticket = Ticket::new(rows, portal.workload, &portal.text.scanned);
+                request.admission = Admission::with_ticket(ticket);
             }
-            return Continue(unit);
+            return Continue(request);
         };
         let is_read_only = !has_unknown && opens_read_only(&first, &others);
         let sent_as = if is_read_only {
-            unit.class = StatementClass::Read;
+            request.class = StatementClass::Read;
             SentAs::Batch(first.scanned.class, first.scanned.effects)
         } else {
-            SentAs::Batch(unit.class, unit.effects)
+            SentAs::Batch(request.class, request.effects)
         };
-        let runs = !unit.only_prepares;
+        let runs = !request.only_prepares;
         if runs {
             self.state.flags.next = 0;
         }
@@ -147,7 +156,7 @@ impl PgsqlSession {
             return Break(MessageStep::Pass(Passing::default()));
         }
         let mut run = self.or_refuse(run_or_error(action, &first.scanned), header)?;
-        if DeferredBegin::is_wanted(&config.pgsql, unit.class)
+        if DeferredBegin::is_wanted(&config.pgsql, request.class)
             && runs
             && let Some(begin) = self.deferred_begin(config, (&first.sql, &first.scanned), &mut run)
         {
@@ -159,46 +168,40 @@ impl PgsqlSession {
             }));
             return Break(MessageStep::Pass(Passing::default()));
         }
-        unit.follow(&mut run, &first.scanned);
-        unit.mirror = run.mirror;
-        unit.begins = first.scanned.begins();
-        unit.sets_context = [&first]
+        request.follow(&mut run, &first.scanned, &config.pgsql.variables);
+        request.begins = first.scanned.begins();
+        request.sets_context = [&first]
             .into_iter()
             .chain(&others)
             .any(|text| text.scanned.sets_context() && (has_unknown || !sets_locally(text)));
-        (unit.multiplex, unit.timeout, unit.evaluated) = (run.multiplex, run.timeout, first.id);
-        if runs {
-            unit.delay = attempts::delay(run.actions.as_deref(), &config.pgsql.variables);
-        } else if self.begin.is_none() {
-            unit.ticket = None;
+        request.evaluated = first.id;
+        if !runs && self.begin.is_none() {
+            request.admission.exempt();
         }
-        unit.actions = run.actions;
         if others.is_empty() {
-            unit.only_sets = unit.class == first.scanned.class && only_sets(&first.scanned);
-            self.place_set(&mut unit, &first.scanned);
+            request.only_sets = request.class == first.scanned.class && only_sets(&first.scanned);
+            request.place_set(&self.ctx, &self.state, &self.identity, &first.scanned);
             if let Some(policy) = &run.cache {
-                unit.cache = self.cached_batch(**policy, &first, input);
+                request.cache = self
+                    .cached_batch(**policy, &first, input)
+                    .unwrap_or_default();
             }
         } else {
             if !is_read_only {
-                self.route_by_all(config, &mut unit, &first, &others);
+                self.route_by_all(config, &mut request, &first, &others);
             }
             if runs {
-                self.delay_by_all(config, &mut unit, &others);
-                self.admit_by_all(config, &mut unit, &others);
+                self.delay_by_all(config, &mut request, &others);
+                self.admit_by_all(config, &mut request, &others);
             }
         }
-        if let Some(ticket) = unit
-            .ticket
-            .as_mut()
-            .filter(|_| !has_execute && !has_unknown)
-        {
-            ticket.keep_for_execution();
+        if !has_execute && !has_unknown {
+            request.admission.keep_for_execution();
         }
         for text in [&first].into_iter().chain(&others) {
-            unit.note_text(&text.scanned);
+            request.note_text(&text.scanned);
         }
-        Continue(unit)
+        Continue(request)
     }
 
     /// Collects what the batch does.
@@ -265,11 +268,16 @@ impl PgsqlSession {
     #[inline]
     pub(super) fn text(&self, config: &Snapshot, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
         let text = self.shared_text(config, sql, types, None);
-        if config.pgsql.rules.rewrites() && !self.identity.default_hostgroup.is_fixed() {
-            self.rewrite(config, text)
-        } else {
-            text
+        let start = (self.guard.id(), self.state.flags.current);
+        if config.pgsql.rules.rewrites()
+            && !self.identity.default_hostgroup.is_fixed()
+            && let Some(sql) =
+                self.scope()
+                    .rewrite_prepared(&config.pgsql, start, &text.sql, &text.scanned)
+        {
+            return self.shared_text(config, &sql, &text.types, Some(&text));
         }
+        text
     }
 
     /// This text with these types, read once. Rules have made it of `written`, if that is given.
@@ -308,15 +316,6 @@ impl PgsqlSession {
         )
     }
 
-    /// What the client prepares by this text.
-    pub(super) fn new_statement(&self, text: Rc<StatementText>) -> PreparedStatement {
-        if text.says_all() {
-            self.identity.worker.registry.borrow_mut().plain(text)
-        } else {
-            PreparedStatement::new(text)
-        }
-    }
-
     /// What the client means by the name of a statement, once all that it has sent is answered.
     pub(super) fn prepared_statement(&self, name: &[u8]) -> Option<&PreparedStatement> {
         let pending = self
@@ -336,10 +335,10 @@ fn sets_locally(text: &StatementText) -> bool {
 impl BatchFacts {
     /// The batch has been seen to its end. One that binds nothing only prepares, which changes no data whatever the statement is.
     fn complete(mut self, has_bound: bool) -> Self {
-        self.unit.only_prepares = !has_bound;
+        self.request.only_prepares = !has_bound;
         if self.others.is_empty() {
-            self.unit.repeat_on = if has_bound {
-                RepeatOn::of(self.unit.class, self.unit.effects)
+            self.request.repeat_on = if has_bound {
+                RepeatOn::of(self.request.class, self.request.effects)
             } else {
                 Some(RepeatOn::Loss)
             };
@@ -348,7 +347,7 @@ impl BatchFacts {
     }
 
     fn add_unknown(&mut self) {
-        (self.unit.class, self.has_unknown) = (StatementClass::Other, true);
+        (self.request.class, self.has_unknown) = (StatementClass::Other, true);
     }
 
     fn add(&mut self, text: &Rc<StatementText>) {
@@ -361,9 +360,9 @@ impl BatchFacts {
         {
             return;
         }
-        self.unit.class = self.unit.class.join(text.scanned.class);
-        self.unit.effects |= text.scanned.effects;
-        self.unit.ends |= text.scanned.ends;
+        self.request.class = self.request.class.join(text.scanned.class);
+        self.request.effects |= text.scanned.effects;
+        self.request.ends |= text.scanned.ends;
         match &self.first {
             None => self.first = Some(Rc::clone(text)),
             Some(_) => self.others.push(Rc::clone(text)),

@@ -1,24 +1,23 @@
-//! A [deferred BEGIN](crate::frontend::begin) of a PostgreSQL session.
+//! A [deferred BEGIN](crate::session::parts::DeferredBegin) of a PostgreSQL session.
 
 use std::rc::Rc;
 
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::Run;
-use quorumsql_policy::workload::Ticket;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend;
-use quorumsql_wire::sql::{Dialect, StatementClass, lexemes};
+use quorumsql_wire::sql::{Dialect, lexemes};
 
 use super::PgsqlSession;
-use super::run::Unit;
-use crate::frontend::begin::DeferredBegin;
+use super::request::Request;
+use crate::session::parts::{DeferredBegin, Route};
 
 /// The command tag by which a server would answer `begin`.
 pub(super) fn tag_of(begin: &DeferredBegin) -> &'static str {
-    match lexemes(Dialect::Pgsql, &begin.sql).next() {
-        Some(verb) if begin.sql[verb.span.clone()].eq_ignore_ascii_case("start") => {
+    match lexemes(Dialect::Pgsql, begin.sql()).next() {
+        Some(verb) if begin.sql()[verb.span.clone()].eq_ignore_ascii_case("start") => {
             "START TRANSACTION"
         }
         _ => "BEGIN",
@@ -53,50 +52,37 @@ impl PgsqlSession {
     }
 
     pub(super) fn has_failed_begin(&self) -> bool {
-        self.begin.as_ref().is_some_and(|begin| begin.has_failed)
-    }
-
-    /// Makes `unit` the first of a deferred transaction, if there is one.
-    #[inline]
-    pub(super) fn follow_begin(&self, mut unit: Unit) -> Unit {
-        if let Some(begin) = &self.begin {
-            (unit.hostgroup, unit.read) = (begin.hostgroup, begin.read);
-            unit.delay = unit.delay.saturating_add(begin.delay);
-            let only_ends = unit.ends && matches!(unit.class, StatementClass::Transaction(_));
-            let of_begin = begin.ticket.as_deref().filter(|_| !only_ends);
-            unit.ticket =
-                Ticket::of_first_statement(of_begin, unit.ticket.take(), !unit.only_prepares);
-        }
-        unit
+        self.begin.as_ref().is_some_and(|begin| begin.has_failed())
     }
 
     /// Sends the deferred BEGIN. `first` waits for its success, or it could commit on its own.
     #[inline(never)]
-    pub(super) fn send_begin(&mut self, config: &Snapshot, first: &Unit) {
+    pub(super) fn send_begin(&mut self, config: &Snapshot, first: &Request) {
         let Some(begin) = &self.begin else {
             return;
         };
-        let (mut sql, facts) = (begin.sql.to_string(), Rc::clone(&begin.facts));
-        if begin.has_failed {
+        let (mut sql, facts) = (begin.sql().to_string(), Rc::clone(begin.facts()));
+        if begin.has_failed() {
             // The line break ends a comment.
             sql += "\n;EXECUTE __qsql_poison";
         }
         let class = facts.class;
-        let unit = Unit {
-            hostgroup: first.hostgroup,
+        let request = Request {
+            route: Route::to(first.route.hostgroup()),
             class,
-            effects: begin.facts.effects,
+            effects: facts.effects,
             begins: true,
             writes: !class.is_plain_read(),
-            multiplex: begin.multiplex,
-            is_verified: first.is_verified,
-            freezes_settings: first.freezes_settings,
-            ..Unit::default()
+            multiplex: begin.multiplex(),
+            verdict: first.verdict.for_begin(),
+            ..Request::default()
         };
-        self.send_to_server(config, unit);
+        self.send_to_server(config, request);
         if let Some(server) = &mut self.server {
             server.note_local_settings(&facts, None);
+            server.send_internal_command(OnSuccess::Begin, |out| {
+                frontend::query(out, sql.as_bytes())
+            });
         }
-        self.send_internal_command(OnSuccess::Begin, |out| frontend::query(out, sql.as_bytes()));
     }
 }

@@ -1,17 +1,14 @@
-//! The query cache in a PostgreSQL session: the key of a unit, and which answers may be shared.
+//! The cache step: the key of a PostgreSQL request, and which answers may be shared.
 //!
-//! A unit is cached if it is a Query, or a batch that executes one statement once and has arrived
+//! A request is cached if it is a Query, or a batch that executes one statement once and has arrived
 //! whole. The session has no connection then, so it is neither pinned nor in a transaction.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
-use quorumsql_config::Protocol;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::digests::RowCounts;
-use quorumsql_policy::cache::{
-    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
-};
+use quorumsql_policy::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::tag;
@@ -24,35 +21,35 @@ use quorumsql_wire::sql::Effects;
 use super::deadline::{CANCELLED, QUERY_TIMEOUT};
 use super::messages::{LONGEST, MessageStep, Passing, decode};
 use super::reply::timer;
-use super::run::Unit;
-use super::{PgsqlSession, Phase};
+use super::request::Request;
+use super::{AttachedServer, PgsqlSession};
 use crate::frontend::drive::BACKLOG;
+use crate::session::parts::{Cache, CacheLookup, Scope};
 
 const STATEMENT_TIMEOUT: &str = "canceling statement due to statement timeout";
 
-/// A unit that may be answered from the cache.
+/// What the session needs to answer a request from the cache.
 #[derive(Debug)]
-pub(super) struct CachedUnit {
-    pub(super) read: CachedRead,
+pub(super) struct CachedRequest {
     facts: Rc<KnownStatement>,
     /// Bytes of its messages.
     length: usize,
     unnamed: Unnamed,
 }
 
-impl CachedUnit {
-    /// The server has failed the unit. Only the text tells a cancel from a timeout; a translated
-    /// one counts as any other error.
+impl Cache<CachedRequest> {
+    /// Notes the server's error. Only the text tells a cancel from a timeout; a translated text
+    /// counts as any other error.
     pub(super) fn on_error(&mut self, fields: &ErrorFields) {
         match &*fields.message {
-            CANCELLED => self.read.abandon(),
-            STATEMENT_TIMEOUT => self.read.on_server_timeout(TimeoutKind::Pgsql),
+            CANCELLED => self.abandon(),
+            STATEMENT_TIMEOUT => self.on_server_timeout(TimeoutKind::Pgsql),
             _ => {}
         }
     }
 }
 
-/// What a unit does to the client's unnamed statement.
+/// A request's effect on the client's unnamed statement.
 #[derive(Debug)]
 enum Unnamed {
     Keeps,
@@ -63,7 +60,7 @@ enum Unnamed {
 /// A batch of the form `[Parse] Bind [Describe] Execute Sync`.
 #[derive(PartialEq, Eq, Debug)]
 struct Execution<'a> {
-    /// It parses the unnamed statement.
+    /// The batch parses the unnamed statement.
     parses: bool,
     statement: &'a [u8],
     /// Formats, values and result formats.
@@ -114,31 +111,32 @@ impl<'a> Execution<'a> {
 }
 
 impl PgsqlSession {
-    /// The way of a Query through the cache; `None` = it has none.
+    /// A Query's use of the cache; `None` if it may not use the cache.
     #[inline(never)]
     pub(super) fn cached_query(
         &self,
         policy: CachePolicy,
         (sql, facts): (&[u8], &Rc<KnownStatement>),
         header: Header,
-    ) -> Option<Box<CachedUnit>> {
+    ) -> Option<Cache<CachedRequest>> {
         (sql.len() <= CacheKey::MAX_STATEMENT).then_some(())?;
-        Some(Box::new(CachedUnit {
-            read: self.cached_read(policy, (b'Q', sql))?,
+        let for_hit = CachedRequest {
             facts: Rc::clone(facts),
             length: header.size(),
             unnamed: Unnamed::Drops,
-        }))
+        };
+        self.cache_for(policy, (b'Q', sql), for_hit)
     }
 
-    /// The same of the batch at the start of `input`, whose only statement is `text`.
+    /// Like [`Self::cached_query`], for the batch at the start of `input`, whose only statement is
+    /// `text`.
     #[inline(never)]
     pub(super) fn cached_batch(
         &self,
         policy: CachePolicy,
         text: &Rc<StatementText>,
         input: &[u8],
-    ) -> Option<Box<CachedUnit>> {
+    ) -> Option<Cache<CachedRequest>> {
         let batch = Execution::read(input)?;
         (text.sql.len() + batch.length <= CacheKey::MAX_STATEMENT).then_some(())?;
         // A statement that was parsed earlier keeps the meaning that it had then.
@@ -151,95 +149,100 @@ impl PgsqlSession {
             (Some(meaning), Unnamed::Keeps)
         };
         let form = (batch.arguments, batch.describes, batch.limit);
-        Some(Box::new(CachedUnit {
-            read: self.cached_read(policy, (b'B', &text.sql, &text.types, meaning, form))?,
+        let for_hit = CachedRequest {
             facts: Rc::clone(&text.scanned),
             length: batch.length,
             unnamed,
-        }))
+        };
+        self.cache_for(
+            policy,
+            (b'B', &text.sql, &text.types, meaning, form),
+            for_hit,
+        )
     }
 
-    fn cached_read(&self, policy: CachePolicy, unit: impl std::hash::Hash) -> Option<CachedRead> {
+    fn cache_for(
+        &self,
+        policy: CachePolicy,
+        request: impl std::hash::Hash,
+        for_hit: CachedRequest,
+    ) -> Option<Cache<CachedRequest>> {
         // Hits must not pile up for a client that sends and does not read.
         let unread = self.link.unsent() + self.output.as_ref().map_or(0, |output| output.len());
-        (self.server.is_none() && self.parked.is_empty() && unread <= BACKLOG).then(|| {
-            let (origin, state) = (&self.identity.origin, &self.state);
-            let on_server = self.identity.key.parts();
-            let session = (
-                (&origin.user, &origin.schema),
-                (&on_server.user, &on_server.database, on_server.credential),
-                &state.settings,
-                &state.made_names,
-            );
-            let key = CacheKey::of((policy.hostgroup, session, unit));
-            let timeout = state.settings.get("statement_timeout");
-            let timeout = timeout.and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value));
-            CachedRead::new(Protocol::Pgsql, key, policy, timeout)
-        })
+        (self.server.is_none() && !self.identity.sharing.has_parked() && unread <= BACKLOG).then(
+            || {
+                let (origin, state) = (&self.identity.origin, &self.state);
+                let account = self.identity.account.key.parts();
+                let session = (
+                    &origin.schema,
+                    &account.database,
+                    &state.settings,
+                    &state.made_names,
+                );
+                let timeout = state.settings.get("statement_timeout");
+                let timeout = timeout.and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value));
+                Cache::new(
+                    self.scope(),
+                    policy,
+                    account,
+                    (session, request),
+                    timeout,
+                    for_hit,
+                )
+            },
+        )
     }
 
-    /// Answers a judged unit from the cache, or lets it wait for an equal one. `Continue` = a server
+    /// Answers a judged request from the cache, or lets it wait for an equal one. `Continue` = a server
     /// runs it.
     #[inline(never)]
-    pub(super) fn run_cached(
+    pub(super) fn cache(
         &mut self,
         config: &Snapshot,
-        mut unit: Unit,
+        mut request: Request,
         header: Header,
-    ) -> ControlFlow<MessageStep, Unit> {
+    ) -> ControlFlow<MessageStep, Request> {
         // The catalog has taken the effect from calls of functions that cannot write.
-        let may_write = unit.effects.contains(Effects::CALLS_UNKNOWN);
-        let has_state = unit.pin.is_some() || unit.may_read_numbers;
-        unit.cache.take_if(|_| may_write || has_state);
-        let Some(cached) = &mut unit.cache else {
-            return Continue(unit);
-        };
-        let limit = config.pgsql.query_timeout(unit.timeout, unit.hostgroup);
-        match cached.read.step(
-            &self.ctx.shared().caches[Protocol::Pgsql.index()],
-            self.ctx.stats(Protocol::Pgsql),
-            limit,
-        ) {
-            CacheStep::Hit(result) => {
-                Break(self.send_cached(config, cached, unit.workload, &result))
-            }
-            CacheStep::Wait => {
-                self.phase = Phase::Waiting(Box::new(unit));
-                Break(MessageStep::Dialogue)
-            }
-            CacheStep::Run => Continue(unit),
-            CacheStep::RunFor(millis) => {
-                unit.timeout = Some(millis);
-                Continue(unit)
-            }
-            CacheStep::TimedOut(kind) => {
+        let may_write = request.effects.contains(Effects::CALLS_UNKNOWN);
+        let has_effects =
+            may_write || request.verdict.pin.is_some() || request.verdict.may_read_numbers;
+        let Request {
+            cache,
+            route,
+            attempts,
+            ..
+        } = &mut request;
+        match cache.look_up(self.scope(), &config.pgsql, route, attempts, has_effects) {
+            CacheLookup::Miss => Continue(request),
+            CacheLookup::Hit(result) => Break(self.send_cached(config, &request, &result)),
+            CacheLookup::Wait => Break(self.phase.wait(request, MessageStep::Dialogue)),
+            CacheLookup::TimedOut(kind) => {
                 let fields = ErrorFields::error(sqlstate::QUERY_CANCELED, timeout_text(kind));
                 Break(self.refuse(&fields, header))
             }
         }
     }
 
-    /// The error text for the unit in flight when its time is over.
+    /// The error text for the request in flight when its time is over.
     pub(super) fn timeout_text(&self) -> &'static str {
-        let cached = self
-            .server
-            .as_ref()
-            .and_then(|server| server.unit.cache.as_ref());
-        timeout_text(cached.map_or(TimeoutKind::Node, |cached| cached.read.timeout_kind()))
+        let cache = self.server.as_ref().map(|server| &server.request.cache);
+        timeout_text(cache.map_or(TimeoutKind::Node, Cache::timeout_kind))
     }
 
     fn send_cached(
         &mut self,
         config: &Snapshot,
-        cached: &CachedUnit,
-        workload: quorumsql_config::workload::Class,
+        request: &Request,
         result: &CachedResult,
     ) -> MessageStep {
+        let Some(cached) = request.cache.for_hit() else {
+            return MessageStep::Hold;
+        };
         match &cached.unnamed {
             Unnamed::Keeps => {}
             Unnamed::Drops => drop(self.state.statements.remove(&b""[..])),
             Unnamed::Defines(text) => {
-                let statement = self.new_statement(Rc::clone(text));
+                let statement = self.identity.new_statement(Rc::clone(text));
                 self.state.statements.insert(Box::default(), statement);
             }
         }
@@ -249,7 +252,7 @@ impl PgsqlSession {
             sent: result.rows,
         };
         self.guard.log.with(|trace| trace.answer(rows));
-        if let Some(mut timer) = timer(config, &cached.facts, workload) {
+        if let Some(mut timer) = timer(config, &cached.facts, request.admission.class()) {
             timer.rows = rows;
             self.count(config, &timer);
         }
@@ -257,26 +260,6 @@ impl PgsqlSession {
             dropped: cached.length,
             forwarded: 0,
         })
-    }
-
-    /// The client is sent these parts of the answer, which may be its last.
-    #[inline(never)]
-    pub(super) fn record_result(&mut self, parts: [&[u8]; 2]) {
-        let Some(server) = self.server.as_deref_mut() else {
-            return;
-        };
-        let Some(cached) = &mut server.unit.cache else {
-            return;
-        };
-        for part in parts {
-            cached.read.record(self.ctx.stats(Protocol::Pgsql), part);
-        }
-        if server.conn.due.is_idle() {
-            let has_state = !server.pins.is_empty();
-            let check = |bytes: &mut [u8], _: &CachePolicy| rows_of(bytes).filter(|_| !has_state);
-            cached.read.finish(self.ctx.stats(Protocol::Pgsql), check);
-            server.unit.cache = None;
-        }
     }
 }
 
@@ -300,6 +283,22 @@ fn rows_of(mut answer: &[u8]) -> Option<u64> {
             _ => return (has_ended && answer == b"Z\0\0\0\x05I").then_some(rows),
         }
         answer = answer.get(header.size()..)?;
+    }
+}
+
+impl AttachedServer {
+    /// Records the `parts` of the answer that the client is sent, and stores a complete answer.
+    #[inline(never)]
+    pub(super) fn record_result(&mut self, scope: Scope<'_>, parts: [&[u8]; 2]) {
+        let cache = &mut self.request.cache;
+        for part in parts {
+            cache.record(scope, part);
+        }
+        if self.conn.due.is_idle() {
+            let has_state = !self.pins.is_empty();
+            cache.store(scope, |bytes, _| rows_of(bytes).filter(|_| !has_state));
+            cache.leave();
+        }
     }
 }
 

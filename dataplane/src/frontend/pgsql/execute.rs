@@ -6,7 +6,6 @@ use std::ops::ControlFlow::Break;
 use std::rc::Rc;
 
 use quorumsql_observe::logs::EventKind;
-use quorumsql_policy::pipeline::Run;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::{ServerName, StatementText, is_ours, next_id};
 use quorumsql_servers::pins::pgsql::Pin;
@@ -17,10 +16,12 @@ use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage, Parse, Target
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
+use super::log::log_bind;
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forward, violation};
 use super::reply::{has_reserved_name, reserved_name_error};
 use super::statement::{SentAs, run_or_error};
-use super::{Exchange, PgsqlSession, Portal};
+use super::{Exchange, PgsqlSession, Portal, SessionState};
+use crate::session::parts::Admission;
 
 /// Statements that one client may have prepared.
 const PER_CLIENT_LIMIT: usize = 10_000;
@@ -28,6 +29,20 @@ const PER_CLIENT_LIMIT: usize = 10_000;
 const TEXTS_LIMIT: usize = 64 << 20;
 /// Portals that are followed at a time.
 const PORTALS: usize = 64;
+
+impl SessionState {
+    /// Whether there is no place for another one of this length.
+    pub(super) fn has_too_many_statements(&self, length: usize) -> bool {
+        let texts = || {
+            self.statements
+                .values()
+                .map(|statement| statement.text.bytes())
+                .sum::<usize>()
+        };
+        self.statements.len() >= PER_CLIENT_LIMIT
+            || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > TEXTS_LIMIT
+    }
+}
 
 impl PgsqlSession {
     /// The message at the front goes to the server.
@@ -105,9 +120,11 @@ impl PgsqlSession {
         let allowed = self.evaluate_in_batch(config, &text);
         self.or_refuse(allowed, header)?;
         let is_taken = !parse.name.is_empty() && self.prepared_statement(parse.name).is_some();
-        if is_taken || self.has_too_many_statements(text.bytes()) {
+        if is_taken || self.state.has_too_many_statements(text.bytes()) {
             // Whether the text can be parsed is told before.
-            self.parse(0, &text.sql, parse.parameter_types);
+            if let Some(server) = &mut self.server {
+                server.parse(0, &text.sql, parse.parameter_types);
+            }
             let (code, text) = if is_taken {
                 let name = String::from_utf8_lossy(parse.name);
                 (
@@ -127,13 +144,15 @@ impl PgsqlSession {
             [SessionChange::Deallocate(name)]
                 if self.prepared_statement(name.as_bytes()).is_some() =>
             {
-                Some([b"DEALLOCATE ", &*self.parse(0, b"", b"")].concat())
+                self.server
+                    .as_mut()
+                    .map(|server| [b"DEALLOCATE ", &*server.parse(0, b"", b"")].concat())
             }
             _ => text.written().map(|_| text.sql.to_vec()),
         };
         let sql = replaced.as_deref().unwrap_or(parse.sql);
         let says_all = text.says_all();
-        let statement = self.new_statement(text);
+        let statement = self.identity.new_statement(text);
         let number = if parse.name.is_empty() { 0 } else { next_id() };
         let on_success = OnSuccess::Define {
             name: parse.name.into(),
@@ -166,19 +185,6 @@ impl PgsqlSession {
         Break(drop_message(header))
     }
 
-    /// Whether there is no place for another one of this length.
-    pub(super) fn has_too_many_statements(&self, length: usize) -> bool {
-        let texts = || {
-            self.state
-                .statements
-                .values()
-                .map(|statement| statement.text.bytes())
-                .sum::<usize>()
-        };
-        self.state.statements.len() >= PER_CLIENT_LIMIT
-            || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > TEXTS_LIMIT
-    }
-
     /// Of a Bind only the names at its start are looked at; the rest is passed on as it comes.
     fn send_bind(
         &mut self,
@@ -189,12 +195,13 @@ impl PgsqlSession {
     ) -> Handled {
         let (there, text) = self.find_on_server(config, bind.statement, header)?;
         self.note_portal(text, &bind);
-        if self.wants_copy() {
-            self.capture_bind(&bind, input.len() >= header.size());
+        if let Some(server) = &mut self.server {
+            if server.request.mirror.is_some() {
+                let scope = self.identity.scope(&self.ctx);
+                server.capture_bind(scope, &self.state, &bind, input.len() >= header.size());
+            }
+            server.request.has_bound = true;
         }
-        self.server
-            .iter_mut()
-            .for_each(|server| server.unit.has_bound = true);
         self.expect(PendingResponse::new(Expects::Bind));
         let Some(there) = there else {
             return Break(forward(header));
@@ -202,9 +209,7 @@ impl PgsqlSession {
         let length =
             u32::try_from(header.body - bind.statement.len() + there.len() + 4).unwrap_or(u32::MAX);
         if let Some(server) = &mut self.server {
-            let output = server
-                .output
-                .get_or_insert_with(|| self.ctx.chunks().take());
+            let output = server.output.get_or_insert_with(|| server.chunks.take());
             for part in [
                 b"B",
                 &length.to_be_bytes()[..],
@@ -227,7 +232,7 @@ impl PgsqlSession {
         self.state
             .portals
             .retain(|portal| *portal.name != *bind.portal);
-        let logged = self.log_bind(bind);
+        let logged = log_bind(&self.guard.log, bind);
         let (Some(text), Some(server)) = (text, &mut self.server) else {
             return;
         };
@@ -255,9 +260,9 @@ impl PgsqlSession {
             name: bind.portal.into(),
             text,
             changes,
-            multiplex: server.unit.multiplex,
-            timeout: server.unit.timeout,
-            workload: server.unit.workload,
+            multiplex: server.request.multiplex,
+            timeout: server.request.attempts.timeout(),
+            workload: server.request.admission.class(),
             logged,
             mirrored: Cell::default(),
         });
@@ -285,7 +290,9 @@ impl PgsqlSession {
         let (mirrored, workload, timeout) = (mirrored.take(), *workload, *timeout);
         let is_logged = self.log_execute(logged.as_deref());
         let config = self.config();
-        self.separate_statements(&config);
+        if let Some(server) = &mut self.server {
+            server.separate_statements(&config);
+        }
         let on_success = self.text_effects(&config, &text.scanned, changes, multiplex);
         let Some(server) = &mut self.server else {
             return;
@@ -294,7 +301,7 @@ impl PgsqlSession {
         // A BEGIN takes no time, so the limit of the statement behind it runs at once.
         let limit = (!text.scanned.begins())
             .then(|| config.pgsql.query_timeout(timeout, server.conn.hostgroup()));
-        server.unit.last_limit = limit;
+        server.request.last_limit = limit;
         server.conn.due.push(PendingResponse {
             timer,
             limit: limit.and_then(|limit| NonZeroU32::new(limit.as_millis().try_into().ok()?)),
@@ -306,7 +313,7 @@ impl PgsqlSession {
         server.conn.begin_write(text.scanned.class);
         // CALL and DO may commit or roll back what the batch has set, and nothing tells.
         let sets = server
-            .unit
+            .request
             .effects
             .intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG);
         if sets
@@ -320,11 +327,11 @@ impl PgsqlSession {
         if text.scanned.effects.contains(Effects::READS_CLIENT) {
             server.exchange = Exchange::CopyExpected;
         } else if text.scanned.class == StatementClass::Ddl {
-            self.vacate_for(&text.sql);
+            server.vacate_for(&self.ctx, self.guard.id(), &text.sql);
         }
     }
 
-    /// Rules for a statement of a batch, once per batch and statement, and what it does to the unit.
+    /// Rules for a statement of a batch, once per batch and statement, and what it does to the request.
     pub(super) fn evaluate_in_batch(
         &mut self,
         config: &Rc<Snapshot>,
@@ -337,43 +344,37 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return Ok(());
         };
-        if server.unit.evaluated == text.id {
-            self.separate_statements(config);
+        if server.request.evaluated == text.id {
+            server.separate_statements(config);
             return Ok(());
         }
-        server.unit.evaluated = text.id;
-        server.unit.class = server.unit.class.join(facts.class);
-        server.unit.effects |= facts.effects;
-        server.unit.ends |= facts.ends;
+        server.request.evaluated = text.id;
+        server.request.class = server.request.class.join(facts.class);
+        server.request.effects |= facts.effects;
+        server.request.ends |= facts.ends;
         // A batch may stay open for ever, so each new statement is planned under the newest rules.
-        server.unit.config = Some(Rc::clone(config));
+        server.request.config = Some(Rc::clone(config));
         let (sent_as, runs) = (
             SentAs::Batch(facts.class, facts.effects),
-            !server.unit.only_prepares,
+            !server.request.only_prepares,
         );
         let action = self.plan_prepared(config, text, sent_as, runs);
-        let Run {
-            multiplex,
-            mirror,
-            class,
-            timeout,
-            ticket,
-            ..
-        } = run_or_error(action, facts)?;
-        if let Some(ticket) = ticket.filter(|_| runs) {
-            self.admit_late(config, ticket)?;
-        }
+        let mut run = run_or_error(action, facts)?;
         if let Some(server) = &mut self.server {
+            let mut late = Admission::planned(&mut run);
+            if !runs {
+                late.exempt();
+            }
+            server.admit_late(self.identity.scope(&self.ctx), config, late)?;
             if server.conn.due.limit().is_none() {
                 self.deadline.end_statement();
             }
-            server.unit.timeout = timeout;
-            server.unit.multiplex = multiplex;
-            server.unit.mirror = mirror;
-            server.unit.workload = class;
-            server.pins.follow_rule(multiplex);
+            server.request.attempts.set_timeout(run.timeout);
+            server.request.multiplex = run.multiplex;
+            server.request.mirror = run.mirror;
+            server.pins.follow_rule(run.multiplex);
+            server.separate_statements(config);
         }
-        self.separate_statements(config);
         Ok(())
     }
 }

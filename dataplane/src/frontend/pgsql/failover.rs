@@ -1,4 +1,4 @@
-//! What a session sees when the writer moves, stalls, or the node is fenced.
+//! A PostgreSQL session when the writer moves or stalls, or the node is fenced.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
 use quorumsql_io::driver;
 use quorumsql_servers::backend::AckWait;
-use quorumsql_servers::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
+use quorumsql_servers::backend::pgsql::{CancelKey, ack_wait, send_cancel};
 use quorumsql_servers::fence;
 use quorumsql_servers::pins::pgsql::PinSet;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -21,21 +21,22 @@ use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts, Transac
 use super::lost::{failed_context, outcome_unknown};
 use super::messages::{MessageStep, Passing};
 use super::repeat::RepeatOn;
-use super::run::Unit;
-use super::{AttachedServer, End, PgsqlSession, Phase};
-use crate::frontend::commit::{UNACKNOWLEDGED, doubt};
+use super::request::Request;
+use super::{AttachedServer, End, PgsqlIdentity, PgsqlSession, Phase, SessionState};
+use crate::session::parts::{UNACKNOWLEDGED, doubt};
+use crate::worker::WorkerContext;
 
 /// Time for a server to say whether commits wait for a standby.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 impl AttachedServer {
-    /// Whether its server may commit something while the unit runs.
+    /// Whether the server may commit something while the request runs.
     pub(super) fn may_commit(&self) -> bool {
-        let rolls_back = self.unit.class == StatementClass::Transaction(Transaction::Rollback);
+        let rolls_back = self.request.class == StatementClass::Transaction(Transaction::Rollback);
         !rolls_back
-            && (self.unit.ends
+            && (self.request.ends
                 || self.conn.status == TransactionStatus::Idle
-                    && self.unit.may_write()
+                    && self.request.may_write()
                     && !self.is_copying())
     }
 
@@ -50,9 +51,9 @@ impl AttachedServer {
             && !(runs_alone() && !self.conn.due.awaits_sync() && self.conn.row().is_drained())
     }
 
-    /// Its server is a standby, and the session loses nothing with it but an open transaction.
+    /// Whether the server is a standby, and the session has nothing there but an open transaction.
     pub(super) fn has_transaction_on_standby(&self) -> bool {
-        let is_open = self.conn.status == TransactionStatus::InTransaction && !self.unit.ends;
+        let is_open = self.conn.status == TransactionStatus::InTransaction && !self.request.ends;
         is_open
             && !self.pins.hold_state()
             && self.conn.state.reported("in_hot_standby") == Some("on")
@@ -71,17 +72,34 @@ impl AttachedServer {
         doubt.flatten().map_or(Ok(()), Err)
     }
 
-    /// The unit has ended or failed.
+    /// The request has ended or failed.
     pub(super) fn end_write(&mut self, is_storage_full: bool) {
         self.awaits_write = false;
         self.conn.end_write(is_storage_full);
     }
 
-    /// Somebody has interrupted the wait for a standby: the unit has committed, whatever its text looks like.
+    /// Somebody has interrupted the wait for a standby: the request has committed, whatever its text looks like.
     pub(super) fn unacknowledged(&mut self) -> Box<dyn std::error::Error> {
-        self.unit.ends = true;
+        self.request.ends = true;
         self.end_replay();
         UNACKNOWLEDGED.into()
+    }
+
+    /// Asks the server why it answers no write, unless another session does.
+    pub(super) fn explain_stall(&self, ctx: &Rc<WorkerContext>, identity: &PgsqlIdentity) {
+        if self.conn.claim_stall_inquiry()
+            && let Some(key) = &self.conn.state.key
+        {
+            let (asked, row) = (
+                identity.ask_ack_wait(ctx, key.clone()),
+                Arc::clone(self.conn.row()),
+            );
+            driver::spawn(async move {
+                if asked.await >= AckWait::Others {
+                    row.note_missing_acks();
+                }
+            });
+        }
     }
 }
 
@@ -92,55 +110,64 @@ pub(super) fn ends_ack_wait(notice: &[u8]) -> bool {
         .any(|field| field == b"RSyncRepWaitForLSN")
 }
 
-impl PgsqlSession {
-    /// A SET that ties the session to no connection does not wait for a writer.
-    pub(super) fn place_set(&self, unit: &mut Unit, facts: &StatementFacts) {
+impl Request {
+    /// Sends a SET that pins nothing to stand-in readers, so that it does not wait for a writer.
+    pub(super) fn place_set(
+        &mut self,
+        ctx: &WorkerContext,
+        state: &SessionState,
+        identity: &PgsqlIdentity,
+        facts: &StatementFacts,
+    ) {
         let is_tracked = |change| {
-            self.state
+            state
                 .settings
                 .clone()
-                .apply(change, &self.identity.start)
+                .apply(change, &identity.start)
                 .is_ok()
         };
-        if unit.class == StatementClass::Set
-            && let Some(reader) = self.ctx.stand_in(Protocol::Pgsql, unit.hostgroup)
-            && unit.multiplex != Some(Multiplex::Pin)
-            && PinSet::of(unit.effects).is_empty()
+        if self.class == StatementClass::Set
+            && let Some(reader) = ctx.stand_in(Protocol::Pgsql, self.route.hostgroup())
+            && self.multiplex != Some(Multiplex::Pin)
+            && PinSet::of(self.effects).is_empty()
             && facts
                 .changes
                 .iter()
                 .all(|change| *change != SessionChange::Unfollowed && is_tracked(change))
         {
-            unit.hostgroup = reader;
+            self.route.use_stand_in(reader);
         }
     }
+}
 
-    /// Notes whether a unit writes, and refuses it if a fence keeps it from its hostgroup. An open transaction is rolled back by closing its
+impl PgsqlSession {
+    /// Notes whether a request writes, and refuses it if a fence keeps it from its hostgroup. An open transaction is rolled back by closing its
     /// connection.
     pub(super) fn pass_fence(
         &mut self,
-        unit: &mut Unit,
+        request: &mut Request,
         header: Header,
     ) -> ControlFlow<MessageStep> {
         let open = self.server.as_ref().filter(|server| {
             server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync()
         });
-        let has_written = open.is_some_and(|server| server.unit.writes);
+        let has_written = open.is_some_and(|server| server.request.writes);
         // Preparing a write is no write.
-        let may_write = (has_written || unit.begins || unit.repeat_on != Some(RepeatOn::Loss))
-            && fence::may_write(unit.class, unit.effects, has_written);
-        unit.writes = may_write || has_written;
-        unit.only_sets &= !has_written;
+        let may_write =
+            (has_written || request.begins || request.repeat_on != Some(RepeatOn::Loss))
+                && fence::may_write(request.class, request.effects, has_written);
+        request.writes = may_write || has_written;
+        request.only_sets &= !has_written;
         let hostgroup = self
             .server
             .as_ref()
-            .map_or(unit.hostgroup, |server| server.conn.hostgroup());
+            .map_or(request.route.hostgroup(), |server| server.conn.hostgroup());
         let Some(text) = self.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else {
             return Continue(());
         };
         let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text.as_str());
         if open.is_none() {
-            return Break(if unit.sets_context {
+            return Break(if request.sets_context {
                 MessageStep::End(failed_context(&fields))
             } else {
                 self.refuse(&fields, header)
@@ -159,12 +186,12 @@ impl PgsqlSession {
         Break(MessageStep::Pass(Passing::default()))
     }
 
-    /// Execute, Sync and CopyDone can commit long after their unit has passed the fence. The session ends if the lease has ended since.
+    /// Execute, Sync and CopyDone can commit long after their request has passed the fence. The session ends if the lease has ended since.
     pub(super) fn pass_fence_again(&self) -> ControlFlow<MessageStep> {
-        let Some(server) = self.server.as_ref().filter(|server| server.unit.writes) else {
+        let Some(server) = self.server.as_ref().filter(|server| server.request.writes) else {
             return Continue(());
         };
-        let rolls_back = server.unit.class == StatementClass::Transaction(Transaction::Rollback)
+        let rolls_back = server.request.class == StatementClass::Transaction(Transaction::Rollback)
             || matches!(self.phase, Phase::SkipToSync);
         let refusal = self
             .ctx
@@ -176,7 +203,7 @@ impl PgsqlSession {
     }
 
     /// Cancels what the server runs for this session, if it runs anything; the client reads `reason`. Until the request has arrived nothing else is
-    /// sent. A commit that waits for its standby is not cancelled ([`crate::frontend::commit`]).
+    /// sent. A commit that waits for its standby is not cancelled ([`crate::session::parts::CommitWatch`]).
     pub(super) fn cancel_statement(&mut self, reason: &'static str) -> Result<(), End> {
         let running = self
             .server
@@ -190,9 +217,7 @@ impl PgsqlSession {
             return Ok(());
         };
         server.end_replay();
-        if let Some(cached) = &mut server.unit.cache {
-            cached.read.abandon();
-        }
+        server.request.cache.abandon();
         let may_commit = server.may_commit();
         let cancellation = server.cancellation.get_or_insert_default();
         if cancellation.commit.is_waiting() {
@@ -213,46 +238,23 @@ impl PgsqlSession {
         }
         Ok(())
     }
-
-    /// The server of the session's connection answers no write: it is asked why.
-    pub(super) fn explain_stall(&self) {
-        if let Some(server) = self
-            .server
-            .as_ref()
-            .filter(|server| server.conn.claim_stall_inquiry())
-            && let Some(key) = &server.conn.state.key
-        {
-            let (asked, row) = (
-                self.identity.ask_ack_wait(&self.ctx, key.clone()),
-                Arc::clone(server.conn.row()),
-            );
-            driver::spawn(async move {
-                if asked.await >= AckWait::Others {
-                    row.note_missing_acks();
-                }
-            });
-        }
-    }
 }
 
-impl super::PgsqlIdentity {
+impl PgsqlIdentity {
     /// [`ack_wait`] as this session's user; it may outlive the session.
     pub(super) fn ask_ack_wait(
         &self,
-        ctx: &Rc<crate::worker::WorkerContext>,
+        ctx: &Rc<WorkerContext>,
         key: CancelKey,
     ) -> impl Future<Output = AckWait> + use<> {
-        let (ctx, account, login) = (Rc::clone(ctx), self.key.clone(), self.login.clone());
+        let (ctx, account) = (Rc::clone(ctx), self.account.clone());
         async move {
-            let credentials = Credentials {
-                user: &account.parts().user,
-                password: &login.password,
-                database: &account.parts().database,
-                startup: &[],
-            };
             let answer = ctx
                 .ticker()
-                .guard(ASK_LIMIT, Box::pin(ack_wait(&ctx, &key, credentials)))
+                .guard(
+                    ASK_LIMIT,
+                    Box::pin(ack_wait(&ctx, &key, account.credentials())),
+                )
                 .await;
             answer
                 .ok()

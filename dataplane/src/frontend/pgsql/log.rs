@@ -1,20 +1,20 @@
-//! What a PostgreSQL session tells the logs. Each Query, Parse and Execute that goes to a server
-//! opens an execution, and the response that is marked `is_logged` ends it.
+//! PostgreSQL's statements, parameters and errors as the logs get them. Each Query, Parse and Execute
+//! that goes to a server opens an execution, and the response that is marked `is_logged` ends it.
 
 use std::rc::Rc;
 
 use quorumsql_config::Variables;
-use quorumsql_observe::logs::{AuditEvent, EventKind, Parameters, Statement, Trace};
+use quorumsql_observe::logs::{AuditEvent, EventKind, Parameters, SessionLog, Statement, Trace};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, PendingResponse};
 use quorumsql_servers::pool::ServerRow;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{Bind, Format};
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::statement::SentAs;
 use super::{End, PgsqlSession, Phase};
+use crate::session::parts::SESSION_ENDED;
 
 impl PgsqlSession {
     /// A statement is planned. `rule` is the column `log` of its rules.
@@ -30,9 +30,8 @@ impl PgsqlSession {
             SentAs::Query => EventKind::Query,
             SentAs::Batch(..) => EventKind::Execute,
         };
-        let new = |client| Statement::new(&self.ctx.logs, client, variables, kind, text, rule);
-        match self.guard.log_client().and_then(new) {
-            Some(statement) => self.guard.log.plan(&self.ctx.logs, statement),
+        match self.log().statement(variables, kind, text, rule) {
+            Some(statement) => self.log().plan(statement),
             None => self.guard.log.rest(),
         }
     }
@@ -50,19 +49,6 @@ impl PgsqlSession {
         is_logged
     }
 
-    /// The planned statement with the values of a Bind, to be kept with its portal.
-    #[inline]
-    pub(super) fn log_bind(&self, bind: &Bind<'_>) -> Option<Box<Statement>> {
-        let mut bound = None;
-        self.guard.log.with(|trace| {
-            bound = trace.planned(EventKind::Execute).map(Box::new);
-            if let Some(statement) = &mut bound {
-                statement.bind(|| parameters(bind));
-            }
-        });
-        bound
-    }
-
     /// A portal is executed, perhaps long after its Bind. Returns `is_logged` of its response.
     #[inline]
     pub(super) fn log_execute(&self, bound: Option<&Statement>) -> bool {
@@ -70,21 +56,13 @@ impl PgsqlSession {
             return false;
         };
         if !self.guard.log.is_tracing() {
-            self.guard.log.plan(&self.ctx.logs, statement.clone());
+            self.log().plan(statement.clone());
         }
         self.guard.log.with(|trace| {
             trace.start(statement.clone());
             trace.sent_to(server.conn.row().hostgroup(), server.conn.row().address());
         });
         true
-    }
-
-    /// The message at the front gets an error in place of a server.
-    pub(super) fn log_refusal(&self, fields: &ErrorFields, header: Header) {
-        let kind = (header.tag == b'P').then_some(EventKind::Prepare);
-        self.guard
-            .log
-            .with(|trace| trace.refuse(kind, fields.into()));
     }
 
     /// After each event: ends the trace if the session is idle.
@@ -107,18 +85,15 @@ impl PgsqlSession {
 
     #[cold]
     pub(super) fn log_close(&self, end: &End) {
-        if self.has_said_goodbye() {
-            self.ctx
-                .audit(&self.guard, &self.link, AuditEvent::Quit, "");
+        if self.input.has_said_goodbye() {
+            self.log().audit(&self.link, AuditEvent::Quit);
         }
-        let text = "the session has ended during the statement";
-        let unknown = ErrorFields::fatal(sqlstate::CONNECTION_FAILURE, text);
+        let unknown = ErrorFields::fatal(sqlstate::CONNECTION_FAILURE, SESSION_ENDED);
         let (fields, reason) = match end {
             End::Fatal(fields) => (fields, &*fields.message),
             End::Quiet => (&unknown, ""),
         };
-        self.ctx
-            .log_close(&self.guard, &self.link, || fields.into(), reason);
+        self.log().close(&self.link, || fields.into(), reason);
     }
 }
 
@@ -152,4 +127,17 @@ fn parameters(bind: &Bind<'_>) -> Option<String> {
         }
     }
     parameters.finish()
+}
+
+/// The planned statement with the values of a Bind, to be kept with its portal.
+#[inline]
+pub(super) fn log_bind(log: &SessionLog, bind: &Bind<'_>) -> Option<Box<Statement>> {
+    let mut bound = None;
+    log.with(|trace| {
+        bound = trace.planned(EventKind::Execute).map(Box::new);
+        if let Some(statement) = &mut bound {
+            statement.bind(|| parameters(bind));
+        }
+    });
+    bound
 }

@@ -1,4 +1,5 @@
-//! From the first byte to the first ReadyForQuery.
+//! The login of a PostgreSQL client, from its first byte to the first ReadyForQuery. It drives the
+//! dialogue of `quorumsql_wire::pgsql::auth`.
 
 use std::io;
 use std::rc::Rc;
@@ -13,10 +14,8 @@ use quorumsql_observe::logs::AuditEvent;
 use quorumsql_servers::backend::pgsql::messages::MessageReader;
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
 use quorumsql_servers::backend::pgsql::{Login, nonce};
-use quorumsql_servers::consistency::LastWrite;
 use quorumsql_servers::pool::KeyParts;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::Lookup;
 use quorumsql_types::Counter;
 use quorumsql_wire::pgsql::auth::{MESSAGE_CAP, ServerAuth, ServerStep, password_failed};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
@@ -34,6 +33,7 @@ use crate::logins::lookup::auth_query;
 use crate::logins::{REFUSAL_TICKS, access};
 use crate::private::Target;
 use crate::session::DefaultHostgroup;
+use crate::session::parts::{OwnWrites, ServerAccount, Sharing};
 use crate::worker::WorkerContext;
 use crate::worker::kill::{KillAuthority, KillRequest};
 use crate::worker::session::{SessionGuard, Signal};
@@ -80,12 +80,13 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         mut link,
         session,
         ctx,
+        worker,
     } = *pending;
     let address = link.peer_addr().host();
     let login = async {
         read_proxy_header(&mut link, &ctx, Protocol::Pgsql).await?;
         let mut names = <[String; 2]>::default();
-        match dialogue(&mut link, &session, &ctx, &mut names).await {
+        match dialogue(&mut link, &session, &ctx, worker, &mut names).await {
             Ok(identity) => return Some(identity),
             Err(Refused::Quiet) => {}
             Err(Refused::Told(fields)) => {
@@ -133,10 +134,10 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         output: None,
         phase,
         server: None,
-        parked: Box::default(),
+
         begin: None,
         lost: None,
-        last_write: LastWrite::default(),
+        own_writes: OwnWrites::default(),
         deadline,
     }))
 }
@@ -146,6 +147,7 @@ async fn dialogue(
     link: &mut Link,
     session: &SessionGuard,
     ctx: &Rc<WorkerContext>,
+    worker: Rc<PgWorker>,
     names: &mut [String; 2],
 ) -> Result<Option<PgsqlIdentity>, Refused> {
     let Some((packet, tls)) = first_packets(link, ctx).await? else {
@@ -164,7 +166,7 @@ async fn dialogue(
     {
         return Err(shutdown().into());
     }
-    let worker = ctx.extension(|_| Rc::<PgWorker>::default());
+
     let target = private_target(session, ctx, &mut parameters)?;
     let config = ctx.config();
     let (user, proof) = match &target {
@@ -221,26 +223,28 @@ async fn dialogue(
     let pool = Rc::clone(&ctx.pgsql_pool);
     let mut identity = PgsqlIdentity {
         worker,
-        key: pool.key(
-            KeyParts {
-                user: name,
-                database,
-                startup: start.opening(),
-                target: target
-                    .as_ref()
-                    .map_or_else(String::new, |target| target.id.clone()),
-                ..KeyParts::default()
-            }
-            .mapped(&mapping),
-        ),
-        pool,
-        login: Login {
-            password: match mapping.backend {
-                Some((_, password)) => password.to_owned(),
-                None => proof.unwrap_or_else(|| user.password.clone()),
+        account: ServerAccount {
+            key: pool.key(
+                KeyParts {
+                    user: name,
+                    database,
+                    startup: start.opening(),
+                    target: target
+                        .as_ref()
+                        .map_or_else(String::new, |target| target.id.clone()),
+                    ..KeyParts::default()
+                }
+                .mapped(&mapping),
+            ),
+            pool,
+            login: Login {
+                password: match mapping.backend {
+                    Some((_, password)) => password.to_owned(),
+                    None => proof.unwrap_or_else(|| user.password.clone()),
+                },
+                takes_any_names: user.sharing == UserSharing::Always,
+                ..Login::default()
             },
-            takes_any_names: user.sharing == UserSharing::Always,
-            ..Login::default()
         },
         origin,
         default_hostgroup: DefaultHostgroup::new(&user)
@@ -250,7 +254,7 @@ async fn dialogue(
         has_legacy_strings: false,
         is_welcome_guessed: false,
         tunnel,
-        sharing: Lookup::new(user.sharing),
+        sharing: Sharing::new(user.sharing),
         _places: places,
     };
     if tunnel.is_some() {
@@ -267,7 +271,7 @@ async fn dialogue(
     {
         view.ready(&ctx.catalogs).await;
     }
-    identity.login.born = ctx.dialer.new_defaults.load(Ordering::Relaxed);
+    identity.account.login.born = ctx.dialer.new_defaults.load(Ordering::Relaxed);
     backend::authentication_ok(&mut out);
     identity.is_welcome_guessed =
         welcome(link, session, ctx, &identity, hostgroup, &mut out).await?;

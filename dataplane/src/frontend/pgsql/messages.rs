@@ -5,7 +5,10 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_config::Protocol;
 use quorumsql_io::Chunk;
+use quorumsql_observe::logs::EventKind;
+use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
+use quorumsql_servers::pool::Dialect as _;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
@@ -199,7 +202,7 @@ impl PgsqlSession {
             b'd' | b'c' | b'f' => Break(self.on_copy_data(header)),
             b'H' => Break(self.on_flush(header)),
             tag if is_copying => self.interrupt_copy(tag),
-            // One unit at a time: what an answer belongs to, and where the next unit goes, is known then.
+            // One request at a time: what an answer belongs to, and where the next request goes, is known then.
             _ if !is_in_batch && running.is_some() => Break(MessageStep::Hold),
             _ => self.on_statement_message(header, input),
         }
@@ -259,7 +262,7 @@ impl PgsqlSession {
         else {
             return drop_message(header);
         };
-        if server.unit.has_bound {
+        if server.request.has_bound {
             return forward(header);
         }
         self.write_to_server(frontend::sync);
@@ -292,7 +295,7 @@ impl PgsqlSession {
         Break(MessageStep::Hold)
     }
 
-    /// The unit in flight fails: a Sync that its COPY has kept back is sent.
+    /// The request in flight fails: a Sync that its COPY has kept back is sent.
     pub(super) fn fail_exchange(&mut self) {
         if let Some(Exchange::Copying {
             has_early_sync: true,
@@ -350,23 +353,30 @@ impl PgsqlSession {
         if has_failed && fields.routine == Routine::ReadOnly {
             return self.refuse(&ErrorFields::failed_transaction(), header);
         }
-        self.log_refusal(fields, header);
-        let ends_unit = matches!(header.tag, b'Q' | b'F');
+        let kind = (header.tag == b'P').then_some(EventKind::Prepare);
+        self.guard
+            .log
+            .with(|trace| trace.refuse(kind, fields.into()));
+        let ends_request = matches!(header.tag, b'Q' | b'F');
         let must_fail = |server: &AttachedServer| {
             server.conn.due.awaits_sync()
                 || server.conn.due.is_beginning()
                 || server.conn.status == backend::TransactionStatus::InTransaction
         };
-        if self.server.as_deref().is_some_and(must_fail) {
-            if !self.is_in_batch() {
-                self.discard_foreign_numbers();
+        if let Some(server) = self
+            .server
+            .as_deref_mut()
+            .filter(|server| must_fail(server))
+        {
+            if !server.conn.due.awaits_sync() {
+                server.discard_foreign_numbers(self.state.sequences);
             }
             // It fails where the client's message would have stood: such a statement never exists.
-            self.write_to_server(|out| match ends_unit {
+            self.write_to_server(|out| match ends_request {
                 true => frontend::query(out, b"EXECUTE __qsql_poison"),
                 false => frontend::describe(out, frontend::Target::Statement, b"__qsql_poison"),
             });
-            let expects = if ends_unit {
+            let expects = if ends_request {
                 Expects::Query
             } else {
                 Expects::Describe
@@ -379,8 +389,8 @@ impl PgsqlSession {
             if let Some(begin) = self.begin.take() {
                 self.lost = Some(LostTransaction::refused(fields, Some(begin)));
             }
-            self.write_error(fields, ends_unit);
-            if !ends_unit {
+            self.write_error(fields, ends_request);
+            if !ends_request {
                 self.phase = Phase::SkipToSync;
             }
         }
@@ -460,4 +470,13 @@ pub(super) fn violation(text: impl Into<String>) -> MessageStep {
         sqlstate::PROTOCOL_VIOLATION,
         text,
     )))
+}
+
+impl ClientInput {
+    /// Whether the last message of the client is Terminate.
+    pub(super) fn has_said_goodbye(&self) -> bool {
+        self.bytes
+            .as_ref()
+            .is_some_and(|input| input.ends_with(Pgsql::goodbye()))
+    }
 }

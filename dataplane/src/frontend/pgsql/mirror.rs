@@ -1,10 +1,10 @@
-//! Mirroring: what a session hands over of a statement, and how its copy is sent.
+//! Mirroring in PostgreSQL: which statements can be copied, and the messages of a copy and its
+//! answer.
 //!
-//! A capture goes with the response of its Query or Execute. So a statement that is skipped behind
-//! an error, or that fails before it runs, is not copied, and one that runs again is copied once.
+//! A capture goes with the response of its Query or Execute. So a statement that is skipped after an
+//! error, or that fails before it runs, is not copied, and one that runs again is copied once.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use quorumsql_config::{Protocol, Server};
 use quorumsql_io::driver;
@@ -25,13 +25,13 @@ use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::sql::Effects;
 
 use super::settle::rows_of;
-use super::{AttachedServer, PgsqlSession};
-use crate::mirror;
-use crate::mirror::{Client, Request};
+use super::{AttachedServer, PgsqlSession, SessionState};
+use crate::mirror::{self, Client};
+use crate::session::parts::{Mirror, Scope};
 use crate::worker::WorkerContext;
 
 /// The copy of a statement.
-struct PgsqlCopy {
+pub(super) struct PgsqlCopy {
     settings: Settings,
     /// The custom settings that the session has defined: without a value they are empty, not NULL.
     defined: SettingNames,
@@ -76,54 +76,55 @@ impl AttachedServer {
             }
         }
     }
-}
 
-impl PgsqlSession {
-    /// Whether the rules want a copy of the unit's latest statement.
-    #[inline]
-    pub(super) fn wants_copy(&self) -> bool {
-        let server = self.server.as_ref();
-        server.is_some_and(|server| server.unit.mirror.is_some())
-    }
-
-    /// Begins to follow that statement.
-    fn capture(&mut self, facts: &Rc<KnownStatement>, is_whole: bool) -> Option<Box<Capture>> {
-        let server = self.server.as_mut()?;
-        let plan = server.unit.mirror.clone()?;
+    /// Begins to follow the request's latest statement, if the rules want a copy.
+    fn capture(
+        &mut self,
+        scope: Scope<'_>,
+        facts: &Rc<KnownStatement>,
+        is_whole: bool,
+    ) -> Option<Box<Capture>> {
+        let plan = self.request.mirror.clone()?;
         // A table that is dropped at COMMIT pins nothing.
-        let may_have_table = server.transaction.has_ddl;
+        let may_have_table = self.transaction.has_ddl;
         let cannot = !is_whole
             || may_have_table
-            || server.transaction.has_local_settings
-            || server.conn.status == TransactionStatus::Failed;
-        server.has_mirrored = true;
-        mirror::capture(&self.ctx, Protocol::Pgsql, plan, facts, cannot)
+            || self.transaction.has_local_settings
+            || self.conn.status == TransactionStatus::Failed;
+        self.has_mirrored = true;
+        Mirror::<PgsqlCopy>::capture(scope, plan, facts, cannot)
     }
 
-    /// A Query is sent.
+    /// Begins to follow a Query whose text on the server is `sent`.
     #[cold]
     pub(super) fn capture_query(
         &mut self,
+        scope: Scope<'_>,
         facts: &Rc<KnownStatement>,
-        written: &[u8],
+        sent: &[u8],
     ) -> Option<Box<Capture>> {
-        let mut capture = self.capture(facts, true)?;
-        let rewritten = self.server.as_ref()?.unit.rewritten.as_ref();
-        let sent = rewritten.map_or(written, |sql| sql);
+        let mut capture = self.capture(scope, facts, true)?;
+
         frontend::query(&mut capture.messages, capture.plan.sql_or(sent));
         Some(capture)
     }
 
     /// A Bind is sent, whose portal has been noted. `is_whole` = all its values are there.
     #[cold]
-    pub(super) fn capture_bind(&mut self, bind: &Bind<'_>, is_whole: bool) {
-        let last = self.state.portals.last();
+    pub(super) fn capture_bind(
+        &mut self,
+        scope: Scope<'_>,
+        state: &SessionState,
+        bind: &Bind<'_>,
+        is_whole: bool,
+    ) {
+        let last = state.portals.last();
         let Some(portal) = last.filter(|portal| *portal.name == *bind.portal) else {
             return;
         };
         let text = Rc::clone(&portal.text);
         let is_whole = is_whole && bind.rest.len() <= MAX_STATEMENT;
-        let Some(mut capture) = self.capture(&text.scanned, is_whole) else {
+        let Some(mut capture) = self.capture(scope, &text.scanned, is_whole) else {
             return;
         };
         let out = &mut capture.messages;
@@ -131,11 +132,13 @@ impl PgsqlSession {
         frontend::bind(out, b"", b"", bind.rest);
         frontend::execute(out, b"", 0);
         frontend::sync(out);
-        if let Some(portal) = self.state.portals.last() {
+        if let Some(portal) = state.portals.last() {
             portal.mirrored.set(Some(capture));
         }
     }
+}
 
+impl PgsqlSession {
     /// The statement has been answered: the copy may run. Only now is it known what the statements
     /// before it in its batch have done to the session.
     #[cold]
@@ -150,20 +153,21 @@ impl PgsqlSession {
         let copy = PgsqlCopy {
             settings: self.state.settings.clone(),
             defined: self.state.made_names.clone(),
-            names: self.identity.login.names.clone(),
+            names: self.identity.account.login.names.clone(),
             messages: std::mem::take(&mut capture.messages),
         };
-        let client = Client {
-            origin: Arc::clone(&self.identity.origin),
-            key: self.identity.key.clone(),
-            login: self.identity.login.clone(),
-            server: server.conn.server(),
-            leaves_state: self
-                .judge_text(&self.config(), server.conn.hostgroup(), &capture.facts)
-                .pin
-                .is_some(),
-        };
-        mirror::submit(capture, &self.ctx, client, copy);
+        let judgement = self.judge_text(&self.config(), server.conn.hostgroup(), &capture.facts);
+        let (mirror, original) = (
+            &self.identity.worker.mirror,
+            (capture, server.conn.server()),
+        );
+        mirror.submit(
+            self.scope(),
+            &self.identity.account,
+            original,
+            copy,
+            judgement.pin.is_some(),
+        );
     }
 }
 
@@ -194,7 +198,7 @@ fn note_message(tally: &mut Tally, message: u8, body: &[u8]) {
     }
 }
 
-impl Request for PgsqlCopy {
+impl mirror::Request for PgsqlCopy {
     type Dialect = Pgsql;
 
     fn bytes(&self) -> usize {

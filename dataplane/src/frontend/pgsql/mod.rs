@@ -1,13 +1,15 @@
 //! Sessions of PostgreSQL clients.
 //!
 //! ```text
-//! login ─► drive ─► messages: the client's, in order ─► query, batch ─► statement: the plan
-//!            │                                                 └─► run: connection, settings ─► execute
-//!            └────► relay: the server's, each for what is due first ─► settle: what has changed
+//! login ─► drive ─► messages: the client's, in order ─► run: plan … send ─► query, execute
+//!            └────► run: relay, each message for the response that is due first ─► settle
 //! ```
-//! A session decides and never waits: [`drive`] waits for it. What changes in a session changes with the server's answers
-//! ([`PendingResponses`](quorumsql_servers::backend::pgsql::pending::PendingResponses)); [`worker`] is what all sessions of a worker share.
+//! [`run`] shows the way of a request. A session decides and never waits: [`drive`] waits for it.
+//! The session's state changes only with the server's answers
+//! ([`PendingResponses`](quorumsql_servers::backend::pgsql::pending::PendingResponses)). [`worker`] has the
+//! caches that all sessions of a worker share.
 
+mod acquire;
 mod admission;
 mod batch;
 mod batch_route;
@@ -17,7 +19,6 @@ mod connection;
 mod deadline;
 mod execute;
 mod failover;
-
 mod inspect;
 mod kill;
 mod log;
@@ -32,8 +33,9 @@ mod reader;
 mod relay;
 mod repeat;
 mod reply;
-mod rules;
+mod request;
 mod run;
+mod send;
 mod sequences;
 mod settle;
 mod sharing;
@@ -41,6 +43,7 @@ mod statement;
 mod terminated;
 mod tunnel;
 mod unread;
+mod waits;
 mod welcome;
 mod worker;
 
@@ -52,32 +55,29 @@ use quorumsql_config::Protocol;
 use quorumsql_config::origin::Origin;
 use quorumsql_config::rules::Multiplex;
 use quorumsql_config::workload::Class;
-use quorumsql_io::{Chunk, Link, driver};
+use quorumsql_io::{Chunk, ChunkPool, Link, driver};
 use quorumsql_observe::logs::Statement;
 use quorumsql_observe::mirror::Capture;
-use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::names::SettingNames;
-use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use quorumsql_servers::backend::pgsql::prepared::{Names, ServerName, StatementText, next_id};
+use quorumsql_servers::backend::pgsql::pending::PendingResponse;
+use quorumsql_servers::backend::pgsql::prepared::{Names, StatementText};
 use quorumsql_servers::backend::pgsql::settings::Settings;
-use quorumsql_servers::backend::pgsql::{Login, Pgsql};
-use quorumsql_servers::consistency::LastWrite;
 use quorumsql_servers::notifiers::ListenStart;
 use quorumsql_servers::pins::PinTickets;
 use quorumsql_servers::pins::pgsql::PinSet;
-use quorumsql_servers::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
-use quorumsql_servers::sharing::Lookup;
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
-use super::begin::DeferredBegin;
-use super::commit::CommitWatch;
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::client_limits::Permit;
 use crate::session::DefaultHostgroup;
+use crate::session::parts::{
+    CommitWatch, DeferredBegin, Log, OwnWrites, Scope, ServerAccount, Sharing, TransactionSlot,
+};
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
@@ -86,27 +86,24 @@ use lost::LostTransaction;
 use messages::ClientInput;
 use repeat::Replay;
 use reply::LocalBatch;
-use rules::StartFlags;
-use run::Unit;
+use request::Request;
 use sequences::Sequences;
+use statement::StartFlags;
 use unread::Unread;
 use worker::PgWorker;
 
-/// Longest message but for statements, their values and data; a batch is looked at twice so far ahead.
+/// The longest message other than a statement, its values or COPY data. The look-ahead in a batch
+/// covers twice this length.
 const SMALL_MESSAGE: usize = 64 * 1024;
 
 /// Starts the task of a client.
-pub(crate) fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
-    session.view.client.set(*link.peer_addr());
-    driver::spawn(serve(Box::new(PendingLogin { link, session, ctx })));
+pub(super) fn spawn(pending: PendingLogin) {
+    driver::spawn(serve(Box::new(pending)));
 }
 
-/// Whether a client is let in, for tests of logins.
 #[cfg(test)]
-pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) -> bool {
-    login::log_in(Box::new(PendingLogin { link, session, ctx }))
-        .await
-        .is_some()
+pub(super) async fn logs_in(pending: PendingLogin) -> bool {
+    login::log_in(Box::new(pending)).await.is_some()
 }
 
 /// Serves one client to its end.
@@ -115,23 +112,12 @@ async fn serve(pending: Box<PendingLogin>) {
         .await
         .map(|session| Rc::new(RefCell::new(*session)))
     {
-        let rate = session
-            .borrow()
-            .ctx
-            .config()
-            .pgsql
-            .variables
-            .bytes_per_second;
+        let rate = session.borrow().config().pgsql.variables.bytes_per_second;
         drive(session, super::pace::Pace::new(rate)).await;
     }
 }
 
-/// A connection of which nothing is known yet.
-struct PendingLogin {
-    link: Link,
-    session: SessionGuard,
-    ctx: Rc<WorkerContext>,
-}
+type PendingLogin = super::PendingLogin<PgWorker>;
 
 /// The session of a logged-in client.
 struct PgsqlSession {
@@ -144,84 +130,96 @@ struct PgsqlSession {
     /// Bytes for the client.
     output: Option<Chunk>,
     phase: Phase,
-    /// In a box, so that an idle client does not pay for it.
+    /// The server connection, boxed so that an idle session stays small.
     server: Option<Box<AttachedServer>>,
-    /// Connections that stored code may have left state on, while statements go to other domains.
-    parked: Box<[AttachedServer]>,
+
     /// The BEGIN of a transaction that no server has opened yet.
     begin: Option<Box<DeferredBegin>>,
     lost: Option<Box<LostTransaction>>,
     deadline: Deadline,
-    last_write: LastWrite,
+    own_writes: OwnWrites,
 }
 
-/// What a server would remember of the client, which goes with it from connection to connection.
+/// The state that a server would keep for the client. It follows the session from connection to
+/// connection.
 #[derive(Default)]
 struct SessionState {
-    /// What it asked for at start-up, with what it has set since.
+    /// The start-up parameters, with every later change.
     settings: Settings,
-    /// The `application_name` that it has read last.
+    /// The `application_name` that was last reported to the client.
     told_name: Box<[u8]>,
-    /// The custom settings that it has surely defined: each connection is to know them.
+    /// The custom settings that the session has surely defined. Every connection it uses must know
+    /// them.
     made_names: SettingNames,
     statements: Names,
     sequences: Sequences,
     flags: StartFlags,
-    /// What was bound in the open transaction. Kept here so that its memory serves the next.
+    /// The portals of the open transaction. The list is kept so that the next one reuses its
+    /// memory.
     portals: Vec<Portal>,
 }
 
-/// Who the client is, and what its server connections are like.
+/// The client's identity, and its account on the servers.
 struct PgsqlIdentity {
     worker: Rc<PgWorker>,
-    pool: Rc<Pool<Pgsql>>,
-    key: PoolKey,
-    login: Login,
+    account: ServerAccount<Pgsql>,
     origin: Arc<Origin>,
     default_hostgroup: DefaultHostgroup,
-    /// What it asked for at start-up.
+    /// The client's start-up parameters.
     start: Settings,
-    /// `standard_conforming_strings` is off by the settings of its role or database.
+    /// The settings of the role or database turn `standard_conforming_strings` off.
     has_legacy_strings: bool,
     /// The login had no server to ask for its parameters, and none has corrected them yet.
     is_welcome_guessed: bool,
-    /// It gets a tunnel in place of a session.
+    /// Set if the client gets a tunnel in place of a session.
     tunnel: Option<tunnel::TunnelKind>,
-    sharing: Lookup,
+    sharing: Sharing<Box<AttachedServer>>,
     _places: (Permit, Permit),
 }
 
-/// What becomes of the client's next message.
+impl PgsqlIdentity {
+    /// The session as its parts see it.
+    #[inline]
+    fn scope<'a>(&'a self, ctx: &'a Rc<WorkerContext>) -> Scope<'a> {
+        Scope {
+            ctx,
+            protocol: Protocol::Pgsql,
+            origin: &self.origin,
+        }
+    }
+}
+
+/// How the session treats the client's next message.
 #[derive(Debug, Default)]
 enum Phase {
-    /// It is served, as soon as the unit before it is answered.
+    /// The message is served as soon as the previous request is answered.
     #[default]
     Serving,
-    /// It begins this unit, which waits for a connection with the session's settings.
-    Waiting(Box<Unit>),
-    /// Its batch has failed: everything up to the Sync is thrown away.
+    /// The message begins this request, which cannot be sent yet.
+    Waiting(Box<Request>),
+    /// The message's batch has failed, so everything up to the Sync is dropped.
     SkipToSync,
-    /// Its batch is answered without a server.
+    /// The message's batch is answered without a server.
     Local(Box<LocalBatch>),
-    /// It is a BEGIN or SET that has failed here: the session ends with this error.
+    /// The message is a BEGIN or SET that has failed here. The session ends with this error.
     Ending(Box<ErrorFields>),
 }
 
 impl Phase {
-    /// The unit that waits for a connection.
-    fn waiting(&self) -> Option<&Unit> {
-        if let Self::Waiting(unit) = self {
-            Some(unit)
+    /// The request that waits for a connection.
+    fn waiting(&self) -> Option<&Request> {
+        if let Self::Waiting(request) = self {
+            Some(request)
         } else {
             None
         }
     }
 
-    /// Ends that wait; any other phase stays.
-    fn take_waiting(&mut self) -> Option<Box<Unit>> {
+    /// Takes the waiting request out. Any other phase stays as it is.
+    fn take_waiting(&mut self) -> Option<Box<Request>> {
         self.waiting()?;
-        if let Self::Waiting(unit) = std::mem::take(self) {
-            Some(unit)
+        if let Self::Waiting(request) = std::mem::take(self) {
+            Some(request)
         } else {
             None
         }
@@ -231,41 +229,43 @@ impl Phase {
 /// The server connection in use.
 struct AttachedServer {
     conn: PooledConnection<Pgsql>,
-    /// Bytes of the server that are not understood yet.
+    /// Bytes from the server that do not make a message yet.
     rest: Option<Chunk>,
-    /// The client does not see the rest of the message of which the start has come.
+    /// The rest of a partly received message is hidden from the client.
     hides_rest: bool,
     /// Bytes for the server.
     output: Option<Chunk>,
-    /// The unit in flight, or the last one.
-    unit: Unit,
+    /// The worker's buffers, for `output`.
+    chunks: ChunkPool,
+    /// The request in flight, or the last one.
+    request: Request,
     exchange: Exchange,
     cancellation: Option<Cancellation>,
-    /// The unit in flight is a write to a fence, and has not failed.
+    /// The fence counts the request in flight as a write, and the request has not failed.
     awaits_write: bool,
     pins: PinSet,
-    /// The statements that have made them.
+    /// The statements that have caused `pins`.
     tickets: PinTickets,
     unread: Unread,
-    /// Pins may be over since the server was asked last.
+    /// A pin may have ended since the server was last asked.
     is_doubtful: bool,
-    /// A statement on it was to be copied, so a response may have a capture.
+    /// A statement on this connection was mirrored, so a response may have a capture.
     has_mirrored: bool,
     listens: Option<ListenStart>,
     transaction: TransactionChanges,
 }
 
-/// The state of the unit in flight. Its error or its ReadyForQuery leads back to `Plain`.
+/// The state of the request in flight. Its error or its ReadyForQuery leads back to `Plain`.
 #[derive(Default)]
 enum Exchange {
     /// Messages and answers are passed on.
     #[default]
     Plain,
-    /// The client has read nothing of its answer, and it can run again.
+    /// The client has read nothing of the answer, so the request can run again.
     Repeatable(Replay),
-    /// It needs a database to itself.
+    /// The request needs exclusive use of a database.
     Vacating { _guard: Vacating },
-    /// A COPY of its batch may ask for data.
+    /// A COPY in the batch may ask for data.
     CopyExpected,
     /// The server takes data. A Sync that came before the first data was kept back, and is due if the COPY fails.
     Copying { has_early_sync: bool },
@@ -275,59 +275,59 @@ enum Exchange {
         query_only: bool,
         warning: Box<[u8]>,
     },
-    /// That session was ours: the next row is to say so.
+    /// The session to be ended was one of ours, so the next row must say true.
     Killed,
 }
 
-/// The unit in flight is being cancelled.
+/// The cancellation of the request in flight.
 #[derive(Default)]
 struct Cancellation {
-    /// The text of its error.
+    /// The error text for the client.
     reason: &'static str,
-    /// What the server has said of its commit; nothing if it cannot commit.
+    /// The server's report on the commit. Stays empty if the request cannot commit.
     commit: CommitWatch,
 }
 
-/// What the open transaction has done that its end undoes, or puts in force.
+/// The changes of the open transaction, which its end undoes or puts in force.
 #[derive(Default)]
 struct TransactionChanges {
     /// The session's settings before the first change.
     before: Option<Settings>,
-    /// It has had a savepoint or a procedure: its end does not tell what becomes of its settings.
+    /// The transaction has had a savepoint or a procedure, so its end does not tell which settings
+    /// remain.
     is_opaque: bool,
-    /// The parameters that it has set before that; empty = all.
+    /// The parameters that were set before `is_opaque`; an empty name means all.
     changed: Vec<String>,
-    /// Shared statements that it has used under other settings than theirs.
+    /// Shared prepared statements that ran under other settings than they were parsed with.
     spoiled: Vec<u64>,
-    /// It has set DateStyle, perhaps one half of it.
+    /// The transaction has set DateStyle, perhaps only one of its two halves.
     sets_date_style: bool,
     /// Parameters that have values for this transaction only.
     local: Vec<String>,
     /// Any setting may have a value for this transaction only: also a custom one, or by a function.
     has_local_settings: bool,
-    /// It has made or changed functions, which nobody else sees yet.
+    /// The transaction has created or changed functions, which no other connection sees yet.
     has_new_functions: bool,
-    /// It may have changed stored code.
+    /// The transaction may have changed stored code.
     has_ddl: bool,
-    /// It has changed what new sessions begin with.
+    /// The transaction has changed the defaults of new sessions.
     redefines: bool,
-    /// Its admission, if it has one of its own.
-    slot: Option<Box<Ticket>>,
+    slot: TransactionSlot,
 }
 
-/// What was bound to a portal.
+/// A statement that is bound to a portal.
 struct Portal {
     name: Box<[u8]>,
     text: Rc<StatementText>,
-    /// What it changes, with the values that were bound.
+    /// The statement's changes to the session, with the bound values.
     changes: Option<Vec<SessionChange>>,
-    /// What a rule says of its statement.
+    /// `multiplex` of the statement's rules.
     multiplex: Option<Multiplex>,
     timeout: Option<u32>,
     workload: Class,
-    /// Its statement as the logs get it.
+    /// The statement as the logs get it.
     logged: Option<Box<Statement>>,
-    /// The copy of its statement, until it is executed.
+    /// The capture for the statement's mirror copy, until the portal is executed.
     mirrored: Cell<Option<Box<Capture>>>,
 }
 
@@ -340,7 +340,7 @@ enum End {
     Fatal(ErrorFields),
 }
 
-/// What a session reads that is told to stop.
+/// The error for a client whose session is told to stop.
 fn shutdown() -> ErrorFields {
     ErrorFields::fatal(
         sqlstate::ADMIN_SHUTDOWN,
@@ -356,7 +356,7 @@ impl Session for PgsqlSession {
         let reads_ahead = self
             .server
             .as_ref()
-            .is_some_and(|server| server.unit.is_recorded());
+            .is_some_and(|server| server.request.cache.is_recording());
         let held = self.input.bytes.as_ref().map_or(0, |input| input.len());
         let input = if self.input.has_closed {
             Input::Nothing
@@ -390,8 +390,8 @@ impl Session for PgsqlSession {
             }
             SessionEvent::Server => self.on_server(),
             SessionEvent::Client | SessionEvent::Sent => Ok(()),
-            // What stands before its good-bye is finished, whether the client waits for it or not.
-            SessionEvent::ClientClosed if self.has_said_goodbye() => {
+            // Messages before a Terminate still run, whether the client waits or not.
+            SessionEvent::ClientClosed if self.input.has_said_goodbye() => {
                 self.input.has_closed = true;
                 Ok(())
             }
@@ -418,14 +418,24 @@ impl Session for PgsqlSession {
             // In a box: each wait at a full pool copies this future.
             Box::pin(self.kill()).await
         } else {
-            self.acquire().await
+            self.await_request().await
         };
         self.go_on(outcome)
     }
 }
 
 impl PgsqlSession {
-    /// Deals with what the client has sent, as far as that is possible now, and says what is to be said.
+    #[inline]
+    fn scope(&self) -> Scope<'_> {
+        self.identity.scope(&self.ctx)
+    }
+
+    #[inline]
+    fn log(&self) -> Log<'_> {
+        Log::new(self.scope(), &self.guard)
+    }
+
+    /// Handles the client's messages as far as possible without a wait, or ends the session.
     fn go_on(&mut self, outcome: Result<(), End>) -> Next {
         outcome
             .and_then(|()| self.advance())
@@ -435,7 +445,7 @@ impl PgsqlSession {
     #[cold]
     fn end(&mut self, end: End) -> Next {
         self.log_close(&end);
-        // Within a message it would be read as a part of that.
+        // In the middle of a server's message, the client would read the error as part of it.
         let is_within = self
             .server
             .as_ref()
@@ -449,7 +459,7 @@ impl PgsqlSession {
         Next::End
     }
 
-    /// Nothing runs, and no transaction is open.
+    /// Whether nothing runs and no transaction is open.
     fn is_idle(&self) -> bool {
         let is_idle = |server: &AttachedServer| {
             server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle
@@ -457,14 +467,6 @@ impl PgsqlSession {
         self.input.bytes.is_none()
             && self.begin.is_none()
             && self.server.as_deref().is_none_or(is_idle)
-    }
-
-    /// The last that the client has sent is Terminate.
-    fn has_said_goodbye(&self) -> bool {
-        self.input
-            .bytes
-            .as_ref()
-            .is_some_and(|input| input.ends_with(Pgsql::goodbye()))
     }
 
     /// Status that a ReadyForQuery of ours must carry.
@@ -477,7 +479,7 @@ impl PgsqlSession {
         }
     }
 
-    /// Hands over what was collected in one event.
+    /// Sends the bytes that one event has collected for the client and the server.
     fn flush(&mut self) {
         if let Some(output) = self.output.take() {
             self.ctx
@@ -524,44 +526,18 @@ impl PgsqlSession {
         self.encode_to_client(|out| backend::ready_for_query(out, status));
     }
 
-    /// Appends messages of our own for the server.
+    /// Appends messages of our own for the server, if the session has one.
     fn write_to_server(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
-        let mut bytes = Vec::with_capacity(128);
-        encode(&mut bytes);
         if let Some(server) = &mut self.server {
-            server
-                .output
-                .get_or_insert_with(|| self.ctx.chunks().take())
-                .extend_from_slice(&bytes);
+            server.write(encode);
         }
     }
 
-    /// The server will answer what was sent last.
+    /// Queues the response that the server owes for the last message.
     fn expect(&mut self, response: PendingResponse) {
         if let Some(server) = &mut self.server {
             server.conn.due.push(response);
         }
-    }
-
-    /// Sends a statement of our own. Unlike a Query, it leaves the client's unnamed portal open.
-    #[cold]
-    fn send_own_statement(&mut self, sql: &str) {
-        let name = ServerName::of(next_id());
-        self.send_internal_command(OnSuccess::Nothing, |out| {
-            frontend::parse(out, &name, sql.as_bytes(), b"");
-            frontend::bind(out, &name, &name, &[0; 6]);
-            frontend::execute(out, &name, 0);
-            frontend::close(out, Target::Portal, &name);
-            frontend::close(out, Target::Statement, &name);
-            frontend::sync(out);
-        });
-    }
-
-    /// Sends commands of our own, which yield one ReadyForQuery.
-    #[cold]
-    fn send_internal_command(&mut self, on_success: OnSuccess, encode: impl FnOnce(&mut Vec<u8>)) {
-        self.write_to_server(encode);
-        self.expect(PendingResponse::own(Expects::OwnCommands, on_success));
     }
 }
 

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow::Break;
 use std::rc::Rc;
 
-use quorumsql_config::Protocol;
 use quorumsql_config::workload::Class;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
@@ -19,8 +18,8 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange};
 
 use super::messages::{Handled, MessageStep, decode, drop_message};
-use super::{AttachedServer, PgsqlSession, Phase};
-use crate::frontend::begin::DeferredBegin;
+use super::{AttachedServer, PgsqlSession, Phase, SessionState};
+use crate::session::parts::DeferredBegin;
 
 /// What a session answers to a Query from its own state.
 pub(super) enum LocalAnswer {
@@ -49,6 +48,35 @@ pub(super) struct LocalBatch {
     pub(super) notice: Option<ErrorFields>,
     /// The transaction that its execution begins.
     pub(super) begin: Option<Box<DeferredBegin>>,
+}
+
+impl SessionState {
+    /// Changes the session as such a Query does, and returns its command tag.
+    #[cold]
+    pub(super) fn apply_local(
+        &mut self,
+        result: LocalResult,
+        facts: &KnownStatement,
+    ) -> &'static str {
+        match result {
+            LocalResult::Empty => "",
+            LocalResult::Deallocate => {
+                if let [SessionChange::Deallocate(name)] = &facts.changes[..] {
+                    self.statements.remove(name.as_bytes());
+                }
+                "DEALLOCATE"
+            }
+            LocalResult::DeallocateAll => {
+                self.statements.clear();
+                "DEALLOCATE ALL"
+            }
+            LocalResult::DiscardAll => {
+                self.statements.clear();
+                self.sequences.discard();
+                "DISCARD ALL"
+            }
+        }
+    }
 }
 
 impl PgsqlSession {
@@ -84,7 +112,7 @@ impl PgsqlSession {
                 let text = self.text(config, parse.sql, parse.parameter_types);
                 self.state
                     .statements
-                    .insert(parse.name.into(), self.new_statement(text));
+                    .insert(parse.name.into(), self.identity.new_statement(text));
                 backend::parse_complete(&mut out);
             }
             FrontendMessage::Bind(_) => backend::bind_complete(&mut out),
@@ -146,38 +174,11 @@ impl PgsqlSession {
                 // A server reports the settings that it resets. A connection that is reserved for
                 // the session may hold anything.
                 let needs_server = self.state.settings != self.identity.start
-                    || !self.parked.is_empty()
-                    || self.identity.pool.has_reserved(self.guard.holder());
+                    || self.identity.sharing.has_parked()
+                    || self.identity.account.pool.has_reserved(self.guard.holder());
                 (!needs_server).then_some(LocalResult::DiscardAll)
             }
             _ => None,
-        }
-    }
-
-    /// Changes the session as such a Query does, and returns its command tag.
-    #[cold]
-    pub(super) fn apply_local(
-        &mut self,
-        result: LocalResult,
-        facts: &KnownStatement,
-    ) -> &'static str {
-        match result {
-            LocalResult::Empty => "",
-            LocalResult::Deallocate => {
-                if let [SessionChange::Deallocate(name)] = &facts.changes[..] {
-                    self.state.statements.remove(name.as_bytes());
-                }
-                "DEALLOCATE"
-            }
-            LocalResult::DeallocateAll => {
-                self.state.statements.clear();
-                "DEALLOCATE ALL"
-            }
-            LocalResult::DiscardAll => {
-                self.state.statements.clear();
-                self.state.sequences.discard();
-                "DISCARD ALL"
-            }
         }
     }
 
@@ -219,10 +220,8 @@ impl PgsqlSession {
     /// Counts a statement that has ended.
     pub(super) fn count(&self, config: &Snapshot, timer: &StatementTimer) {
         let hostgroup = self.server.as_ref().map(|server| server.conn.hostgroup());
-        let taken = self.ctx.count(
+        let taken = self.log().count(
             config,
-            Protocol::Pgsql,
-            &self.identity.origin,
             hostgroup,
             (&timer.facts, timer.workload),
             timer.started,
@@ -232,7 +231,7 @@ impl PgsqlSession {
             let traffic = server.conn.traffic();
             traffic.query_micros.add(taken);
             // A transaction of several statements is timed as a whole.
-            if server.conn.status == TransactionStatus::Idle && !server.unit.ends {
+            if server.conn.status == TransactionStatus::Idle && !server.request.ends {
                 traffic.transaction_micros.add(taken);
             }
         }
@@ -240,7 +239,7 @@ impl PgsqlSession {
 }
 
 impl AttachedServer {
-    /// Times a statement that is sent now, together with its unit's wait for admission.
+    /// Times a statement that is sent now, together with its request's wait for admission.
     #[inline]
     pub(super) fn timer(
         &mut self,
@@ -249,9 +248,9 @@ impl AttachedServer {
         workload: Class,
     ) -> Option<StatementTimer> {
         let mut timer = timer(config, facts, workload)?;
-        if let Some(ticket) = &mut self.unit.ticket {
-            timer.started = timer.started.saturating_sub(ticket.take_wait());
-        }
+        timer.started = timer
+            .started
+            .saturating_sub(self.request.admission.take_wait());
         Some(timer)
     }
 }

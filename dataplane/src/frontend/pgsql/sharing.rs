@@ -1,26 +1,53 @@
-//! Stored code: whether it pins the session that sends a unit, where that runs then, and whose plans
-//! it may meet.
+//! The judge step: whether stored code pins the session that sends a request, where the request
+//! runs then, and whose cached plans it may meet.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::rules::Multiplex;
-use quorumsql_config::{
-    GuardMode, HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, UserSharing,
-};
-use quorumsql_observe::logs;
+use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, UserSharing};
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::pgsql::Pin;
-use quorumsql_servers::sharing::{ClientLogin, Judgement, View, leaves_domain};
+use quorumsql_servers::sharing::{Judgement, View, leaves_domain};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
-use super::run::Unit;
-use super::{AttachedServer, End, PgsqlIdentity, PgsqlSession};
+use super::messages::MessageStep;
+use super::request::Request;
+use super::{AttachedServer, PgsqlIdentity, PgsqlSession};
+use crate::session::parts::pin_on_writer;
 use crate::worker::WorkerContext;
 
 /// In `planned_by`: several sessions.
 const SEVERAL: u32 = u32::MAX;
+
+/// What the catalog of stored code says of a request.
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    /// The catalog that the request waits for, or has waited for.
+    pub(super) catalog: Option<Rc<View>>,
+    is_reached: bool,
+    /// Why stored code pins the session.
+    pub(super) pin: Option<Pin>,
+    /// The catalog of the request's database has been read.
+    pub(super) is_verified: bool,
+    /// Plans in that database may hold the settings of the session that made them.
+    freezes_settings: bool,
+    /// Stored code in that database may read a session's sequence state.
+    pub(super) may_read_numbers: bool,
+}
+
+impl Verdict {
+    /// The verdict for the deferred BEGIN that goes before this request.
+    pub(super) fn for_begin(&self) -> Self {
+        Self {
+            is_verified: self.is_verified,
+            freezes_settings: self.freezes_settings,
+            ..Self::default()
+        }
+    }
+}
 
 impl PgsqlIdentity {
     /// The client's database on `hostgroup`; `None` = the user's attributes overrule its catalog.
@@ -31,28 +58,54 @@ impl PgsqlIdentity {
         config: &RuntimeConfig,
         hostgroup: HostgroupId,
     ) -> Option<Rc<View>> {
-        self.sharing.view(
-            &ctx.catalogs,
-            (Protocol::Pgsql, &config.pgsql),
-            hostgroup,
-            &self.key.parts().database,
-        )
+        let database = &self.account.key.parts().database;
+        self.sharing
+            .view(self.scope(ctx), &config.pgsql, hostgroup, database)
     }
 
     #[inline]
     pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
-        view.is_ready(&ctx.catalogs, || ClientLogin::Pgsql {
-            user: self.key.parts().user.clone(),
-            password: self.login.password.clone(),
-            database: self.key.client().1.into(),
-        })
+        view.is_ready(&ctx.catalogs, || self.account.catalog_login())
     }
 
     /// Whether an operator has paused the client's database.
     pub(super) fn is_paused(&self, ctx: &WorkerContext) -> bool {
         ctx.rows
             .gate(Protocol::Pgsql)
-            .is_paused(self.key.client().1)
+            .is_paused(self.account.key.client().1)
+    }
+}
+
+impl AttachedServer {
+    /// A request begins. Routines pin when they are executed; what is not named may run while it is planned.
+    ///
+    /// The connection forgets its plans if other clients have made some that may hold their settings:
+    /// a time that a literal was read as, or the result of an IMMUTABLE function.
+    #[inline]
+    pub(super) fn begin_stored_code(&mut self, session: u32, mode: UserSharing, request: &Request) {
+        if let Some(pin) = request.verdict.pin.filter(|pin| *pin != Pin::Hidden) {
+            self.pins.add(pin);
+        } else if self.conn.state.has_login_trigger
+            && !request.verdict.is_verified
+            && mode == UserSharing::Verified
+        {
+            self.pins.add(Pin::StoredCode);
+        }
+        let is_idle = self.conn.status == TransactionStatus::Idle;
+        let state = &mut self.conn.state;
+        let is_foreign = state.planned_by != session && state.planned_by != 0;
+        let discards =
+            is_foreign && is_idle && (state.has_other_literals || request.verdict.freezes_settings);
+        state.planned_by = if is_foreign && !discards {
+            SEVERAL
+        } else {
+            session
+        };
+        if discards {
+            state.has_other_literals = false;
+            state.prepared.retire_private();
+            self.send_own_statement("DISCARD PLANS");
+        }
     }
 }
 
@@ -96,7 +149,7 @@ impl PgsqlSession {
         view.judge_calls("", facts)
     }
 
-    /// What stored code may do in a text that the connection in hand runs.
+    /// Judges the stored code of a text that the connection in hand runs.
     #[inline]
     pub(super) fn judge_text(
         &self,
@@ -104,7 +157,7 @@ impl PgsqlSession {
         hostgroup: HostgroupId,
         facts: &StatementFacts,
     ) -> Judgement {
-        // Its unit has been judged by this database.
+        // The text's request has been judged by this database's catalog already.
         if !facts.effects.contains(Effects::CALLS_UNKNOWN)
             && self.identity.sharing.has_no_hidden_code()
         {
@@ -118,97 +171,106 @@ impl PgsqlSession {
             })
     }
 
-    /// Judges a unit before it gets a connection; `false` = it waits for the catalog first.
+    /// Judges a request before it gets a connection. Breaks if it waits for the catalog first.
     #[inline]
-    pub(super) fn judge(&mut self, config: &RuntimeConfig, unit: &mut Unit) -> bool {
-        let is_vouched = unit.multiplex == Some(Multiplex::AssumeStateless);
-        for text in &unit.texts {
-            self.identity.login.names.add_those_of(&text.changes);
+    pub(super) fn judge(
+        &mut self,
+        config: &RuntimeConfig,
+        request: &mut Request,
+    ) -> ControlFlow<MessageStep> {
+        if request.verdict.is_reached {
+            return Continue(());
         }
-        match self.identity.view(&self.ctx, config, unit.hostgroup) {
+        let is_vouched = request.multiplex == Some(Multiplex::AssumeStateless);
+        for text in &request.texts {
+            self.identity
+                .account
+                .login
+                .names
+                .add_those_of(&text.changes);
+        }
+        match self
+            .identity
+            .view(&self.ctx, config, request.route.hostgroup())
+        {
             Some(view) => {
-                let needs_check = unit.catalog.take().is_none() && !self.is_in_batch();
+                let needs_check = request.verdict.catalog.take().is_none() && !self.is_in_batch();
                 if needs_check && !view.is_checked(&self.ctx.catalogs) && self.is_held_by_pause() {
                     // The schema may change during the pause. The query cache still answers.
-                    unit.awaits_resume = unit.cache.is_none() || !view.catalog().is_read();
-                    if unit.awaits_resume {
-                        return false;
+                    request.awaits_resume = !request.cache.is_used() || !view.catalog().is_read();
+                    if request.awaits_resume {
+                        return Break(MessageStep::Dialogue);
                     }
                 } else if needs_check {
-                    let calls = unit
+                    let calls = request
                         .texts
                         .iter()
                         .filter(|text| !is_vouched && !text.calls.is_empty());
                     calls.for_each(|text| view.ask_for_calls("", text));
                     if !self.identity.has_catalog(&self.ctx, &view) {
-                        unit.catalog = Some(view);
-                        return false;
+                        request.verdict.catalog = Some(view);
+                        return Break(MessageStep::Dialogue);
                     }
                 }
-                self.judge_by(&view, unit, is_vouched);
+                self.judge_by(&view, request, is_vouched);
             }
-            None if self.identity.sharing.mode == UserSharing::Never && !is_vouched => {
-                unit.pin = Some(Pin::User)
+            None if self.identity.sharing.mode() == UserSharing::Never && !is_vouched => {
+                request.verdict.pin = Some(Pin::User)
             }
             None => {}
         }
-        unit.is_judged = true;
+        request.verdict.is_reached = true;
         if self
             .server
             .as_ref()
-            .is_some_and(|server| server.conn.hostgroup() != unit.hostgroup)
-            || !self.parked.is_empty()
+            .is_some_and(|server| server.conn.hostgroup() != request.route.hostgroup())
+            || self.identity.sharing.has_parked()
         {
-            self.change_domain(&config.pgsql, unit);
+            self.change_domain(&config.pgsql, request);
         }
-        // No session is tied to a reader.
-        if unit.pin.is_some()
-            && self.server.is_none()
-            && config.pgsql.variables.routing_guard != GuardMode::Off
-            && !self.identity.default_hostgroup.is_fixed()
-        {
-            let writer = config.pgsql.writer_of(unit.hostgroup);
-            unit.move_to_writer(unit.read.writer.unwrap_or(writer));
+        if request.verdict.pin.is_some() && self.server.is_none() {
+            pin_on_writer(
+                &config.pgsql,
+                &self.identity.default_hostgroup,
+                &mut request.route,
+            );
         }
-        true
+        Continue(())
     }
 
     /// Whether the session gets no connection, and so no new catalog, before RESUME.
     pub(super) fn is_held_by_pause(&self) -> bool {
         self.server.is_none()
-            && self.parked.is_empty()
+            && !self.identity.sharing.has_parked()
             && self.identity.is_paused(&self.ctx)
-            && !self.identity.pool.has_reserved(self.guard.holder())
-    }
-
-    /// The unit at the front waits for RESUME, before it is judged or admitted.
-    pub(super) async fn await_resume(&mut self) -> Result<(), End> {
-        self.guard.log.enter(logs::Phase::Queue);
-        let (ctx, key) = (Rc::clone(&self.ctx), self.identity.key.clone());
-        self.wait_for(ctx.rows.gate(Protocol::Pgsql).resumed(key.client().1))
-            .await
+            && !self.identity.account.pool.has_reserved(self.guard.holder())
     }
 
     #[inline]
-    fn judge_by(&mut self, view: &View, unit: &mut Unit, is_vouched: bool) {
-        let (catalog, login) = (view.catalog(), &mut self.identity.login);
+    fn judge_by(&mut self, view: &View, request: &mut Request, is_vouched: bool) {
+        let (catalog, login) = (view.catalog(), &mut self.identity.account.login);
         login.born = login.born.max(view.oldest_connection());
-        (unit.freezes_settings, unit.may_read_numbers) =
-            (catalog.may_freeze_settings(), catalog.may_read_numbers());
-        unit.is_verified = catalog.is_read();
+        (
+            request.verdict.freezes_settings,
+            request.verdict.may_read_numbers,
+        ) = (catalog.may_freeze_settings(), catalog.may_read_numbers());
+        request.verdict.is_verified = catalog.is_read();
         if is_vouched {
             return;
         }
-        let calls = unit.texts.iter().fold(Judgement::default(), |all, text| {
-            all.with(self.judge_calls(view, text))
-        });
-        if !calls.calls_write && !unit.texts.is_empty() {
-            unit.effects = unit.effects.without(Effects::CALLS_UNKNOWN);
+        let calls = request
+            .texts
+            .iter()
+            .fold(Judgement::default(), |all, text| {
+                all.with(self.judge_calls(view, text))
+            });
+        if !calls.calls_write && !request.texts.is_empty() {
+            request.effects = request.effects.without(Effects::CALLS_UNKNOWN);
         }
         let all = catalog.judge_any(calls);
-        unit.pin = all.pin.map(Pin::of_stored_code);
+        request.verdict.pin = all.pin.map(Pin::of_stored_code);
         if all.names_settings {
-            self.identity.login.names.add(UNKNOWN_NAMES);
+            self.identity.account.login.names.add(UNKNOWN_NAMES);
         }
     }
 
@@ -228,59 +290,21 @@ impl PgsqlSession {
         })
     }
 
-    /// Takes the session's own connection to the unit's domain in hand, if it has one.
+    /// Takes the session's own connection to the request's domain in hand, if it has one.
     #[cold]
-    fn change_domain(&mut self, side: &ProtocolConfig, unit: &mut Unit) {
-        let mut parked = std::mem::take(&mut self.parked).into_vec();
-        if self.may_park(side, unit.class, unit.hostgroup) {
-            parked.extend(self.server.take().map(|server| *server));
-        }
-        let is_near = |server: &AttachedServer| {
-            side.writer_of(server.conn.hostgroup()) == side.writer_of(unit.hostgroup)
-        };
-        if let Some(at) = parked
-            .iter()
-            .position(is_near)
-            .filter(|_| self.server.is_none())
+    fn change_domain(&mut self, side: &ProtocolConfig, request: &mut Request) {
+        let wanted = request.route.hostgroup();
+        if self.may_park(side, request.class, wanted)
+            && let Some(server) = self.server.take()
         {
-            let server = parked.swap_remove(at);
+            self.identity.sharing.park(server.conn.hostgroup(), server);
+        }
+        if self.server.is_none()
+            && let Some(server) = self.identity.sharing.unpark(side, wanted)
+        {
             server.conn.claim();
-            unit.move_to_writer(server.conn.hostgroup());
-            self.server = Some(Box::new(server));
-        }
-        self.parked = parked.into();
-    }
-
-    /// A unit begins. Routines pin when they are executed; what is not named may run while it is planned.
-    ///
-    /// The connection forgets its plans if other clients have made some that may hold their settings:
-    /// a time that a literal was read as, or the result of an IMMUTABLE function.
-    #[inline]
-    pub(super) fn begin_stored_code(&mut self, unit: &Unit) {
-        let (Some(server), session) = (&mut self.server, self.guard.id()) else {
-            return;
-        };
-        if let Some(pin) = unit.pin.filter(|pin| *pin != Pin::Hidden) {
-            server.pins.add(pin);
-        } else if server.conn.state.has_login_trigger
-            && !unit.is_verified
-            && self.identity.sharing.mode == UserSharing::Verified
-        {
-            server.pins.add(Pin::StoredCode);
-        }
-        let is_idle = server.conn.status == TransactionStatus::Idle;
-        let state = &mut server.conn.state;
-        let is_foreign = state.planned_by != session && state.planned_by != 0;
-        let discards = is_foreign && is_idle && (state.has_other_literals || unit.freezes_settings);
-        state.planned_by = if is_foreign && !discards {
-            SEVERAL
-        } else {
-            session
-        };
-        if discards {
-            state.has_other_literals = false;
-            state.prepared.retire_private();
-            self.send_own_statement("DISCARD PLANS");
+            request.route.move_to_writer(server.conn.hostgroup());
+            self.server = Some(server);
         }
     }
 }

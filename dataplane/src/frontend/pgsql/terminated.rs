@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorumsql_config::Server;
 use quorumsql_servers::backend::LoginTarget;
+use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::login::log_in;
-use quorumsql_servers::backend::pgsql::{Credentials, Pgsql};
 use quorumsql_servers::pool::{ConnectError, Dialect as _, Fault};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
@@ -28,13 +28,13 @@ impl AttachedServer {
     /// The server ends the connection with this error.
     #[cold]
     pub(super) fn note_fatal(&mut self, fields: &ErrorFields) {
-        if !self.repeats_on(RepeatOn::Loss) || self.unit.begins {
+        if !self.repeats_on(RepeatOn::Loss) || self.request.begins {
             return;
         }
         match &*fields.code {
             sqlstate::ADMIN_SHUTDOWN => {
                 let (server, message) = (self.conn.server(), fields.message.clone());
-                self.unit.terminated = Some(Box::new(Terminated { server, message }));
+                self.request.terminated = Some(Box::new(Terminated { server, message }));
             }
             // A crash, a timeout before the statement, a standby's conflict with its recovery.
             sqlstate::CRASH_SHUTDOWN
@@ -48,18 +48,12 @@ impl AttachedServer {
 }
 
 impl PgsqlSession {
-    /// Fails the unit that waits if its server still takes logins: somebody has ended it on purpose.
+    /// Fails the request that waits if its server still takes logins: somebody has ended it on purpose.
     pub(super) async fn fail_if_ended_on_purpose(
         &mut self,
         Terminated { server, message }: Terminated,
     ) {
-        let account = self.identity.key.parts();
-        let credentials = Credentials {
-            user: &account.user,
-            password: &self.identity.login.password,
-            database: &account.database,
-            startup: &[],
-        };
+        let credentials = self.identity.account.credentials();
         let target = LoginTarget::of_worker(&self.ctx, &server);
         let lives = match self
             .ctx

@@ -1,8 +1,10 @@
 //! The part of a session that follows the client from connection to connection.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::Protocol;
 use quorumsql_config::origin::Origin;
 use quorumsql_servers::backend::mysql::settings::Settings;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
@@ -10,7 +12,8 @@ use quorumsql_wire::mysql::Status;
 use quorumsql_wire::sql::SettingChanges;
 
 use super::statements::{LongData, Statements};
-use crate::frontend::begin::DeferredBegin;
+use crate::session::parts::{DeferredBegin, Scope};
+use crate::worker::WorkerContext;
 
 /// One client's logical state.
 #[derive(Debug)]
@@ -138,5 +141,15 @@ impl SessionState {
             .and_then(|literal| literal.parse().ok());
         // A server takes 0 for 1; a timer would take it for "never".
         self.wait_timeout = seconds.map(|seconds: u64| Duration::from_secs(seconds.max(1)));
+    }
+
+    /// The session as its parts see it.
+    #[inline]
+    pub(crate) fn scope<'a>(&'a self, ctx: &'a Rc<WorkerContext>) -> Scope<'a> {
+        Scope {
+            ctx,
+            protocol: Protocol::Mysql,
+            origin: &self.origin,
+        }
     }
 }

@@ -1,0 +1,159 @@
+//! A command of a MySQL client that a server answers.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::attempts::Failure;
+use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText};
+use quorumsql_servers::pins::mysql::StatementTraits;
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_wire::mysql::scanner::ResponseKind;
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass};
+
+use super::mirror::Mirrored;
+use super::packet::CommandPacket;
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::{Admission, Attempts, Cache, Route};
+
+/// A client's command for a server, with the state of each part that it passes.
+pub(super) struct Request {
+    pub(super) command: ServerCommand,
+    pub(super) packet: CommandPacket,
+    /// The scan of the statement's text.
+    pub(super) facts: Rc<KnownStatement>,
+    pub(super) traits: StatementTraits,
+    /// The configuration under which the request was planned, kept until it is answered.
+    pub(super) config: Rc<Snapshot>,
+    /// Whether the request runs on the connection that the session holds.
+    pub(super) on_held: bool,
+    /// The start time, of [`quorumsql_io::ticker::micros`], if the request is counted.
+    pub(super) started: Option<u64>,
+    pub(super) is_judged: bool,
+    /// Why stored code pins the session after this request.
+    pub(super) pin: Option<&'static str>,
+    pub(super) route: Route,
+    pub(super) attempts: Attempts,
+    pub(super) cache: Cache,
+    pub(super) admission: Admission,
+    pub(super) mirrored: Option<Box<Mirrored>>,
+}
+
+impl Request {
+    /// How long the request may run on its server.
+    pub(super) fn time_limit(&self) -> Duration {
+        self.attempts
+            .time_limit(&self.config.mysql, self.route.hostgroup())
+    }
+
+    /// Whether the rules let the request go to one more connection after `failure`.
+    pub(super) fn has_retry(&self, failure: Failure) -> bool {
+        self.attempts
+            .has_retry(&self.config.mysql.variables, failure)
+    }
+
+    /// Treats the request as a write, whatever its text says, because a reader has refused it.
+    pub(super) fn assume_write(&mut self) {
+        self.traits.class = StatementClass::Other;
+        self.cache.leave();
+    }
+
+    /// The settings that the request changes, if the session can remember all of them.
+    pub(super) fn changes(&self) -> Option<&SettingChanges> {
+        match self.running()? {
+            MysqlCommand::Set(MysqlSet::Settings(changes)) => Some(changes),
+            _ => None,
+        }
+    }
+
+    /// Whether a SET changes only variables in the hostgroup's `ignore_session_variables`.
+    pub(super) fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
+        let hostgroups = &self.config.mysql.hostgroups;
+        let Some(setup) = &hostgroups.of(self.route.hostgroup()).setup else {
+            return false;
+        };
+        changes.autocommit.is_none()
+            && !changes.sql_mode
+            && changes.computed.is_empty()
+            && self.facts.statements == 1
+            && changes
+                .variables
+                .iter()
+                .all(|(name, _)| setup.ignores(name))
+    }
+
+    /// The schema to which the request changes.
+    pub(super) fn schema(&self) -> Option<&str> {
+        match self.running()? {
+            MysqlCommand::Use(schema) => Some(schema),
+            _ => None,
+        }
+    }
+
+    /// Whether code that the text does not show may read the counts of another client's statement.
+    pub(super) fn may_read_counts_of_others(&self) -> bool {
+        !self.on_held && self.pin.is_some()
+            || self.has_lost(Effects::PREPARE_TEXT)
+            || self.has_lost(Effects::EXECUTE_TEXT)
+    }
+
+    /// Whether the request reads state of the previous statement, by `effect`, on another
+    /// connection.
+    pub(super) fn has_lost(&self, effect: Effects) -> bool {
+        self.command.runs() && !self.on_held && self.traits.effects.contains(effect)
+    }
+
+    /// The special command in the request's text, unless the text is only prepared.
+    fn running(&self) -> Option<&MysqlCommand> {
+        self.facts
+            .command
+            .as_deref()
+            .filter(|_| self.command.runs())
+    }
+}
+
+/// The protocol command of a request.
+pub(super) enum ServerCommand {
+    /// COM_QUERY, COM_INIT_DB, COM_REFRESH.
+    Query,
+    /// COM_FIELD_LIST.
+    FieldList,
+    /// COM_STMT_PREPARE. The client will know the statement by `id`.
+    Prepare { id: u32, text: Arc<StatementText> },
+    /// COM_STMT_EXECUTE or COM_STMT_BULK_EXECUTE. `types_follow` if it has the parameter types.
+    Execute { id: u32, types_follow: bool },
+    /// COM_STMT_FETCH.
+    Fetch { id: u32 },
+    /// COM_STMT_RESET of a statement with an open cursor.
+    CloseCursor { id: u32 },
+    /// COM_PING of a session that depends on its connection.
+    Ping,
+}
+
+impl ServerCommand {
+    /// Whether the command runs a statement.
+    pub(super) const fn runs(&self) -> bool {
+        matches!(self, Self::Query | Self::Execute { .. })
+    }
+
+    /// The prepared statement that the command executes.
+    pub(super) fn statement<'a>(&self, session: &'a SessionState) -> Option<&'a BoundStatement> {
+        let Self::Execute { id, .. } = self else {
+            return None;
+        };
+        session
+            .statements
+            .get(*id)
+            .map(|statement| &statement.bound)
+    }
+
+    pub(super) const fn response(&self) -> ResponseKind {
+        match self {
+            Self::Query | Self::Execute { .. } => ResponseKind::Results,
+            Self::Prepare { .. } => ResponseKind::Prepare,
+            Self::FieldList | Self::Fetch { .. } => ResponseKind::Rows,
+            Self::CloseCursor { .. } | Self::Ping => ResponseKind::Simple,
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The send step: a request becomes the one in flight on its connection.
+
+use quorumsql_config::Protocol;
+use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use quorumsql_servers::backend::pgsql::prepared::{ServerName, next_id};
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::pgsql::frontend::{self, Target};
+
+use super::deadline::Deadline;
+use super::request::Request;
+use super::{AttachedServer, PgsqlSession};
+
+impl PgsqlSession {
+    /// Hands the request to its server: its messages are forwarded from now on.
+    #[inline]
+    pub(super) fn send(&mut self, config: &Snapshot, request: Request) {
+        match &mut self.server {
+            Some(server) if server.conn.due.awaits_sync() => server.end_batch_with(request),
+            _ => self.send_to_server(config, request),
+        }
+    }
+
+    /// Begins a request outside any batch.
+    pub(super) fn send_to_server(&mut self, config: &Snapshot, mut request: Request) {
+        if self.identity.is_welcome_guessed {
+            self.correct_welcome();
+        }
+        self.deadline = Deadline::New;
+        self.ctx.stats(Protocol::Pgsql).forwarded.add(1);
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        server.begin_stored_code(self.guard.id(), self.identity.sharing.mode(), &request);
+        server.close_old_statements();
+        server.begin_sequences(
+            &mut self.state.sequences,
+            config,
+            &request,
+            self.begin.is_some(),
+        );
+        (request.cache).on_sent(
+            self.identity.scope(&self.ctx),
+            &config.pgsql,
+            server.conn.row(),
+        );
+        server.conn.cells().queries.add(1);
+        server.conn.traffic().queries.add(1);
+        server.pins.follow_rule(request.multiplex);
+        server.awaits_write = request.writes;
+        server.request = request;
+        server.begin_exchange();
+        if server.request.may_notify() {
+            server.note_notifier(&self.ctx.shared().notifiers, self.guard.id());
+        }
+    }
+}
+
+impl AttachedServer {
+    /// Sends a Query or FunctionCall inside a batch. It ends the batch and belongs to its
+    /// transaction; node-postgres goes on so after a cursor.
+    fn end_batch_with(&mut self, mut request: Request) {
+        request.class = request.class.join(self.request.class);
+        request.effects |= self.request.effects;
+        request.ends |= self.request.ends;
+        request.ends_pipeline =
+            self.conn.status == TransactionStatus::Idle && !request.begins && !self.request.begins;
+        self.pins.follow_rule(request.multiplex);
+        self.awaits_write = request.writes;
+        self.request = request;
+    }
+
+    /// Appends messages of our own for the server.
+    pub(super) fn write(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = Vec::with_capacity(128);
+        encode(&mut bytes);
+        let output = self.output.get_or_insert_with(|| self.chunks.take());
+        output.extend_from_slice(&bytes);
+    }
+
+    /// Sends a statement of our own. Unlike a Query, it leaves the client's unnamed portal open.
+    #[cold]
+    pub(super) fn send_own_statement(&mut self, sql: &str) {
+        let name = ServerName::of(next_id());
+        self.send_internal_command(OnSuccess::Nothing, |out| {
+            frontend::parse(out, &name, sql.as_bytes(), b"");
+            frontend::bind(out, &name, &name, &[0; 6]);
+            frontend::execute(out, &name, 0);
+            frontend::close(out, Target::Portal, &name);
+            frontend::close(out, Target::Statement, &name);
+            frontend::sync(out);
+        });
+    }
+
+    /// Sends commands of our own, which yield one ReadyForQuery.
+    #[cold]
+    pub(super) fn send_internal_command(
+        &mut self,
+        on_success: OnSuccess,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.write(encode);
+        self.conn
+            .due
+            .push(PendingResponse::own(Expects::OwnCommands, on_success));
+    }
+}

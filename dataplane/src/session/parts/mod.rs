@@ -1,0 +1,80 @@
+//! The parts of a session. Each part owns the fields of one feature and serves both protocols.
+//!
+//! A *request* is what a client sends and one server connection answers: a MySQL command, or a
+//! PostgreSQL Query or batch. The function `run` in `frontend/mysql/run.rs` and in
+//! `frontend/pgsql/run.rs` takes each request through these steps:
+//!
+//! ```text
+//! plan ─► delay ─► judge ─► cache ─► admit ─► acquire ─► send ─► relay ─► settle
+//! ```
+//!
+//! | Part | Belongs to | Steps |
+//! |---|---|---|
+//! | [`Route`] | the request | plan; judge, admit and acquire may change the hostgroup |
+//! | [`OwnWrites`] | the session | plan, settle |
+//! | [`Attempts`] | the request | plan, delay, acquire, send; relay after a failure |
+//! | [`DeferredBegin`] | the transaction | plan, acquire |
+//! | [`Sharing`] | the session | judge, settle |
+//! | [`Cache`] | the request | plan, cache, send, relay, settle |
+//! | [`Admission`] | the request | plan, admit, acquire; freed with the answer |
+//! | [`TransactionSlot`] | the transaction | admit |
+//! | [`ServerAccount`] | the session | judge, acquire |
+//! | [`CommitWatch`] | the request | relay |
+//! | [`Mirror`] | the worker | plan or send, settle |
+//! | [`Log`] | the session | all |
+//! | [`HeldServer`] | process lists | none |
+//!
+//! # The order of waits
+//!
+//! | Step | The request waits for | and meanwhile holds |
+//! |---|---|---|
+//! | delay, judge | its delay, and the catalog of stored code | nothing |
+//! | cache | the result of an equal statement | nothing |
+//! | admit | the end of its database's pause | at most a cache fill, which only equal statements await |
+//! | admit | a slot under the workload limits | the same |
+//! | acquire | a connection of the pool | the same, and its slot for at most 250 ms |
+//!
+//! No request waits while it holds something that a running session needs. A request that gets no
+//! connection at once gives its slot back. If the limits are full when its connection comes, it
+//! gives the connection back and returns to `admit`. A session with an open transaction or with
+//! locks waits neither for the cache nor for a pause, a slot or the pool, because other sessions
+//! may be waiting for it. A lone BEGIN opens nothing yet ([`DeferredBegin`]). The cache comes before
+//! admission, so a hit needs no slot.
+//!
+//! # Adding a part
+//!
+//! 1. Write a type with private fields in a file here. Its methods take a [`Scope`], other
+//!    parts and plain values, never a session or a socket. They return a decision, which the
+//!    protocol turns into bytes. Where the protocols differ, the caller passes the difference in.
+//! 2. If two parts must agree, let the method of one take the other, as [`Cache::look_up`]
+//!    takes the time limit and [`Admission::enter`] the route.
+//! 3. Give the `Request` or the session of each protocol a field of that type, and call it from
+//!    the steps that it concerns. If the part can wait or answer, add a step to both `run`s.
+//!
+//! A part that is not configured must cost one branch and no allocation.
+
+mod account;
+mod admission;
+mod begin;
+mod cache;
+mod failover;
+mod inspect;
+mod log;
+mod mirror;
+mod reader;
+mod rules;
+mod scope;
+mod sharing;
+
+pub(crate) use account::{ServerAccount, may_take_idle};
+pub(crate) use admission::{Admission, TransactionSlot};
+pub(crate) use begin::DeferredBegin;
+pub(crate) use cache::{Cache, CacheLookup};
+pub(crate) use failover::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED, doubt, note_loss};
+pub(crate) use inspect::HeldServer;
+pub(crate) use log::{Log, SESSION_ENDED};
+pub(crate) use mirror::Mirror;
+pub(crate) use reader::{OwnWrites, Route};
+pub(crate) use rules::Attempts;
+pub(crate) use scope::Scope;
+pub(crate) use sharing::{Sharing, is_guarded, pin_on_writer};
