@@ -131,7 +131,7 @@ pub enum Refusal {
     #[error(
         "DISTANCE() is not emulated in a transaction that has written: the index lacks its rows"
     )]
-    OriginalText,
+    Written,
     /// A temporary table has the indexed table's name.
     #[error("DISTANCE() is not emulated while a temporary table hides the indexed one")]
     Hidden,
@@ -153,7 +153,7 @@ impl Refusal {
             Self::Rows
             | Self::Filter
             | Self::Length
-            | Self::OriginalText
+            | Self::Written
             | Self::Hidden
             | Self::KeyType
             | Self::Names => error_code::NOT_SUPPORTED,

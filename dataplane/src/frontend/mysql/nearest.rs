@@ -309,7 +309,7 @@ fn search_of(
         return Err(Refusal::Prepared);
     }
     if state.affinity.transaction && state.affinity.has_written {
-        return Err(Refusal::OriginalText);
+        return Err(Refusal::Written);
     }
     let wanted = usize::try_from(shape.rows).ok();
     let wanted = wanted

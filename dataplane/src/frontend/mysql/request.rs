@@ -35,8 +35,9 @@ pub(super) struct Request {
     pub(super) pin: Option<&'static str>,
     pub(super) route: Route,
     pub(super) attempts: Attempts,
-    pub(super) cache: Cache,
+    /// Dropped before `cache`, so that a statement which waits for this result finds the slot free.
     pub(super) admission: Admission,
+    pub(super) cache: Cache,
     pub(super) mirrored: Option<Box<Mirrored>>,
 }
 

@@ -27,8 +27,9 @@ pub(super) struct Request {
     pub(super) config: Option<Rc<Snapshot>>,
     pub(super) route: Route,
     pub(super) attempts: Attempts,
-    pub(super) cache: Cache<CachedRequest>,
+    /// Dropped before `cache`, so that a statement which waits for this result finds the slot free.
     pub(super) admission: Admission,
+    pub(super) cache: Cache<CachedRequest>,
     /// The copy that the rules want of the latest statement.
     pub(super) mirror: Option<Rc<MirrorPlan>>,
     /// `multiplex` of the latest statement's rules.

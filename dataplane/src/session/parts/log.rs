@@ -50,7 +50,7 @@ impl<'a> Log<'a> {
         text: (&[u8], &Rc<KnownStatement>),
         rule: Option<bool>,
     ) -> Option<Statement> {
-        let client = self.session.log_client()?;
+        let client = || self.session.log_client();
         Statement::new(&self.scope.ctx.logs, client, variables, kind, text, rule)
     }
 

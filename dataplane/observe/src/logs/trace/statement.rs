@@ -65,7 +65,7 @@ impl Statement {
     /// `None` if no log, span or tail reader needs traces.
     pub fn new(
         logs: &WorkerLogs,
-        client: Client,
+        client: impl FnOnce() -> Option<Client>,
         variables: &Variables,
         kind: EventKind,
         (sql, facts): (&[u8], &Rc<KnownStatement>),
@@ -77,6 +77,7 @@ impl Statement {
         if !settings.traces() && !is_tailed && !logs.exports_spans() {
             return None;
         }
+        let client = client()?;
         let is_selected = settings.selects(rule);
         let needs_text = is_selected || settings.slow_literals;
         Some(Self {
