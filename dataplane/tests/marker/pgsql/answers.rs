@@ -290,6 +290,11 @@ impl PgsqlDialogue {
             ledger.commit();
             self.is_implicit = false;
         }
+        // The proxy does not look past a Flush, so statements may follow the BEGIN. It then reports
+        // a failed transaction, in which none of them runs before the client's ROLLBACK.
+        if std::mem::take(&mut self.has_cancelled_begin) && status == b'E' {
+            (self.in_block, self.has_failed) = (true, true);
+        }
         let expected = if self.has_failed {
             b'E'
         } else if self.in_block {
@@ -333,6 +338,11 @@ impl PgsqlDialogue {
         {
             self.excuse(Trouble::NotBegun);
         }
+        let begins = |due: &Due| {
+            let statement = due.said.as_ref().and_then(|said| said.statement);
+            statement.is_some_and(|statement| matches!(statement.does, [Effect::Begin, ..]))
+        };
+        self.has_cancelled_begin = error.code == CANCELLED && failed.iter().any(begins);
         // The whole text is parsed before the first statement of it runs.
         let breaks_text = |due: &Due| {
             due.said

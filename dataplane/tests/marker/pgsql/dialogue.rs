@@ -39,6 +39,8 @@ pub(crate) struct PgsqlDialogue {
     /// BEGIN came, and no end of it yet.
     pub(super) in_block: bool,
     pub(super) has_failed: bool,
+    /// A cancel request has hit a BEGIN since the last ReadyForQuery.
+    pub(super) has_cancelled_begin: bool,
     /// The open transaction ends with the next ReadyForQuery.
     pub(super) is_implicit: bool,
     /// An error came: nothing is answered up to the next Sync.
@@ -92,6 +94,7 @@ impl Dialogue for PgsqlDialogue {
             troubles: Vec::new(),
             in_block: false,
             has_failed: false,
+            has_cancelled_begin: false,
             is_implicit: false,
             skips: false,
             is_wild: false,
