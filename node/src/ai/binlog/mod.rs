@@ -216,7 +216,7 @@ impl Reader {
                 if !target.is_ok_and(|target| target == self.target) {
                     return Err(Status::unavailable("the target has changed"));
                 }
-                if connection.has_left() || !self.servers().contains(server) {
+                if connection.has_stale_address() || !self.servers().contains(server) {
                     let (address, hostgroup) = (&server.address, self.target.hostgroup.0);
                     let text = format!("{address} is not online in hostgroup {hostgroup} any more");
                     return Err(Status::unavailable(text));
