@@ -1,7 +1,7 @@
 //! A PostgreSQL session in process lists and gauges.
 
 use quorumsql_observe::stats::inventory::{
-    PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,
+    PreparedHandles, PreparedRow, SessionRow, SessionSummary, tls_version,
 };
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_servers::pins::pgsql::Pin;
