@@ -1,4 +1,5 @@
-//! Limits on clients that span workers: atomics taken when a session starts, not per query.
+//! Connection limits that span all workers. The counters are atomics that change when a session
+//! starts or ends, not per query.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,26 +8,28 @@ use parking_lot::Mutex;
 use quorumsql_servers::gauge::Gauge;
 use quorumsql_types::Protocol;
 
-/// Clients per protocol and per user, all workers together.
+/// Counts clients per protocol and per user, over all workers.
 #[derive(Debug, Default)]
 pub struct ClientLimits {
     clients: [Arc<Gauge>; 2],
     users: Mutex<HashMap<(Protocol, String), Arc<Gauge>>>,
 }
 
-/// A place under a limit; dropping it gives the place back.
+/// One client's share of a connection limit. Dropping the permit frees it.
 #[derive(Debug)]
 #[must_use = "the place is given back when the permit is dropped"]
 pub struct Permit(Arc<Gauge>);
 
 impl ClientLimits {
-    /// A place under the protocol's `max_connections`; `None` = 1040 / 53300, after the client has authenticated.
+    /// Takes a permit under the protocol's `max_connections`. On `None`, the client gets error 1040
+    /// (MySQL) or 53300 (PostgreSQL) after it has authenticated.
     pub fn client(&self, protocol: Protocol, max: u32) -> Option<Permit> {
         Permit::take(&self.clients[protocol.index()], max)
     }
 
-    /// A place under the user's `max_connections`; `None` = 1226 / 53300. Call it with an authenticated user only, so that
-    /// names which do not exist are not remembered.
+    /// Takes a permit under the user's `max_connections`. On `None`, the client gets error 1226
+    /// (MySQL) or 53300 (PostgreSQL). Pass only authenticated users, so that unknown names are not
+    /// stored.
     pub fn user(&self, protocol: Protocol, user: &str, max: u32) -> Option<Permit> {
         let mut users = self.users.lock();
         if users.len() >= 1024 {
@@ -35,7 +38,7 @@ impl ClientLimits {
         Permit::take(users.entry((protocol, user.to_owned())).or_default(), max)
     }
 
-    /// Clients by user; a user without any may be absent.
+    /// The number of clients by user. A user without clients may be absent.
     pub(crate) fn by_user(&self, protocol: Protocol) -> HashMap<String, u32> {
         self.users
             .lock()

@@ -12,7 +12,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | [`DataPlane`] | The handle: starts workers, swaps the configuration, reads statistics. |
-//! | `frontend` | Logins and sessions in each protocol's bytes. `frontend/*/run.rs` shows the way of a statement. |
+//! | `frontend` | Logins and sessions in each protocol. `frontend/*/run.rs` shows the steps of a statement. |
 //! | `session` | A session's state, and the parts that both protocols share. |
 //! | `mirror` | Runs the copies of mirrored statements. |
 //! | [`worker`] | The threads, and the state that the sessions of one thread share. |
@@ -28,8 +28,8 @@
 //! - Dropping a server connection instead of releasing it is always safe: its slot and its counters
 //!   follow.
 //!
-//! This crate knows nothing of consensus or SQLite, and decides no server's role. It serves with the
-//! configuration that it was given until it gets another, for ever if need be.
+//! This crate knows nothing of consensus or SQLite, and decides no server's role. It keeps serving
+//! with the configuration that it was given until it gets another, however long that takes.
 #![forbid(unsafe_code)]
 
 pub mod client_limits;

@@ -1,4 +1,5 @@
-//! What the `stats_*` tables ask of the data plane. The async functions wait for every worker.
+//! The data plane's figures for the `stats_*` tables. Each worker has its own counters, and lists
+//! its sessions and pools only on request, so the async functions wait for every worker.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;

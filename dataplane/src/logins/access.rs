@@ -1,5 +1,5 @@
-//! Who may try a password: each user's networks and certificate identity, and the addresses that
-//! have failed too often.
+//! Decides who may try a password: checks each user's networks and certificate identity, and blocks
+//! addresses that have failed too often.
 //!
 //! A client that fails a user's conditions is treated as one that names no user. It learns neither
 //! that the user exists nor whether its password is right; the reason goes to the log.
@@ -11,7 +11,7 @@ use quorumsql_io::Link;
 use crate::logins::Account;
 use crate::logins::WorkerLogins;
 
-/// `account`, or that of an unknown name if the client on `link` may not use it.
+/// Returns `account`, or the stand-in for an unknown name if the client on `link` may not use it.
 pub(crate) fn screen(
     logins: &WorkerLogins,
     protocol: Protocol,
@@ -26,15 +26,17 @@ pub(crate) fn screen(
     }
 }
 
-/// Whether a screened account needs no password, because its certificate has proved who it is.
+/// Whether a screened account needs no password, because the client's certificate has proved its
+/// identity.
 pub(crate) fn is_enough(account: &Account) -> bool {
     let user = &account.user;
     let has_password = !user.password.is_empty() || user.additional_password.is_some();
-    // The `*` row does not vouch for a name: its users prove theirs by a password.
+    // A certificate for the `*` row does not prove a name, so such users need a password.
     account.exists && account.lookup.is_none() && user.access.needs_certificate() && !has_password
 }
 
-/// Whether the client on `link` meets the conditions of the user that it calls `name`.
+/// Whether the client on `link`, which logs in as `name`, meets the conditions of `user`. Logs the
+/// reason if not.
 pub(crate) fn admits(
     logins: &WorkerLogins,
     protocol: Protocol,
@@ -59,7 +61,7 @@ pub(crate) fn admits(
     false
 }
 
-/// What to tell the client on `link` if its address is blocked.
+/// The error text for the client on `link` if its address is blocked.
 pub(crate) fn blocked(logins: &WorkerLogins, protocol: Protocol, link: &Link) -> Option<String> {
     let address = link.peer_addr().ip()?;
     logins.hosts[protocol.index()].is_blocked(address).then(|| {

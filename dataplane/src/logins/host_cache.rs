@@ -12,16 +12,16 @@ use parking_lot::Mutex;
 pub struct HostErrors {
     /// The client's address.
     pub address: IpAddr,
-    /// Failed logins since its last good one.
+    /// Failed logins since the address's last successful one.
     pub count: u32,
     /// Unix seconds of the last failure.
     pub updated: u64,
 }
 
-/// The addresses of one protocol's clients on this node.
+/// Counts failed logins by client address, for one protocol on this node.
 #[derive(Default)]
 pub(crate) struct HostCache {
-    /// Spares logins the lock while the cache is off.
+    /// Lets logins skip the lock while the cache is off.
     is_on: AtomicBool,
     hosts: Mutex<Hosts>,
 }
@@ -29,11 +29,11 @@ pub(crate) struct HostCache {
 #[derive(Default)]
 struct Hosts {
     size: usize,
-    /// The count that blocks; 0 = none does.
+    /// The number of failures that blocks an address; 0 never blocks.
     limit: u32,
-    /// Numbers the failures.
+    /// The serial number of the latest failure.
     serial: u64,
-    /// By the number of their last failure, so the first is the oldest.
+    /// The rows by the serial number of their last failure, oldest first.
     rows: BTreeMap<u64, HostErrors>,
     serials: HashMap<IpAddr, u64>,
 }
@@ -69,7 +69,8 @@ impl HostCache {
         hosts.trim();
     }
 
-    /// A login that began before its address was blocked does not lift the block.
+    /// Clears the address's failures. A login that began before the address was blocked does not
+    /// lift the block.
     pub(super) fn note_success(&self, address: IpAddr) {
         if self.watches(address) {
             let mut hosts = self.hosts.lock();
@@ -89,7 +90,7 @@ impl HostCache {
         rows
     }
 
-    /// The node's own machine is never locked out.
+    /// Whether failures of `address` are counted. Localhost is never locked out.
     fn watches(&self, address: IpAddr) -> bool {
         self.is_on.load(Ordering::Relaxed)
             && address != Ipv4Addr::LOCALHOST

@@ -1,18 +1,24 @@
-//! What workers share for logins, and what clients that have not logged in can make a traffic port spend.
+//! The login state that all workers share, and the limits on unauthenticated clients.
 //!
-//! | what | at most | where it is bounded |
+//! `frontend/*/login.rs` drives a login with the dialogues of `quorumsql_wire`. `access` first
+//! checks the client's address and certificate. `lookup` asks servers about users that are not in
+//! the tables. `quorumsql_config::mapping` turns the client's user and database into those of the
+//! servers: a session's `Origin` has the client's names, and its pool key the servers'.
+//!
+//! | Resource | Limit for unauthenticated clients | Enforced by |
 //! |---|---|---|
-//! | places of strangers | 8192; the oldest goes for one more | `worker::sessions` |
-//! | places under `max_connections` | none: they are taken when the password is right | `limits` |
-//! | time of one | `connect_timeout_client`, from the first byte to the end of the login | `frontend::login_with_timeout` |
-//! | memory of one | a buffer of 16 KiB for what has arrived, one more within TLS | `MAX_LOGIN_PACKET`, `io/src/tls.rs` |
-//! | a worker's CPU | parsing, one TLS handshake, some SHA-256 | |
-//! | the hashing thread's CPU | one RSA decryption and one hash of 256 bytes and 100,000 rounds a login, in turns by address | [`Hashing`], `Sha2Hash::rounds_for` |
-//! | lookups at the servers | of a hostgroup 4 at a time, and 20 a second that find nobody | `lookup::lane` |
-//! | log lines | 4 of an address and 256 in all in a minute, of 300 bytes of the client's | [`RefusalLog`] |
+//! | Connections | 8192; the oldest is closed for a new one | `worker::sessions` |
+//! | Permits under `max_connections` | None: they are taken once the password is right | [`crate::client_limits`] |
+//! | Time per client | `connect_timeout_client`, from the first byte to the end of the login | `frontend::login_with_timeout` |
+//! | Memory per client | A 16 KiB input buffer, and one more within TLS | `MAX_LOGIN_PACKET`, `dataplane/io/src/tls` |
+//! | A worker's CPU | Parsing, one TLS handshake, some SHA-256 | |
+//! | The hashing thread's CPU | Per login, one RSA decryption and one hash of 256 bytes and 100,000 rounds; addresses take turns | [`Hashing`], `Sha2Hash::rounds_for` |
+//! | Lookups on servers | Per hostgroup, 4 at a time, and 20 a second that find no user | `lookup::lane` |
+//! | Log lines | Per minute, 4 for an address and 256 in all, with 300 bytes of client input each | [`RefusalLog`] |
 //!
-//! And what they can learn: not whether a user exists. Who does not has an account too, with a password that nobody knows
-//! (`accounts`), and a refusal comes so long after the client's last word as if the dearest check had been made.
+//! An unauthenticated client cannot learn whether a user exists. An unknown name gets a stand-in
+//! account with a password that nobody knows (`accounts`), and each refusal is delayed as if the
+//! most expensive check had run.
 
 pub(crate) mod access;
 pub(crate) mod accounts;
@@ -34,24 +40,26 @@ pub(crate) use host_cache::HostCache;
 pub use host_cache::HostErrors;
 pub(crate) use worker::WorkerLogins;
 
-/// Ticks from a client's last word to its refusal. A tick is longer than any check takes, and one more because the first is not whole.
+/// Ticks from a client's last message to its refusal. One tick is longer than any check takes; the
+/// second is needed because the first is partial.
 pub(crate) const REFUSAL_TICKS: u64 = 2;
 
-/// Passwords in clear that are remembered.
+/// The most cleartext passwords that [`KnownPasswords`] holds.
 const MAX_KNOWN: usize = 10_000;
 
-/// What logins have in common, those of all workers and of the monitor.
+/// The login state that all workers share.
 #[derive(Default)]
 pub(crate) struct Logins {
-    /// Hides which users exist.
+    /// The seed of the stand-in accounts that hide which users exist.
     pub(crate) secret: Secret,
-    /// Tells who was not let in.
+    /// Logs refused logins.
     pub(crate) refusals: RefusalLog,
     /// Checks the passwords of clients.
     pub(crate) clients: Hashing,
-    /// Passwords behind MySQL's stored hashes.
+    /// The cleartext passwords of MySQL's stored hashes.
     pub(crate) known: Arc<KnownPasswords>,
-    /// For MySQL's clients without TLS; unless one is set, it follows from `secret`.
+    /// The key with which MySQL clients without TLS encrypt passwords. Derived from `secret` unless
+    /// one is set.
     pub(crate) rsa_key: OnceLock<Arc<ServerKey>>,
     /// Users that are not in the tables.
     pub(crate) lookups: lookup::Lookups,
@@ -66,17 +74,18 @@ impl Logins {
     }
 }
 
-/// Passwords that a full authentication proved, by stored hash: the fast path needs them. In memory only.
+/// Cleartext passwords that a full authentication has proved, by stored hash. MySQL's fast
+/// authentication needs them. They are kept in memory only.
 #[derive(Default)]
 pub(crate) struct KnownPasswords(Mutex<HashMap<String, Zeroizing<Vec<u8>>>>);
 
 impl KnownPasswords {
-    /// The password behind a stored hash, if a login proved it.
+    /// The password of a stored hash, if a login has proved it.
     pub(crate) fn of(&self, stored: &str) -> Option<Zeroizing<Vec<u8>>> {
         self.0.lock().get(stored).cloned()
     }
 
-    /// Remembers the password behind a stored hash.
+    /// Remembers the password of a stored hash.
     pub(crate) fn note(&self, stored: &str, clear: &Zeroizing<Vec<u8>>) {
         let mut known = self.0.lock();
         if known.len() >= MAX_KNOWN {

@@ -1,4 +1,4 @@
-//! The table of the module, counted: what strangers make a traffic port spend.
+//! Tests of the limits on unauthenticated clients that the module's header lists.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -24,7 +24,7 @@ use crate::worker::testing::{Workers, client};
 
 const USER: &str = "alice";
 
-/// Two workers; `alice` has this password, and there is one place for clients.
+/// Two workers with `max_connections` = 1, and a user `alice` with this password.
 fn workers(password: &str) -> Workers {
     let user = User {
         name: USER.into(),
@@ -65,7 +65,7 @@ fn workers(password: &str) -> Workers {
     )
 }
 
-/// A stranger with what serves it.
+/// An unauthenticated client, with the worker's side of its login.
 struct Stranger {
     far: Link,
     session: Rc<SessionEntry>,
@@ -90,7 +90,7 @@ impl Stranger {
         stranger
     }
 
-    /// Lets the worker go on; whether the client was let in, once that is known.
+    /// Advances the login. Returns whether the client was accepted, once that is known.
     fn run(&mut self) -> Option<bool> {
         match poll_once(self.login.as_mut()) {
             Poll::Ready(done) => Some(done),
@@ -104,7 +104,7 @@ impl Stranger {
         self.run()
     }
 
-    /// What it has been told since it was last asked.
+    /// The bytes that the client has received since the last call.
     async fn hears(&mut self) -> Vec<u8> {
         next_turn().await;
         match poll_once(Pin::new(&mut self.far.recv())) {
@@ -113,7 +113,8 @@ impl Stranger {
         }
     }
 
-    /// Has it a place under `max_connections`, and how many buffers do all strangers hold?
+    /// Whether a permit under `max_connections` is taken, and how many buffers all unauthenticated
+    /// clients hold.
     fn spends(&self, protocol: Protocol) -> (bool, usize) {
         let place = self.ctx.shared().limits.client(protocol, 1);
         (place.is_none(), self.ctx.chunks().lent())
@@ -198,7 +199,7 @@ fn who_has_to_make_room_goes() {
 fn places_are_taken_when_the_password_is_right() {
     block_on(async {
         let workers = workers("secret");
-        // They have said who they are, and then nothing more.
+        // The clients send their user name, and then nothing more.
         let mut postgres = Vec::new();
         for _ in 0..6 {
             postgres.push(Stranger::new(&workers, Protocol::Pgsql).await);
@@ -262,7 +263,7 @@ fn a_login_packet_is_short() {
     });
 }
 
-/// A client that has logged in, and is served.
+/// A client that has logged in and has a running session.
 async fn served(ctx: &Rc<WorkerContext>) -> Link {
     let (mut far, front, session) = client(ctx, Protocol::Mysql);
     handlers()[Protocol::Mysql.index()](front, session, Rc::clone(ctx));
@@ -272,7 +273,8 @@ async fn served(ctx: &Rc<WorkerContext>) -> Link {
     far
 }
 
-/// As drivers do that take a connection out of their pool, with a user whose only place that is.
+/// Drivers send COM_CHANGE_USER when they take a connection from their pool. Here the session holds
+/// its user's only permit.
 #[test]
 fn who_logs_in_anew_keeps_its_place() {
     block_on(async {
@@ -299,7 +301,7 @@ fn who_logs_in_anew_keeps_its_place() {
     });
 }
 
-/// It has logged in, asks much at once, and does not read what it is told.
+/// A logged-in client sends many requests at once and does not read the answers.
 #[test]
 fn answers_do_not_pile_up() {
     const QUESTIONS: u64 = 30_000;
@@ -358,7 +360,7 @@ fn hashes_are_not_computed_by_workers() {
     block_on(async {
         let workers = workers(&hash);
         let ctx = Rc::clone(&workers.contexts[0]);
-        // A Unix socket, on which a password may travel in clear.
+        // A Unix socket, on which a cleartext password is allowed.
         let (far, near) = std::os::unix::net::UnixStream::pair().unwrap();
         far.set_nonblocking(true).unwrap();
         near.set_nonblocking(true).unwrap();
@@ -379,7 +381,7 @@ fn hashes_are_not_computed_by_workers() {
             "it waits for the thread that hashes"
         );
         assert!(login.await);
-        // Nobody waits for it again, nor needs a channel on which it may travel: on whatever worker.
+        // Later logins, on any worker, need neither the slow check nor a secure channel.
         for ctx in &workers.contexts {
             let (mut far, front, session) = client(ctx, Protocol::Mysql);
             let mut login = Box::pin(logs_in(front, session, Rc::clone(ctx)));

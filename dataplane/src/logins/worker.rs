@@ -1,4 +1,4 @@
-//! One worker's side of client logins: the account behind a name.
+//! One worker's side of client logins: finds the account for a user name.
 
 use std::cell::{OnceCell, RefCell};
 use std::ops::Deref;
@@ -19,7 +19,7 @@ pub(crate) struct WorkerLogins {
     pub(super) worker: Rc<WorkerResources>,
     pub(super) shared: Arc<Logins>,
     pub(super) spare: Rc<Spare>,
-    /// The stand-ins of each protocol, and the configuration that they were made of.
+    /// Each protocol's stand-in accounts, and the configuration that they were built from.
     stand_ins: RefCell<(Weak<Snapshot>, [OnceCell<StandIns>; 2])>,
 }
 
@@ -33,10 +33,11 @@ impl WorkerLogins {
         }
     }
 
-    /// The account behind a name, whether or not a user has that name.
+    /// The account for `name`. An unknown name gets a stand-in.
     pub(crate) fn account(&self, config: &Rc<Snapshot>, protocol: Protocol, name: &str) -> Account {
         let side = config.side(protocol);
-        // Also for users who exist, so that the first login under a configuration takes as long for all.
+        // Build the stand-ins for existing users too, so that the first login under a new
+        // configuration takes equally long for every name.
         self.with_stand_ins(config, protocol, |stand_ins| {
             if protocol == Protocol::Mysql
                 && let Some(account) = pass_through::account(side, name)

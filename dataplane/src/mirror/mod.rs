@@ -1,12 +1,13 @@
-//! Mirroring: a copy of a statement runs on another hostgroup, and its answer goes to nobody.
+//! Mirroring: a copy of a statement runs on another hostgroup, and no client sees its answer.
 //!
 //! ```text
-//! pipeline/mirror.rs ─► Capture, while the original runs ─► queue ─► connection ─► guard ─► report
+//! plan ─► Capture, while the original runs ─► queue ─► connections ─► guard ─► Report
 //! ```
-//! A copy is queued when its original has been answered, so nothing of the original waits for it.
-//! Copies run on connections of their own, which never enter a pool: they take no client's place,
-//! shun no server, and cannot carry state to a client. Each protocol says how its copies are
-//! sent, as a `Request`. Sessions hand copies over through their part `Mirror`.
+//! The pipeline plans a copy (`dataplane/policy/src/pipeline/mirror.rs`). The session queues the
+//! copy through its part `Mirror` once the original is answered, so the original never waits for
+//! it. Copies run on their own connections, outside the pools: they take no client's slot, shun no
+//! server, and cannot carry state to a client. [`guard`] keeps a copied write from the original's
+//! server and from replicas. Each protocol implements [`Request`] to send its copies.
 
 mod connections;
 mod guard;
@@ -33,36 +34,37 @@ type Login<R> = <<R as Request>::Dialect as Dialect>::Login;
 pub(crate) trait Request: Sized + 'static {
     type Dialect: Dialect;
 
-    /// Memory that it holds.
+    /// The memory that the request holds, in bytes.
     fn bytes(&self) -> usize;
 
     /// The client's account on the servers.
     fn login(client: &Client<Self>) -> ClientLogin;
 
-    /// Whether an idle connection of its account can get its settings.
+    /// Whether an idle connection of the same account can take the request's settings.
     fn suits(&self, _server: &Backend<Self>) -> bool {
         true
     }
 
-    /// Sends it and reads the answer into `tally`. An error = the connection is of no use any more.
+    /// Sends the request and reads the answer into `tally`. After an error, the connection cannot
+    /// be used again.
     async fn run(
         &self,
         server: &mut Backend<Self>,
         tally: &mut SummaryBuilder,
     ) -> Result<(), String>;
 
-    /// Ends it on its server, since closing the connection alone lets it run on.
+    /// Cancels the request on its server. It would keep running if the connection were only closed.
     async fn stop(ctx: &Rc<WorkerContext>, client: &Client<Self>, at: &Server, on: &Backend<Self>);
 }
 
-/// In whose name a copy runs.
+/// The client on whose behalf a copy runs.
 pub(crate) struct Client<R: Request> {
     pub(crate) origin: Arc<Origin>,
     pub(crate) key: PoolKey,
     pub(crate) login: Login<R>,
     /// The server that has run the original.
     pub(crate) server: Server,
-    /// The statement's stored code may leave settings, which no later copy must find.
+    /// The statement's stored code may change settings, so no later copy may reuse the connection.
     pub(crate) leaves_state: bool,
 }
 

@@ -1,4 +1,4 @@
-//! One worker's copies: those that wait, and the tasks that run them.
+//! One worker's queue of mirror copies, and the tasks that run them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ use super::guard::WriteGuard;
 use super::{Job, Request};
 use crate::worker::WorkerContext;
 
-/// Most memory of a node's waiting copies, per protocol.
+/// The most memory that a node's waiting copies may hold, per protocol.
 const MAX_BYTES: usize = 64 << 20;
 
 /// One worker's copies of one protocol.
@@ -30,7 +30,7 @@ pub(crate) struct Queue<R: Request> {
     guard: WriteGuard,
 }
 
-/// A worker's part of a limit of the node. The parts add up to it.
+/// A worker's share of a node-wide limit. The shares add up to the limit.
 fn share(limit: usize, worker: usize, workers: usize) -> usize {
     limit / workers + usize::from(worker < limit % workers)
 }
@@ -43,7 +43,7 @@ fn concurrency(ctx: &WorkerContext, protocol: Protocol) -> usize {
     own_share(ctx, ctx.config().variables(protocol).mirror_max_concurrency).max(1)
 }
 
-/// This worker's tasks that run copies.
+/// The number of this worker's tasks that run copies.
 fn running(ctx: &WorkerContext, protocol: Protocol) -> usize {
     ctx.stats(protocol).mirror_running.get() as usize
 }
@@ -68,7 +68,7 @@ impl<R: Request> Default for Queue<R> {
 }
 
 impl<R: Request> Queue<R> {
-    /// Starts a copy, or queues it, or drops it.
+    /// Starts or queues a copy. Drops it if it can neither start nor wait.
     pub(crate) fn push(self: Rc<Self>, ctx: &Rc<WorkerContext>, job: Job<R>) {
         let (config, stats) = (ctx.config(), ctx.stats(R::Dialect::PROTOCOL));
         let length = config
@@ -97,11 +97,11 @@ impl<R: Request> Queue<R> {
         Some(job)
     }
 
-    /// Runs copies until none waits, or there are more tasks than there may be.
+    /// Runs copies until the queue is empty, or the concurrency limit is exceeded.
     async fn work(self: Rc<Self>, ctx: Rc<WorkerContext>, first: Box<Job<R>>) {
         let mut next = Some(first);
         while let Some(job) = next {
-            // Sessions that are ready come first, also if every copy fails without a wait.
+            // Let ready sessions run first, even if every copy fails without a wait.
             driver::yield_now().await;
             let protocol = R::Dialect::PROTOCOL;
             let mut ticket = Self::ticket(&ctx, &job);
@@ -131,7 +131,7 @@ impl<R: Request> Queue<R> {
         Ticket::new(rows, Class::Mirror, facts)
     }
 
-    /// The copy's answer, or why it has none.
+    /// Runs a copy, and returns its answer or the reason why it has none.
     async fn run(&self, ctx: &Rc<WorkerContext>, job: &Job<R>) -> Result<Answer, CopyError> {
         let (protocol, plan) = (R::Dialect::PROTOCOL, &job.plan);
         let used = ctx.rows.gate(protocol).enter(job.client.key.client().1);
@@ -167,7 +167,7 @@ impl<R: Request> Queue<R> {
         outcome.map_err(|error| format!("{}: {error}", connection.server.address))?;
         let answer = tally.finish();
         let facts = plan.facts_or(&job.facts);
-        // A procedure or a block may have set anything, which the next copy must not find.
+        // A procedure or a block may have changed any setting, so its connection is not reused.
         if !matches!(facts.class, StatementClass::Call | StatementClass::Other)
             && !job.client.leaves_state
         {

@@ -20,7 +20,7 @@ use super::session::Signal;
 /// Pause after a failed accept (no descriptors left), so that the worker does not spin.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Time between two log lines about clients that cannot be accepted.
-const TELL_AGAIN: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A listener as the workers know it.
 #[derive(Clone)]
@@ -101,7 +101,7 @@ pub(super) async fn serve_ports(ctx: Rc<WorkerContext>) {
 async fn serve(ctx: Rc<WorkerContext>, port: Port) {
     let mut told = None::<Instant>;
     while let Err(error) = accept_all(&ctx, &port).await {
-        if told.is_none_or(|told| told.elapsed() >= TELL_AGAIN) {
+        if told.is_none_or(|told| told.elapsed() >= LOG_INTERVAL) {
             told = Some(Instant::now());
             tracing::warn!(%error, "cannot accept a client");
         }

@@ -1,4 +1,4 @@
-//! Logins and ends of sessions in the client audit log.
+//! Writes logins and session ends to the client audit log.
 
 use quorumsql_config::logs::LogKind;
 use quorumsql_io::Link;
@@ -8,7 +8,7 @@ use super::WorkerContext;
 use super::session::SessionEntry;
 
 impl WorkerContext {
-    /// Adds what a logged-in client has done to the audit log.
+    /// Adds an event of a logged-in client to the audit log.
     pub(crate) fn audit(
         &self,
         session: &SessionEntry,
@@ -22,7 +22,7 @@ impl WorkerContext {
         }
     }
 
-    /// The same under the user and schema that a client has asked for.
+    /// Adds an event to the audit log, under the user and schema that the client has asked for.
     pub(crate) fn audit_as(
         &self,
         session: &SessionEntry,
@@ -49,7 +49,7 @@ impl WorkerContext {
         self.logs.audit(file, &record);
     }
 
-    /// Logs the end of a session, and that of its statements which have not ended: with `error`.
+    /// Logs the end of a session. Its unfinished statements are logged with `error`.
     #[cold]
     pub(crate) fn log_close(
         &self,

@@ -1,9 +1,14 @@
-//! Workers: one thread per core, each with its own driver, sessions, buffers, idle server connections and counters.
+//! Workers: one thread per core, each with its own driver, sessions, buffers, idle server
+//! connections and counters. The query path therefore takes no shared lock.
 //!
-//! What drives the thread is [`quorumsql_io`]'s business. Everything here lives on one thread (`Rc`, `Cell`); what workers share
-//! is in `SharedState` and touched when sessions or connections start and end.
+//! [`quorumsql_io`] drives the thread's tasks and sockets. A [`WorkerContext`] stays on its thread
+//! (`Rc`, `Cell`). State that workers share is in `SharedState`, and is touched when sessions or
+//! connections start and end. For statistics, each worker has its own counters, and lists its
+//! sessions and pools only on request (`inspect`).
 //!
-//! A worker starts a session by its protocol's handler; the loop under it is `frontend::drive`. What a session finds here:
+//! The first worker accepts all clients (`accept`), and `placement` chooses a worker for each. That
+//! worker starts the session with its protocol's handler, and `frontend::drive` runs the session's
+//! event loop. A session uses its worker like this:
 //! ```text
 //! let config = ctx.config();                            // one atomic load; a statement keeps this snapshot to its end
 //! let plan = pipeline::plan(ctx, &config, …);           // what becomes of the statement
@@ -60,7 +65,8 @@ use sessions::Sessions;
 pub(crate) use planning::Preview;
 pub(crate) use runtime::{Handler, Handlers, Message, SharedState, WorkerSeat, start};
 
-/// Everything that the sessions of one worker share. Derefs to what its pools share with them.
+/// The state that the sessions of one worker share. Derefs to the resources that the worker's pools
+/// use too.
 pub struct WorkerContext {
     shared: Arc<SharedState>,
     resources: Rc<WorkerResources>,
@@ -73,7 +79,7 @@ pub struct WorkerContext {
     pub(crate) mysql_pool: Rc<Pool<Mysql>>,
     pub(crate) pgsql_pool: Rc<Pool<Pgsql>>,
     pub(crate) upkeep: Upkeep,
-    /// Tick at which this worker learned that the node drains.
+    /// The tick at which this worker learned that the node is draining.
     draining_since: Cell<Option<u64>>,
     statements: [RefCell<StatementCache>; 2],
     rules: [RefCell<RuleCache>; 2],
@@ -81,7 +87,8 @@ pub struct WorkerContext {
     unlisted: [RefCell<Unlisted>; 2],
     mirrored: [RefCell<Report>; 2],
     origins: RefCell<Interner<Origin>>,
-    /// Digests of which the log has what the routing guard has done: each worker tells it once.
+    /// Digests for which this worker has logged an action of the routing guard. Each is logged
+    /// once.
     told_guarded: RefCell<HashSet<u64>>,
     ignored_hints: RefCell<IgnoredKeys>,
 }
@@ -134,8 +141,9 @@ impl WorkerContext {
         })
     }
 
-    /// Counts a statement that began at `started` (of [`ticker::micros`]) and ends now. It ran on `hostgroup`; `None` = it was answered here.
-    /// `scanned` is what its text scanned to, and `class` its workload class. Returns its microseconds.
+    /// Counts a statement that began at `started` (by [`ticker::micros`]) and ends now, and returns
+    /// its duration in microseconds. `hostgroup` is `None` if the proxy answered the statement
+    /// itself. `class` is its workload class.
     pub(crate) fn count(
         &self,
         config: &Snapshot,
@@ -202,22 +210,22 @@ impl WorkerContext {
         taken
     }
 
-    /// One protocol's statements by digest.
+    /// This worker's statement statistics by digest.
     pub(crate) fn digests(&self, protocol: Protocol) -> &RefCell<Digests> {
         &self.digests[protocol.index()]
     }
 
-    /// Those that the firewall does not list.
+    /// The statements seen by this worker that are not in the firewall's whitelist.
     pub(crate) fn unlisted(&self, protocol: Protocol) -> &RefCell<Unlisted> {
         &self.unlisted[protocol.index()]
     }
 
-    /// What has come of its mirrored copies.
+    /// The results of this worker's mirror copies.
     pub(crate) fn mirrored(&self, protocol: Protocol) -> &RefCell<Report> {
         &self.mirrored[protocol.index()]
     }
 
-    /// The origin of what `user` asks by `link` in `schema` (PostgreSQL: database).
+    /// The interned origin of a session of `user` on `link` in `schema` (PostgreSQL: database).
     pub(crate) fn origin(
         &self,
         link: &Link,
@@ -236,7 +244,7 @@ impl WorkerContext {
         })
     }
 
-    /// The same in another schema.
+    /// The interned copy of `origin` with another schema.
     pub(crate) fn origin_in(&self, origin: &Origin, schema: &str) -> Arc<Origin> {
         self.origins.borrow_mut().intern(Origin {
             schema: schema.into(),
@@ -244,7 +252,7 @@ impl WorkerContext {
         })
     }
 
-    /// What all workers share.
+    /// The state that all workers share.
     pub(crate) fn shared(&self) -> &Arc<SharedState> {
         &self.shared
     }

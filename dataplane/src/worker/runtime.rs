@@ -1,4 +1,5 @@
-//! A worker's thread: its inbox, and the one ticker that drives its deadlines.
+//! A worker's thread, with its inbox and the ticker that drives all its deadlines, and the state
+//! that all workers share.
 
 use std::io;
 use std::rc::Rc;
@@ -39,7 +40,7 @@ use crate::client_limits::ClientLimits;
 use crate::logins::Logins;
 use crate::private::Targets;
 
-/// Accepted clients that may wait for a busy worker before accepting waits, too.
+/// The capacity of a worker's inbox. While an inbox is full, no more clients are accepted.
 const INBOX: usize = 1024;
 
 /// Starts the task of a client. A handler owns the state that its protocol's sessions share on one
@@ -49,7 +50,7 @@ pub(crate) type Handler = Box<dyn Fn(Link, SessionGuard, Rc<WorkerContext>)>;
 /// Makes a worker's handlers for MySQL and PostgreSQL.
 pub(crate) type Handlers = fn() -> [Handler; 2];
 
-/// What all workers share. Nothing in it is written per query.
+/// The state that all workers share. A plain statement writes none of it.
 pub(crate) struct SharedState {
     pub(crate) slot: u8,
     pub(crate) state: Arc<ArcSwap<RuntimeState>>,
@@ -57,19 +58,19 @@ pub(crate) struct SharedState {
     pub(crate) seats: Vec<Arc<WorkerSeat>>,
     pack_clients: usize,
     pub(crate) ports: Ports,
-    /// Ticks over which the idle sessions of each worker are told to close, which looks at it once per tick; `u64::MAX` = the node does not
-    /// drain.
+    /// The number of ticks over which each worker spreads the closing of its idle sessions, or
+    /// `u64::MAX` if the node is not draining. Workers read it once per tick.
     drain: AtomicU64,
-    /// Told whenever a session ends.
+    /// Notified whenever a session ends.
     pub(crate) ended: Arc<Notify>,
     pub(crate) handlers: Handlers,
     pub(crate) rows: Arc<ServerRows>,
     pub(crate) domains: Arc<Domains>,
-    /// MySQL's and PostgreSQL's.
+    /// The statements and accounts that readers have refused, by protocol.
     pub(crate) refusals: [Refusals; 2],
-    /// MySQL's and PostgreSQL's. Only statements with a `cache_ttl` touch them.
+    /// The query caches, by protocol. Only statements with a `cache_ttl` touch them.
     pub(crate) caches: [Arc<QueryCache>; 2],
-    /// Only statements that a workload limit, tenant or breaker concerns touch it.
+    /// Touched only by statements to which a workload limit, tenant or breaker applies.
     pub(crate) workload: Arc<Workload>,
     pub(crate) limits: ClientLimits,
     pub(crate) logins: Arc<Logins>,
@@ -85,7 +86,7 @@ pub(crate) struct SharedState {
     pub(super) ignored_hints: Mutex<IgnoredKeys>,
 }
 
-/// What others know of a worker.
+/// The part of a worker that other threads can reach: its counters, inbox and load.
 #[derive(Debug)]
 pub(crate) struct WorkerSeat {
     pub(crate) index: usize,
@@ -96,26 +97,26 @@ pub(crate) struct WorkerSeat {
     ended: Arc<Notify>,
 }
 
-/// Something to do on a worker's thread.
+/// A closure to run on a worker's thread.
 pub(crate) type Work = Box<dyn FnOnce(&Rc<WorkerContext>) + Send>;
 
-/// What is put into a worker's inbox.
+/// A message in a worker's inbox.
 pub(crate) enum Message {
-    /// A client.
+    /// Starts a session for an accepted client.
     Accept(NewClient),
-    /// Something to do on the worker's thread.
+    /// Runs a closure on the worker's thread.
     Run(Work),
-    /// End; tasks that are left are dropped.
+    /// Stops the worker, and drops its remaining tasks.
     Stop,
 }
 
 impl WorkerSeat {
-    /// Sessions of this worker, those on their way to it included.
+    /// The number of this worker's sessions, including clients still in its inbox.
     pub(crate) fn sessions(&self) -> usize {
         self.sessions.load(Ordering::Relaxed)
     }
 
-    /// A client comes.
+    /// Counts a new client for this worker.
     pub(crate) fn take_place(self: &Arc<Self>) -> SessionPlace {
         self.sessions.fetch_add(1, Ordering::Relaxed);
         SessionPlace(Arc::clone(self))
@@ -134,7 +135,7 @@ impl Drop for SessionPlace {
 }
 
 impl SharedState {
-    /// Also returns the inboxes of the workers.
+    /// Creates the shared state, and returns it with the receiving ends of the workers' inboxes.
     pub(crate) fn new(
         options: DataPlaneOptions,
         state: RuntimeState,
@@ -197,7 +198,7 @@ impl SharedState {
         (Arc::new(shared), inboxes)
     }
 
-    /// Counts a new client at the worker that is to serve it.
+    /// Chooses the worker for a new client, and counts the client there.
     pub(super) fn place_client(&self) -> SessionPlace {
         let loads = self.seats.iter().map(|seat| WorkerLoad {
             sessions: seat.sessions(),
@@ -206,7 +207,8 @@ impl SharedState {
         self.seats[placement::choose(loads, self.pack_clients)].take_place()
     }
 
-    /// Has the sessions told to close, evenly over `spread`; shortens a drain that is going on.
+    /// Tells the sessions to close, evenly over `spread`. A second call can shorten a running
+    /// drain.
     pub(crate) fn begin_drain(&self, spread: Duration) {
         self.drain.store(
             u64::try_from(spread.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX - 1),
@@ -214,12 +216,13 @@ impl SharedState {
         );
     }
 
-    /// The ticks over which the node drains, if it does.
+    /// The length of the drain in ticks, if the node is draining.
     pub(crate) fn drain(&self) -> Option<u64> {
         Some(self.drain.load(Ordering::Acquire)).filter(|ticks| *ticks != u64::MAX)
     }
 
-    /// Asks all workers; their answers come in any order, and end with the last. A worker that has ended gives none.
+    /// Runs `question` on every worker. The answers come in any order, and the channel closes after
+    /// the last. A worker that has stopped gives no answer.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
         question: impl Fn(&Rc<WorkerContext>) -> T + Clone + Send + 'static,
@@ -227,7 +230,7 @@ impl SharedState {
         let (tell, told) = mpsc::channel(self.seats.len());
         for seat in &self.seats {
             let (question, tell) = (question.clone(), tell.clone());
-            // Whoever asks may give up.
+            // The caller may have dropped the receiver.
             let work: Work = Box::new(move |ctx| drop(tell.try_send(question(ctx))));
             let _ = seat.inbox.send(Message::Run(work)).await;
         }
@@ -235,8 +238,8 @@ impl SharedState {
     }
 }
 
-/// Starts the thread of one worker and waits until its driver stands. A panic in what is not a session's loses its sessions and server
-/// connections; then it begins anew, with the same inbox.
+/// Starts a worker's thread, and waits until its driver is ready. After a panic outside a session's
+/// task, the worker loses its sessions and server connections, and restarts with the same inbox.
 pub(crate) fn start(
     shared: Arc<SharedState>,
     seat: Arc<WorkerSeat>,
@@ -273,12 +276,13 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
                 Some(Message::Accept(client)) => client.start(&ctx, &handlers),
                 Some(Message::Run(work)) => {
                     let ctx = Rc::clone(&ctx);
-                    // In a task, so that a panic ends the work and not the worker.
+                    // Run in a task, so that a panic ends the work and not the worker.
                     driver::spawn(async move { work(&ctx) });
                 }
                 None | Some(Message::Stop) => return ctx.logs.flush(u64::MAX),
             },
-            // Counted by the clock that wakes: by any other, a tick may look like the one before it, and deadlines come early.
+            // Count ticks by the clock that wakes the worker. By any other clock, two ticks may
+            // look like one, and deadlines would expire early.
             passed = driver::next_tick() => {
                 ctx.shared.seats[ctx.index].is_busy.store(meter.is_busy(passed), Ordering::Relaxed);
                 ctx.on_tick(ctx.ticker().now() + passed);
@@ -289,7 +293,7 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
 }
 
 impl WorkerContext {
-    /// Once per tick: deadlines, draining, upkeep of the pools.
+    /// Runs once per tick: deadlines, pool upkeep, log flushes and draining.
     pub(crate) fn on_tick(&self, tick: u64) {
         self.ticker().advance_to(tick);
         self.keep_up();
@@ -302,7 +306,7 @@ impl WorkerContext {
         }
     }
 
-    /// Tells sessions whose server has gone out of service, and looks after the pools.
+    /// Signals the sessions whose server has gone out of service, and runs the pools' upkeep.
     fn keep_up(&self) {
         let cut = |rows: &[u64]| {
             let is_cut = |entry: &SessionEntry| rows.contains(&entry.holder().get());
@@ -350,7 +354,7 @@ mod tests {
     use super::*;
     use crate::worker::testing::Workers;
 
-    /// A worker that did not look at its sockets for longer than a deadline (it was busy, or its machine was).
+    /// The worker, or its machine, was too busy to poll the sockets for longer than a deadline.
     #[test]
     fn what_came_in_time_is_read_before_a_deadline_that_passed_meanwhile() {
         block_on(async {
@@ -368,7 +372,7 @@ mod tests {
                 let read = ticker.guard(TICK, Box::pin(link.recv())).await;
                 tell.send(read.map(|read| read.unwrap().to_vec())).unwrap();
             });
-            // Both wait.
+            // Let the worker and the reader start waiting.
             next_turn().await;
             far.write_all(b"answer").unwrap();
             std::thread::sleep(TICK * 3);

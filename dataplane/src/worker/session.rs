@@ -1,4 +1,4 @@
-//! One session, as its worker sees it: what it is doing, and how it is told to stop.
+//! A session as its worker sees it: its activity, and the signals that interrupt it.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -20,7 +20,7 @@ use super::inspect::SessionView;
 use super::runtime::SessionPlace;
 use super::sessions::Sessions;
 
-/// What a session is told from outside. `Kill` and `Drain` stay set; `KillQuery` is taken by who sees it.
+/// A signal to a session. `Kill` and `Drain` stay set; the others are cleared when they are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Signal {
     /// Close the connection now (`KILL CONNECTION`, `pg_terminate_backend`).
@@ -29,15 +29,17 @@ pub enum Signal {
     KillQuery,
     /// The server that the session's connection belongs to is OFFLINE_HARD or gone: abort.
     ServerGone,
-    /// That server answers no write: one session whose write waits is to ask it why. Interrupts nothing.
+    /// The session's server answers no writes. One session with a waiting write should ask the
+    /// server why. Interrupts nothing.
     Stalled,
-    /// A session with a dedicated connection is to look whether it may keep it. Interrupts nothing.
+    /// A session with a dedicated connection should check whether it may keep it. Interrupts
+    /// nothing.
     Review,
-    /// Close as soon as no transaction is open; finish what runs.
+    /// Finish the running statement, and close as soon as no transaction is open.
     Drain,
 }
 
-/// What ends the work for a session before its time.
+/// Why a session's wait has ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum Interruption {
     /// The client has closed.
@@ -51,10 +53,10 @@ pub enum Interruption {
 /// Why a session has no server connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoConnection {
-    /// There is none.
+    /// The pool has no connection to give.
     #[error(transparent)]
     Unavailable(#[from] AcquireError),
-    /// It does not wait any more.
+    /// The wait for a connection was interrupted.
     #[error(transparent)]
     Interrupted(#[from] Interruption),
 }
@@ -86,32 +88,33 @@ pub struct SessionEntry {
     id: u32,
     protocol: Protocol,
     signals: Cell<u8>,
-    /// Row of the server whose connection it holds; 0 = none.
+    /// The id of the server row whose connection the session holds; 0 = none.
     holder: Rc<Cell<u64>>,
-    /// The session's deadline: login, statement or idle, whatever it waits for. Signals wake it by this, too.
+    /// The deadline of the session's current wait: login, statement or idle. Signals wake the
+    /// session through this timer too.
     pub timer: Timer,
-    /// Since login.
+    /// Set at login.
     origin: RefCell<Option<Arc<Origin>>>,
-    /// For process lists: the tick since which it runs a statement or is idle, and that statement (MySQL).
+    /// For process lists: the tick at which the session began its statement or became idle, and
+    /// that statement (MySQL only).
     pub(crate) activity: RefCell<(u64, Option<Rc<KnownStatement>>)>,
     /// The tick at which the client connected.
     pub(crate) opened: u64,
-    /// The tick at which its last transaction began.
+    /// The tick at which the session's last transaction began.
     pub(crate) transaction_began: Cell<u64>,
-    /// It is killed because that is older than `max_transaction_time`.
+    /// The session is being killed because its transaction is older than `max_transaction_time`.
     pub(crate) is_overdue: Cell<bool>,
     pub(crate) view: SessionView,
     pub(crate) log: SessionLog,
-    /// Ends its statement for whoever has it (PostgreSQL).
+    /// The secret that a PostgreSQL CancelRequest for this session must carry.
     pub(crate) cancel_key: Cell<Option<[u8; 4]>>,
-    /// It has come through a private listener.
+    /// The client has connected through a private listener.
     pub(crate) is_private: Cell<bool>,
-    /// It is a replication connection, or a `fast_forward` session.
+    /// The session is a replication connection or a `fast_forward` session.
     pub(crate) is_dedicated: Cell<bool>,
 }
 
 impl SessionEntry {
-    /// A session that begins.
     pub(super) fn new(id: u32, protocol: Protocol, ticker: &Ticker) -> Self {
         Self {
             id,
@@ -138,19 +141,19 @@ impl SessionEntry {
         self.id
     }
 
-    /// Its protocol.
+    /// The client's protocol.
     #[must_use]
     pub fn protocol(&self) -> Protocol {
         self.protocol
     }
 
-    /// Tells the session something and wakes it. Only from its own worker.
+    /// Sets a signal and wakes the session.
     pub fn signal(&self, signal: Signal) {
         self.signals.set(self.signals.get() | signal.bit());
         self.timer.wake();
     }
 
-    /// The most urgent signal that is set, without waiting. All but `Kill` and `Drain` are cleared by this.
+    /// Returns the most urgent signal that is set, and clears it unless it is `Kill` or `Drain`.
     pub fn take_signal(&self) -> Option<Signal> {
         if self.holder.get() == 0 {
             // The connection that was to be cut has been given up already.
@@ -169,7 +172,7 @@ impl SessionEntry {
         Some(signal)
     }
 
-    /// Forgets a `KillQuery` that came when its statement had ended.
+    /// Clears a `KillQuery` that arrived after its statement had ended.
     pub fn forget_kill_query(&self) {
         self.clear(Signal::KillQuery);
     }
@@ -182,7 +185,7 @@ impl SessionEntry {
         self.signals.get() & Signal::Drain.bit() != 0
     }
 
-    /// A signal other than `Drain` (a draining session finishes its statement).
+    /// Takes a signal other than `Drain`: a draining session finishes its statement.
     pub(crate) fn interrupt(&self) -> Option<Signal> {
         let is_told = self.signals.get() & !Signal::Drain.bit() != 0;
         if is_told {
@@ -200,12 +203,12 @@ impl SessionEntry {
             .map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// The session is, or has become, that of `origin`.
+    /// Sets the session's origin, at login or when the origin changes.
     pub(crate) fn set_origin(&self, origin: &Arc<Origin>) {
         *self.origin.borrow_mut() = Some(Arc::clone(origin));
     }
 
-    /// Who has logged in here.
+    /// The session's origin; `None` before its login.
     pub(crate) fn origin(&self) -> Option<Arc<Origin>> {
         self.origin.borrow().clone()
     }
@@ -220,7 +223,7 @@ impl SessionEntry {
         })
     }
 
-    /// Whether `user` has logged in here.
+    /// Whether the session is logged in as `user`.
     pub(super) fn is_of(&self, user: &str) -> bool {
         self.origin
             .borrow()
@@ -228,7 +231,7 @@ impl SessionEntry {
             .is_some_and(|origin| *origin.user == *user)
     }
 
-    /// Whether it has logged in to this PostgreSQL database.
+    /// Whether the session is logged in to this PostgreSQL database.
     pub(super) fn is_in_database(&self, database: &str) -> bool {
         self.protocol == Protocol::Pgsql
             && self
@@ -238,7 +241,7 @@ impl SessionEntry {
                 .is_some_and(|origin| *origin.schema == *database)
     }
 
-    /// For the pool: where the row of the connection is noted that the session holds.
+    /// The cell in which the pool notes the server row of the session's connection.
     pub(crate) fn holder(&self) -> &Rc<Cell<u64>> {
         &self.holder
     }
@@ -252,7 +255,8 @@ impl fmt::Debug for SessionEntry {
     }
 }
 
-/// A session's registration; derefs to its entry. Dropping it ends the registration and counts a panic if there is one.
+/// A session's registration with its worker; derefs to its entry. Dropping the guard unregisters
+/// the session, and logs a panic if one is unwinding.
 #[derive(Debug)]
 pub struct SessionGuard {
     entry: Rc<SessionEntry>,
@@ -261,7 +265,7 @@ pub struct SessionGuard {
 }
 
 impl SessionGuard {
-    /// Of a session that `sessions` knows.
+    /// `entry` must be registered in `sessions`.
     pub(super) fn new(
         entry: Rc<SessionEntry>,
         sessions: Rc<Sessions>,
@@ -274,18 +278,20 @@ impl SessionGuard {
         }
     }
 
-    /// The entry, for what outlives a borrow of the session.
+    /// The entry, for tasks that outlive a borrow of the session.
     #[must_use]
     pub fn entry(&self) -> Rc<SessionEntry> {
         Rc::clone(&self.entry)
     }
 
-    /// The client has logged in: it no longer counts among those who may be closed to make room.
+    /// Notes that the client has logged in, so that it can no longer be closed to make room for new
+    /// clients.
     pub(crate) fn logged_in(&self) {
         self.sessions.leave_newcomers(self.entry.id);
     }
 
-    /// Runs `work` to its end, unless the client closes or a signal other than `Drain` comes before. What the client sends early is kept.
+    /// Runs `work` to its end, unless the client closes or a signal other than `Drain` comes first.
+    /// Bytes that the client sends meanwhile are kept.
     pub async fn watch<F: Future + Unpin>(
         &self,
         client: &mut Link,

@@ -1,4 +1,5 @@
-//! Workers without threads for tests: the test's own thread is all of them, and the clock moves when the test says so.
+//! Workers without threads, for tests. All run on the test's thread, and their clocks move only
+//! when the test advances them.
 
 use std::future::poll_fn;
 use std::net::{TcpListener, TcpStream};
@@ -18,7 +19,7 @@ pub(crate) struct Workers {
 }
 
 impl Workers {
-    /// `count` workers; the protocols' handlers drop the client.
+    /// Creates `count` workers whose protocol handlers drop the client.
     pub(crate) fn new(count: usize, state: RuntimeState) -> Self {
         let (shared, _inboxes) = SharedState::new(
             crate::DataPlaneOptions::of_environment(count, 1),
@@ -43,7 +44,7 @@ impl Workers {
     }
 }
 
-/// A client: its own end, the worker's end, and its session.
+/// Connects a client. Returns the client's link, the worker's link, and the session.
 pub(crate) fn client(ctx: &Rc<WorkerContext>, protocol: Protocol) -> (Link, Link, SessionGuard) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -57,7 +58,8 @@ pub(crate) fn client(ctx: &Rc<WorkerContext>, protocol: Protocol) -> (Link, Link
     (client, front, session)
 }
 
-/// What a client says next, nothing once it has closed, or the signal that ends it; a drain comes behind what was sent before.
+/// The client's next bytes (empty once it has closed), or the signal that ends its session. A drain
+/// is reported only after the bytes that were sent before it.
 pub(crate) async fn next_bytes(session: &SessionGuard, link: &mut Link) -> Result<Chunk, Signal> {
     poll_fn(|cx| match session.poll_interrupt(cx) {
         Poll::Ready(signal) => Poll::Ready(Err(signal)),

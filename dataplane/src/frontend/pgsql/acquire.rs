@@ -1,4 +1,5 @@
-//! The acquire step: a connection for a request, with the session's settings on it.
+//! The acquire step: gets a server connection for a request, and applies the session's settings to
+//! it.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
@@ -26,8 +27,8 @@ use crate::session::parts::may_take_idle;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
 impl PgsqlSession {
-    /// Continues if the session has a connection that lacks nothing for `request`. Otherwise the
-    /// request waits for a connection, or for the commands that prepare the one in hand.
+    /// Continues if the session has a connection that is ready for `request`. Otherwise the request
+    /// waits for a connection, or for the commands that prepare the one already held.
     #[inline]
     pub(super) fn acquire(
         &mut self,
@@ -64,7 +65,8 @@ impl PgsqlSession {
         Break(MessageStep::Hold)
     }
 
-    /// Waits for a connection of the pool. A failure is the answer of the waiting request.
+    /// Waits for a connection from the pool. If none comes, the waiting request fails with the
+    /// cause.
     pub(super) async fn await_connection(&mut self) -> Result<(), End> {
         let (config, has_said_goodbye) = (self.config(), self.input.has_said_goodbye());
         let Phase::Waiting(request) = &mut self.phase else {
@@ -116,8 +118,8 @@ impl PgsqlSession {
                 sequences.are_at(other.state.sequences) && Pgsql::fits(other, login)
             });
         }
-        // Prefer a connection that knows the session's custom settings: one that learns them fits
-        // fewer clients afterwards.
+        // Prefer a connection that already has the session's custom settings. A connection cannot
+        // forget a custom setting, so each new one makes it fit fewer clients.
         let has_names = |other: &PgBackend| login.names.is_within(&other.state.names);
         if !has_names(&conn) && !effects.contains(Effects::LAST_INSERT_ID) {
             conn.prefer(|other| has_names(other) && Pgsql::fits(other, login));
@@ -144,10 +146,10 @@ impl PgsqlSession {
 }
 
 impl AttachedServer {
-    /// Whether `request` needs no commands of ours first. A failed transaction takes none, and runs
-    /// none of the client's.
+    /// Whether `request` can be sent without internal commands before it. A failed transaction
+    /// counts as ready, because it runs neither the proxy's commands nor the client's.
     fn is_ready(&self, state: &SessionState, request: &Request) -> bool {
-        // A query of ours would come too early for SET TRANSACTION.
+        // SET TRANSACTION must come before any query of the transaction, the proxy's included.
         let sets_transaction = || {
             self.conn.status == TransactionStatus::InTransaction
                 && request.class == StatementClass::Set

@@ -1,5 +1,5 @@
-//! The admit step: what a PostgreSQL session holds under the workload limits, and the error of a
-//! refusal.
+//! The admit step: checks a PostgreSQL request against the workload limits, and makes the error for
+//! a refusal.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -46,8 +46,8 @@ impl AttachedServer {
 }
 
 impl PgsqlSession {
-    /// Leaves a transaction failed whose BEGIN is refused together with its first statement, as
-    /// pgjdbc sends them. Its session goes on, and nothing runs before the ROLLBACK.
+    /// Marks the transaction as failed if its BEGIN is refused together with its first statement
+    /// (pgjdbc sends both in one batch). The session continues, and runs nothing until ROLLBACK.
     pub(super) fn fail_transaction(&mut self, request: &Request, error: &ErrorFields) {
         let has_statement = !matches!(request.class, StatementClass::Transaction(_));
         if request.begins
@@ -59,7 +59,7 @@ impl PgsqlSession {
         }
     }
 
-    /// Continues with a request that has a slot. Breaks if the request waits or is refused.
+    /// Continues once the request has a slot. Breaks if the request waits or is refused.
     #[inline(never)]
     pub(super) fn admit(
         &mut self,
@@ -67,7 +67,8 @@ impl PgsqlSession {
         mut request: Request,
         header: Header,
     ) -> ControlFlow<MessageStep, Request> {
-        // A session that keeps its connection would otherwise wait for its own last request.
+        // Free the previous request's slot. A session that keeps its connection would otherwise
+        // wait for itself.
         self.release_config();
         let Some(class) = request.admission.limited_class() else {
             return Continue(request);
@@ -90,7 +91,8 @@ impl PgsqlSession {
             Entry::Run => Continue(request),
             Entry::Divert(_) => self.admit(config, request, header),
             Entry::Wait => {
-                // The request may come from a wait for the pool.
+                // The request may have just got a connection from the pool. Do not hold that
+                // connection while queued.
                 self.keep_or_release();
                 Break(self.phase.wait(request, MessageStep::Dialogue))
             }
@@ -111,7 +113,8 @@ impl PgsqlSession {
     }
 }
 
-/// No code of class 53 is used, because pools take those for a broken connection.
+/// The client's error for a workload refusal. SQLSTATE class 53 is avoided, because client pools
+/// treat it as a broken connection.
 #[cold]
 pub(super) fn error_of(refusal: &Refusal) -> ErrorFields {
     if refusal.is_final() {

@@ -1,4 +1,5 @@
-//! The extended protocol: a batch is looked at as a whole, then routed as one.
+//! Plans a batch of the extended protocol: its messages are read ahead to the Sync, and routed
+//! together.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -24,22 +25,24 @@ use super::statement::{SentAs, run_or_error};
 use super::{PgsqlIdentity, PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::session::parts::{Admission, DeferredBegin};
 
-/// What stands in the input up to the end of the batch.
+/// The facts about the input up to the end of the batch.
 #[derive(Default)]
 struct BatchFacts {
     request: Request,
-    /// The statements that it names, each once: most often there is one.
+    /// The batch's first statement. `others` has the rest, without duplicates, and is usually
+    /// empty.
     first: Option<Rc<StatementText>>,
     others: Vec<Rc<StatementText>>,
-    /// It names a statement that only the server knows, or goes on behind what has come.
+    /// The batch names a statement that only the server knows, or continues beyond the input
+    /// received so far.
     has_unknown: bool,
     has_execute: bool,
-    /// The place among the session's portals of the last one that it executes.
+    /// The index, among the session's portals, of the last portal that the batch executes.
     portal: Option<usize>,
 }
 
 impl PgsqlIdentity {
-    /// What the client prepares by this text.
+    /// A new prepared statement with this text.
     pub(super) fn new_statement(&self, text: Rc<StatementText>) -> PreparedStatement {
         if text.needs_no_description() {
             self.worker.registry.borrow_mut().plain(text)
@@ -50,7 +53,7 @@ impl PgsqlIdentity {
 }
 
 impl PgsqlSession {
-    /// Parse, Bind, Describe, Execute and Close.
+    /// Handles Parse, Bind, Describe, Execute and Close.
     pub(super) fn on_batch_message(
         &mut self,
         config: &Rc<Snapshot>,
@@ -69,8 +72,9 @@ impl PgsqlSession {
         self.send_message(config, header, input)
     }
 
-    /// What no server needs to see though it is the first of a batch: Close of a statement; and Parse of BEGIN, COMMIT and their like. A client that
-    /// prepares them one by one on many connections (pgbench) would otherwise wait for connections that its own transactions hold.
+    /// Answers a batch's first message without a server if it is a Close of a statement, or a Parse
+    /// of BEGIN, COMMIT or the like. A client that prepares those one by one on many connections
+    /// (pgbench) would otherwise wait for connections that its own transactions hold.
     fn answer_alone(
         &mut self,
         config: &Snapshot,
@@ -100,7 +104,7 @@ impl PgsqlSession {
         Break(drop_message(header))
     }
 
-    /// Looks at the batch and routes it.
+    /// Reads ahead through the batch and plans it.
     pub(super) fn plan_batch(
         &mut self,
         config: &Snapshot,
@@ -115,7 +119,7 @@ impl PgsqlSession {
             has_execute,
             portal,
         } = self.look_ahead(config, input)?;
-        // Nothing but portals, or statements that do not exist: the server says so in its own words.
+        // The batch names only portals or unknown statements. The server reports any error itself.
         let Some(first) = first else {
             let mut request = Request {
                 effects: request.effects,
@@ -204,7 +208,7 @@ impl PgsqlSession {
         Continue(request)
     }
 
-    /// Collects what the batch does.
+    /// Collects the batch's statements and their effects, without consuming the input.
     fn look_ahead(&self, config: &Snapshot, input: &[u8]) -> ControlFlow<MessageStep, BatchFacts> {
         let mut facts = BatchFacts::default();
         let mut parsed: Vec<(&[u8], Rc<StatementText>)> = Vec::new();
@@ -214,14 +218,15 @@ impl PgsqlSession {
             let name = match header.map_or(Break(MessageStep::More(HEADER_LENGTH)), |header| {
                 decode(header, &input[at..])
             }) {
-                // Each part that comes is looked at from the start, so that only the first may be long.
+                // The look-ahead restarts whenever more input arrives, so only a leading Parse may
+                // be long.
                 Break(MessageStep::More(needed))
                     if at == 0 && tag == b'P' || at + needed <= 2 * SMALL_MESSAGE =>
                 {
                     return Break(MessageStep::More(at + needed));
                 }
                 Continue(FrontendMessage::Sync) => return Continue(facts.complete(has_bound)),
-                // Behind it may come what is not known yet, but for statements that are only parsed.
+                // More statements may follow a Flush, unless the batch has only parsed so far.
                 Continue(FrontendMessage::Flush) if !has_bound => {
                     return Continue(facts.complete(false));
                 }
@@ -249,7 +254,8 @@ impl PgsqlSession {
                     .iter()
                     .rfind(|(known, _)| *known == name)
                     .map(|(_, text)| text);
-                // Another is the server's, which may do anything, or nobody's.
+                // An unknown name is either a statement that only the server knows, which may do
+                // anything, or an error.
                 match in_batch.or_else(|| Some(&self.prepared_statement(name)?.text)) {
                     Some(text) => facts.add(text),
                     None => facts.add_unknown(),
@@ -264,7 +270,7 @@ impl PgsqlSession {
         Continue(facts)
     }
 
-    /// The statement that a Parse of this text and these types prepares.
+    /// The text that a Parse of `sql` with these `types` prepares, after any rewrite by rules.
     #[inline]
     pub(super) fn text(&self, config: &Snapshot, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
         let text = self.shared_text(config, sql, types, None);
@@ -280,7 +286,8 @@ impl PgsqlSession {
         text
     }
 
-    /// This text with these types, read once. Rules have made it of `written`, if that is given.
+    /// The worker's shared copy of `sql` with these `types`, scanned only once. `written` is the
+    /// client's text if rules have rewritten it to `sql`.
     pub(super) fn shared_text(
         &self,
         config: &Snapshot,
@@ -288,13 +295,13 @@ impl PgsqlSession {
         types: &[u8],
         written: Option<&StatementText>,
     ) -> Rc<StatementText> {
-        // What is not ASCII is another text to a client of another encoding.
+        // Non-ASCII bytes mean a different text in each client encoding.
         let encoding = self
             .state
             .settings
             .get("client_encoding")
             .filter(|_| !sql.is_ascii());
-        // And so is a backslash where it escapes.
+        // A backslash means a different text if `standard_conforming_strings` is off.
         let legacy = (self.has_backslash_escapes() && sql.contains(&b'\\'))
             .then(|| format!("{encoding:?}\\"));
         let encoding = legacy.as_deref().or(encoding);
@@ -316,7 +323,7 @@ impl PgsqlSession {
         )
     }
 
-    /// What the client means by the name of a statement, once all that it has sent is answered.
+    /// The statement that `name` will denote once all messages sent so far are answered.
     pub(super) fn prepared_statement(&self, name: &[u8]) -> Option<&PreparedStatement> {
         let pending = self
             .server
@@ -326,14 +333,16 @@ impl PgsqlSession {
     }
 }
 
-/// Whether all that a text sets ends with its transaction. No later batch depends on that.
+/// Whether all of a text's settings end with its transaction, so that no later batch depends on
+/// them.
 fn sets_locally(text: &StatementText) -> bool {
     let changes = &text.scanned.changes;
     !changes.is_empty() && (changes.iter()).all(|change| matches!(change, SessionChange::Local(_)))
 }
 
 impl BatchFacts {
-    /// The batch has been seen to its end. One that binds nothing only prepares, which changes no data whatever the statement is.
+    /// Finishes the facts of a batch whose end has been seen. A batch without a Bind only prepares,
+    /// so it changes no data and can always be repeated.
     fn complete(mut self, has_bound: bool) -> Self {
         self.request.only_prepares = !has_bound;
         if self.others.is_empty() {
@@ -370,7 +379,7 @@ impl BatchFacts {
     }
 }
 
-/// PostgreSQL's words for a statement that was not prepared.
+/// PostgreSQL's error for a statement that was not prepared.
 pub(super) fn unknown_statement(name: &[u8]) -> ErrorFields {
     let text = if name.is_empty() {
         "unnamed prepared statement does not exist".to_owned()

@@ -18,7 +18,7 @@ use crate::session::parts::Route;
 const BEGIN_READ_ONLY: StatementClass =
     StatementClass::Transaction(Transaction::Begin { read_only: true });
 
-/// Whether a batch is the start of a read-only transaction and nothing more, as pgjdbc sends it.
+/// Whether a batch begins a read-only transaction and then only reads, as pgjdbc's batches do.
 pub(super) fn opens_read_only(first: &StatementText, others: &[Rc<StatementText>]) -> bool {
     let only_reads = |facts: &StatementFacts| {
         let is_read = facts.class.is_neutral()
@@ -30,12 +30,12 @@ pub(super) fn opens_read_only(first: &StatementText, others: &[Rc<StatementText>
         && others.iter().all(|text| only_reads(&text.scanned))
 }
 
-/// How much say a statement has among those that want different servers, the least first.
+/// A statement's priority when the statements of a batch want different servers, lowest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
-    /// It needs no table, and no rule routes it.
+    /// The statement needs no table, and no rule routes it.
     None,
-    /// It needs no table.
+    /// The statement needs no table, but a rule routes it.
     Rule,
     Read,
     Write,
@@ -57,8 +57,9 @@ impl Claim {
 }
 
 impl PgsqlSession {
-    /// Routes a batch whose `request` has the route of its `first` statement. The strongest [`Claim`]
-    /// chooses the servers, and a reader of them gets the batch only if it may run all of it.
+    /// Routes a batch whose `request` has the route of its `first` statement. The statement with
+    /// the strongest [`Claim`] chooses the writer hostgroup. A reader of that writer gets the batch
+    /// only if it may run every statement.
     #[inline(never)]
     pub(super) fn route_by_all(
         &self,
@@ -67,14 +68,14 @@ impl PgsqlSession {
         first: &StatementText,
         others: &[Rc<StatementText>],
     ) {
-        // A transaction runs where its BEGIN goes, whether that comes alone or not.
+        // A transaction runs where its BEGIN is routed, whether or not the BEGIN comes alone.
         let is_tied = self.server.is_some() || self.begin.is_some() || request.begins;
         if is_tied && request.route.read().writer.is_none() {
             return;
         }
         let (side, default) = (&config.pgsql, self.identity.default_hostgroup(config));
 
-        // What is refused or answered by a rule meets that when its turn comes.
+        // Skip statements that are refused or answered by a rule: they are handled in their turn.
         let plans: Vec<(&StatementFacts, Run)> = (others.iter())
             .filter_map(|text| match self.preview(config, text) {
                 Action::Run(run) => Some((&**text.scanned, run)),
@@ -104,7 +105,7 @@ impl PgsqlSession {
         }
     }
 
-    /// A batch waits once, for the longest delay of its statements.
+    /// Delays a batch once, by the longest delay of its statements.
     #[inline(never)]
     pub(super) fn delay_by_all(
         &self,
@@ -122,7 +123,7 @@ impl PgsqlSession {
         }
     }
 
-    /// A batch is admitted once, as its statement with the lowest priority.
+    /// Lets a batch be admitted once, as its statement with the lowest priority.
     #[inline(never)]
     pub(super) fn admit_by_all(
         &self,

@@ -14,7 +14,7 @@ use super::PgsqlSession;
 use super::request::Request;
 use crate::session::parts::{DeferredBegin, Route};
 
-/// The command tag by which a server would answer `begin`.
+/// The command tag with which a server would answer `begin`.
 pub(super) fn tag_of(begin: &DeferredBegin) -> &'static str {
     match lexemes(Dialect::Pgsql, begin.sql()).next() {
         Some(verb) if begin.sql()[verb.span.clone()].eq_ignore_ascii_case("start") => {
@@ -24,7 +24,7 @@ pub(super) fn tag_of(begin: &DeferredBegin) -> &'static str {
     }
 }
 
-/// The command tag of a text that is nothing but COMMIT or ROLLBACK.
+/// The command tag of a text that is a bare COMMIT or ROLLBACK.
 pub(super) fn plain_end(facts: &KnownStatement) -> Option<&'static str> {
     let text = facts
         .digest_text
@@ -35,7 +35,8 @@ pub(super) fn plain_end(facts: &KnownStatement) -> Option<&'static str> {
 }
 
 impl PgsqlSession {
-    /// The BEGIN that is kept for the first statement; `None` = a server must answer it.
+    /// Defers a BEGIN until the transaction's first statement. Returns `None` if a server must
+    /// answer the BEGIN.
     #[inline(never)]
     pub(super) fn deferred_begin(
         &self,
@@ -55,7 +56,8 @@ impl PgsqlSession {
         self.begin.as_ref().is_some_and(|begin| begin.has_failed())
     }
 
-    /// Sends the deferred BEGIN. `first` waits for its success, or it could commit on its own.
+    /// Sends the deferred BEGIN. The request `first` waits until the BEGIN has succeeded, because
+    /// it would otherwise autocommit after a failed BEGIN.
     #[inline(never)]
     pub(super) fn send_begin(&mut self, config: &Snapshot, first: &Request) {
         let Some(begin) = &self.begin else {
@@ -63,7 +65,8 @@ impl PgsqlSession {
         };
         let (mut sql, facts) = (begin.sql().to_string(), Rc::clone(begin.facts()));
         if begin.has_failed() {
-            // The line break ends a comment.
+            // The line break ends a trailing `--` comment. The EXECUTE fails, which puts the
+            // server's transaction in the failed state too.
             sql += "\n;EXECUTE __qsql_poison";
         }
         let class = facts.class;

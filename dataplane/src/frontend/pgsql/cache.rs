@@ -1,7 +1,8 @@
 //! The cache step: the key of a PostgreSQL request, and which answers may be shared.
 //!
-//! A request is cached if it is a Query, or a batch that executes one statement once and has arrived
-//! whole. The session has no connection then, so it is neither pinned nor in a transaction.
+//! A request can be cached if it is a Query, or a batch that executes one statement once and has
+//! arrived completely. The session must hold no connection, so it is neither pinned nor in a
+//! transaction.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -32,14 +33,14 @@ const STATEMENT_TIMEOUT: &str = "canceling statement due to statement timeout";
 #[derive(Debug)]
 pub(super) struct CachedRequest {
     facts: Rc<KnownStatement>,
-    /// Bytes of its messages.
+    /// The length of the request's messages, in bytes.
     length: usize,
     unnamed: Unnamed,
 }
 
 impl Cache<CachedRequest> {
-    /// Notes the server's error. Only the text tells a cancel from a timeout; a translated text
-    /// counts as any other error.
+    /// Notes the server's error. A cancel and a timeout differ only in their text, so a translated
+    /// text counts as any other error.
     pub(super) fn on_error(&mut self, fields: &ErrorFields) {
         match &*fields.message {
             CANCELLED => self.abandon(),
@@ -66,13 +67,13 @@ struct Execution<'a> {
     /// Formats, values and result formats.
     arguments: &'a [u8],
     describes: bool,
-    /// The Execute message, which has the limit on rows, without the portal's name.
+    /// The row limit of the Execute message.
     limit: &'a [u8],
     length: usize,
 }
 
 impl<'a> Execution<'a> {
-    /// `None` = the batch at the start of `input` has another form, or has not arrived whole.
+    /// Returns `None` if the batch at the start of `input` has another form, or is incomplete.
     fn read(input: &'a [u8]) -> Option<Self> {
         let mut length = 0;
         let mut next = || {
@@ -111,7 +112,7 @@ impl<'a> Execution<'a> {
 }
 
 impl PgsqlSession {
-    /// A Query's use of the cache; `None` if it may not use the cache.
+    /// The cache state for a Query, or `None` if the Query may not use the cache.
     #[inline(never)]
     pub(super) fn cached_query(
         &self,
@@ -139,7 +140,8 @@ impl PgsqlSession {
     ) -> Option<Cache<CachedRequest>> {
         let batch = Execution::read(input)?;
         (text.sql.len() + batch.length <= CacheKey::MAX_STATEMENT).then_some(())?;
-        // A statement that was parsed earlier keeps the meaning that it had then.
+        // A statement that was parsed earlier keeps the settings and types of that time, so they
+        // are part of the key.
         let (meaning, unnamed) = if batch.parses {
             (None, Unnamed::Defines(Rc::clone(text)))
         } else {
@@ -193,8 +195,8 @@ impl PgsqlSession {
         )
     }
 
-    /// Answers a judged request from the cache, or lets it wait for an equal one. `Continue` = a server
-    /// runs it.
+    /// Answers a judged request from the cache, or lets it wait for an identical request's result.
+    /// Continues if a server must run the request.
     #[inline(never)]
     pub(super) fn cache(
         &mut self,
@@ -202,7 +204,7 @@ impl PgsqlSession {
         mut request: Request,
         header: Header,
     ) -> ControlFlow<MessageStep, Request> {
-        // The catalog has taken the effect from calls of functions that cannot write.
+        // The judge step has removed this effect if the called functions cannot write.
         let may_write = request.effects.contains(Effects::CALLS_UNKNOWN);
         let has_effects =
             may_write || request.verdict.pin.is_some() || request.verdict.may_read_last_id;
@@ -223,7 +225,7 @@ impl PgsqlSession {
         }
     }
 
-    /// The error text for the request in flight when its time is over.
+    /// The error text for the request in flight when it times out.
     pub(super) fn timeout_text(&self) -> &'static str {
         let cache = self.server.as_ref().map(|server| &server.request.cache);
         timeout_text(cache.map_or(TimeoutKind::Node, Cache::timeout_kind))
@@ -271,7 +273,8 @@ fn timeout_text(kind: TimeoutKind) -> &'static str {
     }
 }
 
-/// The rows of an answer that has nothing but one result, and ends outside a transaction.
+/// The row count of an answer that holds only one result and ends outside a transaction. Returns
+/// `None` for any other answer.
 fn rows_of(mut answer: &[u8]) -> Option<u64> {
     let (mut rows, mut has_ended) = (0, false);
     loop {
@@ -287,7 +290,8 @@ fn rows_of(mut answer: &[u8]) -> Option<u64> {
 }
 
 impl AttachedServer {
-    /// Records the `parts` of the answer that the client is sent, and stores a complete answer.
+    /// Records the `parts` of the answer that go to the client, and stores the answer once it is
+    /// complete.
     #[inline(never)]
     pub(super) fn record_result(&mut self, scope: Scope<'_>, parts: [&[u8]; 2]) {
         let cache = &mut self.request.cache;

@@ -1,4 +1,4 @@
-//! How a session keeps its server connection between requests, and gives it back.
+//! When a session keeps its server connection between requests, and when it releases it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,7 +24,8 @@ use crate::worker::vacate::Vacating;
 const RESET_LIMIT: Duration = Duration::from_secs(5);
 
 impl PgsqlSession {
-    /// Fails the message at the front with `fields`, together with the request that it begins.
+    /// Fails the client's next message with `fields`, together with the request that the message
+    /// begins.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
         let request = self.phase.take_waiting();
@@ -52,8 +53,8 @@ impl PgsqlSession {
         }
     }
 
-    /// Gives the connection back if the server is idle and no pin is left. Asks the server where
-    /// only it knows whether a pin is over, or what a setting is.
+    /// Releases the connection if the server is idle and no pin is left. First queries the server
+    /// if only the server knows whether a pin has ended, or what value a setting has.
     pub(super) fn keep_or_release(&mut self) {
         let (Some(server), None) = (&mut self.server, self.phase.waiting()) else {
             return;
@@ -73,9 +74,9 @@ impl PgsqlSession {
         }
         if !server.pins.is_empty() {
             server.tickets.retain(server.pins.names());
-            // Only the server knows whether the pin is over: a lock must be released as often as it
-            // was taken, a dropped table may not be the temporary one, and a rollback undoes what
-            // its transaction made.
+            // Only the server knows whether the pin has ended: a lock must be released as often as
+            // it was taken, a dropped table may not be the temporary one, and a rollback undoes
+            // what its transaction created.
             if std::mem::take(&mut server.is_doubtful)
                 && let Some(question) = server.pins.question()
             {
@@ -95,7 +96,7 @@ impl PgsqlSession {
     /// state.
     #[cold]
     pub(super) fn give_up_connection(&mut self) {
-        // Cancel a running statement: closing the socket alone lets it run on.
+        // Cancel a running statement, which would keep running if the socket were only closed.
         let _ends_anyway = self.cancel_statement(CANCELLED);
         let Some(AttachedServer {
             mut conn,
@@ -115,7 +116,7 @@ impl PgsqlSession {
         {
             return;
         }
-        // No reset surely ends these pins, so the connection is closed.
+        // A reset may not clear these pins, so the connection is closed.
         if pins.outlive_reset() {
             return;
         }
@@ -131,20 +132,21 @@ impl PgsqlSession {
         });
     }
 
-    /// The configuration of the request that waits or is in flight; without one, the newest.
+    /// The configuration of the waiting or running request, or the newest if there is no request.
     pub(super) fn config(&self) -> Rc<Snapshot> {
         let in_flight = || self.server.as_ref().map(|server| &server.request);
         self.config_of(self.phase.waiting().or_else(in_flight))
     }
 
-    /// The configuration of `request`; without one, the newest.
+    /// The configuration of `request`, or the newest if the request has none.
     pub(super) fn config_of(&self, request: Option<&Request>) -> Rc<Snapshot> {
         request
             .and_then(|request| request.config.clone())
             .unwrap_or_else(|| self.ctx.config())
     }
 
-    /// Drops the last request's configuration, cache fill and slot once everything is answered.
+    /// Frees the last request's configuration, cache fill and workload slot once everything is
+    /// answered.
     pub(super) fn release_config(&mut self) {
         if let Some(server) = &mut self.server
             && server.conn.due.is_empty()
@@ -168,7 +170,7 @@ impl PgsqlSession {
 }
 
 impl AttachedServer {
-    /// Whether the server takes COPY data from the client.
+    /// Whether the server accepts COPY data from the client.
     pub(super) fn is_copying(&self) -> bool {
         matches!(self.exchange, Exchange::Copying { .. })
     }
@@ -178,14 +180,14 @@ impl AttachedServer {
         !self.pins.is_empty() || self.conn.status != TransactionStatus::Idle
     }
 
-    /// Whether a new connection may succeed where this one fails, because another client's settings
-    /// on this one may be the cause.
+    /// Whether a new connection may succeed where this one fails: the cause may be settings that
+    /// another client has left here.
     pub(super) fn is_replaceable(&self) -> bool {
         !self.is_kept() && self.conn.state.settings != self.conn.state.opened
     }
 
-    /// Closes the pooled connections to a database if the DDL in `sql` needs that database to
-    /// itself.
+    /// Closes the pooled connections to a database if the DDL in `sql` needs exclusive use of that
+    /// database.
     #[cold]
     pub(super) fn vacate_for(&mut self, ctx: &Rc<WorkerContext>, session: u32, sql: &[u8]) {
         if let Some(database) = exclusive_database(sql) {

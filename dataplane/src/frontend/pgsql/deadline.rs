@@ -1,4 +1,4 @@
-//! What ends a wait from outside: the session's timer, and signals.
+//! The session's timer and signals, which end a wait from outside.
 
 use std::time::Duration;
 
@@ -14,38 +14,38 @@ use super::{AttachedServer, End, PgsqlSession, shutdown};
 use crate::session::parts::CANCEL_LIMIT;
 use crate::worker::session::Signal;
 
-/// Time for which a sequence's state keeps a connection
-/// (`auto_increment_delay_multiplex_timeout_ms` of ProxySQL, at its default).
+/// How long a sequence's state pins an idle session's connection. This is the default of ProxySQL's
+/// `auto_increment_delay_multiplex_timeout_ms`.
 const SEQUENCE_LIMIT: Duration = Duration::from_secs(10);
-/// A time limit of this length, the default, is not worth a packet for each statement of a batch.
+/// The default time limit. A limit this long is not worth a Flush after each statement of a batch.
 const WHOLE_BATCH_LIMIT: Duration = Duration::from_secs(24 * 3600);
-/// What a client reads whose statement took too long.
+/// The error text for a statement that has timed out.
 pub(super) const QUERY_TIMEOUT: &str = "Query execution was interrupted, query_timeout exceeded";
-/// What a client reads that has cancelled its statement.
+/// The error text for a statement that the client has cancelled.
 pub(super) const CANCELLED: &str = "canceling statement due to user request";
 
-/// What the session's timer runs for.
+/// The wait that the session's timer limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Deadline {
-    /// It is to be armed.
+    /// The timer must be armed anew.
     #[default]
     New,
-    /// The client says nothing.
+    /// The client is idle.
     Idle,
     /// A statement runs.
     Query,
-    /// A statement that was cancelled because its time was over is to end.
+    /// A statement has timed out and was cancelled, and the server has not ended it yet.
     Cancel,
-    /// The client says nothing, and a transaction is open.
+    /// The client is idle in a transaction.
     Transaction,
-    /// The same, while a slot is kept for a statement that it has prepared.
+    /// The client is idle while a workload slot is kept for a statement that it has prepared.
     Execution,
-    /// The client says nothing, and only a sequence keeps its connection.
+    /// The client is idle, and only a sequence pins its connection.
     Sequence,
 }
 
 impl Deadline {
-    /// A statement of a batch has ended, so the time of the next one begins.
+    /// Restarts the time limit for the next statement of a batch.
     pub(super) fn end_statement(&mut self) {
         if *self == Self::Query {
             *self = Self::New;
@@ -61,8 +61,8 @@ impl AttachedServer {
             .time_limit(&config.pgsql, self.conn.hostgroup())
     }
 
-    /// The next statement of a batch is about to be sent. A server keeps its answers until the
-    /// Sync, so where a time limit depends on it, it is asked to tell the end of the one before.
+    /// Sends a Flush before the next statement of a batch if a time limit depends on when the
+    /// previous one ends. A server otherwise buffers its answers until the Sync.
     #[inline]
     pub(super) fn separate_statements(&mut self, config: &Snapshot) {
         let Some(before) = self.request.last_limit.take() else {
@@ -76,7 +76,7 @@ impl AttachedServer {
 }
 
 impl PgsqlSession {
-    /// Runs the session's timer for what the session is waiting for.
+    /// Arms the session's timer for its current wait.
     pub(super) fn arm(&mut self) {
         let deadline = match &self.server {
             Some(server) if !server.conn.due.is_empty() && self.deadline == Deadline::Cancel => {
@@ -125,8 +125,8 @@ impl PgsqlSession {
                 return self.cancel_statement(self.timeout_text());
             }
             Deadline::Cancel => {
-                // A server ignores a request that comes before it has read the statement, and a
-                // closed connection does not stop the statement either.
+                // Cancel again: a server ignores a cancel request that arrives before it has read
+                // the statement, and closing the connection does not stop the statement.
                 self.cancel_statement(self.timeout_text())?;
                 return self.lose("the server did not answer a cancel request".into());
             }
@@ -170,7 +170,8 @@ impl PgsqlSession {
             Signal::KillQuery if self.phase.waiting().is_none() => {
                 self.cancel_statement(CANCELLED)?
             }
-            // Only commands of our own run: the statement that waits for them is not sent.
+            // The statement is not sent yet, so fail it here. Only internal commands can be
+            // running.
             Signal::KillQuery => {
                 self.fail_front(&ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED))
             }
@@ -179,7 +180,7 @@ impl PgsqlSession {
                     server.explain_stall(&self.ctx, &self.identity);
                 }
             }
-            // The connection is looked at after each event.
+            // `advance` checks the connection after each event.
             Signal::ServerGone | Signal::Review => {}
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! A PostgreSQL session when the writer moves or stalls, or the node is fenced.
+//! What a PostgreSQL session does when the writer moves or stalls, or the node is fenced.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -26,7 +26,7 @@ use super::{AttachedServer, End, PgsqlIdentity, PgsqlSession, Phase, SessionStat
 use crate::session::parts::{UNACKNOWLEDGED, doubt};
 use crate::worker::WorkerContext;
 
-/// Time for a server to say whether commits wait for a standby.
+/// The time that a server gets to say whether commits wait for a standby.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 impl AttachedServer {
@@ -40,7 +40,8 @@ impl AttachedServer {
                     && !self.is_copying())
     }
 
-    /// Whether the connection is to be given up now. After a planned switchover a single statement may still finish.
+    /// Whether the connection must be given up now. After a planned switchover, a single statement
+    /// may still finish.
     pub(super) fn is_cut(&self) -> bool {
         let runs_alone = || {
             self.conn.status == TransactionStatus::Idle
@@ -51,7 +52,7 @@ impl AttachedServer {
             && !(runs_alone() && !self.conn.due.awaits_sync() && self.conn.row().is_drained())
     }
 
-    /// Whether the server is a standby, and the session has nothing there but an open transaction.
+    /// Whether the server is a standby, and the session's only state there is an open transaction.
     pub(super) fn has_transaction_on_standby(&self) -> bool {
         let is_open = self.conn.status == TransactionStatus::InTransaction && !self.request.ends;
         is_open
@@ -59,7 +60,7 @@ impl AttachedServer {
             && self.conn.state.reported("in_hot_standby") == Some("on")
     }
 
-    /// A success is about to be relayed; an error says why the client must not read it.
+    /// Checks a success before it is relayed. An error says why the client must not read it.
     pub(super) fn check_success(&self) -> Result<(), &'static str> {
         let doubt = self.may_commit().then(|| {
             doubt(
@@ -72,20 +73,21 @@ impl AttachedServer {
         doubt.flatten().map_or(Ok(()), Err)
     }
 
-    /// The request has ended or failed.
+    /// Notes that the request has ended or failed.
     pub(super) fn end_write(&mut self, is_storage_full: bool) {
         self.awaits_write = false;
         self.conn.end_write(is_storage_full);
     }
 
-    /// Somebody has interrupted the wait for a standby: the request has committed, whatever its text looks like.
+    /// The error for a request whose wait for a standby was interrupted. The request has committed,
+    /// whatever its text looks like.
     pub(super) fn unacknowledged(&mut self) -> Box<dyn std::error::Error> {
         self.request.ends = true;
         self.end_replay();
         UNACKNOWLEDGED.into()
     }
 
-    /// Asks the server why it answers no write, unless another session does.
+    /// Asks the server why it answers no writes, unless another session is already asking.
     pub(super) fn explain_stall(&self, ctx: &Rc<WorkerContext>, identity: &PgsqlIdentity) {
         if self.conn.claim_stall_inquiry()
             && let Some(key) = &self.conn.state.key
@@ -103,7 +105,8 @@ impl AttachedServer {
     }
 }
 
-/// Whether a notice says that the wait for a standby was interrupted. Its text may be translated, the name of its routine is not.
+/// Whether a notice says that the wait for a standby was interrupted. Checks the routine's name,
+/// because the text may be translated.
 pub(super) fn ends_ack_wait(notice: &[u8]) -> bool {
     notice
         .split(|byte| *byte == 0)
@@ -141,8 +144,8 @@ impl Request {
 }
 
 impl PgsqlSession {
-    /// Notes whether a request writes, and refuses it if a fence keeps it from its hostgroup. An open transaction is rolled back by closing its
-    /// connection.
+    /// Notes whether a request writes, and refuses it if the route lease forbids it on its
+    /// hostgroup. An open transaction is rolled back by closing its connection.
     pub(super) fn pass_fence(
         &mut self,
         request: &mut Request,
@@ -186,7 +189,8 @@ impl PgsqlSession {
         Break(MessageStep::Pass(Passing::default()))
     }
 
-    /// Execute, Sync and CopyDone can commit long after their request has passed the fence. The session ends if the lease has ended since.
+    /// Ends the session if the route lease has ended since the request was checked. Execute, Sync
+    /// and CopyDone can commit long after that check.
     pub(super) fn pass_fence_again(&self) -> ControlFlow<MessageStep> {
         let Some(server) = self.server.as_ref().filter(|server| server.request.writes) else {
             return Continue(());
@@ -202,8 +206,9 @@ impl PgsqlSession {
         })
     }
 
-    /// Cancels what the server runs for this session, if it runs anything; the client reads `reason`. Until the request has arrived nothing else is
-    /// sent. A commit that waits for its standby is not cancelled ([`crate::session::parts::CommitWatch`]).
+    /// Cancels the session's running statement, if there is one; the client gets `reason`. Nothing
+    /// else is sent until the cancel request has arrived. A commit that waits for its standby is
+    /// not cancelled ([`crate::session::parts::CommitWatch`]).
     pub(super) fn cancel_statement(&mut self, reason: &'static str) -> Result<(), End> {
         let running = self
             .server
@@ -225,7 +230,7 @@ impl PgsqlSession {
         }
         cancellation.reason = reason;
         let gate = may_commit.then(|| cancellation.commit.gate(self.guard.entry()));
-        // Two requests under way would need two waits for their ends.
+        // Send one cancel request at a time: the session can wait for only one.
         if server.conn.has_no_pending_cancel() {
             let is_wanted = async move {
                 if let Some(may_go_on) = gate {
@@ -241,7 +246,7 @@ impl PgsqlSession {
 }
 
 impl PgsqlIdentity {
-    /// [`ack_wait`] as this session's user; it may outlive the session.
+    /// Runs [`ack_wait`] as this session's user. The future may outlive the session.
     pub(super) fn ask_ack_wait(
         &self,
         ctx: &Rc<WorkerContext>,

@@ -1,5 +1,6 @@
-//! PostgreSQL's statements, parameters and errors as the logs get them. Each Query, Parse and Execute
-//! that goes to a server opens an execution, and the response that is marked `is_logged` ends it.
+//! Reports PostgreSQL's statements, parameters and errors to the logs. Each Query, Parse and
+//! Execute that goes to a server opens an execution, and the response that is marked `is_logged`
+//! ends it.
 
 use std::rc::Rc;
 
@@ -17,7 +18,7 @@ use super::{End, PgsqlSession, Phase};
 use crate::session::parts::SESSION_ENDED;
 
 impl PgsqlSession {
-    /// A statement is planned. `rule` is the column `log` of its rules.
+    /// Starts the trace of a planned statement. `rule` is the column `log` of its rules.
     #[cold]
     pub(super) fn log_plan(
         &self,
@@ -36,7 +37,7 @@ impl PgsqlSession {
         }
     }
 
-    /// The planned statement goes to the server. Returns `is_logged` of its response.
+    /// Notes that the planned statement goes to the server. Returns `is_logged` for its response.
     #[inline]
     pub(super) fn log_sent(&self, kind: EventKind) -> bool {
         let mut is_logged = false;
@@ -49,7 +50,8 @@ impl PgsqlSession {
         is_logged
     }
 
-    /// A portal is executed, perhaps long after its Bind. Returns `is_logged` of its response.
+    /// Notes that a portal is executed, perhaps long after its Bind. Returns `is_logged` for its
+    /// response.
     #[inline]
     pub(super) fn log_execute(&self, bound: Option<&Statement>) -> bool {
         let (Some(statement), Some(server)) = (bound, &self.server) else {
@@ -65,11 +67,11 @@ impl PgsqlSession {
         true
     }
 
-    /// After each event: ends the trace if the session is idle.
+    /// Ends the trace if the session is idle. Called after each event.
     #[cold]
     pub(super) fn log_rest(&self) {
         let due = self.server.as_ref().map(|server| &server.conn.due);
-        // A statement that waits for anything is still in the input.
+        // A statement that waits is still in the input.
         let awaits_client = self.input.bytes.is_none() && due.is_none_or(|due| due.is_empty());
         let is_in_batch = self.is_in_batch() || matches!(self.phase, Phase::Local(_));
         if awaits_client && !is_in_batch {
@@ -97,7 +99,7 @@ impl PgsqlSession {
     }
 }
 
-/// `server` has answered `failed` with an error.
+/// Logs that `server` has answered `failed` with an error.
 pub(super) fn log_failure(
     trace: &mut Trace,
     server: &ServerRow,
@@ -108,7 +110,8 @@ pub(super) fn log_failure(
     if let Audience::ClientRefused(_) = failed.audience {
         return trace.discard_open(false);
     }
-    // A Bind whose Execute has not come yet, or the commit behind the last Execute.
+    // The error is that of a Bind whose Execute has not come yet, or of the commit after the last
+    // Execute.
     let is_of_planned = matches!(failed.expects, Expects::Bind | Expects::Sync);
     if is_of_planned && trace.oldest().is_none() && trace.start_planned(EventKind::Execute) {
         trace.sent_to(server.hostgroup(), server.address());
@@ -116,7 +119,7 @@ pub(super) fn log_failure(
     trace.fail(fields.into());
 }
 
-/// `None` also for a Bind so long that only its start is here.
+/// Formats the values of a Bind. Returns `None` also if only the start of a long Bind has arrived.
 fn parameters(bind: &Bind<'_>) -> Option<String> {
     let (arguments, mut parameters) = (bind.arguments().ok()?, Parameters::default());
     for (index, value) in arguments.values.iter().enumerate() {

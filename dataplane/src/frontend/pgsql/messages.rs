@@ -1,4 +1,4 @@
-//! Messages of the client: framing, caps, and who deals with each.
+//! The client's messages: framing, size limits, and dispatch to their handlers.
 
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -21,49 +21,50 @@ use crate::frontend::drive::Next;
 /// Longest message that the protocol can express.
 pub(super) const LONGEST: usize = i32::MAX as usize;
 
-/// What becomes of the message at the front.
+/// What happens to the client's next message, the one at the front of the input.
 #[derive(Debug)]
 pub(super) enum MessageStep {
-    /// It is dealt with but for this.
+    /// The message is handled; its bytes remain to be dropped or forwarded.
     Pass(Passing),
-    /// It stays where it is until something has happened.
+    /// The message stays in the input until the next event.
     Hold,
-    /// The same until so many bytes of the input are there.
+    /// The message stays until the input has this many bytes.
     More(usize),
-    /// The same until the session has a connection.
+    /// The message stays until the request's wait, such as for a connection, is over.
     Dialogue,
-    /// It is Terminate: the session ends when everything before it is answered.
+    /// The message is Terminate: the session ends once everything before it is answered.
     Leave,
     /// The session ends.
     End(End),
 }
 
-/// The result of a message's handler. Each check on its way either continues, or breaks with the
-/// step for the message; the handler itself always ends with one.
+/// The result of a message's handler. Each check either continues, or breaks with the step for the
+/// message. The handler itself always breaks.
 pub(super) type Handled = ControlFlow<MessageStep, Infallible>;
 
-/// What the client has sent that is not handled yet.
+/// The client's input that is not handled yet.
 #[derive(Default)]
 pub(super) struct ClientInput {
     pub(super) bytes: Option<Chunk>,
-    /// The length of them that is needed to go on.
+    /// The length that `bytes` must reach before the next message can be handled.
     pub(super) needed: usize,
     /// The rest of a message whose start has been handled.
     pub(super) passing: Passing,
-    /// The client has closed behind its Terminate.
+    /// The client has closed its socket after a Terminate.
     pub(super) has_closed: bool,
 }
 
-/// What is still to be done with the bytes of a message, in this order.
+/// The bytes of a handled message that remain to be dropped, and then forwarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Passing {
     pub(super) dropped: usize,
-    /// To the server.
+    /// Bytes to forward to the server.
     pub(super) forwarded: usize,
 }
 
 impl PgsqlSession {
-    /// Deals with the client's messages as far as possible without waiting, and gives the connection back if it is free.
+    /// Handles the client's messages as far as possible without a wait, and releases the connection
+    /// if it is free.
     pub(super) fn advance(&mut self) -> Result<Next, End> {
         if self
             .server
@@ -96,7 +97,7 @@ impl PgsqlSession {
         Ok(Next::Wait)
     }
 
-    /// Returns what the message at the front waits for.
+    /// Handles messages until one must wait, and returns that message's step.
     fn read_messages(&mut self) -> Result<MessageStep, End> {
         loop {
             if self.server.as_deref().is_some_and(AttachedServer::is_cut) {
@@ -114,19 +115,20 @@ impl PgsqlSession {
                 .as_ref()
                 .is_some_and(|server| server.conn.due.is_full())
             {
-                // The server may keep its answers until it is asked for them.
+                // The server may buffer its answers until it gets a Flush.
                 self.write_to_server(frontend::flush);
                 self.input.bytes = Some(chunk);
                 return Ok(MessageStep::Hold);
             }
-            // PostgreSQL closes without a word when a length is below its minimum.
+            // Like PostgreSQL, close without an error if a length is below its minimum.
             let header = Header::decode(&chunk, LONGEST).map_err(|_| End::Quiet)?;
             let Break(step) = header.map_or(Break(MessageStep::More(HEADER_LENGTH)), |header| {
                 self.on_message(header, &chunk)
             });
             self.input.bytes = Some(chunk);
             match step {
-                // What was decided was about this message, which may have met another end.
+                // Drop a waiting request: it belonged to this message, which may have been handled
+                // in another way.
                 MessageStep::Pass(passing) => {
                     self.phase.take_waiting();
                     self.input.passing = passing;
@@ -137,7 +139,8 @@ impl PgsqlSession {
         }
     }
 
-    /// Throws away or sends on what is there of a message that was dealt with; without a copy if that is all, and nothing waits before it.
+    /// Drops or forwards the received bytes of a handled message. No copy is made if they fill the
+    /// whole chunk and no output waits before them.
     fn pass(&mut self, mut chunk: Chunk) {
         let dropped = self.input.passing.dropped.min(chunk.len());
         let forwarded = self.input.passing.forwarded.min(chunk.len() - dropped);
@@ -182,14 +185,14 @@ impl PgsqlSession {
             tag if !FrontendMessage::is_known(tag) => {
                 Break(violation(format!("invalid frontend message type {tag}")))
             }
-            // A batch without its Sync, or half a COPY, is undone by closing its connection.
+            // Closing the connection rolls back a batch without its Sync, or an unfinished COPY.
             b'X' if is_in_batch || is_copying => Break(MessageStep::End(End::Quiet)),
             b'X' => Break(MessageStep::Leave),
             b'S' | b'H' if header.body > 0 => {
                 decode(header, input)?;
                 Break(violation("invalid message format"))
             }
-            // What it means is known when the server has said whether a COPY begins.
+            // The message's meaning depends on whether a COPY begins, so wait for the server.
             _ if is_in_batch
                 && running
                     .is_some_and(|server| matches!(server.exchange, Exchange::CopyExpected)) =>
@@ -202,14 +205,15 @@ impl PgsqlSession {
             b'd' | b'c' | b'f' => Break(self.on_copy_data(header)),
             b'H' => Break(self.on_flush(header)),
             tag if is_copying => self.interrupt_copy(tag),
-            // One request at a time: what an answer belongs to, and where the next request goes, is known then.
+            // Run one request at a time. Then each answer's request is known, and so is the route
+            // of the next request.
             _ if !is_in_batch && running.is_some() => Break(MessageStep::Hold),
             _ => self.on_statement_message(header, input),
         }
     }
 
-    /// A message about a statement, whose turn it is. Everything that is decided about it is
-    /// decided under one configuration, however long it waits for a connection.
+    /// Handles a message about a statement. All decisions about the message use one configuration,
+    /// however long it waits for a connection.
     fn on_statement_message(&mut self, header: Header, input: &[u8]) -> Handled {
         let config = &self.config_of(self.phase.waiting());
         let limit = config.variables(Protocol::Pgsql).max_allowed_packet as usize;
@@ -231,7 +235,7 @@ impl PgsqlSession {
 
     fn on_sync(&mut self, header: Header) -> MessageStep {
         let step = match self.server.as_deref_mut() {
-            // It would be ignored.
+            // The server ignores a Sync during COPY.
             Some(AttachedServer {
                 exchange: Exchange::Copying { has_early_sync },
                 ..
@@ -253,7 +257,8 @@ impl PgsqlSession {
         step
     }
 
-    /// Where nothing was sent but statements to be parsed, they are finished: what comes next may go elsewhere (asyncpg prepares so).
+    /// Handles a Flush. A batch that has only parsed statements is ended with a Sync, so that the
+    /// next request may go to another server. asyncpg prepares statements in this way.
     fn on_flush(&mut self, header: Header) -> MessageStep {
         let Some(server) = self
             .server
@@ -270,7 +275,8 @@ impl PgsqlSession {
         drop_message(header)
     }
 
-    /// A message that is not data makes the COPY fail, unless it has failed already, and waits for its end.
+    /// Fails the COPY, unless it has failed already, because the client has sent a message that is
+    /// not COPY data. The message waits until the COPY has ended.
     fn interrupt_copy(&mut self, tag: u8) -> Handled {
         let has_sync = matches!(
             self.server.as_deref(),
@@ -281,7 +287,7 @@ impl PgsqlSession {
                 ..
             })
         );
-        // It would be thrown away with the rest of the batch, and never answered.
+        // The server would discard the message with the rest of the batch, and never answer it.
         if matches!(tag, b'Q' | b'F') && self.is_in_batch() && !has_sync {
             return Break(violation("a batch must be ended by Sync behind COPY"));
         }
@@ -295,7 +301,7 @@ impl PgsqlSession {
         Break(MessageStep::Hold)
     }
 
-    /// The request in flight fails: a Sync that its COPY has kept back is sent.
+    /// Resets the exchange after a failure, and sends a Sync that was held back during COPY.
     pub(super) fn fail_exchange(&mut self) {
         if let Some(Exchange::Copying {
             has_early_sync: true,
@@ -310,7 +316,7 @@ impl PgsqlSession {
         }
     }
 
-    /// CopyData, CopyDone or CopyFail.
+    /// Handles CopyData, CopyDone or CopyFail.
     fn on_copy_data(&mut self, header: Header) -> MessageStep {
         match &mut self.server {
             Some(server) if server.is_copying() => {
@@ -323,16 +329,16 @@ impl PgsqlSession {
                 };
                 forward(header)
             }
-            // Whether a COPY of its Query begins is still to be said.
+            // The server has not said yet whether the running Query begins a COPY.
             Some(server) if !server.conn.due.is_empty() && !server.conn.due.awaits_sync() => {
                 MessageStep::Hold
             }
-            // Its COPY has ended.
+            // The COPY has already ended.
             _ => drop_message(header),
         }
     }
 
-    /// Continues with the value of `result`, or refuses the message at the front with its error.
+    /// Continues with the value of `result`, or refuses the client's next message with its error.
     pub(super) fn or_refuse<T>(
         &mut self,
         result: Result<T, ErrorFields>,
@@ -344,11 +350,11 @@ impl PgsqlSession {
         }
     }
 
-    /// The message at the front is not sent: its error, and the way on from there. A server in a transaction or batch fails in its place, and with it
-    /// that transaction.
+    /// Answers the client's next message with an error instead of sending it. If the server is in a
+    /// transaction or batch, it gets a failing message instead, so that the transaction fails too.
     #[cold]
     pub(super) fn refuse(&mut self, fields: &ErrorFields, header: Header) -> MessageStep {
-        // A server reports a failed transaction before it looks at what the statement does.
+        // A server reports a failed transaction before it checks whether the statement writes.
         let has_failed = self.status() == backend::TransactionStatus::Failed && !self.is_in_batch();
         if has_failed && fields.routine == Routine::ReadOnly {
             return self.refuse(&ErrorFields::failed_transaction(), header);
@@ -371,7 +377,8 @@ impl PgsqlSession {
             if !server.conn.due.awaits_sync() {
                 server.discard_foreign_numbers(self.state.sequences);
             }
-            // It fails where the client's message would have stood: such a statement never exists.
+            // No statement has this name, so the server fails at the position of the client's
+            // message.
             self.write_to_server(|out| match ends_request {
                 true => frontend::query(out, b"EXECUTE __qsql_poison"),
                 false => frontend::describe(out, frontend::Target::Statement, b"__qsql_poison"),
@@ -398,7 +405,7 @@ impl PgsqlSession {
     }
 }
 
-/// The message at the front. Of a Bind, which may be long, the names are enough.
+/// Decodes the client's next message. A Bind may be long, so only its names need to have arrived.
 pub(super) fn decode(
     header: Header,
     input: &[u8],
@@ -426,7 +433,7 @@ pub(super) fn decode(
         b'B' => body.len() > SMALL_MESSAGE,
         _ => header.body > SMALL_MESSAGE,
     };
-    // PostgreSQL closes without a word when a message is longer than one of its kind can be.
+    // Like PostgreSQL, close without an error if a message is too long for its type.
     if is_too_long {
         return Break(MessageStep::End(End::Quiet));
     }
@@ -447,7 +454,7 @@ pub(super) fn decode(
     }
 }
 
-/// Sends the message at the front on.
+/// The step that forwards the client's next message to the server.
 pub(super) fn forward(header: Header) -> MessageStep {
     MessageStep::Pass(Passing {
         dropped: 0,
@@ -455,7 +462,7 @@ pub(super) fn forward(header: Header) -> MessageStep {
     })
 }
 
-/// Throws the message at the front away.
+/// The step that discards the client's next message.
 pub(super) fn drop_message(header: Header) -> MessageStep {
     MessageStep::Pass(Passing {
         dropped: header.size(),
@@ -463,7 +470,7 @@ pub(super) fn drop_message(header: Header) -> MessageStep {
     })
 }
 
-/// The client does not keep to the protocol as drivers do.
+/// The step that ends the session with a protocol violation.
 #[cold]
 pub(super) fn violation(text: impl Into<String>) -> MessageStep {
     MessageStep::End(End::Fatal(ErrorFields::fatal(

@@ -4,10 +4,11 @@
 //! login ─► drive ─► messages: the client's, in order ─► run: plan … send ─► query, execute
 //!            └────► run: relay, each message for the response that is due first ─► settle
 //! ```
-//! [`run`] shows the way of a request. A session decides and never waits: [`drive`] waits for it.
-//! The session's state changes only with the server's answers
-//! ([`PendingResponses`](quorumsql_servers::backend::pgsql::pending::PendingResponses)). [`worker`] has the
-//! caches that all sessions of a worker share.
+//! [`run`] shows the steps of a request. A session never waits itself: [`drive`] waits for it.
+//! Messages that the server has not answered yet stand in one queue
+//! ([`PendingResponses`](quorumsql_servers::backend::pgsql::pending::PendingResponses)), and only
+//! their answers change the session's state. [`worker`] has the caches that all sessions of a
+//! worker share.
 
 mod acquire;
 mod admission;
@@ -106,7 +107,7 @@ pub(super) async fn logs_in(pending: PendingLogin) -> bool {
     login::log_in(Box::new(pending)).await.is_some()
 }
 
-/// Serves one client to its end.
+/// Logs a client in and serves it until its session ends.
 async fn serve(pending: Box<PendingLogin>) {
     if let Some(session) = Box::pin(login::log_in(pending))
         .await
@@ -148,14 +149,13 @@ struct SessionState {
     settings: Settings,
     /// The `application_name` that was last reported to the client.
     told_name: Box<[u8]>,
-    /// The custom settings that the session has surely defined. Every connection it uses must know
-    /// them.
+    /// The custom settings that the session has certainly defined. Each connection that the session
+    /// uses must define them too.
     made_names: SettingNames,
     statements: Names,
     sequences: Sequences,
     flags: StartFlags,
-    /// The portals of the open transaction. The list is kept so that the next one reuses its
-    /// memory.
+    /// The portals of the open transaction. The next transaction reuses the list's memory.
     portals: Vec<Portal>,
 }
 
@@ -169,7 +169,8 @@ struct PgsqlIdentity {
     start: Settings,
     /// The settings of the role or database turn `standard_conforming_strings` off.
     has_legacy_strings: bool,
-    /// The login had no server to ask for its parameters, and none has corrected them yet.
+    /// No server was available at login, so the parameters reported to the client are guesses that
+    /// no server has corrected yet.
     is_welcome_guessed: bool,
     /// Set if the client gets a tunnel in place of a session.
     tunnel: Option<tunnel::TunnelKind>,
@@ -178,7 +179,7 @@ struct PgsqlIdentity {
 }
 
 impl PgsqlIdentity {
-    /// The session as its parts see it.
+    /// The view of the session that the shared session parts take.
     #[inline]
     fn scope<'a>(&'a self, ctx: &'a Rc<WorkerContext>) -> Scope<'a> {
         Scope {
@@ -199,9 +200,10 @@ enum Phase {
     Waiting(Box<Request>),
     /// The message's batch has failed, so everything up to the Sync is dropped.
     SkipToSync,
-    /// The message's batch is answered without a server.
+    /// The proxy answers the message's batch without a server.
     Local(Box<LocalBatch>),
-    /// The message is a BEGIN or SET that has failed here. The session ends with this error.
+    /// The message is a BEGIN or SET that has failed in the proxy. The session ends with this
+    /// error.
     Ending(Box<ErrorFields>),
 }
 
@@ -226,10 +228,10 @@ impl Phase {
     }
 }
 
-/// The server connection in use.
+/// The server connection that a session holds, with the session's state on it.
 struct AttachedServer {
     conn: PooledConnection<Pgsql>,
-    /// Bytes from the server that do not make a message yet.
+    /// Bytes from the server that do not form a complete message yet.
     rest: Option<Chunk>,
     /// The rest of a partly received message is hidden from the client.
     hides_rest: bool,
@@ -247,7 +249,7 @@ struct AttachedServer {
     /// The statements that have caused `pins`.
     tickets: PinTickets,
     unread: Unread,
-    /// A pin may have ended since the server was last asked.
+    /// A pin may have ended since the server was last asked about the pins.
     is_doubtful: bool,
     /// A statement on this connection was mirrored, so a response may have a capture.
     has_mirrored: bool,
@@ -255,7 +257,7 @@ struct AttachedServer {
     transaction: TransactionChanges,
 }
 
-/// The state of the request in flight. Its error or its ReadyForQuery leads back to `Plain`.
+/// The state of the request in flight. An error or ReadyForQuery resets the state to `Plain`.
 #[derive(Default)]
 enum Exchange {
     /// Messages and answers are passed on.
@@ -267,15 +269,17 @@ enum Exchange {
     Vacating { _guard: Vacating },
     /// A COPY in the batch may ask for data.
     CopyExpected,
-    /// The server takes data. A Sync that came before the first data was kept back, and is due if the COPY fails.
+    /// The server accepts COPY data. With `has_early_sync`, a Sync that came before the first data
+    /// was held back, and must be sent if the COPY fails.
     Copying { has_early_sync: bool },
-    /// The server has sent this warning because it does not know the session that is to be ended.
+    /// The request cancels or terminates a process id that the server does not know. The server's
+    /// warning is held back while the proxy looks for a session with that id.
     Killing {
         session: u32,
         query_only: bool,
         warning: Box<[u8]>,
     },
-    /// The session to be ended was one of ours, so the next row must say true.
+    /// The id named a session of the proxy, so the next row must be changed to `true`.
     Killed,
 }
 
@@ -284,16 +288,16 @@ enum Exchange {
 struct Cancellation {
     /// The error text for the client.
     reason: &'static str,
-    /// The server's report on the commit. Stays empty if the request cannot commit.
+    /// Tells whether the commit waits for a standby. Stays empty if the request cannot commit.
     commit: CommitWatch,
 }
 
-/// The changes of the open transaction, which its end undoes or puts in force.
+/// The changes made by the open transaction, which its end undoes or makes permanent.
 #[derive(Default)]
 struct TransactionChanges {
     /// The session's settings before the first change.
     before: Option<Settings>,
-    /// The transaction has had a savepoint or a procedure, so its end does not tell which settings
+    /// The transaction has used a savepoint or a procedure, so its end does not tell which settings
     /// remain.
     is_opaque: bool,
     /// The parameters that were set before `is_opaque`; an empty name means all.
@@ -304,7 +308,8 @@ struct TransactionChanges {
     sets_date_style: bool,
     /// Parameters that have values for this transaction only.
     local: Vec<String>,
-    /// Any setting may have a value for this transaction only: also a custom one, or by a function.
+    /// Some setting may have a value for this transaction only. This includes custom settings and
+    /// those set by a function.
     has_local_settings: bool,
     /// The transaction has created or changed functions, which no other connection sees yet.
     has_new_functions: bool,
@@ -334,9 +339,9 @@ struct Portal {
 /// How a session ends.
 #[derive(Debug)]
 enum End {
-    /// Nothing to say: the client has gone, or said good-bye.
+    /// The client gets no error: it has disconnected or sent Terminate.
     Quiet,
-    /// The client is told why.
+    /// The client gets this error.
     Fatal(ErrorFields),
 }
 
@@ -390,7 +395,7 @@ impl Session for PgsqlSession {
             }
             SessionEvent::Server => self.on_server(),
             SessionEvent::Client | SessionEvent::Sent => Ok(()),
-            // Messages before a Terminate still run, whether the client waits or not.
+            // Messages before a Terminate still run, even if the client does not wait for them.
             SessionEvent::ClientClosed if self.input.has_said_goodbye() => {
                 self.input.has_closed = true;
                 Ok(())
@@ -415,7 +420,7 @@ impl Session for PgsqlSession {
             .as_deref()
             .is_some_and(AttachedServer::is_killing)
         {
-            // In a box: each wait at a full pool copies this future.
+            // Boxed to keep this future small: each wait at a full pool copies it.
             Box::pin(self.kill()).await
         } else {
             self.await_request().await
@@ -469,7 +474,7 @@ impl PgsqlSession {
             && self.server.as_deref().is_none_or(is_idle)
     }
 
-    /// Status that a ReadyForQuery of ours must carry.
+    /// The transaction status for a ReadyForQuery that the proxy sends itself.
     fn status(&self) -> TransactionStatus {
         match &self.server {
             _ if self.lost.is_some() || self.has_failed_begin() => TransactionStatus::Failed,
@@ -512,7 +517,7 @@ impl PgsqlSession {
         self.write_to_client(&bytes);
     }
 
-    /// Appends an error, and ReadyForQuery behind it where the protocol wants one now.
+    /// Appends an error for the client, followed by ReadyForQuery if `is_ready`.
     fn write_error(&mut self, fields: &ErrorFields, is_ready: bool) {
         self.encode_to_client(|out| fields.encode(out));
         if is_ready {
@@ -520,13 +525,13 @@ impl PgsqlSession {
         }
     }
 
-    /// Appends a ReadyForQuery of ours.
+    /// Appends a ReadyForQuery that no server has sent.
     fn write_ready(&mut self) {
         let status = self.status();
         self.encode_to_client(|out| backend::ready_for_query(out, status));
     }
 
-    /// Appends messages of our own for the server, if the session has one.
+    /// Appends the proxy's own messages for the server, if the session has one.
     fn write_to_server(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         if let Some(server) = &mut self.server {
             server.write(encode);
@@ -556,7 +561,7 @@ mod tests {
             "{} bytes",
             size_of_future(serve)
         );
-        // With the counts of its `Rc`, so that it fits the allocator's class of this size.
+        // Includes the reference counts of the `Rc`: the whole must fit one allocator size class.
         let size = size_of::<RefCell<PgsqlSession>>() + 2 * size_of::<usize>();
         assert!(size <= 640, "{size} bytes");
     }

@@ -29,14 +29,16 @@ use super::statement::{SentAs, run_or_error};
 use super::{PgsqlIdentity, PgsqlSession};
 use crate::session::parts::DeferredBegin;
 
-/// Functions that work on large objects, of PostgreSQL's `pg_proc.dat`: clients call them by number.
+/// The OIDs of the large-object functions, from PostgreSQL's `pg_proc.dat`. Clients call them with
+/// FunctionCall.
 const LARGE_OBJECTS: [u32; 13] = [
     715, 952, 953, 954, 955, 956, 957, 958, 964, 1004, 3170, 3171, 3172,
 ];
 
 impl PgsqlIdentity {
-    /// Connections are opened without the client's `application_name`, which is set again before each
-    /// request. A text that goes on behind a RESET of it needs one that returns to the name by itself.
+    /// Switches the session to connections that are opened with its `application_name`, if a text
+    /// resets that name and then goes on to write. Other connections are opened without a name and
+    /// get it before each request, so a RESET in the middle of a text would leave it empty.
     fn name_connections(&mut self, facts: &KnownStatement) {
         if facts.statements < 2 || !facts.writes {
             return;
@@ -178,7 +180,8 @@ impl PgsqlSession {
         Continue(request)
     }
 
-    /// FunctionCall: it may do anything.
+    /// Handles a FunctionCall. Any function but those for large objects may leave state, so it pins
+    /// the session.
     #[cold]
     pub(super) fn on_function_call(
         &mut self,
@@ -212,7 +215,7 @@ impl PgsqlSession {
         Break(forward(header))
     }
 
-    /// A FunctionCall has no text for the rules, so only the firewall decides about it.
+    /// Plans a FunctionCall. It has no text for the rules, so only the firewall checks it.
     #[cold]
     pub(super) fn plan_function_call(
         &mut self,

@@ -1,28 +1,30 @@
-//! PostgreSQL's errors by which a reader refuses a statement that the writer would answer.
+//! Recognizes the errors with which a PostgreSQL reader refuses a statement that the writer would
+//! answer.
 
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::{Exchange, PgsqlSession, Phase};
 
-/// The request in flight is taken back, and runs on the writer.
+/// Tells the relay to abandon the request in flight and repeat it on the writer.
 #[derive(Debug, thiserror::Error)]
 #[error("a reader cannot answer it")]
 pub(super) struct RunOnWriter;
 
-/// Why a reader does not answer what the writer would.
+/// Why a reader refuses a statement that the writer would answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Refusal {
     /// The statement writes, or reads what only the writer has.
     Statement,
     /// The account's transactions are serializable by default.
     Isolation,
-    /// Replay has cancelled the statement; the next execution may succeed.
+    /// A recovery conflict has cancelled the statement. The next execution may succeed.
     Conflict,
 }
 
 impl Refusal {
-    /// By an error and its `body`. Texts may be translated, the names of routines are not.
+    /// Classifies an error by its SQLSTATE and the routine named in `body`. The message text is not
+    /// used, because servers may translate it.
     fn of(code: &str, body: &[u8], is_standby: bool) -> Option<Self> {
         let mut fields = body.split(|byte| *byte == 0);
         let routine = fields.find_map(|field| field.strip_prefix(b"R"));
@@ -35,7 +37,8 @@ impl Refusal {
             }
             // A materialized view that is not populated, which the writer refuses as well.
             ("55000", b"ExecOpenScanRelation") => None,
-            // "recovery is in progress"; an unlogged table; what asks for an id or writes WAL.
+            // "recovery is in progress", an unlogged table, or a statement that needs a new
+            // transaction id or OID, or writes WAL.
             ("55000", _)
             | (sqlstate::FEATURE_NOT_SUPPORTED, b"get_relation_info")
             | ("XX000", b"GetNewTransactionId" | b"GetNewObjectId" | b"XLogBeginInsert") => {
@@ -46,25 +49,26 @@ impl Refusal {
     }
 }
 
-/// Whether a RowDescription is that of `SELECT * FROM` a sequence, whose text does not show it. A
-/// standby's sequences are up to 32 numbers ahead.
+/// Whether a RowDescription belongs to `SELECT * FROM` a sequence, which the statement's text does
+/// not reveal. A standby's sequences are up to 32 numbers ahead of the writer's.
 pub(super) fn describes_sequence(body: &[u8]) -> bool {
     body.starts_with(b"\0\x03last_value\0") && body.windows(8).any(|name| name == b"log_cnt\0")
 }
 
 impl PgsqlSession {
-    /// The server has sent an error; `true` = the request runs on the writer instead.
+    /// Handles a server's error. Returns true if the request is to run on the writer instead.
     #[cold]
     pub(super) fn on_reader_error(&mut self, fields: &ErrorFields, body: &[u8]) -> bool {
         let role = self.server.as_ref();
         let role = role.and_then(|server| server.conn.state.reported("in_hot_standby"));
-        // Servers before PostgreSQL 14 do not say.
+        // Servers before PostgreSQL 14 do not report `in_hot_standby`.
         Refusal::of(&fields.code, body, role != Some("off"))
             .is_some_and(|refusal| self.on_refusal(refusal))
     }
 
-    /// Remembers what a reader cannot answer; `true` = the request runs on the writer instead. One
-    /// that was not sent yet has left its connection; one in flight is to be taken back.
+    /// Records a reader's refusal, and returns true if the request is to run on the writer instead.
+    /// An unsent request then drops its connection here; the caller must repeat a request in
+    /// flight.
     #[cold]
     pub(super) fn on_refusal(&mut self, refusal: Refusal) -> bool {
         let Some(server) = self.server.as_deref_mut() else {

@@ -1,5 +1,5 @@
-//! The relay step: a server's messages go to the client by their tags. Rows are never decoded, and a
-//! read that needs no change is forwarded without a copy.
+//! The relay step: passes a server's messages to the client by their tags. Rows are never decoded,
+//! and a read that needs no change is forwarded without a copy.
 
 use std::error::Error;
 
@@ -23,11 +23,11 @@ use super::run::Progress;
 use super::{End, Exchange, PgsqlSession, Phase};
 use crate::session::parts::Log;
 
-/// The bytes that the client gets in place of a message; `None` = the message itself. An error says
-/// why the connection cannot go on.
+/// The bytes that the client gets in place of a message; `None` passes the message unchanged. An
+/// error says why the connection cannot be used any more.
 pub(super) type Replacement = Result<Option<Vec<u8>>, Box<dyn Error>>;
 
-/// The server has refused a write that is to run on the next writer.
+/// The server has refused a write, which is to be repeated on the next writer.
 #[derive(Debug, thiserror::Error)]
 #[error("the server is read-only")]
 struct ReadOnly;
@@ -35,17 +35,17 @@ struct ReadOnly;
 /// One read from the server on its way to the client.
 pub(super) struct Relay {
     chunk: Chunk,
-    /// The end of the messages that have been handled.
+    /// The offset in `chunk` after the last handled message.
     at: usize,
     /// The bytes that the client gets in place of `chunk[..done]`.
     edited: Vec<u8>,
     done: usize,
-    /// Why the connection cannot go on.
+    /// Why the connection cannot be used any more.
     lost: Option<Box<dyn Error>>,
 }
 
 impl PgsqlSession {
-    /// Takes the server's bytes, with the rest of the read before.
+    /// Relays the bytes that the server has sent, including the remainder of the previous read.
     pub(super) fn on_server(&mut self) -> Result<(), End> {
         let Some(chunk) = self.server.as_mut().and_then(|server| server.rest.take()) else {
             return Ok(());
@@ -113,7 +113,7 @@ impl PgsqlSession {
         is_answered
     }
 
-    /// Gives the client the handled messages, unless the request is taken back to run again.
+    /// Sends the handled messages to the client, unless the request is to be repeated.
     #[inline]
     fn forward(&mut self, answer: Relay) -> Result<(), End> {
         let Relay {
@@ -136,13 +136,14 @@ impl PgsqlSession {
                 Some(cause) if server.repeats_on(RepeatOn::Loss) => {
                     return self.lose(cause.to_string());
                 }
-                // The client reads a part of the answer.
+                // The client is about to read part of the answer, so a repeat is no longer
+                // possible.
                 _ if done < at || !edited.is_empty() => server.end_replay(),
                 _ => {}
             }
         }
         if let Some(server) = self.server.as_mut().filter(|_| at < chunk.len()) {
-            // A full read has more behind it.
+            // A read that filled its buffer is likely followed by more data.
             let chunks = self.ctx.chunks();
             let mut rest = if chunk.spare() == 0 {
                 chunks.take_large()
@@ -230,14 +231,15 @@ impl PgsqlSession {
             tag::READY => {
                 let status = TransactionStatus::decode(body)?;
                 let was = std::mem::replace(&mut server.conn.status, status);
-                // A BEGIN within a transaction only warns here.
+                // COMMIT and ROLLBACK may chain a new transaction. A BEGIN inside a transaction
+                // does not: PostgreSQL only warns.
                 let is_chained = || {
                     let ends = [Transaction::Commit, Transaction::Rollback];
                     ends.map(StatementClass::Transaction)
                         .contains(&server.request.class)
                 };
                 if status == TransactionStatus::Idle && was != status {
-                    // By the coarse clock, whose errors cancel out in a sum.
+                    // The coarse clock suffices, because its errors cancel out in a sum.
                     let lasted = self.ctx.ticker().since(self.guard.transaction_began.get());
                     server
                         .conn
@@ -290,7 +292,8 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return Ok(None);
         };
-        // Unless the session or its account has asked for it, a writer that refuses to write may not be the writer any more.
+        // A writer that refuses a write may have been demoted, unless the session or its account
+        // has asked for read-only transactions.
         let is_refused = fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION
             && config.pgsql.is_writer(server.conn.hostgroup())
             && self
@@ -332,7 +335,8 @@ impl PgsqlSession {
         server.request.cache.on_error(&fields);
         let is_whole = server.conn.scanner.pending() == 0;
         server.is_doubtful = true;
-        // Its plans are about what is gone.
+        // After an internal error, the connection's cached plans may refer to objects that no
+        // longer exist.
         server.conn.tainted |= fields.code.starts_with("XX");
         let cancelled = server
             .cancellation
@@ -363,7 +367,7 @@ impl PgsqlSession {
         match failed.on_success {
             OnSuccess::Run(effects) => {
                 server.pins.join(effects.pins);
-                // A part of it may have been committed.
+                // Part of the failed text may have been committed.
                 for change in effects.changes() {
                     if let SessionChange::Unread(name) = change {
                         server.doubt(name, &self.state.settings);
@@ -389,11 +393,11 @@ impl PgsqlSession {
         if let Some(server) = &mut self.server {
             server.undo_settings(&mut self.state);
         }
-        // Of a very long one only the start is here.
+        // Only the start of a very long error has arrived, so such an error is not replaced.
         Ok(replacement.filter(|_| is_whole))
     }
 
-    /// The server has refused commands of our own.
+    /// Handles an error in answer to the proxy's internal commands.
     fn on_refused_command(
         &mut self,
         command: OnSuccess,
@@ -405,9 +409,9 @@ impl PgsqlSession {
             return Ok(());
         };
         match command {
-            // What its last client has set there may be why: one that is opened in its place suits.
+            // The previous client's settings may be the cause, so take another connection.
             OnSuccess::Align(_) if server.is_replaceable() => self.server = None,
-            // Its statement was cancelled meanwhile.
+            // The request that needed the settings was cancelled meanwhile.
             OnSuccess::Align(_) if self.phase.waiting().is_none() => {}
             OnSuccess::Align(_) => {
                 if !self.drop_refused_setting(&fields) {
@@ -423,7 +427,7 @@ impl PgsqlSession {
             OnSuccess::Begin if is_meant_to_fail => self.begin = None,
             OnSuccess::Begin if self.phase.waiting().is_some() => self.fail_front(&fields),
             OnSuccess::Unpin => {}
-            // What was sent behind it must not run without it.
+            // The messages sent after the failed command must not run without it.
             _ => {
                 return Err(format!(
                     "the connection cannot be prepared for the statement: {}",
@@ -436,7 +440,8 @@ impl PgsqlSession {
     }
 }
 
-/// A server that crashes or is stopped immediately says so in a warning, and closes.
+/// Treats a shutdown warning as the loss of the connection. A server that crashes or is stopped in
+/// immediate mode sends such a warning and then closes.
 #[cold]
 fn on_warning(body: &[u8]) -> Replacement {
     match ErrorFields::decode(body) {

@@ -1,4 +1,4 @@
-//! A Query, a FunctionCall or a batch of a PostgreSQL client, which one server answers.
+//! A request: a Query, a FunctionCall or a batch of a PostgreSQL client. One server answers it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::sharing::Verdict;
 use super::terminated::Terminated;
 use crate::session::parts::{Admission, Attempts, Cache, Route};
 
-/// A request with what is known of its statements, and the state of each part that it passes.
+/// The facts about a request's statements, and the request's state in each session part.
 #[derive(Debug, Default)]
 pub(super) struct Request {
     /// The configuration under which the latest statement was planned. `None` while no answer is
@@ -29,7 +29,7 @@ pub(super) struct Request {
     pub(super) attempts: Attempts,
     pub(super) cache: Cache<CachedRequest>,
     pub(super) admission: Admission,
-    /// The copy that the rules want of the latest statement.
+    /// The mirror copy that the rules ask for, for the latest statement.
     pub(super) mirror: Option<Rc<MirrorPlan>>,
     /// `multiplex` of the latest statement's rules.
     pub(super) multiplex: Option<Multiplex>,
@@ -51,9 +51,9 @@ pub(super) struct Request {
     pub(super) begins: bool,
     /// A statement ends a transaction.
     pub(super) ends: bool,
-    /// Later requests depend on this one, so the session cannot go on if it fails here.
+    /// Later requests depend on this one, so the session must end if the proxy fails it.
     pub(super) sets_context: bool,
-    /// The fence counts the request as a write, or its transaction has had one.
+    /// The route lease treats the request as a write, or its transaction has already written.
     pub(super) writes: bool,
 
     /// The id of the batch's statement whose rules were evaluated last; 0 = none.
@@ -64,21 +64,22 @@ pub(super) struct Request {
     pub(super) has_bound: bool,
     /// The batch has no Bind.
     pub(super) only_prepares: bool,
-    /// The request is a Query that ends a batch outside a transaction block, and begins none.
+    /// The request is a Query that ends a batch outside a transaction block, and begins no block.
     pub(super) ends_pipeline: bool,
 
-    /// What the catalog of stored code says of the request.
+    /// The judge step's result.
     pub(super) verdict: Verdict,
     /// The request waits for the end of its database's pause.
     pub(super) awaits_resume: bool,
     /// The failure after which the request may run again.
     pub(super) repeat_on: Option<RepeatOn>,
-    /// Set if the server has ended the request, which runs again only if that was a shutdown.
+    /// Set if the server has terminated the request. The request is repeated only if the cause was
+    /// a shutdown.
     pub(super) terminated: Option<Box<Terminated>>,
 }
 
 impl Request {
-    /// Takes over the plan of the first statement. `only_prepares` must be set before.
+    /// Adopts the plan of the first statement. The caller must set `only_prepares` first.
     #[inline]
     pub(super) fn follow(&mut self, run: &mut Run, facts: &StatementFacts, variables: &Variables) {
         self.route = Route::planned(run);
@@ -97,13 +98,13 @@ impl Request {
         self.cache.leave();
     }
 
-    /// Whether the rules let the request go to one more connection after `failure`.
+    /// Whether the rules allow a retry on another connection after `failure`.
     pub(super) fn has_retry(&self, failure: Failure) -> bool {
         let config = self.config.as_ref();
         config.is_some_and(|config| self.attempts.has_retry(&config.pgsql.variables, failure))
     }
 
-    /// Notes the text of one of the request's statements.
+    /// Keeps a statement's text for the judge step if it calls functions or changes settings.
     #[inline]
     pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
         if text.effects.contains(Effects::CALLS_UNKNOWN) || !text.changes.is_empty() {
@@ -112,7 +113,7 @@ impl Request {
     }
 }
 
-/// Whether a text only sets parameters, though it is no SET.
+/// Whether a text calls `set_config` and writes nothing.
 pub(super) fn only_sets(facts: &StatementFacts) -> bool {
     facts.effects.contains(Effects::SET_CONFIG)
         && facts.statements == 1

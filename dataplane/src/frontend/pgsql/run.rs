@@ -1,4 +1,5 @@
-//! The way of a PostgreSQL request. [`crate::session::parts`] describes the steps and their parts.
+//! The steps of a PostgreSQL request, in order. [`crate::session::parts`] describes the steps and
+//! their parts.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -11,9 +12,9 @@ use super::relay::Relay;
 use super::request::Request;
 use super::{PgsqlSession, Phase};
 
-/// What moves a request on.
+/// The input that advances a request.
 pub(super) enum Progress<'a> {
-    /// The client's message at the front begins a request, perhaps again after a wait.
+    /// The client's next message begins a request, or resumes it after a wait.
     Request(&'a Rc<Snapshot>, Header, Source<'a>),
     /// The server has sent more of its answer.
     Answer(&'a mut Relay),
@@ -24,16 +25,16 @@ pub(super) enum Progress<'a> {
 pub(super) enum Source<'a> {
     /// A Query with this text.
     Query(&'a [u8]),
-    /// The first message of a batch, with all input behind it.
+    /// The first message of a batch, with all input that follows it.
     Batch(&'a [u8]),
-    /// A FunctionCall of the function with this number.
+    /// A FunctionCall of the function with this OID.
     FunctionCall(u32),
 }
 
 impl PgsqlSession {
     /// Takes a request as far as it can go without a wait. Each step either continues, or breaks
-    /// with what becomes of the message at the front. After a wait the request starts again from
-    /// the top, and passes the steps that it has done.
+    /// with the [`MessageStep`] for the client's next message. After a wait the request starts
+    /// again from the top, and passes through the steps that it has completed.
     pub(super) fn run(&mut self, progress: Progress<'_>) -> ControlFlow<MessageStep> {
         match progress {
             Progress::Request(config, header, source) => {

@@ -12,7 +12,8 @@ use super::request::Request;
 use super::{AttachedServer, PgsqlSession};
 
 impl PgsqlSession {
-    /// Hands the request to its server: its messages are forwarded from now on.
+    /// Makes `request` the request in flight. Its messages are forwarded to the server from here
+    /// on.
     #[inline]
     pub(super) fn send(&mut self, config: &Snapshot, request: Request) {
         match &mut self.server {
@@ -21,7 +22,7 @@ impl PgsqlSession {
         }
     }
 
-    /// Begins a request outside any batch.
+    /// Starts a request on a connection that has no open batch.
     pub(super) fn send_to_server(&mut self, config: &Snapshot, mut request: Request) {
         if self.identity.is_welcome_guessed {
             self.correct_welcome();
@@ -57,8 +58,8 @@ impl PgsqlSession {
 }
 
 impl AttachedServer {
-    /// Sends a Query or FunctionCall inside a batch. It ends the batch and belongs to its
-    /// transaction; node-postgres goes on so after a cursor.
+    /// Sends a Query or FunctionCall inside an open batch. The message ends the batch and belongs
+    /// to its transaction. node-postgres does this after a cursor.
     fn end_batch_with(&mut self, mut request: Request) {
         request.class = request.class.join(self.request.class);
         request.effects |= self.request.effects;
@@ -70,7 +71,7 @@ impl AttachedServer {
         self.request = request;
     }
 
-    /// Appends messages of our own for the server.
+    /// Appends the proxy's own messages for the server.
     pub(super) fn write(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = Vec::with_capacity(128);
         encode(&mut bytes);
@@ -78,7 +79,8 @@ impl AttachedServer {
         output.extend_from_slice(&bytes);
     }
 
-    /// Sends a statement of our own. Unlike a Query, it leaves the client's unnamed portal open.
+    /// Sends an internal statement in the extended protocol. Unlike a Query, this leaves the
+    /// client's unnamed portal open.
     #[cold]
     pub(super) fn send_own_statement(&mut self, sql: &str) {
         let name = ServerName::of(next_id());
@@ -92,7 +94,8 @@ impl AttachedServer {
         });
     }
 
-    /// Sends commands of our own, which yield one ReadyForQuery.
+    /// Sends internal commands, which must yield exactly one ReadyForQuery. The client does not see
+    /// their answer.
     #[cold]
     pub(super) fn send_internal_command(
         &mut self,

@@ -1,6 +1,7 @@
-//! The settle step: what the server's answers change in a session and on its connection.
+//! The settle step: applies the server's answers to a session and its connection.
 //!
-//! The answer changes the session, not the statement.
+//! A statement changes the session's state only when the server has answered it, because the
+//! statement may fail.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -30,15 +31,15 @@ use super::{
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionEntry;
 
-/// Statements behind which a server reports parameters.
+/// The effects of statements after which a ParameterStatus is expected.
 const SETS: Effects = Effects::SESSION_SETTING
     .with(Effects::SET_CONFIG)
     .with(Effects::TRANSACTION_SETTING)
     .with(Effects::DISCARD_ALL);
 
 impl PgsqlSession {
-    /// The effects that a text will have on its session if it succeeds. `bound` = its changes with
-    /// values; `multiplex` is that of its rules.
+    /// The effects that a text will have on its session if it succeeds. `bound` has the text's
+    /// changes with the bound values, and `multiplex` comes from its rules.
     pub(super) fn text_effects(
         &mut self,
         config: &Snapshot,
@@ -67,7 +68,7 @@ impl PgsqlSession {
         let changes = bound.as_deref().unwrap_or(&text.changes);
         let is_local = |change: &SessionChange| matches!(change, SessionChange::Local(_));
         server.transaction.has_local_settings |= changes.iter().any(is_local);
-        // Also by failing or being rolled back.
+        // Noted before the answer, because a change that fails or is rolled back counts too.
         server.conn.state.has_other_literals |= changes.iter().any(changes_literals);
         for names in [
             &mut self.identity.account.login.names,
@@ -106,7 +107,7 @@ impl PgsqlSession {
         }))
     }
 
-    /// Handles a response that is complete and no error.
+    /// Handles a response that has completed without an error.
     pub(super) fn on_success(&mut self, done: PendingResponse) {
         if done.limit.is_some() {
             self.deadline.end_statement();
@@ -182,7 +183,8 @@ impl PgsqlSession {
         }
     }
 
-    /// The server describes a statement in two messages: the types of its parameters, then its rows.
+    /// Handles the two messages that describe a statement: its parameter types, then its row
+    /// format.
     pub(super) fn on_description(&mut self, message: u8, body: &[u8]) {
         let Some(server) = &mut self.server else {
             return;
@@ -246,8 +248,8 @@ impl PgsqlSession {
             return;
         };
         server.is_doubtful |= server.request.effects.intersects(ENDS);
-        // PostgreSQL 18 leaves the pipeline's transaction open here. Behind a Sync that runs
-        // nothing it then reports no transaction, still has one, and fails the next statement.
+        // PostgreSQL 18 leaves the pipeline's transaction open here. After a Sync that runs
+        // nothing, it then reports no transaction, still has one, and fails the next statement.
         server.conn.tainted |=
             server.request.ends_pipeline && server.conn.status == TransactionStatus::InTransaction;
         server.end_write(false);
@@ -339,7 +341,7 @@ impl AttachedServer {
             SessionChange::DeallocateAll => {
                 return state.statements.retain(|name, _| name.is_empty());
             }
-            // An application's own, which have a dot in their names, mean nothing to a server.
+            // Custom settings, which have a dot in their names, do not affect the server.
             SessionChange::Local(name) if name.contains('.') => return,
             SessionChange::Local(name) => return self.transaction.local.push(name.clone()),
             SessionChange::Unfollowed | SessionChange::Call(_) => return self.pins.add(Pin::Set),
@@ -348,7 +350,7 @@ impl AttachedServer {
             | SessionChange::Unread(name) => name.as_str(),
             SessionChange::ResetAll => "",
         };
-        // What a function in `init_connect` has set does not come back.
+        // RESET ALL does not restore what a function in `init_connect` has set.
         self.conn.tainted |= name.is_empty() && self.conn.state.init_connect().is_some();
         if self.transaction.is_opaque || matches!(change, SessionChange::Unread(_)) {
             return self.doubt(name, &state.settings);
@@ -391,7 +393,7 @@ impl AttachedServer {
         };
     }
 
-    /// Notes which statement has made the pins that are new: `text`, else the request's last.
+    /// Attributes new pins to `text`, or else to the request's last statement.
     #[inline]
     fn note_pins(
         &mut self,
@@ -427,7 +429,8 @@ impl AttachedServer {
         }
     }
 
-    /// The server reports a parameter. What no SET has changed came by a function, or by a reload of the server.
+    /// Handles a ParameterStatus. A change that no SET explains was made by a function, or by a
+    /// reload of the server's configuration.
     #[cold]
     pub(super) fn on_parameter(
         &mut self,
@@ -452,7 +455,7 @@ impl AttachedServer {
             || self.request.effects.intersects(SETS);
         let is_expected = is_own || changes;
         if name == b"in_hot_standby" {
-            // This one changes by itself, when the server is promoted.
+            // `in_hot_standby` changes when the server is promoted, so have the server probed.
             self.conn.suspect();
         } else if !is_expected {
             self.note_surprise(name, before);
@@ -460,7 +463,8 @@ impl AttachedServer {
         if is_own || name != APPLICATION_NAME.as_bytes() {
             return Ok(is_own.then(Vec::new));
         }
-        // Server connections are opened without one: a reset leads to what the client has begun with.
+        // Server connections are opened without an `application_name`, so a reset reports an empty
+        // one. The client expects its start-up value.
         let value = if value.is_empty() {
             identity
                 .start
@@ -478,7 +482,7 @@ impl AttachedServer {
         Ok(Some(message))
     }
 
-    /// A statement has succeeded; `tag` is its command tag with its end.
+    /// Handles a CommandComplete. `tag` is the command tag with its terminating NUL.
     pub(super) fn on_complete(
         &mut self,
         guard: &SessionEntry,
@@ -543,7 +547,7 @@ impl AttachedServer {
         }
     }
 
-    /// Keeps DateStyle as the server reports it, with both halves.
+    /// Stores DateStyle as the server reports it, with both halves (format and field order).
     #[cold]
     fn complete_date_style(&mut self, state: &mut SessionState, identity: &PgsqlIdentity) {
         let Some(style) = self.conn.state.reported("DateStyle") else {

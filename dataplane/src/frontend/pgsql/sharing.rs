@@ -1,5 +1,5 @@
-//! The judge step: whether stored code pins the session that sends a request, where the request
-//! runs then, and whose cached plans it may meet.
+//! The judge step: decides whether stored code pins the session that sends a request, and where the
+//! request then runs. Also keeps a request from using plans that other sessions have cached.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -19,10 +19,10 @@ use super::{AttachedServer, PgsqlIdentity, PgsqlSession};
 use crate::session::parts::pin_on_writer;
 use crate::worker::WorkerContext;
 
-/// In `planned_by`: several sessions.
+/// The value of `planned_by` when several sessions have cached plans on a connection.
 const SEVERAL: u32 = u32::MAX;
 
-/// What the catalog of stored code says of a request.
+/// The result of checking a request against its database's catalog of stored code.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
     /// The catalog that the request waits for, or has waited for.
@@ -32,9 +32,9 @@ pub(super) struct Verdict {
     pub(super) pin: Option<Pin>,
     /// The catalog of the request's database has been read.
     pub(super) is_verified: bool,
-    /// Plans in that database may hold the settings of the session that made them.
+    /// Cached plans in the database may depend on the settings of the session that made them.
     freezes_settings: bool,
-    /// Stored code in that database may read a session's sequence state.
+    /// Stored code in the database may read a session's sequence state.
     pub(super) may_read_last_id: bool,
 }
 
@@ -50,7 +50,8 @@ impl Verdict {
 }
 
 impl PgsqlIdentity {
-    /// The client's database on `hostgroup`; `None` = the user's attributes overrule its catalog.
+    /// The catalog of the client's database on `hostgroup`. Returns `None` if the user's attributes
+    /// overrule the catalog.
     #[inline]
     pub(super) fn view(
         &self,
@@ -77,10 +78,12 @@ impl PgsqlIdentity {
 }
 
 impl AttachedServer {
-    /// A request begins. Routines pin when they are executed; what is not named may run while it is planned.
+    /// Applies the verdict to the connection when a request begins. A routine that the statement
+    /// calls pins only when it is executed. Code that the statement does not name pins here,
+    /// because it may already run during planning.
     ///
-    /// The connection forgets its plans if other clients have made some that may hold their settings:
-    /// a time that a literal was read as, or the result of an IMMUTABLE function.
+    /// The connection discards its cached plans if other clients have made some that may depend on
+    /// their settings: a literal that was parsed as a time, or the result of an IMMUTABLE function.
     #[inline]
     pub(super) fn begin_stored_code(&mut self, session: u32, mode: UserSharing, request: &Request) {
         if let Some(pin) = request.verdict.pin.filter(|pin| *pin != Pin::Hidden) {
@@ -110,7 +113,8 @@ impl AttachedServer {
 }
 
 impl PgsqlSession {
-    /// Whether a statement for `hostgroup` calls a function that needs the writer. Nothing is waited for.
+    /// Whether a statement for `hostgroup` calls a function that needs the writer. Does not wait
+    /// for the catalog.
     pub(super) fn functions_may_write(
         &self,
         config: &RuntimeConfig,
@@ -119,7 +123,7 @@ impl PgsqlSession {
         effects: Effects,
     ) -> bool {
         effects.contains(Effects::CALLS_UNKNOWN)
-            // A workload route may take it from the writer to a replica.
+            // A workload route may move the statement from the writer to a replica.
             && (config.pgsql.writer_of(hostgroup) != hostgroup || config.pgsql.workload.is_some())
             && (effects != facts.effects
                 || !facts.calls_only_vectors
@@ -133,7 +137,7 @@ impl PgsqlSession {
         if !facts.effects.contains(Effects::CALLS_UNKNOWN) {
             return Judgement::default();
         }
-        // No other connection sees what the open transaction has defined.
+        // The catalog cannot know functions that the open transaction has defined.
         if self
             .server
             .as_ref()
@@ -149,7 +153,7 @@ impl PgsqlSession {
         view.judge_calls("", facts)
     }
 
-    /// Judges the stored code of a text that the connection in hand runs.
+    /// Judges the stored code of a text that runs on the session's connection.
     #[inline]
     pub(super) fn judge_text(
         &self,
@@ -157,7 +161,7 @@ impl PgsqlSession {
         hostgroup: HostgroupId,
         facts: &StatementFacts,
     ) -> Judgement {
-        // The text's request has been judged by this database's catalog already.
+        // Hidden code was already judged for the whole request, by the same catalog.
         if !facts.effects.contains(Effects::CALLS_UNKNOWN)
             && self.identity.sharing.has_no_hidden_code()
         {
@@ -171,7 +175,8 @@ impl PgsqlSession {
             })
     }
 
-    /// Judges a request before it gets a connection. Breaks if it waits for the catalog first.
+    /// Judges a request before it gets a connection. Breaks if the request must first wait for the
+    /// catalog or for RESUME.
     #[inline]
     pub(super) fn judge(
         &mut self,
@@ -240,7 +245,8 @@ impl PgsqlSession {
         Continue(())
     }
 
-    /// Whether the session gets no connection, and so no new catalog, before RESUME.
+    /// Whether a pause keeps the session from getting a connection, and so a new catalog, until
+    /// RESUME.
     pub(super) fn is_held_by_pause(&self) -> bool {
         self.server.is_none()
             && !self.identity.sharing.has_parked()
@@ -276,8 +282,9 @@ impl PgsqlSession {
         }
     }
 
-    /// Whether a statement for `wanted` may leave the connection in hand, to which nothing but the
-    /// database's code pins the session. Rules that send statements to several shards go on working so.
+    /// Whether the session may set its connection aside to run a statement on `wanted`, in another
+    /// failover domain. This is allowed if only stored code pins the session, so that rules which
+    /// route to several shards keep working.
     pub(super) fn may_park(
         &self,
         side: &ProtocolConfig,
@@ -292,7 +299,8 @@ impl PgsqlSession {
         })
     }
 
-    /// Takes the session's own connection to the request's domain in hand, if it has one.
+    /// Parks the session's connection if the request leaves its domain, and takes the connection
+    /// parked for the request's domain, if there is one.
     #[cold]
     fn change_domain(&mut self, side: &ProtocolConfig, request: &mut Request) {
         let wanted = request.route.hostgroup();

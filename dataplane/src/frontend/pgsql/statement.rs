@@ -1,5 +1,5 @@
-//! The plan step: the facts that a PostgreSQL session gives the pipeline, and the error that a
-//! client reads after a refusal.
+//! The plan step: the facts that a PostgreSQL session gives the pipeline, and the client's error
+//! for a refused statement.
 
 use std::ops::ControlFlow::{self, Continue};
 use std::rc::Rc;
@@ -31,23 +31,23 @@ use super::{PgsqlIdentity, PgsqlSession};
 use crate::session::parts::{Admission, DeferredBegin, Route};
 use crate::worker::Preview;
 
-/// How a statement has come.
+/// The protocol in which the client has sent a statement.
 #[derive(Clone, Copy)]
 pub(super) enum SentAs {
     Query,
-    /// In the extended protocol, with the class and effects of all statements that go where it
-    /// goes.
+    /// In the extended protocol, with the combined class and effects of all statements that go to
+    /// the same server.
     Batch(StatementClass, Effects),
 }
 
-/// A session with the message that brings a statement.
+/// The pipeline's view of a session and of how the statement was sent.
 struct Sender<'a> {
     session: &'a PgsqlSession,
     sent_as: SentAs,
 }
 
 impl PgsqlIdentity {
-    /// The hostgroup for statements to which no rule gives one.
+    /// The hostgroup for statements that no rule routes.
     pub(super) fn default_hostgroup(&self, config: &RuntimeConfig) -> HostgroupId {
         self.default_hostgroup
             .under(config, Protocol::Pgsql, &self.origin.user)
@@ -75,7 +75,7 @@ impl PgsqlIdentity {
 }
 
 impl PgsqlSession {
-    /// Plans the request that `source` begins. Breaks if no server is to see the request.
+    /// Plans the request that `source` begins. Breaks if the request does not go to a server.
     #[inline(always)]
     pub(super) fn plan(
         &mut self,
@@ -102,14 +102,15 @@ impl PgsqlSession {
         Continue(request)
     }
 
-    /// Scans a text that is prepared, or that is not going to be planned.
+    /// Scans a text that is being prepared, or that will not be planned.
     pub(super) fn scan(&self, config: &Snapshot, sql: &[u8]) -> Rc<KnownStatement> {
         scan(&*self.ctx, Protocol::Pgsql, &config.pgsql, sql, |options| {
             self.text_mode(sql, options)
         })
     }
 
-    /// Whether `standard_conforming_strings` is off. A session that turns it off keeps its connection.
+    /// Whether `standard_conforming_strings` is off. A session that turns it off keeps its
+    /// connection.
     pub(super) fn has_backslash_escapes(&self) -> bool {
         const NAME: &str = "standard_conforming_strings";
         match &self.server {
@@ -151,8 +152,8 @@ impl PgsqlSession {
         plan
     }
 
-    /// Plans a statement of a batch, by the class and effects of all that go where it goes. One
-    /// that `runs`, and is not only prepared, may set the flag of the next request.
+    /// Plans a statement of a batch with the class and effects in `sent_as`. The statement may set
+    /// the next request's start flag only if it `runs`, as opposed to being only prepared.
     pub(super) fn plan_prepared(
         &mut self,
         config: &Snapshot,
@@ -171,7 +172,7 @@ impl PgsqlSession {
         plan.action
     }
 
-    /// What the rules and hints say of a later statement of a batch. Counts no hits.
+    /// The outcome of rules and hints for a later statement of a batch. Counts no rule hits.
     pub(super) fn preview_rules(&self, config: &Snapshot, text: &StatementText) -> RuleOutcome {
         let sender = Sender {
             session: self,
@@ -181,7 +182,7 @@ impl PgsqlSession {
         pipeline::rules::apply(&context, &config.pgsql, &sender, &text.sql, &text.scanned)
     }
 
-    /// What would become of a later statement of a batch on its own. Counts no hits.
+    /// The action that a later statement of a batch would get on its own. Counts no rule hits.
     pub(super) fn preview(&self, config: &Snapshot, text: &StatementText) -> Action<LocalAnswer> {
         let sender = Sender {
             session: self,
@@ -227,7 +228,7 @@ impl SessionFacts for Sender<'_> {
     #[inline]
     fn answer_before_rules(&self, facts: &KnownStatement) -> Option<LocalAnswer> {
         match self.sent_as {
-            // Its messages are judged one by one as they are sent.
+            // A batch's messages are checked one by one as they are sent.
             SentAs::Batch(..) => None,
             SentAs::Query if has_reserved_name(facts) => Some(LocalAnswer::ReservedName),
             SentAs::Query if self.session.is_in_batch() => None,
@@ -260,7 +261,8 @@ impl SessionFacts for Sender<'_> {
         };
         let held = session.server.as_ref().map(|server| HeldConnection {
             hostgroup: server.conn.hostgroup(),
-            // Within a batch of which the server has a part already, there may be a BEGIN in it.
+            // A batch that the server has partly received may contain a BEGIN, so a connection
+            // without pins counts as being in a transaction.
             affinity: if !server.pins.is_empty()
                 && session.may_park(
                     &config.pgsql,
@@ -297,8 +299,8 @@ impl SessionFacts for Sender<'_> {
     }
 }
 
-/// How a server is to run a statement that the session does not answer with success; else the
-/// client's error.
+/// Returns the plan for running a statement on a server, or the client's error. The caller has
+/// already handled the local answers that it can give.
 #[inline]
 pub(super) fn run_or_error(
     action: Action<LocalAnswer>,
@@ -335,7 +337,8 @@ fn error_of(refusal: &RouteError, facts: &KnownStatement) -> ErrorFields {
     ErrorFields::error(code, refusal.to_string())
 }
 
-/// Where the rules start, by `next_query_flagIN`. All statements of a request start at one flag.
+/// The flag at which rule evaluation starts, as set by `next_query_flagIN`. All statements of a
+/// request start at the same flag.
 #[derive(Clone, Copy, Default)]
 pub(super) struct StartFlags {
     pub(super) current: u32,

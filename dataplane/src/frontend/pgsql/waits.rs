@@ -1,4 +1,4 @@
-//! The waits of a request before it is sent. After each, the request starts
+//! The waits of a request before it is sent. After each wait, the request enters
 //! [`PgsqlSession::run`] again.
 
 use std::pin::pin;
@@ -14,7 +14,7 @@ use crate::session::parts::Admission;
 use crate::worker::session::Interruption;
 
 impl PgsqlSession {
-    /// Waits for the first thing that the request at the front lacks.
+    /// Waits for the first thing that the waiting request lacks.
     pub(super) async fn await_request(&mut self) -> Result<(), End> {
         if let Phase::Waiting(request) = &mut self.phase {
             if let Some(terminated) = request.terminated.take() {
@@ -44,14 +44,14 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return self.await_connection().await;
         };
-        // A cancel request that is still on its way would hit the next statement.
+        // A cancel request that has not arrived yet would hit the next statement.
         if let Some(cancel) = server.conn.cancel.take() {
             let _is_over = cancel.await;
         }
         Ok(())
     }
 
-    /// Waits for a slot, and gives `admission` back to the request.
+    /// Waits for a workload slot, and gives `admission` back to the request.
     async fn await_turn(&mut self, mut admission: Admission) -> Result<(), End> {
         self.guard.log.enter(logs::Phase::Queue);
         let mut turn = Ok(());

@@ -1,8 +1,12 @@
-//! Tunnels: a client and one server connection, between which bytes pass unchanged until one closes.
+//! Tunnels: a client and one server connection, between which bytes pass unchanged until either
+//! closes.
 //!
-//! Binlog readers, and PostgreSQL's replication connections and `fast_forward` sessions are tunnels.
-//! A [`Stream`] follows its protocol only so far that the client can be told why the tunnel ends
-//! ([`ending`]). Neither side is read while the other has not taken what came before.
+//! MySQL's binlog dumps, and PostgreSQL's replication connections and `fast_forward` sessions, are
+//! tunnels. A MySQL `fast_forward` session is not (`frontend/mysql/fast_forward.rs`), because the
+//! node must handle COM_CHANGE_USER and KILL itself.
+//!
+//! A [`Stream`] follows only its protocol's message boundaries, so that the client can be told why
+//! the tunnel ends ([`ending`]). Neither side is read until the other has taken the previous bytes.
 
 pub(super) mod ending;
 mod status;
