@@ -1,16 +1,20 @@
-//! The loop under the sessions of both protocols: the one place that waits for a client, its server, signals and the deadline.
+//! The event loop of MySQL and PostgreSQL sessions. It waits for the client, the server, signals
+//! and the session's deadline.
 //!
 //! ```text
 //! poll_event: write what a slow peer left ─► server ─► signals ─► client ─► drain ─► deadline
 //!      ▲                                        └──────────┴────────┴─ SessionEvent ─► Session::on_event ─► Next::Wait
 //!      └──────────────────────────────────────────────────────── Next::Dialogue ─► Session::dialogue, boxed ─┘
 //! ```
-//! The usual path of a statement is synchronous: `on_event` decides and hands chunks to links, which never wait. What needs several
-//! waits in a row (opening a connection, bringing it to the session's state, a change of user) is seldom, and an async function in a box
-//! of its own. So a waiting session is one pointer and this poll. It owns no buffer: bytes arrive as a chunk.
+//! The common path of a statement is synchronous: `on_event` decides and hands chunks to links,
+//! which never block. Rare work that needs several waits in a row is a *dialogue*, an async
+//! function in a box of its own. Examples are opening a connection, applying the session's state to
+//! a connection, and a change of user. So the task of a waiting session holds only a pointer and
+//! this poll. The task owns no buffer: received bytes arrive as a chunk.
 //!
-//! A query's user time goes mostly into fetching code that the kernel has pushed out of the caches since the last one. That is why what
-//! handles errors and rare commands is marked `#[cold]`: it keeps the usual path short and in one piece.
+//! Most of a query's user CPU time goes into fetching code that the kernel has evicted from the CPU
+//! caches since the previous query. The code for errors and rare commands is therefore marked
+//! `#[cold]`, which keeps the common path short and contiguous.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -28,36 +32,37 @@ use super::pace::Pace;
 use crate::worker::inspect::Inspect;
 use crate::worker::session::{SessionEntry, Signal};
 
-/// Bytes that may wait for a client before it is no longer listened to.
+/// The number of unsent bytes for a client above which the session stops reading from that client.
 pub(super) const BACKLOG: usize = 256 * 1024;
 
-/// A client's session, as the loop sees it.
+/// The interface through which the event loop drives a client's session.
 pub(crate) trait Session: Inspect + 'static {
-    /// Its protocol.
+    /// The session's protocol.
     type Dialect: Dialect;
 
-    /// What it waits for now. Asked at each poll: cheap, and changes nothing.
+    /// The sources of events that the session is waiting for. Called at every poll, so it must be
+    /// cheap and free of side effects.
     fn needs(&mut self) -> Needs<'_, Self::Dialect>;
 
-    /// Something has happened. Never waits.
+    /// Handles an event without blocking.
     fn on_event(&mut self, event: SessionEvent) -> Next;
 
-    /// Carries out what [`Next::Dialogue`] was said for; the session knows what that was.
+    /// Runs the dialogue that the session has requested with [`Next::Dialogue`].
     fn dialogue(&mut self) -> impl Future<Output = Next>;
 
-    /// It has said [`Next::End`].
+    /// Called after the session has returned [`Next::End`].
     fn on_end(&self) {}
 }
 
-/// How a session goes on.
+/// The session's instruction to the event loop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub(crate) enum Next {
-    /// It waits for an event.
+    /// Wait for the next event.
     Wait,
-    /// It has something to do that waits.
+    /// Call [`Session::dialogue`].
     Dialogue,
-    /// It is over.
+    /// End the session.
     End,
 }
 
@@ -68,54 +73,57 @@ impl From<ControlFlow<Next, Infallible>> for Next {
     }
 }
 
-/// What a session waits for.
+/// The sources of events that the loop polls for a session.
 pub(crate) struct Needs<'a, D: Dialect> {
-    /// Signals, and the deadline, which the session arms.
+    /// Delivers signals and the deadline. The session arms the deadline itself.
     pub(crate) entry: &'a SessionEntry,
     /// This worker's counters.
     pub(crate) stats: &'a ProtocolCells,
-    /// The client.
+    /// The client connection.
     pub(crate) client: &'a mut Link,
-    /// What it wants of the client.
+    /// Whether to read from the client.
     pub(crate) input: Input<'a>,
-    /// The server that it listens to, and where its bytes are put, behind those that are kept there.
+    /// The server connection to read from, and the buffer to which its bytes are appended.
     pub(crate) server: Option<(&'a mut PooledConnection<D>, &'a mut Option<Chunk>)>,
-    /// The server is read though the client is slow: the query cache bounds what piles up.
+    /// Read from the server even while the client is slow. The query cache's size limit bounds the
+    /// buffered bytes.
     pub(crate) reads_ahead: bool,
-    /// Nothing runs: a drain may end it.
+    /// The session is idle, so a drain of the node may end it.
     pub(crate) may_drain: bool,
 }
 
-/// What a session wants of its client.
+/// How the loop watches the client connection.
 pub(crate) enum Input<'a> {
-    /// Bytes, to be put behind those that are kept here.
+    /// Read bytes and append them to this buffer.
     More(&'a mut Option<Chunk>),
-    /// To know when it closes; what it says meanwhile waits for the next [`Input::More`].
+    /// Only detect a disconnect. Bytes sent meanwhile are delivered at the next [`Input::More`].
     Closing,
-    /// Nothing: it has closed behind its good-bye, and what it sent before is finished.
+    /// Ignore the client. It has closed after its Terminate message, and the session is finishing
+    /// the requests sent before that.
     Nothing,
 }
 
-/// What happened.
+/// An event that the loop reports to a session.
 #[derive(Debug)]
 pub(crate) enum SessionEvent {
-    /// The client sent more, which is where the session wants it.
+    /// Bytes from the client were appended to the buffer of [`Input::More`].
     Client,
-    /// The same of the server.
+    /// Bytes from the server were appended to the buffer of [`Needs::server`].
     Server,
-    /// The client closed, or its socket broke. What was kept of it is still there.
+    /// The client closed or its socket failed. Bytes already received remain in the buffer.
     ClientClosed,
-    /// The server closed, or its socket broke, for this reason.
+    /// The server closed or its socket failed, for this reason.
     ServerClosed(String),
-    /// A slow peer has taken all that was sent to it. Not told if something else happened at the same time.
+    /// A slow peer has accepted all pending output. Not reported if another event occurs in the
+    /// same poll.
     Sent,
-    /// Told from outside.
+    /// A signal from outside the session, such as a KILL.
     Signal(Signal),
     /// The deadline has passed.
     Deadline,
 }
 
-/// Serves a logged-in client to its end.
+/// Runs the event loop of a logged-in client until its session ends.
 #[expect(
     clippy::await_holding_refcell_ref,
     reason = "the only other borrower, SessionView, uses try_borrow"
@@ -154,7 +162,8 @@ fn show_to_worker<S: Session>(shared: &Rc<RefCell<S>>) {
         .get_or_init(|| Rc::<RefCell<S>>::downgrade(shared));
 }
 
-/// Inlined, nothing of its `needs` goes through memory.
+/// Polls for the session's next event. Always inlined, so that `needs` is not passed through
+/// memory.
 #[inline(always)]
 pub(super) fn poll_event<D: Dialect>(
     needs: Needs<'_, D>,
@@ -179,7 +188,7 @@ pub(super) fn poll_event<D: Dialect>(
     if let Some((server, kept)) = server {
         has_sent |= flush(server.link(), cx);
         is_server_slow = server.link().unsent() > 0;
-        // A client that does not read stops its server.
+        // Backpressure: do not read from the server while the client has unsent output.
         if (client.unsent() == 0 || reads_ahead)
             && pace.as_mut().is_none_or(|pace| pace.allows(cx))
             && let Poll::Ready(received) = server.link().poll_recv_more(cx, kept)
@@ -212,7 +221,8 @@ pub(super) fn poll_event<D: Dialect>(
                 return Poll::Ready(SessionEvent::ClientClosed);
             }
         }
-        // And a server that does not read stops its client, as a client does that does not read its answers.
+        // Backpressure: do not read from the client while its earlier bytes wait for the server, or
+        // while the client is not reading its responses.
         Input::More(_) if is_server_slow || client.unsent() > BACKLOG => {}
         Input::More(kept) => {
             if let Poll::Ready(received) = client.poll_recv_more(cx, kept) {
@@ -238,8 +248,8 @@ pub(super) fn poll_event<D: Dialect>(
         .map(|()| SessionEvent::Deadline)
 }
 
-/// Writes what the peer has not taken yet; `true` = that was the last of it. A write that fails is told by the read behind it, which may
-/// still find the peer's last words.
+/// Writes pending output, and returns `true` if that has emptied the queue. A write error is
+/// reported by the following read, which may still receive the peer's last message.
 fn flush(link: &mut Link, cx: &mut Context<'_>) -> bool {
     link.unsent() > 0 && link.poll_sent(cx).is_ready()
 }

@@ -1,10 +1,10 @@
 //! The client side of the proxy: logins, and the sessions of both protocols.
 //!
-//! [`mysql`] and [`pgsql`] have the code that deals with a protocol's bytes. A step has the same file
-//! and function name in both; `run.rs` shows the order of the steps. The logic that both share is in
-//! [`crate::session::parts`]. [`drive`] is the event loop under every session, and [`tunnel`] passes
-//! bytes unchanged for replication. This module limits the time of a login, and reads the PROXY
-//! header and the TLS handshake before it.
+//! [`mysql`] and [`pgsql`] contain the protocol-specific code. Each step of a request has the same
+//! file and function name in both, and `run.rs` shows the order of the steps. The shared logic is
+//! in [`crate::session::parts`]. [`drive`] is the event loop of every session, and [`tunnel`]
+//! forwards replication traffic unchanged. This module has the login steps that both protocols
+//! share: the timeout, the PROXY header and the TLS handshake.
 
 pub(crate) mod drive;
 mod mysql;
@@ -52,7 +52,7 @@ fn handler<W: Default + 'static>(spawn: fn(PendingLogin<W>)) -> Handler {
     })
 }
 
-/// Whether a client is let in, for tests of logins.
+/// Runs only the login and returns whether it succeeds, for tests.
 #[cfg(test)]
 pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) -> bool {
     match session.protocol() {
@@ -77,8 +77,8 @@ pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerCon
     }
 }
 
-/// Runs the login of the client at `address` until its time is over or its session is told to
-/// stop. `None` = the client is not let in.
+/// Runs the login of the client at `address`. Returns `None` if the login fails, exceeds
+/// `connect_timeout_client`, or is interrupted by a signal to the session.
 async fn login_with_timeout<T>(
     ctx: &WorkerContext,
     session: &SessionEntry,
@@ -112,7 +112,8 @@ async fn login_with_timeout<T>(
     entrant
 }
 
-/// Takes a balancer's PROXY header off the first bytes of `link`, if there is one; `None` = the connection is to be closed.
+/// Consumes a load balancer's PROXY header at the start of `link`, if there is one. Returns `None`
+/// if the connection must be closed.
 async fn read_proxy_header(link: &mut Link, ctx: &WorkerContext, protocol: Protocol) -> Option<()> {
     let (peer, mut first) = (*link.peer_addr(), None);
     let (length, client) = loop {
@@ -154,7 +155,7 @@ async fn read_proxy_header(link: &mut Link, ctx: &WorkerContext, protocol: Proto
 }
 
 /// Runs and counts the TLS handshake with a client. A failure is logged with the client's address;
-/// the client has had a TLS alert and needs no other answer.
+/// the client has received a TLS alert and needs no other response.
 async fn accept_tls(
     link: &mut Link,
     tls: &ClientTls,

@@ -1,4 +1,4 @@
-//! A client's state and the decisions about it, without sockets.
+//! Session state and the decisions based on it, without sockets.
 //!
 //! [`parts`] has the features that both protocols share. [`mysql`] has a MySQL session's variables
 //! and prepared statements.

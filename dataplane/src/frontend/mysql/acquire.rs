@@ -1,7 +1,7 @@
-//! The acquire step: a connection for a request, with the session's settings on it.
+//! The acquire step: gets a connection for a request and applies the session's settings to it.
 //!
-//! Usually the session holds a connection that lacks nothing, or its worker has an idle one. Every
-//! other case is a dialogue.
+//! Usually the held connection, or an idle one of the worker, already has the session's state.
+//! Every other case needs a dialogue.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
@@ -36,7 +36,7 @@ pub(super) enum Acquired {
 }
 
 impl SessionState {
-    /// Whether `server` needs no commands of ours before `request`.
+    /// Whether `request` can be sent to `server` without any internal command before it.
     fn is_ready(&self, server: &Backend, request: &Request) -> bool {
         server.state.settings == self.settings
             && self.begin.is_none()
@@ -67,8 +67,8 @@ impl SessionState {
 }
 
 impl MysqlSession {
-    /// Answers a SET of variables that its hostgroup ignores. The session keeps the values for
-    /// other hostgroups.
+    /// Answers a SET locally if the hostgroup ignores all of its variables. The session keeps the
+    /// values for other hostgroups.
     #[inline]
     pub(super) fn skip_ignored_set(&mut self, request: &Request) -> ControlFlow<Next> {
         let Some(changes) =
@@ -104,7 +104,8 @@ impl MysqlSession {
             return Acquired::Pending(None);
         };
         let is_ready = |server: &Backend| self.state.is_ready(server, request);
-        // The pool has just checked that an idle connection is quiet.
+        // Only a held connection is checked for unexpected input; the pool has just checked an idle
+        // one.
         let is_fit = if request.on_held {
             server.is_quiet() && is_ready(&server)
         } else {
@@ -128,8 +129,7 @@ impl MysqlSession {
         if !request.on_held
             && let Some(held) = self.held.take()
         {
-            // The held connection was kept for a few statements only, and this request goes
-            // elsewhere.
+            // Only a soft reason kept the held connection, and this request goes elsewhere.
             self.state.affinity.drop_soft();
             if Box::pin(self.give_back(held)).await == Next::End {
                 let _ = self.fail(request, error_code::SERVER_LOST, LOST);
@@ -196,7 +196,7 @@ impl MysqlSession {
                 Box::pin(self.send_nearest(server, request)).await
             }
             Ok(Ok(())) => self.send(server, request),
-            // A new schema or table may not have arrived on a reader yet.
+            // A new schema or table may not have been replicated to the reader yet.
             Ok(Err(AlignError::Refused(_))) if request.route.read().may_rerun => {
                 self.prepare_on_writer(server, request)
             }
@@ -212,7 +212,8 @@ impl MysqlSession {
         }
     }
 
-    /// Waits for a connection of the pool, perhaps in place of an `unfit` one.
+    /// Waits for a pooled connection, replacing the `unfit` one if another session is waiting for
+    /// that server.
     async fn await_connection(
         &mut self,
         request: &mut Request,
@@ -304,8 +305,8 @@ impl MysqlSession {
                 )
                 .await
             {
-                // Postpone the KILL QUERY until the statement is sent: here it would cost the
-                // transaction.
+                // Postpone the KILL QUERY until the statement is sent. Stopping here would close
+                // the connection and lose the transaction.
                 Ok(Err(Interruption::Signal(Signal::KillQuery))) if request.on_held => {
                     is_stopped = true
                 }

@@ -1,4 +1,4 @@
-//! The admit step: which MySQL requests count against the workload limits, and the error of a refusal.
+//! The admit step: checks a MySQL request against the workload limits and reports a refusal.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -28,7 +28,7 @@ impl Request {
 }
 
 impl MysqlSession {
-    /// Continues with a request that has a slot or needs none.
+    /// Continues if the request has a slot or needs none. Otherwise queues or refuses it.
     #[inline(never)]
     pub(super) fn admit(&mut self, mut request: Request) -> ControlFlow<Next, Request> {
         let entry = self.enter(&mut request);

@@ -1,5 +1,5 @@
-//! How a transaction begins: by a [deferred BEGIN](crate::session::parts::DeferredBegin), or by a read with
-//! autocommit off.
+//! Transactions that do not start with a BEGIN sent straight to a server: a [`DeferredBegin`], or a
+//! read with autocommit off.
 
 use std::rc::Rc;
 
@@ -21,8 +21,9 @@ use crate::worker::Preview;
 const START_READ_ONLY: &[u8] = b"START TRANSACTION READ ONLY";
 
 impl SessionState {
-    /// Whether a statement that is meant for an open transaction would begin one: `COMMIT AND CHAIN`,
-    /// or a savepoint with autocommit off. Writes may follow, so it is routed as a BEGIN.
+    /// Whether a statement that is meant for an open transaction would begin one:
+    /// `COMMIT AND CHAIN`, or a savepoint with autocommit off. Writes may follow, so the statement
+    /// is routed as a BEGIN.
     #[inline]
     pub(super) fn may_begin_implicitly(&self, facts: &KnownStatement) -> bool {
         let may_begin = match facts.class {
@@ -37,7 +38,8 @@ impl SessionState {
 }
 
 impl MysqlSession {
-    /// Keeps a BEGIN for the first statement; `false` = a server must answer it.
+    /// Defers a BEGIN until the transaction's first statement. Returns `false` if a server must
+    /// answer it.
     #[inline(never)]
     pub(super) fn defer_begin(
         &mut self,
@@ -77,7 +79,7 @@ impl MysqlSession {
         begin.lead(route, attempts, admission, runs, only_ends);
     }
 
-    /// The connection of the first command has run the deferred BEGIN, if there is one.
+    /// Records that the connection of `request` has run the deferred BEGIN, if there is one.
     pub(super) fn on_begun(&mut self, request: &mut Request) {
         let Some(begin) = self.state.begin.take() else {
             return;
@@ -92,7 +94,7 @@ impl MysqlSession {
     }
 
     /// Routes the read that opens a transaction of a read-only session as
-    /// `START TRANSACTION READ ONLY`. Connector/J begins its read-only transactions so.
+    /// `START TRANSACTION READ ONLY`. Connector/J begins its read-only transactions this way.
     #[inline(never)]
     pub(super) fn route_as_read_only(&self, side: &ProtocolConfig, input: &mut RouteInput<'_>) {
         let mode = self.state.settings.variables.get(ACCESS_MODE);
@@ -116,7 +118,7 @@ impl MysqlSession {
         );
         let start = rules::input(&self.state.origin, START_READ_ONLY, &facts);
         let rule = context.evaluate(Protocol::Mysql, side, &start, &facts);
-        // Such a rule gives a transaction what a reader as the default hostgroup gives a user.
+        // The destination of such a rule acts as the default hostgroup for the transaction.
         if rule.multiplex == Some(Multiplex::AssumeStateless)
             && input.rules.multiplex != Some(Multiplex::Pin)
         {

@@ -1,4 +1,4 @@
-//! The cache step: the key of a MySQL statement, and which answers may be shared.
+//! The cache step: builds the key of a MySQL statement and decides which responses may be cached.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -29,7 +29,8 @@ impl MysqlSession {
     #[inline(never)]
     pub(super) fn cache_for(&self, request: &Request, policy: CachePolicy) -> Option<Cache> {
         let payload = request.packet.payload();
-        // The catalog does not tell which stored functions write. Stored packets count from 1.
+        // Unknown functions are excluded because the catalog does not tell which ones write. The
+        // sequence ids of cached packets start at 1, so the response must start there too.
         if !self.has_no_state()
             || self.held.is_some()
             || request.traits.effects.contains(Effects::CALLS_UNKNOWN)
@@ -69,7 +70,7 @@ impl MysqlSession {
         }
     }
 
-    /// Answers a judged request from the cache, or continues with it.
+    /// Answers a request from the cache, or continues on a miss. Runs after the judge step.
     #[inline(never)]
     pub(super) fn cache(&mut self, mut request: Request) -> ControlFlow<Next, Request> {
         let Request {
@@ -141,7 +142,7 @@ impl MysqlSession {
     }
 }
 
-/// The error for a request whose time is over.
+/// The error for a request that has exceeded a time limit.
 pub(super) fn timeout_error(kind: TimeoutKind) -> (ErrorCode, &'static str) {
     match kind {
         TimeoutKind::Mysql => (
@@ -156,7 +157,7 @@ pub(super) fn timeout_error(kind: TimeoutKind) -> (ErrorCode, &'static str) {
     }
 }
 
-/// Sets the number of warnings of a result set to 0: SHOW WARNINGS would find none behind a hit.
+/// Sets the warning count of a result set to 0, because SHOW WARNINGS finds none after a cache hit.
 fn clear_warnings(mut bytes: &mut [u8], capabilities: Capabilities) -> Option<()> {
     while !bytes.is_empty() {
         let length = Header::read(bytes)?.length;

@@ -1,4 +1,5 @@
-//! Prepared statements: ids of the client and of servers, and preparing on another connection what a client has prepared before.
+//! Prepared statements: maps the client's statement ids to each server's, and prepares a statement
+//! again on a connection that lacks it.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,11 +34,13 @@ const NO_OPEN_CURSOR: ErrorCode = ErrorCode {
     sqlstate: *b"HY000",
 };
 
-/// Long data goes to a server in pieces of so many bytes: a packet beyond its `max_allowed_packet` would end the connection.
+/// The most bytes of long data in one packet to a server. A packet above the server's
+/// `max_allowed_packet` would end the connection.
 const LONG_DATA_PIECE: usize = 512 << 10;
 
 impl MysqlSession {
-    /// COM_STMT_PREPARE: prepared on a connection of the hostgroup that the rules choose, under an id of our own.
+    /// Handles COM_STMT_PREPARE in the hostgroup that the rules choose. The client gets a statement
+    /// id that the proxy assigns.
     #[cold]
     pub(super) fn prepare(&mut self, mut packet: CommandPacket, config: Rc<Snapshot>) -> Next {
         self.ctx.stats(Protocol::Mysql).prepares.add(1);
@@ -65,7 +68,7 @@ impl MysqlSession {
         )
     }
 
-    /// COM_STMT_EXECUTE and COM_STMT_BULK_EXECUTE: routed anew each time.
+    /// Handles COM_STMT_EXECUTE and COM_STMT_BULK_EXECUTE. Each execution is routed separately.
     pub(super) fn execute(&mut self, packet: CommandPacket, id: u32, config: Rc<Snapshot>) -> Next {
         self.ctx.stats(Protocol::Mysql).executes.add(1);
         let Some(statement) = self.state.statements.get_mut(id) else {
@@ -74,7 +77,8 @@ impl MysqlSession {
         let checked = check_execute(&packet, statement, &self.state.long_data);
         let (bound, variables) = (&mut statement.bound, &self.state.settings.variables);
         if bound.text.variables != *variables {
-            // Under other settings it is another statement, in the schema in which it was prepared.
+            // With different settings the text counts as a different statement. It keeps the schema
+            // in which it was prepared.
             bound.text = self.worker.texts.borrow_mut().intern(StatementText::new(
                 &bound.text.sql,
                 &bound.text.schema,
@@ -103,7 +107,7 @@ impl MysqlSession {
         self.send_error(sequence, error_code::UNKNOWN_STATEMENT, text)
     }
 
-    /// COM_STMT_FETCH: on the connection that the cursor is open on.
+    /// Handles COM_STMT_FETCH on the connection that has the open cursor.
     pub(super) fn fetch(&mut self, mut packet: CommandPacket, id: u32) -> Next {
         if self.state.statements.get(id).is_none() {
             return self.unknown_statement(id, packet.sequence);
@@ -123,7 +127,7 @@ impl MysqlSession {
         self.run_without_rules(packet, ServerCommand::Fetch { id }, StatementFacts::new())
     }
 
-    /// COM_STMT_RESET: long data are here, a cursor is on its connection.
+    /// Handles COM_STMT_RESET. Long data is dropped locally; only an open cursor needs the server.
     pub(super) fn reset_statement(&mut self, mut packet: CommandPacket, id: u32) -> Next {
         if self.state.statements.get(id).is_none() {
             return self.unknown_statement(id, packet.sequence);
@@ -144,7 +148,8 @@ impl MysqlSession {
         )
     }
 
-    /// COM_STMT_CLOSE. What others may use on a server stays there, but for a statement with an open cursor.
+    /// Handles COM_STMT_CLOSE. The statement stays prepared on the servers for other sessions,
+    /// unless it has an open cursor.
     pub(super) fn close_statement(&mut self, id: u32) -> Next {
         self.ctx.stats(Protocol::Mysql).closes.add(1);
         self.state.statements.close(id);
@@ -158,7 +163,7 @@ impl MysqlSession {
         self.keep_or_release(held)
     }
 
-    /// Scans the text of a COM_STMT_PREPARE, after putting in its place what the rules make of it.
+    /// Applies the rules' rewrite to a COM_STMT_PREPARE, and scans the resulting text.
     fn scan_prepared(&self, config: &Snapshot, packet: &mut CommandPacket) -> Rc<KnownStatement> {
         let written = &packet.payload()[1..];
         let facts = self.scan(config, written);
@@ -180,8 +185,9 @@ impl MysqlSession {
     }
 }
 
-/// Sends an execution with the server's id, its long data before it, and its types where the client left them out. The statement is prepared
-/// there. Returns the sequence id with which the server answers.
+/// Sends an execution with the server's statement id, preceded by its long data. Adds the parameter
+/// types if the client omitted them. The statement must be prepared on `server`. Returns the
+/// sequence id with which the server's response starts.
 pub(super) fn send_execute(
     server: &mut Backend,
     packet: &mut CommandPacket,
@@ -214,7 +220,7 @@ pub(super) fn send_execute(
         }
     }
     if !bytes.is_empty() {
-        // They have no answer.
+        // COM_STMT_SEND_LONG_DATA has no response.
         server.link.send_bytes(&std::mem::take(&mut bytes));
     }
     let mut packets = PacketWriter::new(&mut bytes, 0);
@@ -224,7 +230,8 @@ pub(super) fn send_execute(
     answer_sequence
 }
 
-/// The statement is not prepared on this connection: prepares it in the schema in which the client did.
+/// Prepares a statement on a connection that lacks it, in the schema in which the client prepared
+/// it.
 pub(super) async fn prepare_again(
     server: &mut Backend,
     settings: &Settings,
@@ -245,7 +252,8 @@ pub(super) async fn prepare_again(
     server.align(settings, false).await
 }
 
-/// The server's id. A server that has too many statements loses those of this connection first.
+/// Prepares `text` and returns the server's statement id. If the server has reached
+/// `max_prepared_stmt_count`, closes this connection's statements and tries once more.
 async fn prepare_here(server: &mut Backend, text: &StatementText) -> Result<u32, AlignError> {
     let payload = [&[byte::STMT_PREPARE], &*text.sql].concat();
     let mut answered = server.call(ResponseKind::Prepare, &payload).await?;
@@ -264,8 +272,8 @@ async fn prepare_here(server: &mut Backend, text: &StatementText) -> Result<u32,
         .statement)
 }
 
-/// Checks an execution before anything is sent, and remembers its types. Tells whether it carries all that a server needs to know
-/// of them.
+/// Validates an execution before anything is sent, and remembers its parameter types. Returns
+/// whether the packet can be forwarded without adding types.
 fn check_execute(
     packet: &CommandPacket,
     statement: &mut ClientStatement,
@@ -286,7 +294,7 @@ fn check_execute(
         statement.types.extend_from_slice(types);
     }
     if statement.types.len() != 2 * usize::from(statement.parameters) {
-        // Types may be missing where there is nothing but NULL, as Connector/J sends it.
+        // The types may be missing if all parameters are NULL, as Connector/J sends them.
         if !(0..usize::from(statement.parameters)).all(|index| body.is_null(index)) {
             return Err(wrong());
         }
@@ -302,7 +310,7 @@ fn check_execute(
     Ok(statement.parameters == 0 || body.types.is_some())
 }
 
-/// The same for a bulk execution, which takes no long data.
+/// Like [`check_execute`], for a bulk execution, which allows no long data.
 #[cold]
 fn check_bulk(
     packet: &CommandPacket,
@@ -321,7 +329,8 @@ fn check_bulk(
     (has_types && long_data.of(statement.bound.id).next().is_none()).then_some(body.types.is_some())
 }
 
-/// The payload of an execution with the server's id and with types. `payload` has been checked.
+/// Appends the payload of an execution to `out`, with the server's statement id and with parameter
+/// types. `payload` must have passed [`check_execute`].
 pub(super) fn put_execute(
     payload: &[u8],
     server_id: u32,

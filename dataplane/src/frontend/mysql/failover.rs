@@ -1,4 +1,5 @@
-//! A MySQL session when the writer moves, a reader refuses a statement, or the node is fenced.
+//! How a MySQL session reacts when the writer changes, a reader refuses a statement, or the node is
+//! fenced.
 
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_policy::pipeline::attempts::Failure;
@@ -21,7 +22,8 @@ use crate::session::parts::doubt;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Symptom {
     ReadOnly,
-    /// The server shuts down, or has lost its Galera cluster or its group.
+    /// The server is shutting down, or has lost contact with its Galera cluster or replication
+    /// group.
     Leaving,
     StorageFull,
 }
@@ -29,7 +31,7 @@ enum Symptom {
 impl Symptom {
     fn of(error: &ErrPacket) -> Option<Self> {
         match error.code {
-            // Other options, such as `--secure-file-priv`, refuse with the same number.
+            // Other options, such as `--secure-file-priv`, cause the same error code.
             1290 if error.message.contains("read-only") => Some(Self::ReadOnly),
             1836 => Some(Self::ReadOnly),
             1047 | 1053 | 1927 | 3100 => Some(Self::Leaving),
@@ -39,17 +41,18 @@ impl Symptom {
     }
 }
 
-/// The action that replaces the relay of an answer.
+/// The action that the session takes instead of relaying a response.
 pub(super) enum Remedy {
-    /// The statement has changed nothing, and runs on another server.
+    /// The statement has changed nothing. Retry it, avoiding this server.
     RunAgain(AvoidedServer),
-    /// A reader has refused the statement, which runs in this writer hostgroup.
+    /// A reader has refused the statement. Retry it in this writer hostgroup.
     RunOnWriter(HostgroupId),
     /// The transaction cannot be committed on this server: the session loses its connection.
     GiveUp,
-    /// The statement was interrupted because its time was over.
+    /// The statement was interrupted at its time limit.
     TimedOut,
-    /// A success that is not passed on: why, and whether the client can still be told an error.
+    /// The statement has succeeded, but its outcome is in doubt for `cause`. If `is_start`, nothing
+    /// has been relayed yet, so the client can still get an error.
     Unknown { cause: &'static str, is_start: bool },
 }
 
@@ -65,8 +68,9 @@ impl Request {
 }
 
 impl RunningRequest {
-    /// Looks at an error, or at the answer to a write, and reports what it says of the server. `is_start` = the
-    /// client has read nothing of the answer.
+    /// Inspects an error or the response to a write, and records what it reveals about the server.
+    /// Returns `None` to relay the response. `is_start` is true if nothing of the response has been
+    /// relayed yet.
     pub(super) fn remedy(&mut self, session: &SessionState, is_start: bool) -> Option<Remedy> {
         let Self {
             server,
@@ -117,7 +121,7 @@ impl RunningRequest {
         if affinity.hard() {
             let is_uncommitted = sent.cannot_commit()
                 || is_refused && sent.class == StatementClass::Transaction(Transaction::Commit);
-            // More than a transaction is given up only when the cluster has decided.
+            // State beyond a transaction is given up only when the cluster has demoted the server.
             let is_over =
                 server.row().is_demoted() || affinity.transaction && !affinity.is_irreplaceable();
             if is_refused && is_uncommitted && is_over {
@@ -138,7 +142,8 @@ impl RunningRequest {
 }
 
 impl MysqlSession {
-    /// Ends the running command by `remedy`; what was read last of its answer is not relayed.
+    /// Carries out `remedy` for the running request. The bytes last read from the server are not
+    /// relayed.
     #[cold]
     pub(super) fn apply_remedy(&mut self, remedy: Remedy) -> Next {
         let Phase::Running(running) = std::mem::replace(&mut self.phase, Phase::Idle) else {
@@ -161,7 +166,8 @@ impl MysqlSession {
                 tracing::info!(error, server = %server.address(), "statement runs again on another connection");
                 request.attempts.retry_elsewhere(avoid, true);
                 request.on_held = false;
-                // It is asked for its LAST_INSERT_ID(), and closed.
+                // The connection is queried for its `LAST_INSERT_ID()` if necessary, and then
+                // closed.
                 self.state.last_insert_id = self.state.known_insert_id();
                 server.state.is_dedicated = true;
                 let code = scanner.answer().error.as_ref().map(|error| error.code);
@@ -186,7 +192,7 @@ impl MysqlSession {
                 request.route.on_refusal(self.scope(), writer);
                 request.on_held = false;
                 request.assume_write();
-                // The rest of its answer may be unread.
+                // Never reuse the connection: part of the response may be unread.
                 server.state.is_dedicated = true;
                 self.held = Some(server);
                 self.begin(Task::Acquire(request, None))
@@ -203,7 +209,8 @@ impl MysqlSession {
         }
     }
 
-    /// The server of the session's connection is out of service. After a planned switchover a single statement may still finish.
+    /// Handles the signal that the session's server is out of service. After a planned switchover,
+    /// a single running statement may still finish.
     #[cold]
     pub(super) fn on_server_gone(&mut self) -> Next {
         match &self.phase {
@@ -220,7 +227,8 @@ impl MysqlSession {
         }
     }
 
-    /// The server of the session's connection answers no write.
+    /// Handles the signal that writes stall on the session's server, by asking the server for the
+    /// cause.
     #[cold]
     pub(super) fn on_stall(&self) -> Next {
         if let Phase::Running(running) = &self.phase
@@ -231,7 +239,8 @@ impl MysqlSession {
         Next::Wait
     }
 
-    /// Notes whether a command writes; returns the error text if a fence keeps it from its hostgroup.
+    /// Records whether the request may write. Returns the error text if the node is fenced and must
+    /// not send the request to its hostgroup.
     pub(super) fn fenced(&mut self, request: &Request) -> Option<String> {
         let affinity = &mut self.state.affinity;
         affinity.writes &= affinity.transaction;
@@ -270,7 +279,8 @@ impl MysqlSession {
                 .map_or(next, |server| self.keep_or_release(server));
         }
         let next = self.lose_held();
-        // From a server, 1290 leaves the transaction open: a client that goes on must learn that it is gone.
+        // A server's error 1290 leaves the transaction open, so a client that continues must be
+        // told that its transaction is gone.
         self.state.transaction_lost =
             (!ends).then(|| format!("transaction rolled back: {text}").into());
         next

@@ -1,4 +1,4 @@
-//! KILL, from a client and towards a server.
+//! KILL statements: those that a client sends, and those that the proxy sends to a server.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,22 +21,24 @@ use crate::worker::WorkerContext;
 use crate::worker::kill::KillOutcome;
 use crate::worker::session::SessionGuard;
 
-/// MariaDB's `ER_CONNECTION_KILLED`, which it also says when it shuts down.
+/// MariaDB's `ER_CONNECTION_KILLED`, which it also sends when it shuts down.
 pub(super) const CONNECTION_KILLED: u16 = 1927;
 
-/// What is killed on a server.
+/// The target of a KILL on a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum KillTarget {
     /// The running statement.
     Statement,
-    /// The connection with it.
+    /// The whole connection, including its statement.
     Connection,
 }
 
 impl ServerAccount<Mysql> {
-    /// Stops what runs on a server connection, by a connection of its own, without waiting for it. What is returned is ready when the server has
-    /// done so, and an error if that is not known: until then, a late KILL QUERY would hit the next statement. `commit` is for a statement that
-    /// may commit.
+    /// Sends a KILL for `victim` in the background, over a new connection. Pass `commit` for a
+    /// statement that may commit.
+    ///
+    /// The receiver completes when the server has executed the KILL, and fails if the outcome is
+    /// unknown. Until it completes, a late KILL QUERY could hit the connection's next statement.
     pub(super) fn kill(
         &self,
         ctx: &Rc<WorkerContext>,
@@ -64,7 +66,7 @@ impl ServerAccount<Mysql> {
         })
     }
 
-    /// Asks a server why it answers no write.
+    /// Asks a server whether its writes stall because a replica does not acknowledge them.
     pub(super) fn explain_stall(&self, ctx: &Rc<WorkerContext>, stalled: &PooledConnection<Mysql>) {
         let (thread, row) = (stalled.state.thread_id, Arc::clone(stalled.row()));
         drop(self.beside(
@@ -80,7 +82,7 @@ impl ServerAccount<Mysql> {
         ));
     }
 
-    /// Does `work` in the background, on a new connection to the server of a busy one.
+    /// Runs `work` in the background, on a new connection to the server of `busy`.
     fn beside(
         &self,
         ctx: &Rc<WorkerContext>,
@@ -99,7 +101,8 @@ impl ServerAccount<Mysql> {
 }
 
 impl MysqlSession {
-    /// KILL, COM_PROCESS_KILL. The `rest` of its text runs if it succeeds and leaves this session alone.
+    /// Handles a client's KILL or COM_PROCESS_KILL. The `rest` of the text runs if the KILL
+    /// succeeds and targets another session.
     pub(super) async fn kill(
         &mut self,
         id: u32,
@@ -140,8 +143,9 @@ impl MysqlSession {
         }
     }
 
-    /// A KILL on the server looks like its loss, but whoever sent it does not want the read again.
-    /// It is taken for one if the server still takes logins and has run any KILL.
+    /// Retries a read that lost its connection, unless someone killed it directly on the server.
+    /// Such a KILL looks like a lost server, but its sender does not want the read to run again.
+    /// The session assumes a KILL if the server still accepts logins and has run any KILL.
     pub(super) async fn run_unless_killed(&mut self, request: Request, server: &Server) -> Next {
         let asked = Box::pin(async {
             let login = Mysql::connect(&self.ctx, server, &self.account.key, &self.account.login);

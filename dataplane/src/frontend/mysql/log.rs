@@ -1,5 +1,5 @@
-//! MySQL's statements, parameters and errors as the logs get them. A statement is logged when the
-//! session is idle again, whichever way it has taken.
+//! Converts MySQL statements, parameters and errors for the logs. A statement is logged when the
+//! session becomes idle again, however the statement has ended.
 
 use std::rc::Rc;
 
@@ -16,7 +16,7 @@ use super::request::ServerCommand;
 use crate::session::mysql::state::SessionState;
 
 impl MysqlSession {
-    /// Begins the trace of a planned statement. `rule` is the column `log` of its rules.
+    /// Begins the trace of a planned statement. `rule` is the `log` column of the matching rules.
     #[cold]
     pub(super) fn log_statement(
         &self,
@@ -25,7 +25,7 @@ impl MysqlSession {
         facts: &Rc<KnownStatement>,
         rule: Option<bool>,
     ) {
-        // The statements behind a KILL come without a rest between them.
+        // End the previous trace: the session is not idle between a KILL and the rest of its text.
         self.session.log.rest();
         let (kind, id) = match command {
             ServerCommand::Prepare { id, .. } => (EventKind::Prepare, Some(*id)),

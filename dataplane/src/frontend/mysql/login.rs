@@ -1,4 +1,5 @@
-//! The login of a MySQL client, which drives the dialogue of `quorumsql_wire::mysql::server_auth`.
+//! The login of a MySQL client. The authentication exchange is in
+//! `quorumsql_wire::mysql::server_auth`.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{OwnWrites, ServerAccount, Sharing, TransactionSlot};
 
-/// Greets a client and lets it in, or says why not.
+/// Runs the handshake with a client. Returns the new session, or `None` if the login has failed.
 pub(super) async fn log_in(pending: PendingLogin<MysqlWorker>) -> Option<Box<MysqlSession>> {
     let (address, entry) = (pending.link.peer_addr().host(), pending.session.entry());
     let ctx = Rc::clone(&pending.ctx);
@@ -131,7 +132,8 @@ impl PendingLogin<MysqlWorker> {
         Some(welcome(client, sequence))
     }
 
-    /// Lets a client of the private listener in as the target that it names.
+    /// Logs in a client of the private listener. Its user name is the id of the target to connect
+    /// to.
     #[cold]
     fn admit_private(
         mut self,
@@ -215,7 +217,7 @@ impl PendingLogin<MysqlWorker> {
         }
     }
 
-    /// The session as it is after login.
+    /// Builds the session of an authenticated client.
     fn into_client(
         self,
         config: &Snapshot,
@@ -282,7 +284,9 @@ impl PendingLogin<MysqlWorker> {
     }
 }
 
-/// The schema in which a session begins. The variable's default stands for none, as a client has that names none to a server.
+/// The session's initial schema: the client's choice, else the user's default, else
+/// `mysql-default_schema`. That variable's default, `information_schema`, means no schema, as on a
+/// direct connection that names none.
 pub(super) fn first_schema(asked: Option<&[u8]>, user: &User, variables: &Variables) -> String {
     const NONE: &str = "information_schema";
     let default = || {
@@ -298,7 +302,7 @@ pub(super) fn first_schema(asked: Option<&[u8]>, user: &User, variables: &Variab
         .unwrap_or_else(default)
 }
 
-/// What connections must be like for this client.
+/// The pool key of the connections that can serve this client.
 pub(super) fn pool_key(
     pool: &Pool<Mysql>,
     user: &str,

@@ -1,4 +1,4 @@
-//! Commands without a connection, and connections that were lost under one.
+//! Error handling for requests that get no server connection or lose theirs.
 
 use quorumsql_config::Protocol;
 use quorumsql_observe::stats::digests::RowCounts;
@@ -23,7 +23,7 @@ pub(super) const LOST: &str = "Lost connection to MySQL server during query";
 pub(super) const INTERRUPTED: &str = "Query execution was interrupted";
 pub(super) const TIMED_OUT: &str = "Query execution was interrupted, query_timeout exceeded";
 
-/// Why a command does not come to its end on its connection, which is of no use any more.
+/// The reason why a request cannot finish on its connection. The connection is discarded.
 #[derive(Debug)]
 pub(super) enum LossCause {
     /// The server closed, its socket broke, or it went out of service.
@@ -32,9 +32,9 @@ pub(super) enum LossCause {
     Protocol(WireError),
     /// The client closed, or its session was killed.
     ClientGone,
-    /// KILL QUERY, before the command was sent.
+    /// A KILL QUERY arrived before the request was sent.
     Stopped,
-    /// Its time limit has passed.
+    /// The request has exceeded its time limit.
     TimedOut,
 }
 
@@ -55,10 +55,12 @@ impl From<Interruption> for LossCause {
 }
 
 impl Request {
-    /// A server's BEGIN, SET or USE does not fail, so clients send on without waiting for it (Node.js drivers do). Those statements would each
-    /// commit on their own, or in the wrong schema: the session ends with the error.
+    /// Whether an error for this request must end the session. Clients such as the Node.js drivers
+    /// expect BEGIN, SET and USE to succeed, and send further statements without waiting. After a
+    /// failure, those statements would each commit on their own, or run in the wrong schema.
     fn must_succeed(&self, affinity: &ConnectionAffinity) -> bool {
-        // `SET @n = ROW_COUNT()` is refused for what it says, whatever the servers do.
+        // `SET @n = ROW_COUNT()` is exempt: it is refused for its text, whatever the servers'
+        // state.
         self.command.runs()
             && self.facts.sets_context()
             && !affinity.transaction
@@ -109,7 +111,7 @@ impl MysqlSession {
         }
     }
 
-    /// There is no connection for it.
+    /// Fails a request that could not get a connection, or whose wait was interrupted.
     pub(super) fn on_no_connection(&mut self, request: Request, reason: NoConnection) -> Next {
         self.ctx.stats(Protocol::Mysql).acquire_failed.add(1);
         let mut error = match reason {
@@ -121,7 +123,8 @@ impl MysqlSession {
         };
         self.ctx.shared().pins.explain(Protocol::Mysql, &mut error);
         tracing::warn!(cause = error.cause(), client = %self.link.peer_addr(), "no server connection: {error}");
-        // Of a write, 2013 would say that the outcome is unknown.
+        // Only a retried read gets error 2013. For a write, that error would mean an unknown
+        // outcome.
         let is_lost_read = !request.attempts.is_first() && request.traits.only_reads();
         self.fail_by(request, |client, sequence| match error {
             _ if is_lost_read => client.send_error(sequence, error_code::SERVER_LOST, LOST),
@@ -139,8 +142,8 @@ impl MysqlSession {
         })
     }
 
-    /// The connection that the session holds is lost while nothing runs on it: the next statement hears of the transaction. The session
-    /// ends if it loses more.
+    /// Handles the loss of the held connection while nothing runs on it. The next statement gets
+    /// the error for a lost transaction. The session ends if it has lost more than a transaction.
     #[cold]
     pub(super) fn lose_held(&mut self) -> Next {
         let text = self
@@ -159,7 +162,7 @@ impl MysqlSession {
         }
     }
 
-    /// The answer that the client waits for will not come to its end.
+    /// Aborts the running request, whose response cannot be completed.
     #[cold]
     pub(super) fn on_loss(&mut self, loss: LossCause) -> Next {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
@@ -179,9 +182,13 @@ impl MysqlSession {
         }
     }
 
-    /// A connection is lost under a command, or before it if there is no `answer`. What surely has not run, and a plain read or BEGIN of whose
-    /// answer nothing has come, runs on another if it has a retry left. Else the session goes on if it loses no state by it, its data are surely as before, and the
-    /// client can be told.
+    /// Handles the loss of a request's connection. `answer` is `None` if the request was not sent.
+    ///
+    /// If a retry is left, the request moves to another connection when it has certainly not run,
+    /// or when it is a plain read, a BEGIN or a prepare and nothing of its response has been
+    /// relayed. Otherwise the request fails. The session then continues only if it has lost no
+    /// state beyond a transaction, the request has committed nothing unnoticed, and the client can
+    /// still be sent an error.
     #[cold]
     pub(super) fn lose(
         &mut self,
@@ -197,8 +204,9 @@ impl MysqlSession {
         let (sent, autocommit) = (request.traits, self.state.settings.autocommit);
         let ran = answer.is_some() && request.command.runs();
         let told = answer.and_then(ResponseScanner::last_sequence);
-        // What was scanned has been sent, or will be before anything else, unless there was nonsense behind it. Half a packet, or who knows
-        // how much, cannot be followed by an error.
+        // Scanned bytes reach the client before any error, unless a protocol violation followed
+        // them. No error can be sent after a partial packet, or when it is unknown how much the
+        // client has received.
         let is_cut = answer.is_some_and(|answer| !answer.at_packet_boundary())
             || told.is_some() && matches!(loss, LossCause::Protocol(_));
         let kill = |server| {
@@ -231,7 +239,8 @@ impl MysqlSession {
                     tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
                 }
                 note_loss(self.scope(), &server, &error_code::SERVER_LOST.code, ran);
-                // What was held back from a server that is out of service has not had its attempt.
+                // A request that was never sent because its server is out of service uses up no
+                // retry.
                 let is_attempt = answer.is_some() || !server.is_cut();
                 let failure = answer.map_or(Failure::Unsent, |_| Failure::Lost);
                 let may_run = (answer.is_none()
@@ -271,7 +280,7 @@ impl MysqlSession {
             && (is_rolled_back
                 || !affinity.hard() && (cause.is_some() || !ran || sent.only_reads()));
         let next = match cause {
-            // It has what it wants.
+            // The client asked for a ROLLBACK, and the transaction is rolled back.
             None if is_rolled_back && goes_on && ends_transaction && sent.class == ROLLBACK => {
                 self.send_ok(sequence, "")
             }
@@ -294,7 +303,7 @@ impl MysqlSession {
 }
 
 impl Request {
-    /// Whether nothing comes of it if it runs twice: a plain read, a BEGIN or a prepare.
+    /// Whether the request is safe to run twice: a plain read, a BEGIN or a prepare.
     fn is_harmless(&self, autocommit: bool) -> bool {
         let only_begins = matches!(
             self.traits.class,

@@ -1,4 +1,5 @@
-//! Mirroring in MySQL: which statements can be copied, and the packets of a copy and its answer.
+//! Mirroring in MySQL: decides which statements can be copied, sends a copy, and reads its
+//! response.
 
 use std::rc::Rc;
 
@@ -26,7 +27,7 @@ use crate::session::mysql::state::SessionState;
 use crate::session::parts::Mirror;
 use crate::worker::WorkerContext;
 
-/// Where COM_STMT_EXECUTE has the id of its statement, and the flags that ask for a cursor.
+/// The offsets of the statement id and of the cursor flags in COM_STMT_EXECUTE.
 const STATEMENT_ID: std::ops::Range<usize> = 1..5;
 const CURSOR_FLAGS: usize = 5;
 
@@ -50,7 +51,7 @@ impl Mirrored {
         self.capture.tally.start_clock();
     }
 
-    /// More of the answer, as the client gets it.
+    /// Adds the next bytes of the response, as relayed to the client, to the summary.
     #[cold]
     pub(super) fn on_bytes(&mut self, bytes: &[u8]) {
         self.rows.feed(bytes, &mut self.capture.tally);
@@ -58,7 +59,7 @@ impl Mirrored {
 }
 
 impl MysqlSession {
-    /// Begins to follow a command of which the rules want a copy.
+    /// Starts to capture a request that the rules mirror.
     #[cold]
     pub(super) fn begin_mirror(&self, request: &mut Request, plan: Rc<MirrorPlan>) {
         let (payload, state) = (request.packet.payload(), &self.state);
@@ -70,8 +71,8 @@ impl MysqlSession {
             ),
             _ => return,
         };
-        // Without the session's temporary table, the copy would mean the real one of that name.
-        // Stored code may have set any variable.
+        // Session state rules out a copy. Without the session's temporary table, the copy would use
+        // the permanent table of that name, and stored code may have set any variable.
         let cannot = state.affinity.state
             || state.affinity.hidden.is_some()
             || self.sharing.has_parked()
@@ -244,22 +245,23 @@ async fn read_answer(
     Ok(())
 }
 
-/// Tells the rows of an answer from its other packets. The scanner has checked it already.
+/// Separates the rows of a response from its other packets. The scanner must have validated the
+/// bytes already.
 struct RowFinder {
     has_eof_behind_columns: bool,
     place: Place,
-    /// The header of the next packet and up to three bytes of it, while they are not all there.
+    /// The header and the first three payload bytes of the next packet, while they are incomplete.
     start: Vec<u8>,
     /// Bytes of the present packet that are still to come.
     left: usize,
-    /// The next packet is the rest of this one.
+    /// The current packet has the maximum length, so the next packet continues its payload.
     continues: bool,
 }
 
 #[derive(Clone, Copy)]
 enum Place {
     BeforeResult,
-    /// So many packets come before the rows.
+    /// The number of packets that remain before the rows.
     BeforeRows(usize),
     Rows,
 }
@@ -302,7 +304,7 @@ impl RowFinder {
         }
     }
 
-    /// Takes the packet whose start is there. Returns whether it is a row.
+    /// Advances past the packet that begins with `start`. Returns whether the packet is a row.
     fn advance(&mut self) -> bool {
         let eof = usize::from(self.has_eof_behind_columns);
         let before = self.place;

@@ -6,9 +6,9 @@
 //!           │                       └─ Dialogue: a wait, or connect and align ─┘  │
 //!           └── run: settle ◄── relay, as the server's bytes arrive ◄─────────────┘
 //! ```
-//! [`run`] shows the way of a statement. The session handles one command at a time; later commands
-//! stay unread. [`Phase`] owns the command in progress, and a [`Task`] is work that takes several
-//! waits in a row.
+//! [`run`] shows the steps of a statement. The session handles one command at a time; later
+//! commands stay unread. [`Phase`] owns the command in progress, and a [`Task`] is work that takes
+//! several waits in a row.
 
 mod accounts;
 mod acquire;
@@ -125,16 +125,18 @@ struct MysqlSession {
     capabilities: Capabilities,
     state: SessionState,
     commands: CommandReader,
-    /// The server connection that the session keeps between commands, for the reasons in `state.affinity`.
+    /// The server connection that the session keeps between commands. `state.affinity` has the
+    /// reasons.
     held: Option<PooledConnection<Mysql>>,
-    /// The tick at which `held` is given back, if only a soft reason keeps it.
+    /// The tick at which `held` returns to the pool, if only a soft reason such as warnings keeps
+    /// it.
     kept_until: u64,
     sharing: Sharing<sharing::Parked>,
     transaction_slot: TransactionSlot,
     phase: Phase,
 }
 
-/// The client's user, and its places under the connection limits.
+/// The client's user, and the session's permits under the node's and the user's connection limits.
 struct MysqlIdentity {
     user: Arc<User>,
     _place: Permit,
@@ -155,23 +157,23 @@ enum Phase {
 enum Task {
     /// Prepares this connection, or one of the pool, and sends a request on it.
     Acquire(Request, Option<PooledConnection<Mysql>>),
-    /// Runs a read again that has lost its connection to this server, unless it was killed there.
+    /// Retries a read that lost its connection to this server, unless the read was killed there.
     RunUnlessKilled(Request, Server),
     /// Waits for the end of a request's delay.
     Delay(Request),
-    /// Waits for the catalog by which a command is judged.
+    /// Waits for the catalog of stored code that a request is checked against.
     AwaitCatalog(Request, Rc<View>),
     /// Waits for the result of another session's equal statement.
     AwaitResult(Request),
     /// Waits until the workload limits have room for a command.
     AwaitTurn(Request),
-    /// Asks the server for session state that its answer could not tell.
+    /// Queries the server for session state that its response did not report.
     QuerySessionState(Box<RunningRequest>, SessionChanges),
-    /// Passes a file of the client on to the server.
+    /// Forwards the client's file for `LOAD DATA LOCAL` to the server.
     Upload(Box<RunningRequest>, UploadScanner),
     /// Asks a server whether the session still has a lock.
     QueryLocks(PooledConnection<Mysql>),
-    /// Cleans a connection on which state may be left, and gives it back.
+    /// Clears leftover state from a connection and returns the connection to the pool.
     GiveBack(PooledConnection<Mysql>),
     Kill {
         id: u32,
@@ -186,13 +188,13 @@ enum Task {
     },
     ChangeUser(packet::CommandPacket),
     ResetSession(u8),
-    /// A command of a replica.
+    /// Serves a replication command.
     Replicate(packet::CommandPacket),
     End,
 }
 
-/// Serves one client to its end. The login is boxed, so that the task of a waiting session is
-/// small.
+/// Serves one client until its session ends. The login is boxed to keep the task of a waiting
+/// session small.
 async fn serve(login: Pin<Box<impl Future<Output = Option<Box<MysqlSession>>>>>) {
     let Some(client) = login.await.map(|client| Rc::new(RefCell::new(*client))) else {
         return;
@@ -349,7 +351,8 @@ impl MysqlSession {
         next
     }
 
-    /// Starts the wait for the next command, or for the rest of one.
+    /// Marks the session idle and arms the timer for the next command, or for the rest of an
+    /// incomplete one.
     fn rest(&mut self) {
         self.session
             .activity
@@ -357,8 +360,9 @@ impl MysqlSession {
         self.session.timer.arm(self.idle_limit());
     }
 
-    /// Ends an idle session with error 1053, numbered as the answer to the client's next command.
-    /// Drivers report any other number as a lost connection, after which a write may be committed.
+    /// Ends an idle session with error 1053, which has the sequence id of a response to the
+    /// client's next command. Drivers report any other sequence id as a lost connection, which
+    /// leaves the application unsure whether its write has committed.
     #[cold]
     fn end_for_shutdown(&mut self) -> Next {
         let message = "Server shutdown in progress";
@@ -366,7 +370,7 @@ impl MysqlSession {
         self.end()
     }
 
-    /// Ends the session. Its connection goes back clean, or is closed.
+    /// Ends the session. A held connection is cleaned and returned to the pool, or closed.
     #[cold]
     fn end(&mut self) -> Next {
         if self.held.is_some() {
@@ -376,8 +380,8 @@ impl MysqlSession {
         }
     }
 
-    /// The time limit of the wait for a command, or the time until the session checks whether
-    /// another needs its connection.
+    /// The time until the idle deadline: the limit on waiting for a command, or the next check
+    /// whether the session can release its connection or workload slot.
     fn idle_limit(&self) -> Duration {
         let config = self.ctx.config();
         let variables = &config.side(Protocol::Mysql).variables;
@@ -399,7 +403,8 @@ impl MysqlSession {
         }
     }
 
-    /// Handles the idle deadline: frees a slot or a softly held connection, or ends the session.
+    /// Handles the idle deadline: frees a workload slot or a connection that is no longer needed,
+    /// or ends the session.
     #[cold]
     fn on_idle_expired(&mut self) -> Next {
         if self.transaction_slot.awaits_execution() {

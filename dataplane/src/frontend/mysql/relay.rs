@@ -15,7 +15,8 @@ use super::{MysqlSession, Phase};
 use crate::frontend::drive::Next;
 use crate::session::parts::{CANCEL_LIMIT, CommitWatch, Log, UNACKNOWLEDGED};
 
-/// KILL QUERYs that are sent for one statement: the first may fail, and each needs a connection of its own.
+/// The most KILL QUERY commands sent for one statement. One may fail, but each needs a connection
+/// of its own.
 pub(super) const KILLS: usize = 3;
 
 /// A command that a server is answering.
@@ -23,17 +24,18 @@ pub(super) struct RunningRequest {
     pub(super) server: PooledConnection<Mysql>,
     pub(super) request: Request,
     pub(super) scanner: ResponseScanner,
-    /// Bytes of the server that are not scanned yet, or must be read together with those behind them.
+    /// Bytes from the server that are not scanned yet, or that the scanner can only process
+    /// together with later bytes.
     pub(super) kept: Option<Chunk>,
     /// Set while a request that may commit is being cancelled.
     pub(super) commit: Option<CommitWatch>,
-    /// The request is being cancelled because its time is over.
+    /// The request is being cancelled at its time limit.
     pub(super) is_overdue: bool,
 }
 
 impl MysqlSession {
-    /// Passes on more of the answer, and continues if it is complete. The usual answer takes one
-    /// receive and one send.
+    /// Relays the next part of the response, and continues if the response is complete. A typical
+    /// response takes one receive and one send.
     #[inline]
     pub(super) fn relay(&mut self) -> ControlFlow<Next, Box<RunningRequest>> {
         let Phase::Running(running) = &mut self.phase else {
@@ -79,7 +81,8 @@ impl MysqlSession {
         } else {
             Vec::new()
         };
-        // The slot is free before the client can send its next statement by another session.
+        // Free the workload slot before the client gets the response, since the client may send its
+        // next statement at once through another session.
         if is_done {
             let admission = &mut running.request.admission;
             admission.finish(&mut self.transaction_slot, true);
@@ -101,8 +104,9 @@ impl MysqlSession {
         running.server.end_write(false);
         match rest {
             None => running.server.state.due -= 1,
-            // The server has added why it closes. The answer is valid, but the connection never
-            // becomes clean, and is found dead if the session keeps it.
+            // Extra bytes are the error with which the server closes the connection. The response
+            // is valid, but the connection is never reused, and a session that keeps it finds it
+            // dead.
             Some(rest) => running.server.link().unread(rest),
         }
         if spare.is_empty() {
@@ -118,7 +122,8 @@ impl MysqlSession {
         Break(self.send(server, request))
     }
 
-    /// KILL QUERY: the server is asked to end the statement, and its 1317 is relayed. Without a statement it means nothing.
+    /// Handles KILL QUERY: asks the server to stop the statement, whose error 1317 is then relayed.
+    /// Does nothing if no statement is running.
     #[cold]
     pub(super) fn cancel_statement(&mut self) -> Next {
         let Phase::Running(running) = &mut self.phase else {
@@ -140,7 +145,8 @@ impl MysqlSession {
         Next::Wait
     }
 
-    /// The statement's time is over. One that may commit is called interrupted only when its server says so.
+    /// Handles a statement that has exceeded its time limit. A statement that may commit is
+    /// reported as interrupted only if its server confirms that.
     #[cold]
     pub(super) fn on_overdue(&mut self) -> Next {
         let Phase::Running(running) = &mut self.phase else {
@@ -160,8 +166,8 @@ impl MysqlSession {
 }
 
 impl RunningRequest {
-    /// Replaces the server's 1317 at the end of `chunk` by the error of a timeout. In a text of
-    /// several statements, it follows results that the client has to get.
+    /// Replaces the server's error 1317 at the end of `chunk` with the timeout error. In a
+    /// multi-statement text, the error follows results that the client must still receive.
     #[cold]
     fn report_timeout(&self, chunk: &mut Chunk) {
         let (Some(error), Some(sequence)) =
@@ -181,7 +187,8 @@ impl RunningRequest {
         }
     }
 
-    /// The server refuses to prepare one statement more: those of this connection that nobody needs, to be closed for it.
+    /// The statements to close before a retry, if the server has refused a prepare at
+    /// `max_prepared_stmt_count`: all of this connection's statements without an open cursor.
     fn spare_statements(&mut self) -> Vec<u32> {
         let error = self.scanner.answer().error.as_ref();
         let is_full = matches!(self.request.command, ServerCommand::Prepare { .. })

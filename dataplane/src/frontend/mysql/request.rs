@@ -1,4 +1,4 @@
-//! A command of a MySQL client that a server answers.
+//! A MySQL request: a client's command that a server must answer.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ pub(super) struct Request {
     pub(super) config: Rc<Snapshot>,
     /// Whether the request runs on the connection that the session holds.
     pub(super) on_held: bool,
-    /// The start time, of [`quorumsql_io::ticker::micros`], if the request is counted.
+    /// The start time on the clock of [`quorumsql_io::ticker::micros`], if the request counts in
+    /// the statistics.
     pub(super) started: Option<u64>,
     pub(super) is_judged: bool,
     /// Why stored code pins the session after this request.
@@ -91,20 +92,22 @@ impl Request {
         }
     }
 
-    /// Whether code that the text does not show may read the counts of another client's statement.
+    /// Whether code that is not visible in the text could read the `ROW_COUNT()` or `FOUND_ROWS()`
+    /// that another client left on the connection.
     pub(super) fn may_read_counts_of_others(&self) -> bool {
         !self.on_held && self.pin.is_some()
             || self.has_lost(Effects::PREPARE_TEXT)
             || self.has_lost(Effects::EXECUTE_TEXT)
     }
 
-    /// Whether the request reads state of the previous statement, by `effect`, on another
-    /// connection.
+    /// Whether the request has `effect`, which reads state of an earlier statement, but does not
+    /// run on the held connection.
     pub(super) fn has_lost(&self, effect: Effects) -> bool {
         self.command.runs() && !self.on_held && self.traits.effects.contains(effect)
     }
 
-    /// The special command in the request's text, unless the text is only prepared.
+    /// The command that the scan recognized in the text, such as SET or USE. `None` if the text is
+    /// only prepared.
     fn running(&self) -> Option<&MysqlCommand> {
         self.facts
             .command
@@ -121,7 +124,8 @@ pub(super) enum ServerCommand {
     FieldList,
     /// COM_STMT_PREPARE. The client will know the statement by `id`.
     Prepare { id: u32, text: Arc<StatementText> },
-    /// COM_STMT_EXECUTE or COM_STMT_BULK_EXECUTE. `types_follow` if it has the parameter types.
+    /// COM_STMT_EXECUTE or COM_STMT_BULK_EXECUTE. `types_follow` is true if the packet contains the
+    /// parameter types.
     Execute { id: u32, types_follow: bool },
     /// COM_STMT_FETCH.
     Fetch { id: u32 },

@@ -1,4 +1,5 @@
-//! The way of a MySQL statement. [`crate::session::parts`] describes the steps and their parts.
+//! The sequence of steps for a MySQL statement. [`crate::session::parts`] describes the steps and
+//! their parts.
 
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break};
@@ -9,7 +10,7 @@ use super::statement::NewStatement;
 use super::{MysqlSession, Task};
 use crate::frontend::drive::Next;
 
-/// What moves a statement on.
+/// An event that advances a statement.
 #[expect(
     clippy::large_enum_variant,
     reason = "only an argument; a box would allocate"
@@ -28,9 +29,9 @@ pub(super) enum Source {
 }
 
 impl MysqlSession {
-    /// Takes a statement as far as it can go without a wait. Each step either continues, or breaks
-    /// with the session's next move. After a wait the request starts again from the top, and
-    /// passes the steps that it has done.
+    /// Advances a statement as far as possible without waiting. Each step either continues, or
+    /// breaks with the session's [`Next`]. After a wait the request starts again from the top and
+    /// skips the steps that are done.
     pub(super) fn run(&mut self, progress: Progress) -> ControlFlow<Next, Infallible> {
         match progress {
             Progress::Request(source) => {

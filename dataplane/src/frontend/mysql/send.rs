@@ -1,4 +1,4 @@
-//! The send step: the last checks of a request, and its bytes for the server.
+//! The send step: makes the last checks on a request and writes it to the server.
 
 use quorumsql_config::Protocol;
 use quorumsql_servers::backend::mysql::Mysql;
@@ -14,8 +14,8 @@ use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Phase};
 use crate::frontend::drive::Next;
 
-/// The error for a statement that asks for counts which none of the session's connections has any
-/// more.
+/// The error for a statement that asks about an earlier statement whose connection the session no
+/// longer holds.
 const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
      put both into one transaction or one text";
 
@@ -26,8 +26,9 @@ impl MysqlSession {
         mut server: PooledConnection<Mysql>,
         mut request: Request,
     ) -> Next {
-        // Check the fence first: a lease is renewed only when the placement that closes a writer is
-        // in force.
+        // Check the fence before `is_cut`. The route lease is renewed only after the placement that
+        // closes a former writer has taken effect, so in this order one of the two checks catches
+        // it.
         if let Some(text) = self.fenced(&request) {
             return self.refuse_fenced(request, Some(server), text);
         }

@@ -1,7 +1,7 @@
-//! The settle step: what an answer has changed in the session and on its connection.
+//! The settle step: records what a request has changed in the session and on its connection.
 //!
-//! The answer changes the session, not the statement. Where only the server knows the result, it is
-//! asked.
+//! The session's state follows the server's response, not the statement's text. If the response
+//! does not report a change, the session queries the server.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,17 +25,20 @@ use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
 use crate::session::mysql::statements::ClientStatement;
 
-/// Errors with which a server may roll back the whole transaction: a changed record, a lock wait, a full lock table, a deadlock.
+/// Errors at which a server may roll back the whole transaction: record changed, lock wait timeout,
+/// lock table full, and deadlock.
 const ROLLBACKS: [u16; 4] = [1020, 1205, 1206, 1213];
 
-/// Whether an answer leaves open what has changed: an error does, and MySQL's end of a result set to old clients.
+/// Whether the response may omit a change of the session's state. An error has no status flags, and
+/// MySQL reports no changes in the EOF packet that ends a result set for old clients.
 fn needs_status_query(
     state: &BackendState,
     sent: StatementTraits,
     answer: &ServerResponse,
 ) -> bool {
     if let Some(error) = &answer.error {
-        // DDL commits before it fails. Taken for open, the transaction would be told as rolled back with writes that have committed.
+        // DDL commits before it fails. If the transaction still counted as open, the client could
+        // later be told that it was rolled back, although its writes have committed.
         let may_have_ended = state.in_transaction()
             && (sent.class == StatementClass::Ddl || ROLLBACKS.contains(&error.code));
         return may_have_ended
@@ -49,12 +52,15 @@ fn needs_status_query(
             .intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
 }
 
-/// Whether a text has changed its session in a way that cannot be repeated on another connection, beyond what its effects say.
+/// Whether the request has made changes, beyond its scanned effects, that cannot be replayed on
+/// another connection.
 fn has_unknown_state(request: &Request, answer: &ServerResponse, changed: SessionChanges) -> bool {
     let effects = request.traits.effects;
-    // A SET among several statements is not always reported: a USE beside it hides it, and it may turn the reports off.
+    // The server does not always report a SET in a multi-statement text: a USE in the same text
+    // hides the report, and the SET may turn tracking off.
     let is_changed = changed.untracked || effects.contains(Effects::SESSION_SETTING);
-    // What follows the definition of a routine is read as its body, so only the number of results shows that it has run.
+    // The scan takes everything after a routine's definition as its body, so only the number of
+    // results reveals that further statements have run.
     let has_run_more = answer.further_results >= request.facts.statements.max(1)
         && !effects.contains(Effects::CALLS_UNKNOWN);
     // Of several SETs, some have run before the error.
@@ -64,8 +70,8 @@ fn has_unknown_state(request: &Request, answer: &ServerResponse, changed: Sessio
     is_changed && !request.traits.text_shows_all_changes() || has_run_more || is_half_set
 }
 
-/// Whether a statement may have opened a table. With autocommit off, MySQL keeps its metadata lock until COMMIT, also where no
-/// transaction begins: for MyISAM, and after an error.
+/// Whether a statement may have opened a table. With autocommit off, MySQL keeps the table's
+/// metadata lock until COMMIT even if no transaction begins, as with MyISAM or after an error.
 fn may_open_table(request: &Request) -> bool {
     request.facts.writes || request.facts.selects && request.facts.names_table
 }
@@ -79,7 +85,7 @@ impl SessionState {
         answer: &ServerResponse,
         values: &[Option<String>],
     ) {
-        // Not every server tells what a USE has done.
+        // Not every server reports the schema after a USE.
         if let Some(schema) = request.schema() {
             schema.clone_into(&mut server.state.settings.schema);
         }
@@ -88,7 +94,8 @@ impl SessionState {
         };
         let (changes, is_all) = &request.settings_behind(set, answer, values);
         self.affinity.state |= !is_all;
-        // An ignored variable is never set back: only a reset mends it.
+        // The proxy never restores an ignored variable, so the connection needs a reset before
+        // reuse.
         let spoils = |setup: &ConnectionSetup| {
             changes
                 .variables
@@ -98,7 +105,7 @@ impl SessionState {
         if server.state.setup.as_deref().is_some_and(spoils) {
             server.state.leave(Leftovers::OfSession);
         }
-        // The open transaction keeps what the session had before.
+        // The open transaction keeps the session's previous isolation level and access mode.
         let sets_modes = changes
             .variables
             .iter()
@@ -167,7 +174,8 @@ impl SessionState {
             && may_open_table(request);
         let is_unknown = has_unknown_state(request, answer, changed);
         affinity.state |= is_unknown;
-        // A schema that others have left on the connection is not to be seen behind a USE that fails.
+        // A failed USE does not keep the connection, or the session would see the schema that
+        // another client left there.
         affinity.warnings |= request.schema().is_none()
             && (answer.warnings > 0 || failed == Failed::Yes)
             && request
@@ -192,7 +200,7 @@ impl SessionState {
         has_begun
     }
 
-    /// Notes what the answer says of `LAST_INSERT_ID()`.
+    /// Tracks `LAST_INSERT_ID()` from the response.
     fn note_insert_id(
         &mut self,
         server: &mut PooledConnection<Mysql>,
@@ -201,11 +209,12 @@ impl SessionState {
         failed: Failed,
     ) {
         let (sent, affinity) = (request.traits, &mut self.affinity);
-        // INSERT … RETURNING tells no id, nor does what runs inside of a procedure.
+        // The response reports no id for `INSERT … RETURNING` or for an INSERT inside a procedure.
         let returned = sent.class == StatementClass::Write && answer.rows > 0;
         let hides_id = returned || sent.hides_insert_id();
         if sent.class == StatementClass::Write && sent.effects.contains(Effects::LAST_INSERT_ID) {
-            // `LAST_INSERT_ID(5)` sets it, which the answer to a DELETE does not tell. Nor does that to LOAD DATA.
+            // `LAST_INSERT_ID(5)` sets the value, but the response to a DELETE or LOAD DATA does
+            // not report that.
             server.state.leave(Leftovers::OfStatement);
         }
         if answer.insert_id > 0 {
@@ -257,7 +266,7 @@ impl SessionState {
             ServerCommand::Execute { id, .. } => {
                 let opened = status.contains(Status::CURSOR_EXISTS);
                 prepared.executed(*id, opened);
-                // Long data may be left on it for the next execution.
+                // After an error, the server may keep the long data for the next execution.
                 let is_unclean = code.is_some() && self.long_data.of(*id).next().is_some();
                 if is_unclean || code == Some(error_code::UNKNOWN_STATEMENT.code) {
                     let closed = prepared.forget_last();
@@ -276,7 +285,7 @@ impl SessionState {
         }
     }
 
-    /// Notes whether the open transaction has written, after a request that may have.
+    /// Updates whether the open transaction has written, after a request that may have written.
     fn note_write(&mut self, request: &Request) {
         let (affinity, sent) = (&mut self.affinity, request.traits);
         if request.command.runs() {
@@ -288,7 +297,8 @@ impl SessionState {
 }
 
 impl MysqlSession {
-    /// Settles a complete answer. Asks the server for what the answer cannot tell.
+    /// Processes a complete response. First queries the server for changes that the response does
+    /// not report.
     pub(super) fn settle(&mut self, mut running: Box<RunningRequest>) -> Next {
         let RunningRequest {
             server,
@@ -311,7 +321,8 @@ impl MysqlSession {
         self.apply_answer(running, changed, &[])
     }
 
-    /// Asks the server for what a SET has computed, or by a ping, whose answer has the status and what has changed.
+    /// Reads the values that a SET has computed. For other statements, sends a ping, whose OK
+    /// packet carries the status flags and pending state changes.
     pub(super) async fn query_session_state(
         &mut self,
         mut running: Box<RunningRequest>,
@@ -336,7 +347,8 @@ impl MysqlSession {
             self.end_request(&running.request, RowCounts::default());
             return self.lose_held();
         };
-        // What a statement has set for itself is over, and its report nobody else's.
+        // A setting that applied only to the statement has ended, so its late report must not pin
+        // the session. Only a report after an unknown function or an error counts.
         let is_own = running
             .request
             .traits
@@ -347,7 +359,8 @@ impl MysqlSession {
         self.apply_answer(running, changed, &values)
     }
 
-    /// Takes over what the answer says, and decides whether the connection is kept. `values` are those that were read behind a SET.
+    /// Applies the response to the session, then keeps or releases the connection. `values` are the
+    /// variables that were read back after a SET.
     fn apply_answer(
         &mut self,
         mut running: Box<RunningRequest>,
@@ -378,7 +391,7 @@ impl MysqlSession {
             StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
         );
         if failed == Failed::No && ends_transaction && sent.effects.contains(Effects::HIDDEN) {
-            // `COMMIT RELEASE`: the server closes the connection behind its answer, and the session goes with it.
+            // After `COMMIT RELEASE` the server closes the connection, so the session ends too.
             self.end_request(&running.request, RowCounts::default());
             return Next::End;
         }
@@ -435,7 +448,8 @@ impl MysqlSession {
         }
         if self.state.affinity.writes {
             self.state.note_write(request);
-            // A routed read that calls a function must not keep the next one from its route.
+            // A read that a rule sends to replicas is not noted as a write, even if it calls a
+            // function. Otherwise the next read would be kept from those replicas.
             let (scope, side) = (self.scope(), &request.config.mysql);
             if !scope.has_only_replicas(side, &request.route) {
                 self.own_writes.note(

@@ -1,5 +1,5 @@
-//! The judge step: whether stored code pins the session that sends a statement, and where the
-//! statement runs then.
+//! The judge step: decides whether a statement's stored code pins the session, and chooses the
+//! connection accordingly.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -19,19 +19,19 @@ use super::request::Request;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{is_guarded, pin_on_writer};
 
-/// Errors of a statement that has not begun: its syntax, or a routine that does not exist or may not
-/// be called.
+/// Errors that occur before a statement starts: a syntax error, or a routine that is missing or not
+/// permitted.
 const NOT_CALLED: [u16; 4] = [1064, 1305, 1370, 1630];
 
-/// A connection that stored code may have left state on, while the session's statements go to
-/// servers of another domain.
+/// A connection on which stored code may have left state. The session sets it aside while its
+/// statements go to another failover domain.
 pub(super) struct Parked {
     pub(super) server: PooledConnection<Mysql>,
     affinity: ConnectionAffinity,
 }
 
 impl SessionState {
-    /// The schema whose tables and routines a command means.
+    /// The schema in which the request's unqualified names are resolved.
     fn schema_of<'a>(&'a self, request: &Request) -> &'a str {
         let prepared = request.command.statement(self);
         prepared.map_or(&self.settings.schema, |bound| &bound.text.schema)
@@ -45,7 +45,8 @@ impl MysqlSession {
             .view(self.scope(), side, request.route.hostgroup(), user)
     }
 
-    /// Judges a request by the catalog of stored code. Breaks with a catalog that must be awaited.
+    /// Checks a request against the catalog of stored code. Breaks with the catalog if the request
+    /// must wait for it to load.
     #[inline]
     pub(super) fn judge(&mut self, request: &mut Request) -> ControlFlow<Rc<View>> {
         if request.is_judged {
@@ -92,7 +93,7 @@ impl MysqlSession {
             Judgement::default()
         };
         request.pin = view.catalog().judge(schema, &request.facts, calls).pin;
-        // Vector functions only read, and these are proved to leave nothing in the session.
+        // Vector functions only read, and the catalog has shown that these leave no session state.
         if request.facts.calls_only_vectors && request.pin.is_none() {
             request.traits.effects = request.traits.effects.without(Effects::CALLS_UNKNOWN);
         }
@@ -120,8 +121,9 @@ impl MysqlSession {
         }
     }
 
-    /// Whether a statement for `wanted` may leave the connection in hand, to which nothing but stored
-    /// code pins the session. Rules that send statements to several shards go on working so.
+    /// Whether the held connection may be parked for a statement that goes to `wanted`. This
+    /// requires that only stored code pins the session. Parking keeps rules working that send
+    /// statements to several shards.
     pub(super) fn may_park(
         &self,
         side: &ProtocolConfig,
@@ -135,7 +137,8 @@ impl MysqlSession {
                 .is_some_and(|held| leaves_domain(side, class, held.hostgroup(), wanted))
     }
 
-    /// Takes the session's own connection to the command's domain in hand, if it has one.
+    /// Switches to the session's connection in the request's failover domain, if it has one. A
+    /// pinned connection to another domain is parked.
     #[cold]
     fn change_domain(&mut self, request: &mut Request) {
         let side = &request.config.mysql;
@@ -172,11 +175,11 @@ impl MysqlSession {
         }
     }
 
-    /// The server reports a change of the session that the command's text does not show; `true` =
-    /// that pins the session.
+    /// Whether the session is pinned by a state change that the server reports but the statement's
+    /// text does not show.
     ///
-    /// Servers also report what is no state: MySQL the SET of a procedure's local variable, MariaDB
-    /// the first reading of a user variable.
+    /// Servers also report changes that are not session state: MySQL the SET of a procedure's local
+    /// variable, and MariaDB the first read of a user variable.
     #[cold]
     pub(super) fn is_pinned_by_report(
         &self,
@@ -201,7 +204,8 @@ impl MysqlSession {
         {
             return true;
         }
-        // No session is tied to a reader. The writer keeps what such a statement leaves from now on.
+        // Do not pin the session to a reader. Later executions of the statement go to the writer,
+        // where their state can be kept.
         server.state.leave(Leftovers::OfSession);
         if !is_proved {
             self.scope()
@@ -211,7 +215,8 @@ impl MysqlSession {
         false
     }
 
-    /// Pins the session after a request whose stored code may have left state, even by failing.
+    /// Pins the session after a request whose stored code may have left state, even if the request
+    /// failed.
     #[inline]
     pub(super) fn note_stored_code(
         &mut self,

@@ -1,5 +1,5 @@
-//! The plan step: the facts that a MySQL session gives the pipeline, and how the plan becomes a
-//! request or an answer.
+//! The plan step: gives the pipeline the facts about a MySQL session, and turns the plan into a
+//! request or a local response.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -38,7 +38,7 @@ use crate::frontend::tunnel::ending::Ending;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{Admission, Attempts, Cache, DeferredBegin, Route};
 
-/// Effects of statements that a server may see only if [`may_be_sent`].
+/// Statements with these effects reach a server only if [`may_be_sent`] allows it.
 const RESTRICTED: Effects = Effects::READS_CLIENT.with(Effects::KILLS);
 
 /// A COM_QUERY, COM_STMT_PREPARE or COM_STMT_EXECUTE that is not planned yet.
@@ -54,13 +54,13 @@ pub(super) struct NewStatement {
 enum LocalAnswer {
     /// The error for a transaction that was lost with its connection.
     TransactionLost,
-    /// The result of the statement, by [`MysqlSession::answer_here`].
+    /// The statement's result, which [`MysqlSession::answer_here`] builds.
     Result,
     /// The error with which a `fast_forward` session ends.
     Ended(Box<Ending>),
 }
 
-/// A session with the command that brings a statement.
+/// The pipeline's view of a session and of the command that carries the statement.
 struct Sender<'a> {
     session: &'a MysqlSession,
     command: &'a ServerCommand,
@@ -77,14 +77,14 @@ impl SessionState {
 }
 
 impl MysqlSession {
-    /// Scans the text of a statement that is prepared.
+    /// Scans the text of a COM_STMT_PREPARE.
     pub(super) fn scan(&self, config: &Snapshot, sql: &[u8]) -> Rc<KnownStatement> {
         scan(&*self.ctx, Protocol::Mysql, &config.mysql, sql, |options| {
             self.state.text_mode(sql, options)
         })
     }
 
-    /// Starts a statement on its way. `scanned` is the scan of a prepared one.
+    /// Starts to process a statement. `scanned` is the existing scan of a prepared statement.
     #[inline]
     pub(super) fn on_statement(
         &mut self,
@@ -154,7 +154,7 @@ impl MysqlSession {
             }
         };
         if command.runs() {
-            // Only a ROLLBACK comes this far in a lost transaction, and it has what it wants.
+            // In a lost transaction only a ROLLBACK gets this far, and it needs no error.
             self.state.transaction_lost = None;
             if facts.command.is_some() || facts.class == StatementClass::LockingRead {
                 count_kind(self.ctx.stats(Protocol::Mysql), &self.state, &facts, false);
@@ -210,8 +210,8 @@ impl MysqlSession {
     ) -> Plan<LocalAnswer> {
         let prepared = command.statement(&self.state).map(|bound| &*bound.text);
         let sql = prepared.map_or_else(|| &packet.payload()[1..], |text| &text.sql);
-        // A prepared statement means the tables of the schema in which it was prepared, so it
-        // belongs to that schema's servers.
+        // A prepared statement refers to the tables of the schema in which it was prepared, so it
+        // is routed by that schema.
         let former = prepared
             .filter(|text| *text.schema != self.state.settings.schema)
             .map(|text| self.ctx.origin_in(&self.state.origin, &text.schema));
@@ -224,7 +224,7 @@ impl MysqlSession {
         pipeline::plan(&*self.ctx, config, &sender, Text { sql, scanned })
     }
 
-    /// Carries out a plan by which no server sees the statement.
+    /// Answers a statement that no server will see.
     #[cold]
     fn answer(
         &mut self,
@@ -254,7 +254,7 @@ impl MysqlSession {
                 error_code::UNSUPPORTED_LOCAL_INFILE,
                 upload::DISABLED.into(),
             ),
-            // The ids of connections are ours.
+            // Clients know the proxy's session ids, which mean other connections on a server.
             Action::Run(_) => (
                 error_code::NOT_SUPPORTED,
                 "KILL needs a plain number, and must be first in its text".into(),
@@ -263,7 +263,7 @@ impl MysqlSession {
         self.send_error(sequence, code, text)
     }
 
-    /// Counts a statement that was answered here.
+    /// Counts a statement that the session has answered locally.
     #[cold]
     fn count_answered(&self, config: &Snapshot, facts: &KnownStatement, started: Option<u64>) {
         if facts.command.is_some() || facts.class == StatementClass::LockingRead {
@@ -276,7 +276,7 @@ impl MysqlSession {
         }
     }
 
-    /// Runs a command that is no statement on the held connection or in the user's default
+    /// Runs a command that has no SQL text, on the held connection or in the user's default
     /// hostgroup. A change of schema goes to the new schema's hostgroup.
     #[cold]
     pub(super) fn run_without_rules(
@@ -295,7 +295,7 @@ impl MysqlSession {
                 let origin = self.ctx.origin_in(&self.state.origin, schema);
                 destination_for(&config.mysql, &origin, b"", &facts)
             }
-            // A connection that is kept for a moment may be a reader's.
+            // A connection that is held only for a soft reason may be a reader's.
             _ if packet.payload()[0] == byte::REFRESH && !self.state.affinity.hard() => None,
             _ => held,
         };
@@ -323,11 +323,12 @@ impl MysqlSession {
         self.resume(request)
     }
 
-    /// COM_INIT_DB: only a server knows whether the schema exists and may be used. Its answer has the number of warnings that are there, and
-    /// they stay.
+    /// Handles COM_INIT_DB. Only a server knows whether the schema exists and may be used. The
+    /// server keeps the previous statement's warnings and reports their count in its response.
     pub(super) fn init_db(&mut self, packet: CommandPacket, schema: String) -> Next {
         self.ctx.stats(Protocol::Mysql).init_dbs.add(1);
-        // A server's answer would say that no transaction is open, and MariaDB's drivers would leave out their COMMIT.
+        // Report a lost transaction here. A server's response would say that no transaction is
+        // open, and MariaDB's drivers would then skip their COMMIT.
         if let Some(text) = self.state.transaction_lost.take() {
             let _told = self.send_error(packet.sequence, error_code::DEADLOCK, String::from(text));
             return Next::End;
@@ -338,7 +339,7 @@ impl MysqlSession {
         self.run_without_rules(packet, ServerCommand::Query, use_facts(schema))
     }
 
-    /// The hostgroup for statements to which no rule gives one.
+    /// The hostgroup for statements that no rule routes.
     pub(super) fn default_hostgroup(&self, config: &RuntimeConfig) -> HostgroupId {
         self.default_hostgroup
             .under(config, Protocol::Mysql, &self.identity.user.name)
@@ -390,8 +391,8 @@ impl SessionFacts for Sender<'_> {
 
     #[inline]
     fn answer_before_rules(&self, facts: &KnownStatement) -> Option<LocalAnswer> {
-        // A ROLLBACK has what it wants. A prepare is not told: Connector/J would swallow the error,
-        // and commit the other half.
+        // A ROLLBACK needs no error. A prepare does not get the error either: Connector/J would
+        // swallow it, and then commit the second half of the transaction.
         let must_tell = self.session.state.transaction_lost.is_some()
             && self.command.runs()
             && facts.class != StatementClass::Transaction(Transaction::Rollback);
@@ -456,7 +457,8 @@ impl SessionFacts for Sender<'_> {
         } else {
             Affinity::None
         };
-        // A server that takes no new work, or a connection that is retired or has an older `init_connect`, keeps only what cannot run elsewhere.
+        // Use the held connection only for statements that cannot run elsewhere if its server takes
+        // no new work, or if the connection is retired or has an outdated `init_connect`.
         let must_stay = || {
             affinity.hard()
                 || traits
@@ -502,7 +504,9 @@ pub(super) fn use_facts(schema: String) -> StatementFacts {
     }
 }
 
-/// A KILL may only be prepared, if the session carries out its executions itself. `LOAD DATA LOCAL` must be enabled.
+/// Whether a statement with a [`RESTRICTED`] effect may go to a server. A KILL may only be
+/// prepared, and only in a form that the session executes itself. `LOAD DATA LOCAL` must be
+/// enabled.
 #[cold]
 fn may_be_sent(facts: &StatementFacts, command: &ServerCommand, config: &Snapshot) -> bool {
     if facts.effects.contains(Effects::KILLS) {
@@ -512,15 +516,18 @@ fn may_be_sent(facts: &StatementFacts, command: &ServerCommand, config: &Snapsho
     config.variables(Protocol::Mysql).protocol.local_infile
 }
 
-/// Whether a statement needs nothing of a server but what the statement before it has left. Whatever needs data goes where the rules say,
-/// which may be another shard; the guard brings it to the writer's connection if that is the one in hand.
+/// Whether a statement only reads what the previous statement left on the connection. A statement
+/// that needs table data follows the rules, which may choose another shard; the routing guard still
+/// sends it to the held connection if that is the writer's.
 #[cold]
 fn only_asks(facts: &StatementFacts, traits: StatementTraits, is_behind_routine: bool) -> bool {
     const COUNTS: Effects = Effects::SHOW_WARNINGS.with(Effects::FOUND_ROWS);
     const READS_PREVIOUS_RESULT: Effects = COUNTS
         .with(Effects::LAST_INSERT_ID)
         .with(Effects::USER_VARIABLE);
-    // Behind anything but a routine the connection may be a reader's. The id of an insert can be had elsewhere, counts cannot.
+    // Unless the previous statement called a routine, the connection may be a reader's, to which a
+    // user variable must not pin the session. Counts are the exception: unlike an insert id, they
+    // cannot be restored on another connection.
     let takes_variable =
         facts.effects.contains(Effects::USER_VARIABLE) && !facts.effects.intersects(COUNTS);
     let pins = !is_behind_routine
@@ -550,7 +557,8 @@ fn error_of(refusal: &RouteError) -> ErrorCode {
     }
 }
 
-/// Counts a statement by its kind in `stats_mysql_global`. `is_answered` = no server gets it.
+/// Counts a statement by its kind in `stats_mysql_global`. `is_answered` is true if the session
+/// answers it locally.
 #[cold]
 fn count_kind(
     stats: &ProtocolCells,
@@ -592,7 +600,7 @@ fn count_kind(
 
 /// Whether a command asks for a cursor, which keeps its connection until the last row is fetched.
 fn opens_cursor(command: &ServerCommand, packet: &CommandPacket) -> bool {
-    /// The flags of COM_STMT_EXECUTE stand behind the command and the statement's id.
+    /// The offset of the flags in COM_STMT_EXECUTE, after the command byte and the statement id.
     const FLAGS: usize = 5;
     const CURSOR_TYPES: u8 = 0b111;
     let asks = |flags: &u8| flags & CURSOR_TYPES != 0;

@@ -1,4 +1,5 @@
-//! The waits of a request before it takes a connection. Each ends in [`MysqlSession::resume`].
+//! The waits of a request before it acquires a connection. A successful wait ends in
+//! [`MysqlSession::resume`].
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -42,7 +43,8 @@ impl MysqlSession {
         self.after_wait(request, waited)
     }
 
-    /// Waits for admission. A connection that was kept for a few statements only goes back first.
+    /// Waits for admission under the workload limits. First releases a connection that is held only
+    /// for a soft reason, such as warnings.
     pub(super) async fn await_turn(&mut self, mut request: Request) -> Next {
         if let Some(held) = self.held.take_if(|_| !self.state.affinity.hard()) {
             self.state.affinity.drop_soft();
@@ -67,11 +69,11 @@ impl MysqlSession {
         }
     }
 
-    /// Resumes or fails a request after a wait. The connection in hand stays as it is.
+    /// Resumes or fails a request after a wait. Does not touch the held connection.
     fn after_wait(&mut self, mut request: Request, waited: Result<(), Interruption>) -> Next {
         match waited {
             Ok(()) => self.resume(request),
-            // Sending the request finds out what has become of the server.
+            // The later steps detect whether the server is still usable.
             Err(Interruption::Signal(Signal::ServerGone | Signal::Stalled)) => {
                 request.is_judged = false;
                 self.resume(request)

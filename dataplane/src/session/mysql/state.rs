@@ -1,4 +1,4 @@
-//! The part of a session that follows the client from connection to connection.
+//! The state of a MySQL session that is independent of any one server connection.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,35 +18,39 @@ use crate::worker::WorkerContext;
 /// One client's logical state.
 #[derive(Debug)]
 pub(crate) struct SessionState {
-    /// Whose it is.
+    /// The client's user, schema and address.
     pub(crate) origin: Arc<Origin>,
-    /// What it has set. The schema is that of the login, which may not exist, or the last that a server took.
+    /// The session's settings. The schema is the last one that a server accepted, or else the
+    /// login's, which may not exist.
     pub(crate) settings: Settings,
-    /// Its `wait_timeout`, which is asked for behind each command; `None` = it has set none.
+    /// The session's own `wait_timeout`, if set. Kept parsed because it is needed after every
+    /// command.
     pub(crate) wait_timeout: Option<Duration>,
     /// Collation id of the handshake, to which COM_RESET_CONNECTION returns.
     pub(crate) login_charset: u8,
-    /// How strings are read, as the status of the last answer told: `NO_BACKSLASH_ESCAPES`, `ANSI_QUOTES`.
+    /// The quoting modes in the status flags of the last response: `NO_BACKSLASH_ESCAPES` and
+    /// `ANSI_QUOTES`.
     pub(crate) modes: Status,
-    /// The same at the login, and after a reset.
+    /// The value of `modes` after the login and after a reset.
     pub(crate) login_modes: Status,
-    /// `LAST_INSERT_ID()`, unless the connection in hand knows better.
+    /// `LAST_INSERT_ID()`, unless the held connection has a newer value.
     pub(crate) last_insert_id: u64,
-    /// `FOUND_ROWS()`, in the same way; `None` = no answer has told it.
+    /// `FOUND_ROWS()`, unless the held connection has a newer value; `None` if unknown.
     pub(crate) found_rows: Option<u64>,
-    /// `ROW_COUNT()`, in the same way.
+    /// `ROW_COUNT()`, unless the held connection has a newer value.
     pub(crate) row_count: i64,
-    /// The flag at which the rules start for its next statement: `next_query_flagIN`.
+    /// The `flagIN` at which the rules start for the next statement, set by `next_query_flagIN`.
     pub(crate) flag: u32,
     /// Prepared statements.
     pub(crate) statements: Statements,
-    /// What has come for their next executions.
+    /// Parameter data from COM_STMT_SEND_LONG_DATA, kept for each statement's next execution.
     pub(crate) long_data: LongData,
-    /// Why the connection in hand is kept.
+    /// The reasons why the session keeps its server connection.
     pub(crate) affinity: ConnectionAffinity,
     /// The BEGIN of a transaction that has had no statement yet.
     pub(crate) begin: Option<Box<DeferredBegin>>,
-    /// The open transaction was lost with its connection, which the client has not heard: the text of its error.
+    /// The error text for a transaction that was lost with its connection, until the client has
+    /// been told.
     pub(crate) transaction_lost: Option<Box<str>>,
 }
 
@@ -81,7 +85,8 @@ impl SessionState {
         }
     }
 
-    /// COM_RESET_CONNECTION: everything returns to its value after login, but the schema and, as with servers, the counts.
+    /// Handles COM_RESET_CONNECTION: restores the state after login, except for the schema and, as
+    /// on a server, `FOUND_ROWS()` and `ROW_COUNT()`.
     pub(crate) fn reset(&mut self) {
         let (statements, found_rows, row_count) =
             (self.statements.forgotten(), self.found_rows, self.row_count);
@@ -105,12 +110,12 @@ impl SessionState {
         };
     }
 
-    /// Whether the client has an open transaction, of which a server may not know yet.
+    /// Whether the client has an open transaction, including one whose BEGIN is still deferred.
     pub(crate) fn is_in_transaction(&self) -> bool {
         self.affinity.transaction || self.begin.is_some()
     }
 
-    /// `LAST_INSERT_ID()`, as far as it is known without the connection in hand.
+    /// `LAST_INSERT_ID()`, as far as it is known without querying the held connection.
     pub(crate) fn known_insert_id(&self) -> u64 {
         if self.affinity.reported_insert_id == 0 {
             self.last_insert_id
@@ -119,18 +124,19 @@ impl SessionState {
         }
     }
 
-    /// A statement has changed so many rows, or given so many; neither = it has failed.
+    /// Updates `ROW_COUNT()` and `FOUND_ROWS()` from the number of rows that a statement has
+    /// `changed` or returned (`given`). Both are `None` after an error.
     pub(crate) fn note_counts(&mut self, changed: Option<u64>, given: Option<u64>) {
         self.row_count = changed.map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX));
         self.found_rows = given.or(self.found_rows);
     }
 
-    /// Backslashes in strings are themselves.
+    /// Whether a backslash in a string literal is an ordinary character.
     pub(crate) fn no_backslash_escapes(&self) -> bool {
         self.modes.contains(Status::NO_BACKSLASH_ESCAPES)
     }
 
-    /// Takes over what a SET says.
+    /// Applies the changes of a SET statement.
     #[cold]
     pub(crate) fn apply(&mut self, changes: &SettingChanges) {
         self.settings.apply(changes);
@@ -139,11 +145,11 @@ impl SessionState {
             .variables
             .get("wait_timeout")
             .and_then(|literal| literal.parse().ok());
-        // A server takes 0 for 1; a timer would take it for "never".
+        // Servers treat 0 as 1 second, whereas the timer would treat it as no limit.
         self.wait_timeout = seconds.map(|seconds: u64| Duration::from_secs(seconds.max(1)));
     }
 
-    /// The session as its parts see it.
+    /// The session's [`Scope`], for calls to its parts.
     #[inline]
     pub(crate) fn scope<'a>(&'a self, ctx: &'a Rc<WorkerContext>) -> Scope<'a> {
         Scope {

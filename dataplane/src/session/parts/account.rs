@@ -1,4 +1,5 @@
-//! A session's account on the servers, and how a request gets a connection with it.
+//! A session's account on the servers, and how a request acquires a pooled connection for that
+//! account.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -20,7 +21,8 @@ use super::rules::Attempts;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionEntry;
 
-/// Time for a login, or for an idle connection to come over from another worker.
+/// How long a request keeps its workload slot while it waits for a connection. Long enough for a
+/// login, or for another worker to hand over an idle connection.
 const AT_ONCE: Duration = Duration::from_millis(250);
 
 /// The pool that a session uses, and the identity of its connections there.
@@ -28,12 +30,12 @@ pub(crate) struct ServerAccount<D: Dialect> {
     pub(crate) pool: Rc<Pool<D>>,
     /// Sessions with equal keys share connections.
     pub(crate) key: PoolKey,
-    /// The secret for new connections, and the demands on idle ones.
+    /// The credential for new connections, and the conditions that idle ones must meet.
     pub(crate) login: D::Login,
 }
 
 impl<D: Dialect> ServerAccount<D> {
-    /// Asks for any connection to `hostgroup`.
+    /// A pool request for any connection to `hostgroup`.
     #[inline]
     pub(crate) fn any_in<'a>(
         &'a self,
@@ -51,7 +53,8 @@ impl<D: Dialect> ServerAccount<D> {
         }
     }
 
-    /// Asks for a connection whose server is current enough and has not just failed the request.
+    /// A pool request for a server that is current enough for `route`. It avoids the server that
+    /// failed the last attempt.
     #[inline]
     pub(crate) fn wanted<'a>(
         &'a self,
@@ -67,8 +70,8 @@ impl<D: Dialect> ServerAccount<D> {
         }
     }
 
-    /// Waits for a connection, perhaps in place of an `unfit` one. The request gives up its slot
-    /// under the workload limits if the wait is long, so the caller admits it again afterwards.
+    /// Waits for a connection, replacing the `unfit` one if given. The request gives up its
+    /// workload slot if the wait may be long, so the caller must admit it again afterwards.
     pub(crate) async fn acquire(
         &self,
         (ctx, session): (&WorkerContext, &SessionEntry),
@@ -90,7 +93,8 @@ impl<D: Dialect> ServerAccount<D> {
                 Some(unfit) => Box::pin(pool.acquire_instead(config, wanted, unfit)).await,
             }
         });
-        // Between a busy pool and a busy limit, a request would otherwise never have both.
+        // Keep the slot for a moment. With both the pool and the limit busy, a request might
+        // otherwise never hold a slot and a connection at once.
         if admission.is_limited()
             && (admission.has_queued_again() || pool.has_spare(route.hostgroup()))
         {

@@ -8,7 +8,8 @@ use quorumsql_policy::workload::{Entry, Refusal, SessionHolds, Ticket};
 use super::reader::Route;
 use super::scope::Scope;
 
-/// A request's workload class and its place under the limits. Dropping it frees the place.
+/// A request's workload class and its slot or queue position under the limits. Dropping the
+/// admission frees either.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     /// The class of the request's latest statement.
@@ -22,7 +23,7 @@ pub(crate) struct Admission {
 pub(crate) struct TransactionSlot(Option<Box<Ticket>>);
 
 impl Admission {
-    /// Takes over the class and the ticket from the plan.
+    /// Takes the class and the ticket from the plan.
     #[inline]
     pub(crate) fn planned(run: &mut Run) -> Self {
         Self {
@@ -44,8 +45,8 @@ impl Admission {
         self.class
     }
 
-    /// The class by which the limits count the request, which is a batch's lowest; `None` if they
-    /// do not concern the request.
+    /// The class under which the limits count the request; for a batch, the class with the lowest
+    /// priority. `None` if no limit applies.
     pub(crate) fn limited_class(&self) -> Option<Class> {
         self.ticket.as_deref().map(Ticket::class)
     }
@@ -55,7 +56,7 @@ impl Admission {
         self.ticket.is_some()
     }
 
-    /// Exempts a request that is no work for a server.
+    /// Exempts a request that runs no statement, such as a prepare, from the limits.
     pub(crate) fn exempt(&mut self) {
         self.ticket = None;
     }
@@ -93,7 +94,7 @@ impl Admission {
         self.ticket.as_deref().is_some_and(Ticket::is_waiting)
     }
 
-    /// Waits in the queue after [`Entry::Wait`]. Dropping the future gives up the place.
+    /// Waits in the queue after [`Entry::Wait`]. Dropping the future leaves the queue.
     pub(crate) async fn turn(&mut self) -> Result<(), Box<Refusal>> {
         match &mut self.ticket {
             Some(ticket) => ticket.turn().await,
@@ -109,18 +110,19 @@ impl Admission {
         }
     }
 
-    /// Whether the request has had to give up both a slot and a connection for want of the other.
+    /// Whether the request had to queue again after it withdrew to wait for a connection.
     pub(super) fn has_queued_again(&self) -> bool {
         self.ticket.as_deref().is_some_and(Ticket::has_queued_again)
     }
 
-    /// The microseconds that the request has waited in the queue; 0 when asked again.
+    /// The microseconds that the request has waited in the queue. Later calls return 0.
     #[inline]
     pub(crate) fn take_wait(&mut self) -> u64 {
         self.ticket.as_mut().map_or(0, |ticket| ticket.take_wait())
     }
 
-    /// Frees the slot of an answered request, or leaves it to the transaction that it was for.
+    /// Frees the slot of an answered request, or moves it to `slot` if it must last for the
+    /// transaction.
     #[inline]
     pub(crate) fn finish(&mut self, slot: &mut TransactionSlot, may_be_in_transaction: bool) {
         if let Some(ticket) = self.ticket.take()
@@ -143,8 +145,9 @@ impl Admission {
         }
     }
 
-    /// Admits a batch once, as its statement with the lowest priority. `others` are the tickets of
-    /// the statements after the first, which `begins` a transaction or not.
+    /// Gives a batch a single ticket, that of its statement with the lowest priority. `others` are
+    /// the tickets of the statements after the first. `begins` is true if the first statement
+    /// begins a transaction.
     pub(crate) fn cover_batch(
         &mut self,
         rows: &WorkloadConfig,
@@ -160,8 +163,8 @@ impl Admission {
         }
     }
 
-    /// Adds a `late` statement to a batch that a server has begun. Like a later statement of a
-    /// transaction, it counts and does not wait.
+    /// Adds a `late` statement to a batch that is already running on a server. Like a later
+    /// statement of a transaction, it counts against the limits but never queues.
     pub(crate) fn join(
         &mut self,
         scope: Scope<'_>,
@@ -185,8 +188,8 @@ impl Admission {
 }
 
 impl TransactionSlot {
-    /// How the limits treat the session's next request of `class`. `holds_locks` is true if other
-    /// sessions may be waiting for this one.
+    /// The resources that the session holds, which decide whether its next request of `class` may
+    /// be queued. `holds_locks` is true if other sessions may be waiting for this session.
     pub(crate) fn standing(&self, class: Class, holds_locks: bool) -> SessionHolds {
         if self.0.as_ref().is_some_and(|slot| slot.covers(class)) {
             SessionHolds::TransactionSlot
@@ -198,7 +201,7 @@ impl TransactionSlot {
     }
 
     /// Whether the slot is kept for a prepared statement that has not run yet. The session frees
-    /// such a slot after [`Ticket::EXECUTION_LIMIT`] of silence.
+    /// such a slot when the client has been idle for [`Ticket::EXECUTION_LIMIT`].
     #[inline]
     pub(crate) fn awaits_execution(&self) -> bool {
         self.0.as_deref().is_some_and(Ticket::awaits_execution)

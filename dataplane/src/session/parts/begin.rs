@@ -1,8 +1,8 @@
-//! A lone BEGIN under workload limits.
+//! Deferral of a standalone BEGIN under workload limits.
 //!
-//! Statements inside a transaction never wait for a limit, and many drivers send BEGIN before
-//! everything. So the session answers that BEGIN itself, and a server gets it right before the
-//! transaction's first statement, which waits like any other.
+//! Statements inside a transaction never wait for a limit, and many drivers open a transaction for
+//! everything, which would bypass the limits. So the session answers the BEGIN itself and sends it
+//! to a server right before the transaction's first statement, which queues like any other.
 
 use std::rc::Rc;
 
@@ -18,7 +18,7 @@ use super::admission::Admission;
 use super::reader::Route;
 use super::rules::Attempts;
 
-/// Longest text that is deferred, with its comments.
+/// The length in bytes, including comments, of the longest BEGIN that is deferred.
 const MAX_TEXT: usize = 4096;
 
 /// A BEGIN that the session has answered, and that no server has run yet.
@@ -39,7 +39,8 @@ pub(crate) struct DeferredBegin {
 }
 
 impl DeferredBegin {
-    /// Whether a statement is worth a call of [`Self::new`].
+    /// Whether the statement is a BEGIN and workload limits exist, so that [`Self::new`] is worth
+    /// calling.
     #[inline]
     pub(crate) fn is_wanted(side: &ProtocolConfig, class: StatementClass) -> bool {
         matches!(
@@ -48,7 +49,7 @@ impl DeferredBegin {
         ) && side.workload.as_ref().is_some_and(|rows| rows.has_limits())
     }
 
-    /// Takes over the plan of a BEGIN; `None` = a server must answer it.
+    /// Defers a planned BEGIN. Returns `None` if a server must answer it.
     #[inline(never)]
     pub(crate) fn new(
         (dialect, side): (Dialect, &ProtocolConfig),
@@ -71,7 +72,8 @@ impl DeferredBegin {
         }))
     }
 
-    /// The first statement is routed as if the transaction had its connection already.
+    /// The connection that routing assumes for the first statement, as if the transaction had one
+    /// already.
     pub(crate) fn as_held(&self) -> HeldConnection {
         HeldConnection {
             hostgroup: self.route.hostgroup(),
@@ -79,9 +81,9 @@ impl DeferredBegin {
         }
     }
 
-    /// Gives the transaction's first request the route, delay and admission of the BEGIN. The
-    /// request `runs` a statement or only prepares one. If it `only_ends` the transaction, it does
-    /// not wait for the BEGIN's slot.
+    /// Gives the transaction's first request the route, delay and admission of the BEGIN. `runs` is
+    /// false if the request only prepares a statement. A request that `only_ends` the transaction
+    /// does not wait for the BEGIN's slot.
     #[inline(never)]
     pub(crate) fn lead(
         &self,

@@ -21,15 +21,15 @@ use super::scope::Scope;
 #[derive(Debug)]
 pub(crate) struct Cache<T = ()>(Option<Box<(CachedRead, T)>>);
 
-/// The outcome of a lookup.
+/// The outcome of a cache lookup.
 #[derive(Debug)]
 pub(crate) enum CacheLookup {
-    /// A server runs the request.
+    /// The request must run on a server.
     Miss,
     Hit(Arc<CachedResult>),
     /// An equal request is running: await [`Cache::wait`], and look again.
     Wait,
-    /// The wait has used up this time limit.
+    /// The wait for an equal request has exceeded this time limit.
     TimedOut(TimeoutKind),
 }
 
@@ -72,8 +72,8 @@ impl<T> Cache<T> {
         self.0.as_deref().map(|(_, for_hit)| for_hit)
     }
 
-    /// Looks for the result, unless stored code `may_have_effects`. A wait counts against the time
-    /// limit in `attempts`.
+    /// Looks up the request's result. If stored code `may_have_effects`, the request stops using
+    /// the cache instead. Time spent waiting counts against the time limit in `attempts`.
     pub(crate) fn look_up(
         &mut self,
         scope: Scope<'_>,
@@ -127,8 +127,8 @@ impl<T> Cache<T> {
         }
     }
 
-    /// Stores the complete answer if `check` finds that any session may get it, and returns its
-    /// number of rows.
+    /// Stores the complete response if `check` accepts it. `check` returns the number of rows if
+    /// other sessions may receive the response, and otherwise `None`.
     pub(crate) fn store(
         &mut self,
         scope: Scope<'_>,
@@ -153,7 +153,7 @@ impl<T> Cache<T> {
         }
     }
 
-    /// The time limit for which the session's timer runs.
+    /// Which time limit the session's timer is enforcing: the node's or a server setting's.
     pub(crate) fn timeout_kind(&self) -> TimeoutKind {
         (self.read()).map_or(TimeoutKind::Node, CachedRead::timeout_kind)
     }

@@ -1,10 +1,10 @@
-//! Lost servers and statements that may commit: how such a statement is stopped, and when its
-//! success is not passed on.
+//! Server loss and statements that may commit: how such a statement is cancelled, and when its
+//! success is withheld from the client.
 //!
 //! A server that is interrupted while a commit waits for its synchronous replica reports success,
-//! though no replica has the data. So the session asks the server first. If the commit waits, it
-//! is left alone, and the client is told that the outcome is unknown. If the commit may begin to
-//! wait before the cancel request arrives, a success is not believed.
+//! though no replica has the data. So the session queries the server before it cancels. A waiting
+//! commit is not cancelled, and the client is told that the outcome is unknown. If the commit may
+//! begin to wait before the cancel request arrives, the session does not trust a success either.
 //!
 //! The route lease (`fence`) is checked when a statement is sent, and again by [`doubt`] before a
 //! commit's success is passed on.
@@ -34,7 +34,8 @@ pub(crate) struct CommitWatch(Rc<Cell<AckWait>>);
 
 impl CommitWatch {
     /// A callback for the task that cancels the statement. The callback takes the server's report
-    /// and returns whether to cancel. If not, it signals the session once more.
+    /// and returns whether to cancel. If the commit is waiting, the callback signals the session
+    /// again instead, so that the session reports an unknown outcome.
     pub(crate) fn gate(&self, session: Rc<SessionEntry>) -> impl FnOnce(AckWait) -> bool + use<> {
         let watch = Rc::downgrade(&self.0);
         move |wait| {
@@ -54,8 +55,8 @@ impl CommitWatch {
     }
 }
 
-/// Why the success of a statement that may have committed on `server` is reported as an unknown
-/// outcome; `None` = the success is passed on.
+/// The reason to report an unknown outcome for a successful statement that may have committed on
+/// `server`. `None` if the success can be passed on.
 pub(crate) fn doubt<D: Dialect>(
     server: &PooledConnection<D>,
     watch: Option<&CommitWatch>,
@@ -68,7 +69,8 @@ pub(crate) fn doubt<D: Dialect>(
         .then_some("its answer came when another server may already have been the writer")
 }
 
-/// Has the server of a lost connection checked, and counts the loss under the error `code`.
+/// Asks the monitor to probe the server of a lost connection, and counts the loss under the error
+/// `code`.
 pub(crate) fn note_loss<D: Dialect>(
     scope: Scope<'_>,
     server: &PooledConnection<D>,

@@ -21,7 +21,7 @@ use crate::worker::session::SessionEntry;
 /// The error text that the logs get for a statement whose session ends first.
 pub(crate) const SESSION_ENDED: &str = "the session has ended during the statement";
 
-/// A session's way to the query logs, the audit log and the statistics.
+/// A session's handle to the query logs, the audit log and the statistics.
 #[derive(Clone, Copy)]
 pub(crate) struct Log<'a> {
     scope: Scope<'a>,
@@ -41,8 +41,8 @@ impl<'a> Log<'a> {
         variables.logs.is_some() || ctx.logs.exports_spans() || ctx.logs.is_tailed()
     }
 
-    /// A planned statement as the logs get it; `None` if nothing is traced. `rule` is the column
-    /// `log` of its rules.
+    /// Builds the log record of a planned statement; `None` if nothing is traced. `rule` is the
+    /// `log` column of the matching rules.
     pub(crate) fn statement(
         self,
         variables: &Variables,
@@ -59,7 +59,7 @@ impl<'a> Log<'a> {
         self.session.log.plan(&self.scope.ctx.logs, statement);
     }
 
-    /// Counts an ended statement under its digest and class, and returns its microseconds since
+    /// Counts a finished statement under its digest and class, and returns the microseconds since
     /// `started`. `hostgroup` is `None` if no server has seen the statement.
     #[inline]
     pub(crate) fn count(

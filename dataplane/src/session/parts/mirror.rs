@@ -1,4 +1,5 @@
-//! Mirroring: a session follows the answer of a statement, and then hands over a copy.
+//! Mirroring: a session summarizes the response to a statement, and then queues a copy of the
+//! statement.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use super::account::ServerAccount;
 use super::scope::Scope;
 use crate::mirror::{Client, Job, Queue, Request, is_full};
 
-/// The way from a worker's sessions to its queue of copies. `R` is a copy in one protocol's bytes.
+/// The handle through which a worker's sessions queue copies. `R` is a copy encoded for one
+/// protocol.
 pub(crate) struct Mirror<R: Request>(Rc<Queue<R>>);
 
 impl<R: Request> Default for Mirror<R> {
@@ -21,8 +23,9 @@ impl<R: Request> Default for Mirror<R> {
 }
 
 impl<R: Request> Mirror<R> {
-    /// Begins to follow a statement that is about to run. Returns `None`, and counts why, if the
-    /// plan skips the copy, the queue is full, or the session `cannot` have the statement copied.
+    /// Starts to capture a statement that is about to run. Returns `None`, and counts the reason,
+    /// if the plan skips the copy, the queue is full, or the statement `cannot` be copied in this
+    /// session.
     #[cold]
     pub(crate) fn capture(
         scope: Scope<'_>,
@@ -58,7 +61,7 @@ impl<R: Request> Mirror<R> {
         leaves_state: bool,
     ) {
         let original = capture.tally.finish();
-        // A write that has failed is sent again by its application, and would be applied twice.
+        // The application will retry a failed write, so the mirror would apply it twice.
         if capture.plan.may_write && original.error.is_some() {
             return scope.stats().mirror_skipped.add(1);
         }

@@ -9,7 +9,7 @@ use quorumsql_servers::consistency::{LastWrite, ReadRoute, Refusals};
 use super::scope::Scope;
 use crate::session::DefaultHostgroup;
 
-/// The hostgroup where a request runs, and what the request demands of a reader there.
+/// The hostgroup where a request runs, and the conditions that a reader there must meet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Route {
     hostgroup: HostgroupId,
@@ -69,7 +69,8 @@ impl Route {
         self.hostgroup = readers;
     }
 
-    /// Follows the pool, which may have given a connection of the writer or of the fallback.
+    /// Updates the route if the pool has supplied a connection to the writer or to the fallback
+    /// hostgroup instead.
     pub(crate) fn follow_connection(&mut self, hostgroup: HostgroupId) {
         if self.read.writer == Some(hostgroup) {
             self.move_to_writer(hostgroup);
@@ -78,7 +79,7 @@ impl Route {
         }
     }
 
-    /// Makes the reader current enough for another statement of the same batch, too.
+    /// Raises the required freshness of the reader to that of another statement in the same batch.
     pub(crate) fn also_satisfy(&mut self, other: ReadRoute) {
         if self.read.writer.is_some() {
             self.read.since = self.read.since.max(other.since);
@@ -92,7 +93,7 @@ impl Route {
         self
     }
 
-    /// Follows a workload limit that sends the request to `hostgroup`.
+    /// Moves the request to `hostgroup`, to which a workload limit has diverted it.
     pub(super) fn divert(&mut self, side: &ProtocolConfig, hostgroup: HostgroupId) {
         (self.hostgroup, self.read) = (hostgroup, diverted(self.read, side, self.hostgroup));
     }
@@ -135,7 +136,8 @@ impl OwnWrites {
 }
 
 impl<'a> Scope<'a> {
-    /// The statements and accounts that readers have refused. Their later requests go to the writer.
+    /// The statements and accounts that readers have refused. Their later requests go to the
+    /// writer.
     pub(crate) fn refusals(self) -> &'a Refusals {
         &self.ctx.shared().refusals[self.protocol.index()]
     }

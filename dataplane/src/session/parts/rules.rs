@@ -13,7 +13,7 @@ use quorumsql_servers::pool::AvoidedServer;
 use super::scope::Scope;
 use crate::worker::Preview;
 
-/// When a request is sent, how long it may run, and how often it goes to another connection.
+/// A request's delay, time limit and retries.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
     /// The columns of the rules that matched the request's first statement.
@@ -29,8 +29,8 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Takes over the rules' columns from the plan. A request that `runs` no statement, such as a
-    /// prepare, is not delayed.
+    /// Takes the rules' columns from the plan. `runs` is false for a request that runs no
+    /// statement, such as a prepare; such a request is not delayed.
     #[inline]
     pub(crate) fn planned(run: &mut Run, variables: &Variables, runs: bool) -> Self {
         let delay = attempts::delay(run.actions.as_deref(), variables);
@@ -48,7 +48,7 @@ impl Attempts {
         self.delay > 0
     }
 
-    /// Returns the delay, which counts as over afterwards.
+    /// Returns the delay and clears it.
     pub(crate) fn take_delay(&mut self) -> Duration {
         Duration::from_millis(std::mem::take(&mut self.delay).into())
     }

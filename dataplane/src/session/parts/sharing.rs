@@ -1,9 +1,9 @@
-//! Stored code and connection sharing: the catalog by which a session's requests are judged, and
-//! the connections on which stored code may have left state.
+//! Stored code and connection sharing. A catalog of the servers' stored code tells whether a
+//! request may leave state on its connection, and so pins the session.
 //!
-//! A session that only stored code pins keeps one connection in each failover domain, so rules
-//! that send its statements to several shards go on working. The connections of the other domains
-//! are *parked*.
+//! A session that is pinned only by stored code keeps one connection in each failover domain, so
+//! rules that send its statements to several shards keep working. The connections to the domains
+//! that are not in use are *parked*.
 
 use std::rc::Rc;
 
@@ -53,7 +53,8 @@ impl<P> Sharing<P> {
         (self.lookup).view(&scope.ctx.catalogs, (scope.protocol, side), hostgroup, name)
     }
 
-    /// Whether, by the last catalog, only the routines that a text calls can leave state.
+    /// Whether the last catalog shows that only routines named in a statement's text can leave
+    /// state.
     #[inline]
     pub(crate) fn has_no_hidden_code(&self) -> bool {
         self.lookup.has_no_hidden_code()
@@ -95,7 +96,8 @@ pub(crate) fn is_guarded(side: &ProtocolConfig, user: &DefaultHostgroup) -> bool
     side.variables.routing_guard != GuardMode::Off && !user.is_fixed()
 }
 
-/// Moves a request that will pin its session to the writer. Returns false if the guard is off.
+/// Moves a request to the writer because it will pin its session. Does nothing and returns `false`
+/// if the routing guard does not apply.
 pub(crate) fn pin_on_writer(
     side: &ProtocolConfig,
     user: &DefaultHostgroup,
