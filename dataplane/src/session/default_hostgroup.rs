@@ -102,14 +102,14 @@ impl DefaultHostgroup {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::sync::Arc;
 
     use quorumsql_config::ProtocolConfig;
 
     use super::*;
 
-    fn user(default_hostgroup: u32) -> User {
+    pub(crate) fn user(default_hostgroup: u32) -> User {
         User {
             name: "app".into(),
             password: String::new(),

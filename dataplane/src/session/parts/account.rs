@@ -152,3 +152,80 @@ impl ServerAccount<Pgsql> {
 pub(crate) fn may_take_idle(route: &Route, attempts: &Attempts) -> bool {
     !route.read().must_wait && !attempts.needs_new_connection()
 }
+
+#[cfg(test)]
+pub(super) mod tests {
+    use quorumsql_config::rules::RuleActions;
+    use quorumsql_config::workload::Class;
+    use quorumsql_policy::pipeline::Run;
+    use quorumsql_policy::pipeline::route::Destination;
+    use quorumsql_servers::backend::mysql::ServerLogin;
+    use quorumsql_servers::consistency::ReadRoute;
+    use quorumsql_servers::pool::KeyParts;
+    use quorumsql_wire::mysql::server_auth::Proof;
+
+    use super::*;
+    use crate::session::parts::scope::testing::{Fixture, READER};
+
+    pub(crate) fn account(fixture: &Fixture) -> ServerAccount<Mysql> {
+        ServerAccount {
+            pool: Rc::clone(&fixture.scope().ctx.mysql_pool),
+            key: PoolKey::new(KeyParts::default()),
+            login: ServerLogin {
+                proof: Proof::Empty,
+                charset: 0,
+                born: 0,
+            },
+        }
+    }
+
+    /// A read that must see the commits up to time 5.
+    fn planned_read(must_wait: bool, new_connection: bool) -> (Route, Attempts) {
+        let mut run = Run {
+            destination: Destination {
+                hostgroup: READER,
+                on_held: false,
+                guarded: None,
+            },
+            read: ReadRoute {
+                since: 5,
+                must_wait,
+                ..ReadRoute::default()
+            },
+            class: Class::default(),
+            ticket: None,
+            mirror: None,
+            multiplex: None,
+            timeout: None,
+            cache: None,
+            actions: Some(Box::new(RuleActions {
+                new_connection: Some(new_connection),
+                ..RuleActions::default()
+            })),
+        };
+        let attempts = Attempts::planned(&mut run, &Default::default(), true);
+        (Route::planned(&run), attempts)
+    }
+
+    #[test]
+    fn an_idle_connection_serves_no_request_that_needs_a_fresher_reader_or_a_new_connection() {
+        for (must_wait, new_connection, expected) in [
+            (false, false, true),
+            (true, false, false),
+            (false, true, false),
+        ] {
+            let (route, attempts) = planned_read(must_wait, new_connection);
+            assert_eq!(may_take_idle(&route, &attempts), expected);
+        }
+    }
+
+    #[test]
+    fn the_pool_is_asked_for_a_server_that_is_current_enough_for_the_route() {
+        let fixture = Fixture::new();
+        let (account, session) = (account(&fixture), fixture.session());
+        let (route, attempts) = planned_read(false, false);
+        let wanted = account.wanted(&session, &route, &attempts);
+        assert_eq!((wanted.hostgroup, wanted.since), (READER, 5));
+        assert_eq!(account.any_in(&session, READER).since, 0);
+    }
+}

@@ -91,9 +91,7 @@ mod tests {
     #[test]
     fn a_commit_that_waits_for_its_replica_is_not_cancelled() {
         let fixture = Fixture::new();
-        let Scope { ctx, protocol, .. } = fixture.scope();
-        let place = ctx.shared().seats[ctx.index].take_place();
-        let (session, watch) = (ctx.sessions().open(protocol, place), CommitWatch::default());
+        let (session, watch) = (fixture.session(), CommitWatch::default());
         assert!(watch.gate(session.entry())(AckWait::Others));
         assert_eq!((watch.is_waiting(), session.take_signal()), (false, None));
         assert!(!watch.gate(session.entry())(AckWait::Own));

@@ -105,3 +105,25 @@ impl<'a> Log<'a> {
         (self.scope.ctx).log_close(self.session, client, error, reason);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::session::parts::scope::testing::Fixture;
+
+    #[test]
+    fn logging_is_off_until_a_log_is_configured() {
+        let fixture = Fixture::new();
+        let session = fixture.session();
+        session.set_origin(fixture.scope().origin);
+        let (log, mut variables) = (Log::new(fixture.scope(), &session), Variables::default());
+        assert!(!log.is_on(&variables));
+        let text = (&b"SELECT 1"[..], &Rc::default());
+        let statement = log.statement(&variables, EventKind::Query, text, Some(true));
+        assert!(statement.is_none());
+        variables.logs = Some(Arc::default());
+        assert!(log.is_on(&variables));
+    }
+}

@@ -156,6 +156,7 @@ impl<'a> Scope<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session::default_hostgroup::tests::user;
     use crate::session::parts::scope::testing::{Fixture, READER, WRITER};
 
     const FALLBACK: HostgroupId = HostgroupId(30);
@@ -207,5 +208,22 @@ mod tests {
             });
         }
         assert_eq!((route.read.since, route.read.must_wait), (9, true));
+    }
+
+    #[test]
+    fn own_writes_ignore_readers_and_name_a_hostgroup_only_if_it_got_them_all() {
+        let (fixture, writes) = (Fixture::new(), OwnWrites::default());
+        let (user, shard) = (DefaultHostgroup::new(&user(WRITER.0)), HostgroupId(40));
+        for (hostgroup, expected) in [
+            (READER, (false, None)),
+            (WRITER, (true, Some(WRITER))),
+            (WRITER, (true, Some(WRITER))),
+            (shard, (true, None)),
+            (WRITER, (true, None)),
+        ] {
+            writes.note(fixture.scope(), &fixture.side, &user, hostgroup);
+            let facts = writes.reader_facts(&user, false, false);
+            assert_eq!((facts.wrote > 0, facts.write_hostgroup), expected);
+        }
     }
 }

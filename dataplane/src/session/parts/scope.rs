@@ -31,6 +31,7 @@ pub(super) mod testing {
     use quorumsql_servers::testing::config;
 
     use super::*;
+    use crate::worker::session::SessionGuard;
     use crate::worker::testing::Workers;
 
     pub(crate) const WRITER: HostgroupId = HostgroupId(10);
@@ -62,6 +63,13 @@ pub(super) mod testing {
                 protocol: Protocol::Mysql,
                 origin: &self.origin,
             }
+        }
+
+        /// A session that has not logged in.
+        pub(crate) fn session(&self) -> SessionGuard {
+            let Scope { ctx, protocol, .. } = self.scope();
+            let place = ctx.shared().seats[ctx.index].take_place();
+            ctx.sessions().open(protocol, place)
         }
     }
 }
