@@ -1,4 +1,5 @@
-//! A session's account on the servers, and how a request gets a connection with it.
+//! A session's account on the servers, and how a request acquires a pooled connection for that
+//! account.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -20,7 +21,8 @@ use super::rules::Attempts;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionEntry;
 
-/// Time for a login, or for an idle connection to come over from another worker.
+/// How long a request keeps its workload slot while it waits for a connection. Long enough for a
+/// login, or for another worker to hand over an idle connection.
 const AT_ONCE: Duration = Duration::from_millis(250);
 
 /// The pool that a session uses, and the identity of its connections there.
@@ -28,12 +30,12 @@ pub(crate) struct ServerAccount<D: Dialect> {
     pub(crate) pool: Rc<Pool<D>>,
     /// Sessions with equal keys share connections.
     pub(crate) key: PoolKey,
-    /// The secret for new connections, and the demands on idle ones.
+    /// The credential for new connections, and the conditions that idle ones must meet.
     pub(crate) login: D::Login,
 }
 
 impl<D: Dialect> ServerAccount<D> {
-    /// Asks for any connection to `hostgroup`.
+    /// A pool request for any connection to `hostgroup`.
     #[inline]
     pub(crate) fn any_in<'a>(
         &'a self,
@@ -51,7 +53,8 @@ impl<D: Dialect> ServerAccount<D> {
         }
     }
 
-    /// Asks for a connection whose server is current enough and has not just failed the request.
+    /// A pool request for a server that is current enough for `route`. It avoids the server that
+    /// failed the last attempt.
     #[inline]
     pub(crate) fn wanted<'a>(
         &'a self,
@@ -67,8 +70,8 @@ impl<D: Dialect> ServerAccount<D> {
         }
     }
 
-    /// Waits for a connection, perhaps in place of an `unfit` one. The request gives up its slot
-    /// under the workload limits if the wait is long, so the caller admits it again afterwards.
+    /// Waits for a connection, replacing the `unfit` one if given. The request gives up its
+    /// workload slot if the wait may be long, so the caller must admit it again afterwards.
     pub(crate) async fn acquire(
         &self,
         (ctx, session): (&WorkerContext, &SessionEntry),
@@ -90,7 +93,8 @@ impl<D: Dialect> ServerAccount<D> {
                 Some(unfit) => Box::pin(pool.acquire_instead(config, wanted, unfit)).await,
             }
         });
-        // Between a busy pool and a busy limit, a request would otherwise never have both.
+        // Keep the slot for a moment. With both the pool and the limit busy, a request might
+        // otherwise never hold a slot and a connection at once.
         if admission.is_limited()
             && (admission.has_queued_again() || pool.has_spare(route.hostgroup()))
         {
@@ -147,4 +151,81 @@ impl ServerAccount<Pgsql> {
 #[inline]
 pub(crate) fn may_take_idle(route: &Route, attempts: &Attempts) -> bool {
     !route.read().must_wait && !attempts.needs_new_connection()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use quorumsql_config::rules::RuleActions;
+    use quorumsql_config::workload::Class;
+    use quorumsql_policy::pipeline::Run;
+    use quorumsql_policy::pipeline::route::Destination;
+    use quorumsql_servers::backend::mysql::ServerLogin;
+    use quorumsql_servers::consistency::ReadRoute;
+    use quorumsql_servers::pool::KeyParts;
+    use quorumsql_wire::mysql::server_auth::Proof;
+
+    use super::*;
+    use crate::session::parts::scope::testing::{Fixture, READER};
+
+    pub(crate) fn account(fixture: &Fixture) -> ServerAccount<Mysql> {
+        ServerAccount {
+            pool: Rc::clone(&fixture.scope().ctx.mysql_pool),
+            key: PoolKey::new(KeyParts::default()),
+            login: ServerLogin {
+                proof: Proof::Empty,
+                charset: 0,
+                born: 0,
+            },
+        }
+    }
+
+    /// A read that must see the commits up to time 5.
+    fn planned_read(must_wait: bool, new_connection: bool) -> (Route, Attempts) {
+        let mut run = Run {
+            destination: Destination {
+                hostgroup: READER,
+                on_held: false,
+                guarded: None,
+            },
+            read: ReadRoute {
+                since: 5,
+                must_wait,
+                ..ReadRoute::default()
+            },
+            class: Class::default(),
+            ticket: None,
+            mirror: None,
+            multiplex: None,
+            timeout: None,
+            cache: None,
+            actions: Some(Box::new(RuleActions {
+                new_connection: Some(new_connection),
+                ..RuleActions::default()
+            })),
+        };
+        let attempts = Attempts::planned(&mut run, &Default::default(), true);
+        (Route::planned(&run), attempts)
+    }
+
+    #[test]
+    fn an_idle_connection_serves_no_request_that_needs_a_fresher_reader_or_a_new_connection() {
+        for (must_wait, new_connection, expected) in [
+            (false, false, true),
+            (true, false, false),
+            (false, true, false),
+        ] {
+            let (route, attempts) = planned_read(must_wait, new_connection);
+            assert_eq!(may_take_idle(&route, &attempts), expected);
+        }
+    }
+
+    #[test]
+    fn the_pool_is_asked_for_a_server_that_is_current_enough_for_the_route() {
+        let fixture = Fixture::new();
+        let (account, session) = (account(&fixture), fixture.session());
+        let (route, attempts) = planned_read(false, false);
+        let wanted = account.wanted(&session, &route, &attempts);
+        assert_eq!((wanted.hostgroup, wanted.since), (READER, 5));
+        assert_eq!(account.any_in(&session, READER).since, 0);
+    }
 }
