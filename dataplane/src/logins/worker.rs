@@ -19,9 +19,12 @@ pub(crate) struct WorkerLogins {
     pub(super) worker: Rc<WorkerResources>,
     pub(super) shared: Arc<Logins>,
     pub(super) spare: Rc<Spare>,
-    /// Each protocol's stand-in accounts, and the configuration that they were built from.
-    stand_ins: RefCell<(Weak<Snapshot>, [OnceCell<StandIns>; 2])>,
+    /// A login keeps the configuration under which it began, so several can be in use at once.
+    stand_ins: RefCell<Vec<ConfigStandIns>>,
 }
+
+/// A configuration, and each protocol's stand-in accounts that were built from it.
+type ConfigStandIns = (Weak<Snapshot>, [OnceCell<StandIns>; 2]);
 
 impl WorkerLogins {
     pub(crate) fn new(worker: Rc<WorkerResources>, shared: Arc<Logins>) -> Self {
@@ -72,10 +75,14 @@ impl WorkerLogins {
         protocol: Protocol,
         find: impl FnOnce(&StandIns) -> Account,
     ) -> Account {
-        let (made_of, stand_ins) = &mut *self.stand_ins.borrow_mut();
-        if made_of.as_ptr() != Rc::as_ptr(config) {
-            (*made_of, *stand_ins) = (Rc::downgrade(config), Default::default());
-        }
+        let mut all = self.stand_ins.borrow_mut();
+        all.retain(|(made_of, _)| made_of.strong_count() > 0);
+        let is_own = |(made_of, _): &ConfigStandIns| made_of.as_ptr() == Rc::as_ptr(config);
+        let position = all.iter().position(is_own).unwrap_or_else(|| {
+            all.push((Rc::downgrade(config), Default::default()));
+            all.len() - 1
+        });
+        let (_, stand_ins) = &all[position];
         let among = || StandIns::among(&config.side(protocol).users, &self.secret);
         find(stand_ins[protocol.index()].get_or_init(among))
     }
