@@ -121,6 +121,7 @@ impl StatementCache {
     ///
     /// Cached scans do not depend on a session's SQL mode or character set. On a miss,
     /// `session_mode` adjusts the options to the session and returns its encoding.
+    #[inline]
     pub fn scan(
         &mut self,
         sql: &[u8],

@@ -83,12 +83,13 @@ impl PgsqlSession {
         header: Header,
         source: Source<'_>,
     ) -> ControlFlow<MessageStep, Request> {
-        let mut request = match source {
+        // Changed in place: unwrapping the request and wrapping it again would copy it twice.
+        let mut planned = match source {
             Source::Query(sql) => self.plan_query(config, sql, header),
             Source::Batch(input) => self.plan_batch(config, header, input),
             Source::FunctionCall(number) => self.plan_function_call(config, number, header),
-        }?;
-        if let Some(begin) = &self.begin {
+        };
+        if let (Continue(request), Some(begin)) = (&mut planned, &self.begin) {
             let only_ends = request.ends && matches!(request.class, StatementClass::Transaction(_));
             let Request {
                 route,
@@ -96,10 +97,10 @@ impl PgsqlSession {
                 admission,
                 only_prepares,
                 ..
-            } = &mut request;
+            } = request;
             begin.lead(route, attempts, admission, !*only_prepares, only_ends);
         }
-        Continue(request)
+        planned
     }
 
     /// Scans a text that is being prepared, or that will not be planned.

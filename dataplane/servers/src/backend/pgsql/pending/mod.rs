@@ -259,6 +259,7 @@ impl PendingResponses {
     }
 
     /// The time limit of the oldest unfinished statement that has one.
+    #[inline]
     pub fn limit(&self) -> Option<Duration> {
         let millis = self.due.iter().find_map(|response| response.limit)?;
         Some(Duration::from_millis(millis.get().into()))
@@ -277,6 +278,7 @@ impl PendingResponses {
     }
 
     /// Adds the response to a message that was sent.
+    #[inline]
     pub fn push(&mut self, response: PendingResponse) {
         self.awaits_sync = !response.expects.ends_unit();
         self.due.push_back(response);
@@ -340,6 +342,7 @@ impl PendingResponses {
     ///
     /// # Errors
     /// The message does not fit the head of the queue.
+    #[inline]
     pub fn take(&mut self, message: u8) -> Result<Option<PendingResponse>, Unexpected> {
         let is_over = self
             .due
