@@ -51,7 +51,7 @@ use quorumsql_observe::stats::commands::classify;
 use quorumsql_observe::stats::digests::{DigestKey, Digests, RowCounts, StatementCounters};
 use quorumsql_policy::firewall::Unlisted;
 use quorumsql_policy::pipeline::hints::IgnoredKeys;
-use quorumsql_policy::workload::Admission;
+use quorumsql_policy::workload::WorkerAdmission;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::consistency::Readers;
@@ -75,7 +75,7 @@ pub struct WorkerContext {
     pub(crate) logs: Rc<WorkerLogs>,
     pub(crate) readers: Readers,
     pub(crate) catalogs: Rc<Catalogs>,
-    pub(crate) workload: Rc<Admission>,
+    pub(crate) workload: Rc<WorkerAdmission>,
     pub(crate) mysql_pool: Rc<Pool<Mysql>>,
     pub(crate) pgsql_pool: Rc<Pool<Pgsql>>,
     pub(crate) upkeep: Upkeep,
@@ -121,7 +121,7 @@ impl WorkerContext {
             logs: Rc::new(logs),
             readers: Readers::new(worker(), Arc::clone(&shared.domains)),
             catalogs: Rc::new(Catalogs::new(worker(), Arc::clone(&shared.databases))),
-            workload: Rc::new(Admission::new(worker(), Arc::clone(&shared.workload))),
+            workload: Rc::new(WorkerAdmission::new(worker(), Arc::clone(&shared.workload))),
             mysql_pool: upkeep.add_pool(),
             pgsql_pool: upkeep.add_pool(),
             upkeep,

@@ -92,14 +92,14 @@ enum State {
 }
 
 /// One worker's handle to admission control and to its per-class counters.
-pub struct Admission {
+pub struct WorkerAdmission {
     worker: Rc<WorkerResources>,
     workload: Arc<Workload>,
     classes: [WorkerClasses; 2],
     accounts: [Accounts; 2],
 }
 
-impl Admission {
+impl WorkerAdmission {
     /// `workload` is shared by all workers.
     #[must_use]
     pub fn new(worker: Rc<WorkerResources>, workload: Arc<Workload>) -> Self {
@@ -127,7 +127,7 @@ impl Admission {
 /// A worker's handle to the gate of one protocol.
 #[derive(Clone)]
 struct GateHandle {
-    admission: Rc<Admission>,
+    admission: Rc<WorkerAdmission>,
     protocol: Protocol,
 }
 
@@ -356,7 +356,7 @@ impl Ticket {
     /// retried.
     pub fn enter(
         &mut self,
-        (admission, protocol): (&Rc<Admission>, Protocol),
+        (admission, protocol): (&Rc<WorkerAdmission>, Protocol),
         origin: &Arc<Origin>,
         hostgroup: HostgroupId,
         standing: SessionHolds,

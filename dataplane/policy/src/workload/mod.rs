@@ -39,7 +39,7 @@ use breaker::Breakers;
 use gate::Gate;
 use policy::Policy;
 
-pub use admission::{Admission, Entry, SessionHolds, Ticket};
+pub use admission::{Entry, SessionHolds, Ticket, WorkerAdmission};
 pub use breaker::{
     BreakerEvent, BreakerInputs, BreakerReport, BreakerRow, Position, Reading, Trigger,
 };
