@@ -70,8 +70,6 @@ pub struct RoleRecord {
     pub role: String,
     /// Why the server has this role.
     pub reason: String,
-    /// The role version at which the server got this role.
-    pub since_version: u64,
     /// Whether a quarantine stays after its cause has gone.
     pub latched: bool,
 }
@@ -277,11 +275,9 @@ fn state(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
 }
 
 fn role(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
-    let since_version = unsigned(row.get("since_version")?);
     let role = RoleRecord {
         role: row.get("role")?,
         reason: row.get("reason")?,
-        since_version,
         latched: row.get("latched")?,
     };
     domain
