@@ -41,28 +41,19 @@ impl Target {
     /// The user as whom its sessions run.
     pub(crate) fn user(&self) -> Arc<User> {
         Arc::new(User {
-            name: self.username.clone(),
-            password: self.password.clone(),
-            additional_password: None,
             sharing: match self.protocol {
                 Protocol::Mysql => UserSharing::Never,
                 // A kept connection is closed in the end, and each call would cost a new process.
                 Protocol::Pgsql => UserSharing::Verified,
             },
-            require_tls: false,
-            access: Default::default(),
-            default_hostgroup: self.hostgroup,
             default_schema: Some(self.default_schema.clone()),
-            options: Default::default(),
-            transaction_persistent: true,
             hints: false,
-            read_consistency: None,
             workload_class: Some(if self.id.starts_with(INGEST_PREFIX) {
                 Class::RagIngest
             } else {
                 Class::Mcp
             }),
-            max_connections: u32::MAX,
+            ..User::new(&self.username, &self.password, self.hostgroup, u32::MAX)
         })
     }
 

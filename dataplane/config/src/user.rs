@@ -42,6 +42,34 @@ pub struct User {
     pub max_connections: u32,
 }
 
+impl User {
+    /// A user whose other columns and attributes have their defaults.
+    #[must_use]
+    pub fn new(
+        name: &str,
+        password: &str,
+        default_hostgroup: HostgroupId,
+        max_connections: u32,
+    ) -> Self {
+        Self {
+            name: name.into(),
+            password: password.into(),
+            additional_password: None,
+            sharing: UserSharing::default(),
+            require_tls: false,
+            access: Access::default(),
+            default_hostgroup,
+            default_schema: None,
+            options: UserOptions::default(),
+            transaction_persistent: true,
+            hints: true,
+            read_consistency: None,
+            workload_class: None,
+            max_connections,
+        }
+    }
+}
+
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("User")

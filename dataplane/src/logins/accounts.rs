@@ -83,23 +83,12 @@ impl StandIns {
                 secret,
             )
         };
+        let password = hidden(like.map_or("", |like| &like.password));
         let user = User {
-            name: name.to_owned(),
-            password: hidden(like.map_or("", |like| &like.password)),
             additional_password: like
                 .and_then(|like| like.additional_password.as_deref())
                 .map(hidden),
-            sharing: Default::default(),
-            require_tls: false,
-            access: Default::default(),
-            default_hostgroup: HostgroupId(0),
-            default_schema: None,
-            options: Default::default(),
-            transaction_persistent: true,
-            hints: true,
-            read_consistency: None,
-            workload_class: None,
-            max_connections: 0,
+            ..User::new(name, &password, HostgroupId(0), 0)
         };
         Account {
             user: Arc::new(user),

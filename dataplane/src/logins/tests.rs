@@ -26,22 +26,7 @@ const USER: &str = "alice";
 
 /// Two workers with `max_connections` = 1, and a user `alice` with this password.
 fn workers(password: &str) -> Workers {
-    let user = User {
-        name: USER.into(),
-        password: password.into(),
-        additional_password: None,
-        sharing: Default::default(),
-        require_tls: false,
-        access: Default::default(),
-        default_hostgroup: HostgroupId(1),
-        default_schema: None,
-        options: Default::default(),
-        transaction_persistent: true,
-        hints: true,
-        read_consistency: None,
-        workload_class: None,
-        max_connections: 1,
-    };
+    let user = User::new(USER, password, HostgroupId(1), 1);
     let side = Arc::new(ProtocolConfig {
         users: HashMap::from([(user.name.clone(), Arc::new(user))]),
         variables: Arc::new(Variables {

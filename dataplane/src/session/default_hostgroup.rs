@@ -110,22 +110,7 @@ pub(super) mod tests {
     use super::*;
 
     pub(crate) fn user(default_hostgroup: u32) -> User {
-        User {
-            name: "app".into(),
-            password: String::new(),
-            additional_password: None,
-            sharing: Default::default(),
-            require_tls: false,
-            access: Default::default(),
-            default_hostgroup: HostgroupId(default_hostgroup),
-            default_schema: None,
-            options: Default::default(),
-            transaction_persistent: true,
-            hints: true,
-            read_consistency: None,
-            workload_class: None,
-            max_connections: 1,
-        }
+        User::new("app", "", HostgroupId(default_hostgroup), 1)
     }
 
     #[test]

@@ -14,7 +14,7 @@ use quorumsql_servers::fence::{BootTime, Fence, FenceScope};
 
 use crate::client::{Client, LIMIT, until};
 use crate::database::Database;
-use crate::fixtures::{listen, local_address, placement, plain_user};
+use crate::fixtures::{listen, local_address, placement};
 
 const WRITER: HostgroupId = HostgroupId(10);
 const READER: HostgroupId = HostgroupId(20);
@@ -31,10 +31,7 @@ pub(crate) struct Proxy {
 impl Proxy {
     /// Statements that contain the word `hurried` have a `timeout`.
     pub(crate) fn start(writer: &Database) -> Self {
-        let user = User {
-            max_connections: 5000,
-            ..plain_user("demo", "demo", WRITER)
-        };
+        let user = User::new("demo", "demo", WRITER, 5000);
         let rule = RuleRow {
             rule_id: 1,
             match_pattern: Some("hurried".into()),

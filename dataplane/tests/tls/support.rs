@@ -16,7 +16,7 @@ use rustls::NoKeyLog;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 
-use crate::fixtures::{first_state, listen, plain_user};
+use crate::fixtures::{first_state, listen};
 
 /// A running data plane; stops when it is dropped.
 pub(crate) struct Plane {
@@ -86,8 +86,7 @@ pub(crate) fn start_with(
     let user = |name: &str, require_tls| {
         let user = User {
             require_tls,
-            max_connections: 100,
-            ..plain_user(name, password, id)
+            ..User::new(name, password, id, 100)
         };
         (name.to_owned(), Arc::new(user))
     };

@@ -45,22 +45,7 @@ fn state(mode: GuardMode) -> RuntimeState {
         ..RuleRow::default()
     };
     let rules = vec![other, later, no, to(4, "^SELECT", reader)];
-    let user = User {
-        name: "app".into(),
-        password: String::new(),
-        additional_password: None,
-        sharing: Default::default(),
-        require_tls: false,
-        access: Default::default(),
-        default_hostgroup: writer,
-        default_schema: None,
-        options: Default::default(),
-        transaction_persistent: true,
-        hints: true,
-        read_consistency: None,
-        workload_class: None,
-        max_connections: 1,
-    };
+    let user = User::new("app", "", writer, 1);
     let strong = User {
         name: "strong".into(),
         read_consistency: Some(ReadConsistency::Strong),
