@@ -103,6 +103,13 @@ impl Ledger {
         known.cloned().unwrap_or_else(|| BTreeSet::from([None]))
     }
 
+    /// Whether a row exists; `None` if that is unknown.
+    pub(crate) fn has_row(&self, id: u64) -> Option<bool> {
+        let states = self.row(id);
+        let may_be_absent = states.contains(&None);
+        (!may_be_absent || states.len() == 1).then_some(!may_be_absent)
+    }
+
     /// Changes a row. Where its state was unknown, what happened before may also happen after this: both stay possible.
     pub(crate) fn change(&mut self, id: u64, change: impl Fn(&Row) -> Vec<Row>) {
         let old = self.row(id);

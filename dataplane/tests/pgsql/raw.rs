@@ -385,15 +385,13 @@ async fn messages_that_a_session_ends_with() {
     );
 }
 
+const KEPT: &str = "CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)";
+
 #[tokio::test]
 async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    run(
-        &other,
-        "CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)",
-    )
-    .await;
+    run(&other, KEPT).await;
     let mut raw = Raw::login(&plane).await;
     for (sql, change, answer) in [
         ("SELECT a FROM kept", "ALTER TABLE kept ADD b int", "2DCZI"),
@@ -422,11 +420,7 @@ async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
 async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    run(
-        &other,
-        "CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)",
-    )
-    .await;
+    run(&other, KEPT).await;
     let mut raw = Raw::login(&plane).await;
     for portal in [&b""[..], b"portal"] {
         raw.send(|out| {

@@ -21,6 +21,14 @@ pub(crate) fn ctl(host: &str, arguments: &[&str]) -> Output {
         .expect("it runs")
 }
 
+/// Asks for the upgrade until the cluster accepts it.
+pub(crate) async fn finalize(host: &str) {
+    eventually("the upgrade", PATIENCE, async || {
+        ctl(host, &["upgrade", "finalize"]).status.success()
+    })
+    .await;
+}
+
 pub(crate) fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
@@ -50,10 +58,7 @@ fn nodes_get_one_more_level_one_by_one_and_can_go_back_until_it_is_finalized() {
         }
         mixed(&hosts, 3).await;
         let mut conn = admin(&hosts[0]).await;
-        eventually("the upgrade", PATIENCE, async || {
-            ctl(&hosts[0], &["upgrade", "finalize"]).status.success()
-        })
-        .await;
+        finalize(&hosts[0]).await;
         done(
             &mut conn,
             &[

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
 use crate::client::{Client, FORMS, Form};
 use crate::lab::{Lab, eventually};
+use crate::relay;
 
 /// The hostgroup behind the [`Cutter`].
 const CUT: u32 = 40;
@@ -27,28 +27,8 @@ struct Cutter {
 
 impl Cutter {
     async fn serve(self: Arc<Self>, listener: TcpListener, server: u16) {
-        while let Ok((near, _)) = listener.accept().await {
-            let far = TcpStream::connect(("127.0.0.1", server)).await.unwrap();
-            tokio::spawn(Arc::clone(&self).relay(near, far));
-        }
-    }
-
-    async fn relay(self: Arc<Self>, mut near: TcpStream, mut far: TcpStream) {
-        let ((mut from_node, mut to_node), (mut from_server, mut to_server)) =
-            (near.split(), far.split());
-        let answers = async {
-            let mut buffer = vec![0; 64 << 10];
-            while let Ok(length @ 1..) = from_server.read(&mut buffer).await {
-                let answer = &buffer[..length];
-                if self.cuts(answer) || to_node.write_all(answer).await.is_err() {
-                    break;
-                }
-            }
-        };
-        tokio::select! {
-            _ = tokio::io::copy(&mut from_node, &mut to_server) => {}
-            () = answers => {}
-        }
+        let passes = move |answer: &[u8]| std::future::ready(!self.cuts(answer));
+        relay::serve(listener, server, passes).await;
     }
 
     fn cuts(&self, answer: &[u8]) -> bool {

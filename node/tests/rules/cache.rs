@@ -47,10 +47,7 @@ async fn change(lab: &Lab) -> String {
 }
 
 async fn figure(lab: &Lab, name: &str) -> u64 {
-    let sql = format!(
-        "SELECT Variable_Value FROM stats_{{p}}_global WHERE Variable_Name = 'Query_Cache_{name}'"
-    );
-    lab.admin(1, &sql).await[0][0].parse().unwrap()
+    lab.counter(1, &format!("Query_Cache_{name}")).await
 }
 
 async fn results_last_until_a_flush_or_an_own_write(lab: &Lab) {

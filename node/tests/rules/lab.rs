@@ -101,6 +101,13 @@ impl Lab {
         rows.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
     }
 
+    /// A number of a node's `stats_{p}_global`.
+    pub(crate) async fn counter(&self, node: usize, name: &str) -> u64 {
+        let sql =
+            format!("SELECT Variable_Value FROM stats_{{p}}_global WHERE Variable_Name = '{name}'");
+        self.admin(node, &sql).await[0][0].parse().unwrap()
+    }
+
     /// Runs `changes`, and puts `module` (`SERVERS`, `USERS` …) in force on all nodes. Returns the
     /// warnings of the LOAD.
     pub(crate) async fn try_load(&self, module: &str, changes: &[&str]) -> Result<String, Error> {

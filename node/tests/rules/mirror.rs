@@ -37,10 +37,7 @@ pub(crate) async fn check(lab: &Lab) {
 }
 
 async fn counter(lab: &Lab, name: &str) -> u64 {
-    let sql = format!(
-        "SELECT Variable_Value FROM stats_{{p}}_global WHERE Variable_Name = 'Mirror_{name}'"
-    );
-    lab.admin(2, &sql).await[0][0].parse().unwrap()
+    lab.counter(2, &format!("Mirror_{name}")).await
 }
 
 /// Waits until the copies of what `client` has sent are over, and takes columns of their report.

@@ -259,14 +259,10 @@ impl MysqlDialogue {
                 "" => otherwise.into(),
                 value => value.into(),
             },
-            Answer::Count => {
-                let states = ledger.row(said.row);
-                let is_unsure = states.len() > 1 && states.contains(&None);
-                if is_unsure {
-                    return Ok(());
-                }
-                format!("count {}", u8::from(!states.contains(&None)))
-            }
+            Answer::Count => match ledger.has_row(said.row) {
+                Some(exists) => format!("count {}", u8::from(exists)),
+                None => return Ok(()),
+            },
             Answer::Lock => {
                 self.holds_lock |= holds(row, "lock 1");
                 return Ok(());

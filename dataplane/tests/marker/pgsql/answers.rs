@@ -196,13 +196,10 @@ impl PgsqlDialogue {
                 "" => otherwise.into(),
                 value => value.into(),
             },
-            Answer::Count => {
-                let states = ledger.row(said.row);
-                if states.contains(&None) && states.len() > 1 {
-                    return Ok(());
-                }
-                format!("count {}", u8::from(!states.contains(&None)))
-            }
+            Answer::Count => match ledger.has_row(said.row) {
+                Some(exists) => format!("count {}", u8::from(exists)),
+                None => return Ok(()),
+            },
             answer @ (Answer::Lock | Answer::BriefLock) => {
                 self.holds_lock |= row.is_some_and(|row| holds(row, "lock 1"));
                 self.is_lock_brief = answer == Answer::BriefLock;

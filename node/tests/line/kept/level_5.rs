@@ -14,8 +14,8 @@ use quorumsql_store::tables::newest_level;
 use serde_json::{Value, json};
 
 use super::{assert_contents, layout, start, unpack};
-use crate::support::{admin, eventually, one, run, text};
-use crate::upgrade::{NEXT, PATIENCE, ctl, done};
+use crate::support::{admin, one, run, text};
+use crate::upgrade::{NEXT, PATIENCE, ctl, done, finalize};
 
 const ROWS: &str = include_str!("level-5.txt");
 const MCP: &str = include_str!("level-5-mcp.json");
@@ -44,10 +44,7 @@ fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
 
     let _node = start(directory.path(), &host, &[NEXT]);
     run(async {
-        eventually("the upgrade", PATIENCE, async || {
-            ctl(&host, &["upgrade", "finalize"]).status.success()
-        })
-        .await;
+        finalize(&host).await;
         let status = ctl(&host, &["upgrade", "status"]);
         let level = format!("the cluster has feature level {}", newest_level() + 1);
         assert!(status.stdout.starts_with(level.as_bytes()), "{status:?}");

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::first_node::configure;
 use crate::support::{admin, eventually, one, refusal_of, run, text};
-use crate::upgrade::{NEXT, PATIENCE, ctl, done, said};
+use crate::upgrade::{NEXT, PATIENCE, ctl, done, finalize, said};
 
 const LEVEL_4: &str = include_str!("level-4.txt");
 
@@ -139,10 +139,7 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
 
     let _node = start(directory.path(), &host, &[NEXT]);
     run(async {
-        eventually("the upgrade", PATIENCE, async || {
-            ctl(&host, &["upgrade", "finalize"]).status.success()
-        })
-        .await;
+        finalize(&host).await;
         assert_ne!(layout(&state), before);
         // The upgrade is a revision of its own.
         assert_contents(&host, LEVEL_4, 1).await;

@@ -63,9 +63,7 @@ fn summary(record: &Value, keys: &[&str]) -> String {
 }
 
 async fn counter(lab: &Lab, name: &str) -> u64 {
-    let sql =
-        format!("SELECT Variable_Value FROM stats_{{p}}_global WHERE Variable_Name = '{name}'");
-    lab.admin(NODE, &sql).await[0][0].parse().unwrap()
+    lab.counter(NODE, name).await
 }
 
 async fn names_stay_in_the_directory(lab: &Lab) {
