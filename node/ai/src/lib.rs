@@ -11,7 +11,9 @@
 //! | `node/ai/retrieval` | sources, models, index and search |
 //! | `node/ai/mcp` | the MCP server, its tools and the catalog |
 
+mod accept;
 mod questions;
 mod worker;
 
+pub use self::accept::connections;
 pub use self::worker::run;

@@ -1,9 +1,7 @@
 //! The gRPC service on which the node brings questions: its own, and those of other members.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::stream;
 use quorumsql_ai_retrieval::Retrieval;
 use quorumsql_ai_retrieval::peers::MAX_BYTES;
 use quorumsql_proto::ai::{self, worker_server};
@@ -11,20 +9,13 @@ use tokio::net::UnixListener;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
+use crate::accept::connections;
+
 /// Answers the questions that arrive on `listener`, for as long as the worker runs.
 pub(crate) async fn serve(retrieval: Arc<Retrieval>, listener: UnixListener) {
-    let nodes = stream::unfold(listener, async |listener| {
-        loop {
-            match listener.accept().await {
-                Ok((socket, _)) => return Some((Ok::<_, std::io::Error>(socket), listener)),
-                // The process has run out of file descriptors.
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
-        }
-    });
     let service = worker_server::WorkerServer::new(Service(retrieval));
     let server = Server::builder().add_service(service.max_decoding_message_size(MAX_BYTES));
-    if let Err(error) = server.serve_with_incoming(nodes).await {
+    if let Err(error) = server.serve_with_incoming(connections(listener)).await {
         tracing::error!(%error, "questions of other members are not answered any more");
     }
 }

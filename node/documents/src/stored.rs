@@ -33,23 +33,15 @@ pub fn rows(
     let width = statement.column_count();
     statement
         .query_map([], |row| {
-            (0..width).map(|at| row.get_ref(at).map(value)).collect()
+            (0..width)
+                .map(|at| row.get_ref(at).map(Value::from_sql_lossy))
+                .collect()
         })?
         .collect()
 }
 
-fn value(found: ValueRef<'_>) -> Value {
-    match found {
-        ValueRef::Null => Value::Null,
-        ValueRef::Integer(number) => Value::Integer(number),
-        ValueRef::Real(number) => Value::Real(number),
-        ValueRef::Text(bytes) => Value::Text(String::from_utf8_lossy(bytes).into_owned()),
-        ValueRef::Blob(bytes) => Value::Blob(bytes.to_vec()),
-    }
-}
-
 pub(crate) fn cell(found: ValueRef<'_>) -> Cell {
-    text(&value(found))
+    text(&Value::from_sql_lossy(found))
 }
 
 /// The blobs of configuration tables are caching_sha2 hashes, which are ASCII.

@@ -11,7 +11,6 @@ use quorumsql_store::command::{TableRows, Value};
 use quorumsql_store::tables::{MCP_PROFILES, WORKLOAD};
 use quorumsql_topology::Domain;
 use rusqlite::Connection;
-use rusqlite::types::ValueRef;
 
 use super::attributes::{self, AttributeRows};
 use super::domains::{self, Policies};
@@ -306,7 +305,7 @@ fn table(connection: &Connection, name: &str, key: &str) -> Result<TableRows, ru
     let width = columns.len();
     let rows = statement.query_map([], |row| {
         (0..width)
-            .map(|at| Ok(value(row.get_ref(at)?)))
+            .map(|at| row.get_ref(at).map(Value::from_sql_lossy))
             .collect::<Result<Vec<Value>, _>>()
     })?;
     Ok(TableRows {
@@ -314,16 +313,6 @@ fn table(connection: &Connection, name: &str, key: &str) -> Result<TableRows, ru
         columns,
         rows: rows.collect::<Result<_, _>>()?,
     })
-}
-
-fn value(value: ValueRef<'_>) -> Value {
-    match value {
-        ValueRef::Null => Value::Null,
-        ValueRef::Integer(number) => Value::Integer(number),
-        ValueRef::Real(number) => Value::Real(number),
-        ValueRef::Text(text) => Value::Text(String::from_utf8_lossy(text).into_owned()),
-        ValueRef::Blob(bytes) => Value::Blob(bytes.to_vec()),
-    }
 }
 
 #[cfg(test)]

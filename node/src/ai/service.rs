@@ -133,15 +133,7 @@ impl PrivateSockets {
 }
 
 async fn serve(listener: UnixListener, routes: Routes) {
-    let workers = stream::unfold(listener, async |listener| {
-        loop {
-            match listener.accept().await {
-                Ok((socket, _)) => return Some((Ok::<_, std::io::Error>(socket), listener)),
-                // No descriptors are left.
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
-        }
-    });
+    let workers = quorumsql_ai::connections(listener);
     let server = tonic::transport::Server::builder().add_routes(routes);
     if let Err(error) = server.serve_with_incoming(workers).await {
         tracing::error!(%error, "the node does not answer its ai-worker any more");

@@ -42,6 +42,16 @@ pub(crate) struct Scanned {
     pub(crate) bytes: Result<Vec<u8>, String>,
 }
 
+impl Scanned {
+    /// The index and the encoded entry, for a reader that cannot go on after a damaged entry.
+    pub(super) fn into_entry(self) -> io::Result<(u64, Vec<u8>)> {
+        match self.bytes {
+            Ok(bytes) => Ok((self.index, bytes)),
+            Err(reason) => Err(damaged(format!("entry {}: {reason}", self.index))),
+        }
+    }
+}
+
 /// Holds entries by index. Errors are final: the caller stops at the first one.
 pub(crate) trait Backend: Send {
     /// Adds entries in order.

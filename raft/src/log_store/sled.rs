@@ -167,13 +167,7 @@ impl BackendReader for SledReader {
             self.log.range(key(range.start, 0)..key(range.end, 0)),
             &mut |row| rows.push(row),
         )?;
-        rows.into_iter()
-            .map(|row| {
-                row.bytes
-                    .map(|bytes| (row.index, bytes))
-                    .map_err(|reason| damaged(format!("entry {}: {reason}", row.index)))
-            })
-            .collect()
+        rows.into_iter().map(Scanned::into_entry).collect()
     }
 }
 

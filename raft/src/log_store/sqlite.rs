@@ -145,13 +145,7 @@ impl BackendReader for SqliteReader {
             signed(range.end)?,
             &mut |row| rows.push(row),
         )?;
-        rows.into_iter()
-            .map(|row| {
-                row.bytes
-                    .map(|bytes| (row.index, bytes))
-                    .map_err(|reason| damaged(format!("entry {}: {reason}", row.index)))
-            })
-            .collect()
+        rows.into_iter().map(Scanned::into_entry).collect()
     }
 }
 

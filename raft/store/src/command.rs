@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorumsql_proto::log as pb;
 use quorumsql_proto::peer::{Blank, change_node::Change};
+use rusqlite::types::ValueRef;
 
 /// Largest change of one statement or transaction: its old and new rows, encoded.
 pub const MAX_CHANGE_BYTES: usize = 64 << 20;
@@ -131,6 +132,18 @@ pub enum Value {
 }
 
 impl Value {
+    /// Copies a value out of SQLite. Invalid UTF-8 in a text becomes U+FFFD.
+    #[must_use]
+    pub fn from_sql_lossy(value: ValueRef<'_>) -> Self {
+        match value {
+            ValueRef::Null => Self::Null,
+            ValueRef::Integer(number) => Self::Integer(number),
+            ValueRef::Real(number) => Self::Real(number),
+            ValueRef::Text(text) => Self::Text(String::from_utf8_lossy(text).into_owned()),
+            ValueRef::Blob(bytes) => Self::Blob(bytes.to_vec()),
+        }
+    }
+
     /// The approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {

@@ -8,7 +8,7 @@ use quorumsql_config::{ProbeAccount, Protocol, Server};
 use super::Catalogs;
 use super::database::Database;
 use crate::backend::mysql::ServerLogin;
-use crate::pool::{ConnectError, DatabaseUse, Fault};
+use crate::pool::{ConnectError, DatabaseUse, Fault, PoolKey};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 
 /// The most bytes of a response.
@@ -34,6 +34,16 @@ pub enum ClientLogin {
 }
 
 impl ClientLogin {
+    /// The login of a PostgreSQL session whose connections have this key.
+    #[must_use]
+    pub fn pgsql(key: &PoolKey, password: &str) -> Self {
+        Self::Pgsql {
+            user: key.parts().user.clone(),
+            password: password.into(),
+            database: key.client().1.into(),
+        }
+    }
+
     pub(super) fn database(&self) -> &str {
         match self {
             Self::Mysql(..) => "",

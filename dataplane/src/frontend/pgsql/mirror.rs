@@ -206,11 +206,7 @@ impl mirror::Request for PgsqlCopy {
     }
 
     fn login(client: &Client<Self>) -> ClientLogin {
-        ClientLogin::Pgsql {
-            user: client.key.parts().user.clone(),
-            password: client.login.password.clone(),
-            database: client.key.client().1.into(),
-        }
+        ClientLogin::pgsql(&client.key, &client.login.password)
     }
 
     async fn run(

@@ -129,11 +129,7 @@ impl ServerAccount<Mysql> {
 impl ServerAccount<Pgsql> {
     /// The login with which the catalog of stored code can be read.
     pub(crate) fn catalog_login(&self) -> ClientLogin {
-        ClientLogin::Pgsql {
-            user: self.key.parts().user.clone(),
-            password: self.login.password.clone(),
-            database: self.key.client().1.into(),
-        }
+        ClientLogin::pgsql(&self.key, &self.login.password)
     }
 
     /// The credentials for a short connection outside the pool.
