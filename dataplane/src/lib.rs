@@ -41,5 +41,6 @@ pub mod private;
 mod session;
 pub mod worker;
 
-pub use data_plane::{DataPlane, DataPlaneOptions};
+pub use data_plane::DataPlane;
 pub use quorumsql_io::{DriverKind, NoIoUring};
+pub use worker::DataPlaneOptions;

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use quorumsql_config::{
     HostgroupId, Placement, Protocol, RuntimeConfig, RuntimeState, Server, ServerAddress,
 };
-use quorumsql_io::{DriverKind, Listener};
+use quorumsql_io::Listener;
 use quorumsql_observe::stats::Stats;
 use quorumsql_policy::explain::{self, ExplainQuery, ExplainStep};
 use quorumsql_policy::vector::VectorIndex;
@@ -36,33 +36,7 @@ use crate::worker::find::{Found, RemoteFind};
 use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
 use crate::worker::vacate::RemoteVacate;
-use crate::worker::{self, Handlers, Message, SharedState, WorkerContext};
-
-/// Facts that do not change while the process runs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct DataPlaneOptions {
-    /// Number of workers; 0 counts as 1.
-    pub threads: usize,
-    /// This member's slot, 1…127: the upper byte of connection ids.
-    pub slot: u8,
-    /// How the workers talk to the kernel.
-    pub driver: DriverKind,
-    /// A worker that is not busy gets so many clients before the next gets any.
-    pub pack_clients: usize,
-}
-
-impl DataPlaneOptions {
-    /// For tests: [`DriverKind::of_environment`], and clients that are spread over all workers.
-    #[must_use]
-    pub fn of_environment(threads: usize, slot: u8) -> Self {
-        Self {
-            threads,
-            slot,
-            driver: DriverKind::of_environment(),
-            pack_clients: 0,
-        }
-    }
-}
+use crate::worker::{self, DataPlaneOptions, Handlers, Message, SharedState, WorkerContext};
 
 /// The running data plane. Cheap to clone; [`DataPlane::shutdown`] ends it.
 #[derive(Clone)]

@@ -22,6 +22,7 @@ mod audit;
 pub mod find;
 pub(crate) mod inspect;
 pub mod kill;
+mod options;
 mod placement;
 mod planning;
 mod runtime;
@@ -62,6 +63,7 @@ use quorumsql_servers::sharing::Catalogs;
 use crate::logins::WorkerLogins;
 use sessions::Sessions;
 
+pub use options::DataPlaneOptions;
 pub(crate) use planning::Preview;
 pub(crate) use runtime::{Handler, Handlers, Message, SharedState, WorkerSeat, start};
 

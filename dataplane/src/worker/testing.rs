@@ -22,7 +22,7 @@ impl Workers {
     /// Creates `count` workers whose protocol handlers drop the client.
     pub(crate) fn new(count: usize, state: RuntimeState) -> Self {
         let (shared, _inboxes) = SharedState::new(
-            crate::DataPlaneOptions::of_environment(count, 1),
+            super::DataPlaneOptions::of_environment(count, 1),
             state,
             || [Box::new(|_, _, _| {}), Box::new(|_, _, _| {})],
         );

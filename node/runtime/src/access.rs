@@ -3,7 +3,8 @@
 use quorumsql_config::Access;
 use quorumsql_store::command::TableRows;
 
-use crate::rows;
+use crate::row::attributes_of;
+use crate::row::each;
 
 /// An older build may have loaded attributes that are malformed. They were meant to keep clients
 /// out, so they admit nobody.
@@ -13,8 +14,8 @@ pub(crate) fn in_force(attributes: &serde_json::Value) -> Access {
 
 /// Refuses a LOAD of users with such attributes.
 pub(crate) fn check(table: &TableRows) -> Result<(), String> {
-    let checked = rows::each(table, |row| {
-        let access = Access::parse(&rows::attributes_of(&row)?);
+    let checked = each(table, |row| {
+        let access = Access::parse(&attributes_of(&row)?);
         access.map_err(|error| row.error("attributes", &error.to_string()))
     });
     checked.map(drop)
@@ -24,8 +25,8 @@ pub(crate) fn check(table: &TableRows) -> Result<(), String> {
 /// let anybody try the password, or in without any.
 pub(crate) fn misspelt(table: &TableRows) -> Result<Vec<String>, String> {
     const KEYS: [(&str, &str); 2] = [("allow", "allowed_networks"), ("spif", "spiffe_id")];
-    let warnings = rows::each(table, |row| {
-        let attributes = rows::attributes_of(&row)?;
+    let warnings = each(table, |row| {
+        let attributes = attributes_of(&row)?;
         let mut keys = attributes
             .as_object()
             .into_iter()

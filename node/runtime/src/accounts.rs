@@ -9,19 +9,16 @@ use quorumsql_config::{
 use quorumsql_store::command::TableRows;
 use quorumsql_wire::{mysql, pgsql};
 
-use super::rows::{self, Row};
-use super::source::Committed;
-use super::variables::{Prefixed, prefix};
+use crate::row::{Row, each};
+use crate::variable_map::{Prefixed, prefix};
 
 /// Parses those of a module's `tables` that say something of accounts.
 pub(super) fn parse(tables: &[TableRows]) -> Result<Accounts, String> {
     let mut accounts = Accounts::default();
     for table in tables {
         match table.table.as_str() {
-            "mysql_users" | "pgsql_users" => {
-                rows::each(table, |row| add_user(&mut accounts, &row))?
-            }
-            "pgsql_databases" => rows::each(table, |row| add_database(&mut accounts, &row))?,
+            "mysql_users" | "pgsql_users" => each(table, |row| add_user(&mut accounts, &row))?,
+            "pgsql_databases" => each(table, |row| add_database(&mut accounts, &row))?,
             _ => continue,
         };
     }
@@ -114,7 +111,7 @@ pub(super) fn check(tables: &[TableRows], protocol: Protocol) -> Result<Vec<Stri
         warnings.extend(check_account(&accounts, protocol, place, account)?);
     }
     for table in tables.iter().filter(|table| table.table == users) {
-        let unused = rows::each(table, |row| {
+        let unused = each(table, |row| {
             let name = row.text("username")?;
             let is_named = named.iter().any(|(_, account)| **account == name);
             let is_unused = row.flag("active")? && !row.flag("frontend")? && !is_named;
@@ -132,7 +129,7 @@ pub(super) fn check(tables: &[TableRows], protocol: Protocol) -> Result<Vec<Stri
 }
 
 /// An error if `place` names an account without a row, a warning if its password is of no use.
-fn check_account(
+pub(super) fn check_account(
     accounts: &Accounts,
     protocol: Protocol,
     place: &str,
@@ -155,32 +152,4 @@ fn check_account(
         Protocol::Pgsql => pgsql::scram::Verifier::parse(stored).is_some(),
     };
     Ok(is_useless.then(|| format!("{place} names '{name}', whose password is stored as a hash that no server takes; store it in clear")))
-}
-
-/// What a LOAD tells of lookups that are set up by half.
-pub(super) fn warning(
-    committed: &Committed,
-    protocol: Protocol,
-    loaded: impl Fn(&str) -> bool,
-) -> Option<String> {
-    let (name, side) = (prefix(protocol), committed.side(protocol));
-    if !loaded(&format!("{name} USERS")) && !loaded(&format!("{name} VARIABLES")) {
-        return None;
-    }
-    let accounts = with_settings(&side.accounts, &committed.variables.of(protocol));
-    let switch = match protocol {
-        Protocol::Mysql => "mysql-passthrough_auth_enabled",
-        Protocol::Pgsql => "pgsql-auth_user",
-    };
-    match (accounts.has_lookups(), side.users.contains_key(ANY_NAME)) {
-        (true, false) => Some(format!(
-            "nobody is looked up until {name}_users has an active row with the username '*', whose settings such users get"
-        )),
-        (false, true) => Some(format!(
-            "{name}_users (*) has no effect until {switch} is set"
-        )),
-        _ if accounts.settings.auth_user.is_empty() => None,
-        _ => check_account(&accounts, protocol, switch, &accounts.settings.auth_user)
-            .unwrap_or_else(Some),
-    }
 }

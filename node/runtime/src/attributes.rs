@@ -14,8 +14,8 @@ use quorumsql_wire::sql::{
 use serde::de::DeserializeOwned;
 
 use super::choice;
-use super::rows::{Row, each};
-use super::variables::Prefixed;
+use crate::row::{Row, each};
+use crate::variable_map::Prefixed;
 
 const SETTINGS: &str = "hostgroup_settings";
 const DEFAULTS: &str = "servers_defaults";

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorumsql_config::{Balance, ServerChoice, ZoneMember};
 use serde_json::Value;
 
-use crate::variables::Prefixed;
+use crate::variable_map::Prefixed;
 
 /// Most entries of `zones`: each choice looks through them.
 const MAX_ZONE_MEMBERS: usize = 1000;

@@ -9,8 +9,9 @@ use quorumsql_topology::{
     Domain, DomainId, DomainKind, DomainMember, Group, Policy, PromotionRule,
 };
 
-use super::rows::{Row, ServerRow, each};
-use super::variables::VariableMap;
+use super::rows::ServerRow;
+use crate::row::{Row, each};
+use crate::variable_map::VariableMap;
 
 /// The tables whose rows are domains.
 pub(super) const fn tables(protocol: Protocol) -> &'static [&'static str] {

@@ -1,15 +1,10 @@
 //! The tables `*_firewall_whitelist_*`.
 
-use quorumsql_config::Protocol;
 use quorumsql_config::whitelist::{Entry, UserMode, Whitelist};
 use quorumsql_store::command::TableRows;
 
-use super::rows::{self, Row};
-use super::source::Committed;
-use super::variables::prefix;
-
-/// Users that a warning names.
-const NAMED: usize = 10;
+use super::rows;
+use crate::row::{Row, each};
 
 /// The whitelist of those of a module's `tables` that are the firewall's, and LOAD's warnings.
 pub(super) fn parse(tables: &[TableRows]) -> Result<(Whitelist, Vec<String>), String> {
@@ -50,7 +45,7 @@ fn active<T>(
     let Some(table) = tables.iter().find(|table| table.table.ends_with(suffix)) else {
         return Ok(Vec::new());
     };
-    let rows = rows::each(table, |row| {
+    let rows = each(table, |row| {
         row.flag("active")?.then(|| parse(&row)).transpose()
     })?;
     Ok(rows.into_iter().flatten().collect())
@@ -64,33 +59,4 @@ fn client_address(row: &Row<'_>) -> Result<String, String> {
         return Err(row.error("client_address", "must be one address, or empty for any"));
     }
     Ok(address)
-}
-
-/// What a LOAD tells of a firewall that blocks or allows more than its operator may think.
-pub(super) fn warning(
-    committed: &Committed,
-    protocol: Protocol,
-    loaded: impl Fn(&str) -> bool,
-) -> Option<String> {
-    let (name, side) = (prefix(protocol), committed.side(protocol));
-    let loaded = |module: &str| loaded(&format!("{name} {module}"));
-    let variables = committed.variables.of(protocol);
-    if !variables.flag("firewall_whitelist_enabled", false) {
-        return (loaded("FIREWALL") && !side.firewall.is_empty()).then(|| {
-            format!("the firewall has no effect while {name}-firewall_whitelist_enabled is false")
-        });
-    }
-    let users = side.users.keys().map(String::as_str);
-    let mut unknown: Vec<_> = users.filter(|user| !side.firewall.has_mode(user)).collect();
-    if unknown.is_empty() || !["FIREWALL", "VARIABLES", "USERS"].into_iter().any(loaded) {
-        return None;
-    }
-    unknown.sort_unstable();
-    let more = if unknown.len() > NAMED { ", …" } else { "" };
-    unknown.truncate(NAMED);
-    Some(format!(
-        "users without an active row in {name}_firewall_whitelist_users are PROTECTING, and can \
-         run only what is listed for them: {}{more}",
-        unknown.join(", ")
-    ))
 }

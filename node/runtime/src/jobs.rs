@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorumsql_store::command::TableRows;
 
-use super::rows::each;
+use crate::row::each;
 
 /// An active row.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,7 +3,8 @@
 
 use quorumsql_store::command::TableRows;
 
-use super::rows;
+use crate::row::attributes_of;
+use crate::row::each;
 
 const LEVEL: u32 = 5;
 const ATTRIBUTES: [&str; 3] = ["spiffe_id", "allowed_networks", "backend_user"];
@@ -21,11 +22,11 @@ pub(super) fn check(level: u32, tables: &[TableRows]) -> Result<(), String> {
             return Err(needs(&table.table));
         }
         if matches!(table.table.as_str(), "mysql_users" | "pgsql_users") {
-            rows::each(table, |row| {
+            each(table, |row| {
                 if row.text("username")? == "*" {
                     return Err(row.error("username", &needs("'*'")));
                 }
-                let attributes = rows::attributes_of(&row)?;
+                let attributes = attributes_of(&row)?;
                 match ATTRIBUTES.iter().find(|key| attributes.get(key).is_some()) {
                     Some(key) => Err(row.error("attributes", &needs(key))),
                     None => Ok(()),

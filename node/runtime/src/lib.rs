@@ -27,17 +27,20 @@ mod options;
 mod overrides;
 mod placement;
 mod routes;
+mod row;
 mod rows;
 mod rule_attributes;
 mod servers;
 mod source;
 mod states;
 mod statistics;
+mod steering;
 mod targets;
 pub mod tls;
 pub mod unbuilt;
 mod validate;
 pub mod validate_variables;
+mod variable_map;
 mod variables;
 mod warnings;
 mod workload;
@@ -409,7 +412,7 @@ impl Runtime {
                 .unwrap_or_default(),
         );
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let warning = |committed| tls::warnings::keepalive_off(committed, protocol);
+            let warning = |committed| warnings::tls::keepalive_off(committed, protocol);
             if let (None, Some(text)) = (warning(&effective.committed), warning(&committed)) {
                 tracing::warn!("{text}");
             }

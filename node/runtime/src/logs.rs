@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorumsql_config::Protocol;
 use quorumsql_config::logs::{FileSettings, Format, LogKind, LogSettings, file_name};
 
-use super::variables::{Prefixed, VariableMap, prefix};
+use crate::variable_map::{Prefixed, VariableMap, prefix};
 
 /// `None` = nothing is logged.
 pub(super) fn settings(from: &Prefixed<'_>) -> Option<Arc<LogSettings>> {

@@ -4,8 +4,8 @@ use quorumsql_config::{Isolation, OptionVariables, UserOptions, VersionSource};
 use quorumsql_store::command::TableRows;
 use serde_json::Value;
 
-use super::rows::{Row, each};
-use super::variables::Prefixed;
+use crate::row::{Row, each};
+use crate::variable_map::Prefixed;
 
 const ISOLATION: &str = "default-transaction_isolation";
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorumsql_store::command::TableRows;
 
-use super::rows::{Row, each};
+use crate::row::{Row, each};
 
 /// An active row.
 #[derive(Clone, PartialEq, Eq, Debug)]

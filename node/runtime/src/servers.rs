@@ -18,6 +18,7 @@ use super::source::Committed;
 use super::states::States;
 use super::variables;
 use crate::tls::TlsByServer;
+use crate::variable_map::prefix;
 
 /// One protocol's servers where they stand now, as the rest of the node asks for them.
 #[derive(Clone, Debug, Default)]
@@ -68,7 +69,7 @@ pub(super) fn place(
     let (servers, from, prefix) = (
         &committed.side(protocol).servers,
         committed.variables.of(protocol),
-        variables::prefix(protocol),
+        prefix(protocol),
     );
     let conditions = Conditions {
         protocol,

@@ -19,7 +19,7 @@ use super::mcp::Mcp;
 use super::routes::{self, ProgramRoute};
 use super::rows::{self, ServerRow};
 use super::tls::params::{self, SslParams};
-use super::variables::{VariableMap, prefix};
+use crate::variable_map::{VariableMap, prefix};
 
 /// Why committed rows cannot be put in force. LOAD validates, so this is a damaged file or rows of another version.
 #[derive(thiserror::Error, Debug)]

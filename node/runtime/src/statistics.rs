@@ -2,7 +2,7 @@
 
 use quorumsql_config::StatsSettings;
 
-use super::variables::Prefixed;
+use crate::variable_map::Prefixed;
 
 pub(super) fn settings(from: &Prefixed<'_>) -> StatsSettings {
     let default = StatsSettings::default();

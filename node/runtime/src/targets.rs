@@ -10,7 +10,7 @@ use quorumsql_topology::{CheckType, Domain, DomainId, DomainKind, ServerId};
 
 use super::Effective;
 use super::source::Side;
-use super::variables::VariableMap;
+use crate::variable_map::VariableMap;
 
 /// Every server of a domain, and every other one that is not OFFLINE_HARD.
 pub type Targets = HashMap<ServerId, Arc<Target>>;

@@ -9,7 +9,8 @@ use quorumsql_topology::{Domain, DomainKind};
 use super::attributes;
 use super::domains::{self, Policies, row_name};
 use super::rows;
-use super::variables::VariableMap;
+use crate::row::each;
+use crate::variable_map::VariableMap;
 
 /// Parses MEMORY rows as `runtime` will parse them. Pure; called on the leader.
 pub struct RowValidator;
@@ -138,7 +139,7 @@ impl RowValidator {
 /// Warns of each `hostname` that no lookup will ever find.
 fn check_hostnames(table: &TableRows) -> Result<Vec<String>, String> {
     let is_in_hosts = |sign: char| sign.is_ascii_alphanumeric() || "-_.:[]%".contains(sign);
-    let warnings = rows::each(table, |row| {
+    let warnings = each(table, |row| {
         let host = row.text("hostname")?;
         let mistake = match host.as_str() {
             _ if host.starts_with('/') => None,

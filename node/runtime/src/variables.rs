@@ -1,4 +1,4 @@
-//! Rows of `global_variables`, with this node's overrides, as typed values.
+//! The data plane's variables and TLS settings, parsed from the global variables.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,140 +8,10 @@ use quorumsql_config::{
     CacheSettings, GuardMode, HintOrder, MysqlProtocol, Paused, Protocol, TlsMode, Variables,
 };
 use quorumsql_store::pauses;
-use quorumsql_store::tables::Schema;
-use quorumsql_topology::{FailoverVariables, Policy};
 use quorumsql_wire::sql::ScanOptions;
 
 use crate::tls::ServerFiles;
-
-/// Effective variables of one node: the cluster's rows under the node's own.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct VariableMap {
-    values: BTreeMap<String, String>,
-    /// Parsed once, as every judgement of a domain needs them.
-    failover: FailoverVariables,
-}
-
-impl VariableMap {
-    /// Lays `overrides` over the `cluster`'s rows.
-    pub fn new(
-        cluster: impl IntoIterator<Item = (String, String)>,
-        overrides: impl IntoIterator<Item = (String, String)>,
-    ) -> Self {
-        let mut values = BTreeMap::new();
-        for (name, value) in cluster.into_iter().chain(overrides) {
-            let value = Schema::newest().plain_value(&name, value);
-            values.insert(name, value);
-        }
-        let read = Self {
-            values,
-            ..Self::default()
-        };
-        Self {
-            failover: read.parse_failover(),
-            ..read
-        }
-    }
-
-    /// Full name, e.g. `mysql-max_connections`.
-    pub fn get(&self, name: &str) -> Option<&str> {
-        self.values.get(name).map(String::as_str)
-    }
-
-    /// The view of one protocol.
-    pub fn of(&self, protocol: Protocol) -> Prefixed<'_> {
-        Prefixed {
-            map: self,
-            prefix: prefix(protocol),
-        }
-    }
-
-    /// The view of `failover-*`.
-    pub(crate) fn of_failover(&self) -> Prefixed<'_> {
-        Prefixed {
-            map: self,
-            prefix: "failover",
-        }
-    }
-
-    /// The variables that the holder reads.
-    pub fn failover(&self) -> FailoverVariables {
-        self.failover
-    }
-
-    fn parse_failover(&self) -> FailoverVariables {
-        let (from, d) = (self.of_failover(), FailoverVariables::default());
-        FailoverVariables {
-            observation_interval: from.millis("observation_interval_ms", d.observation_interval),
-            burst_min: from.millis("burst_min_ms", d.burst_min),
-            openings_window: from.millis("openings_window_ms", d.openings_window),
-            write_stall: from.millis("write_stall_ms", d.write_stall),
-        }
-    }
-
-    /// The policy of a domain without a row in `failover_domains`.
-    pub(super) fn default_policy(&self) -> Policy {
-        let (from, d) = (self.of_failover(), Policy::default());
-        Policy {
-            active: from.flag("enabled", d.active),
-            writers: from
-                .text("default_writers")
-                .and_then(|text| text.parse().ok())
-                .unwrap_or(d.writers),
-            minority: from
-                .text("default_minority_policy")
-                .and_then(|text| text.parse().ok())
-                .unwrap_or(d.minority),
-            route_lease: from.millis("route_lease_ms", d.route_lease),
-            ..d
-        }
-    }
-}
-
-/// `mysql` or `pgsql`, as in names of variables and tables.
-pub(crate) const fn prefix(protocol: Protocol) -> &'static str {
-    match protocol {
-        Protocol::Mysql => "mysql",
-        Protocol::Pgsql => "pgsql",
-    }
-}
-
-/// Variables of one prefix. A value that is missing or unreadable is the default's: LOAD refuses bad values, so an
-/// unreadable one can only come from another version.
-pub struct Prefixed<'a> {
-    map: &'a VariableMap,
-    prefix: &'static str,
-}
-
-impl<'a> Prefixed<'a> {
-    /// The text of a variable.
-    pub fn text(&self, name: &str) -> Option<&'a str> {
-        self.map.get(&format!("{}-{name}", self.prefix))
-    }
-
-    /// A boolean.
-    pub fn flag(&self, name: &str, default: bool) -> bool {
-        match self.text(name) {
-            Some("true" | "1") => true,
-            Some("false" | "0") => false,
-            _ => default,
-        }
-    }
-
-    /// A number.
-    pub fn number<N: std::str::FromStr>(&self, name: &str, default: N) -> N {
-        self.text(name)
-            .and_then(|text| text.parse().ok())
-            .unwrap_or(default)
-    }
-
-    /// Milliseconds.
-    pub(crate) fn millis(&self, name: &str, default: Duration) -> Duration {
-        self.text(name)
-            .and_then(|text| text.parse().ok())
-            .map_or(default, Duration::from_millis)
-    }
-}
+use crate::variable_map::Prefixed;
 
 /// The optional parts of MySQL's protocol.
 pub(crate) fn mysql_protocol(from: &Prefixed<'_>) -> MysqlProtocol {
@@ -386,6 +256,7 @@ pub(crate) fn explicit_mode(from: &Prefixed<'_>) -> Option<TlsMode> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::variable_map::VariableMap;
 
     fn map(pairs: &[(&str, &str)], overrides: &[(&str, &str)]) -> VariableMap {
         let owned = |pairs: &[(&str, &str)]| {

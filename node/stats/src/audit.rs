@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use quorumsql_store::command::{Origin, now_ms};
 use serde::{Deserialize, Serialize};
 
-use super::members::Excerpt;
+use super::excerpt::Excerpt;
 
 /// Events that are kept of each kind: a flood of logins does not push out the commands.
 const KEPT_EVENTS: usize = 5_000;

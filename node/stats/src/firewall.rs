@@ -4,7 +4,8 @@ use quorumsql_config::Protocol;
 use serde::{Deserialize, Serialize};
 
 use super::Statistics;
-use super::members::{Excerpt, StatsRequest};
+use super::excerpt::Excerpt;
+use super::members::StatsRequest;
 
 /// Characters of a digest text that become the comment of its row.
 const COMMENT: usize = 200;

@@ -11,6 +11,7 @@
 pub mod audit;
 pub mod checksums;
 pub mod events;
+pub mod excerpt;
 pub mod figures;
 pub mod firewall;
 pub mod history;

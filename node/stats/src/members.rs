@@ -16,6 +16,7 @@ use super::Statistics;
 use super::checksums::ModuleChecksum;
 use super::processes;
 use crate::audit::AuditRecord;
+use crate::excerpt::Excerpt;
 
 /// How long another member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -73,35 +74,6 @@ pub(super) enum StatsRequest {
     /// Answered by `()` when failed logins are forgotten.
     FlushMysqlHosts,
     FlushPgsqlHosts,
-}
-
-/// The first rows of a list.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Excerpt<Row> {
-    /// Those that fit.
-    pub rows: Vec<Row>,
-    /// Rows that did not fit.
-    pub omitted: usize,
-}
-
-impl<Row: Serialize> Excerpt<Row> {
-    /// Nothing is left out yet.
-    pub fn whole(rows: Vec<Row>) -> Self {
-        Self { rows, omitted: 0 }
-    }
-
-    /// As much of it as fits into `max_bytes` of JSON.
-    #[must_use]
-    pub fn cut(mut self, max_bytes: usize) -> Self {
-        let mut bytes = 0;
-        let fits = |row: &&Row| {
-            bytes += serde_json::to_vec(row).map_or(0, |text| text.len() + 1);
-            bytes <= max_bytes
-        };
-        let kept = self.rows.iter().take_while(fits).count();
-        self.omitted = self.rows.drain(kept..).len();
-        self
-    }
 }
 
 /// The counters of `stats_proxysql_servers_metrics`, both protocols together.

@@ -4,7 +4,7 @@ use quorumsql_config::{Protocol, StatsSettings};
 use quorumsql_observe::stats::inventory::SessionRow;
 use serde_json::{Value, json};
 
-use super::members::Excerpt;
+use super::excerpt::Excerpt;
 
 /// The sessions in the columns of `stats_*_processlist`, without `node`. Those that use a server or wait for one come first.
 pub(super) fn list(

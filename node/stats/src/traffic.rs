@@ -10,7 +10,8 @@ use quorumsql_proto::admin::{
     TailPage, TailStatement,
 };
 
-use crate::members::{Excerpt, StatsRequest};
+use crate::excerpt::Excerpt;
+use crate::members::StatsRequest;
 use crate::{PROTOCOLS, Statistics};
 
 /// Why a tail is not read.

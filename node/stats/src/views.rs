@@ -7,7 +7,8 @@ use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 
 use super::Statistics;
-use super::members::{Excerpt, StatsRequest};
+use super::excerpt::Excerpt;
+use super::members::StatsRequest;
 
 /// Values by column name.
 pub type Row = serde_json::Map<String, serde_json::Value>;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use quorumsql_config::Protocol;
 use quorumsql_raft::MemberStatus;
-use quorumsql_stats::members::{Excerpt, MAX_BYTES, PGBOUNCER_PREFIX};
+use quorumsql_stats::excerpt::Excerpt;
+use quorumsql_stats::members::{MAX_BYTES, PGBOUNCER_PREFIX};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;

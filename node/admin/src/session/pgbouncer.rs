@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_sql::{Done, Face, SqlError, StatementResult};
-use quorumsql_stats::members::Excerpt;
+use quorumsql_stats::excerpt::Excerpt;
 use quorumsql_store::pauses;
 
 use super::transaction::AfterCommit;

@@ -4,7 +4,7 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::rows::Row;
+use crate::row::Row;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -13,7 +13,7 @@ use quorumsql_store::command::TableRows;
 use rusqlite::Connection;
 
 use crate::source::{SourceError, existing_tables};
-use crate::variables::VariableMap;
+use crate::variable_map::VariableMap;
 
 pub use self::rag::rag;
 pub use self::rows::rules;

@@ -7,7 +7,7 @@ use quorumsql_store::command::TableRows;
 
 use super::attributes::{self, RuleAttributes, TargetAttributes};
 use super::{McpTarget, list, networks};
-use crate::rows::{Row, each};
+use crate::row::{Row, each};
 
 /// Rows of one table: the worker gets them all in one message, and holds them in memory.
 const MAX_ROWS: usize = 2_000;

@@ -8,7 +8,7 @@ use quorumsql_store::mcp_tokens;
 use quorumsql_store::tables::Schema;
 
 use super::{list, networks};
-use crate::variables::VariableMap;
+use crate::variable_map::VariableMap;
 
 const DEFAULT_PORT: u16 = 6071;
 const ENDPOINTS: [&str; 7] = ["query", "stats", "config", "admin", "cache", "ai", "rag"];

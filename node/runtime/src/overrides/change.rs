@@ -106,7 +106,7 @@ impl LocalChange {
                         "{server} is no server of a writer hostgroup {hostgroup} or of its readers"
                     )
                 })?;
-                *protocol = crate::variables::prefix(found).into();
+                *protocol = crate::variable_map::prefix(found).into();
             }
         }
         Ok(self)

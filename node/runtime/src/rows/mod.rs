@@ -1,6 +1,5 @@
 //! From rows as SQLite stores them to values with types. Every error names table, row and column.
 
-mod row;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -12,9 +11,8 @@ use quorumsql_config::{HostgroupId, Protocol, ReadConsistency, ServerAddress, Se
 use quorumsql_documents::password_hashes;
 use quorumsql_store::command::{TableRows, Value};
 
+use crate::row::{Row, attributes_of, each};
 use crate::rule_attributes::{self, FLAG_OUTS_FORM, READ_CONSISTENCY, WORKLOAD_CLASS};
-
-pub(super) use self::row::{Row, each};
 
 /// One row of `*_servers` as the operator wrote it.
 #[derive(Clone, PartialEq, Debug)]
@@ -238,15 +236,6 @@ fn read_consistency(attributes: &serde_json::Value) -> Option<ReadConsistency> {
 
 fn workload_class(attributes: &serde_json::Value) -> Option<Class> {
     Class::parse(attributes.get(WORKLOAD_CLASS)?.as_str()?)
-}
-
-/// `Null` where a rule has none.
-pub(super) fn attributes_of(row: &Row<'_>) -> Result<serde_json::Value, String> {
-    if !row.has("attributes") {
-        return Ok(serde_json::Value::Null);
-    }
-    let text = row.optional_text("attributes")?.unwrap_or_default();
-    Ok(serde_json::from_str(&text).unwrap_or_default())
 }
 
 /// Refuses a LOAD of users or rules whose `read_consistency` is none of the levels. Rows that are

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 
 use super::Shown;
 use super::servers::read;
-use crate::variables::{Prefixed, prefix};
+use crate::variable_map::{Prefixed, prefix};
 
 /// The file of authorities, and that of revocation lists.
 type Files = (PathBuf, Option<PathBuf>);
@@ -50,7 +50,7 @@ impl TlsForClients {
 }
 
 /// `None` = clients are not asked for certificates.
-pub(super) fn files(from: &Prefixed<'_>) -> Option<Files> {
+pub(crate) fn files(from: &Prefixed<'_>) -> Option<Files> {
     let path = |name| from.text(name).filter(|path| !path.is_empty());
     let lists = path("ssl_c2p_crl").map(PathBuf::from);
     Some((path("ssl_c2p_ca")?.into(), lists))

@@ -4,11 +4,10 @@
 //! that exist keep what they began with. Files that cannot be used never lead to plain text: a reload keeps the former
 //! ones, and connections to servers fail with the reason.
 
-mod clients;
+pub(crate) mod clients;
 mod key_log;
 pub(crate) mod params;
 mod servers;
-pub(crate) mod warnings;
 
 use std::io;
 use std::path::{Path, PathBuf};

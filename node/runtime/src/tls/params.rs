@@ -9,8 +9,9 @@ use quorumsql_store::command::TableRows;
 use rustls::KeyLog;
 
 use super::ServerFiles;
-use crate::rows::{self, Row};
-use crate::variables::{self, Prefixed};
+use crate::row::{Row, each};
+use crate::variable_map::Prefixed;
+use crate::variables;
 
 /// The versions that a row may name, oldest first.
 const VERSIONS: [&str; 4] = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
@@ -81,7 +82,7 @@ fn load(users: &UserFiles, key_log: &Arc<dyn KeyLog>) -> ServerTls {
 /// Parses the table.
 pub(crate) fn parse(table: &TableRows) -> Result<SslParams, String> {
     let mut params = SslParams::new();
-    rows::each(table, |row| {
+    each(table, |row| {
         let path = |column| row.text(column).map(Into::into);
         let mut files = ServerFiles {
             mode: TlsMode::Require,
@@ -113,7 +114,7 @@ pub(crate) fn check_params(table: &TableRows) -> Result<Vec<String>, String> {
         return Ok(Vec::new());
     }
     parse(table)?;
-    let warnings = rows::each(table, |row| {
+    let warnings = each(table, |row| {
         let text = "is not used: only the strong suites of TLS 1.2 and 1.3 are offered";
         Ok((!row.text("ssl_cipher")?.is_empty()).then(|| row.error("ssl_cipher", text)))
     })?;
@@ -165,7 +166,7 @@ mod tests {
     use quorumsql_harness::random::SeededRandom;
 
     use super::*;
-    use crate::variables::VariableMap;
+    use crate::variable_map::VariableMap;
 
     #[test]
     fn versions_are_read_as_both_client_libraries_write_them() {

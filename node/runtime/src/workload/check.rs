@@ -7,8 +7,8 @@ use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_store::command::{TableRows, Value};
 
 use super::rows::{self, BREAKERS, LIMITS, ROUTES, TENANTS, active};
-use crate::rows::Row;
-use crate::variables::prefix;
+use crate::row::Row;
+use crate::variable_map::prefix;
 
 /// Most active rows of each table, per protocol. A statement or a login looks through them.
 const MAX_ROWS: [(&str, usize); 4] = [

@@ -2,7 +2,6 @@
 
 mod check;
 mod rows;
-mod steering;
 #[cfg(test)]
 mod tests;
 

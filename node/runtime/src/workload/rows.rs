@@ -9,8 +9,9 @@ use quorumsql_config::workload::{
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_store::command::TableRows;
 
-use crate::rows::{Row, each, parse_digest};
-use crate::variables::prefix;
+use crate::row::{Row, each};
+use crate::rows::parse_digest;
+use crate::variable_map::prefix;
 
 pub(super) const ROUTES: &str = "workload_routes";
 pub(super) const LIMITS: &str = "workload_limits";

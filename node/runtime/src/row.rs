@@ -133,3 +133,12 @@ fn show(value: &Value) -> String {
         Value::Blob(_) => "BLOB".into(),
     }
 }
+
+/// `Null` where a rule has none.
+pub(super) fn attributes_of(row: &Row<'_>) -> Result<serde_json::Value, String> {
+    if !row.has("attributes") {
+        return Ok(serde_json::Value::Null);
+    }
+    let text = row.optional_text("attributes")?.unwrap_or_default();
+    Ok(serde_json::from_str(&text).unwrap_or_default())
+}

@@ -1,4 +1,8 @@
-//! What a LOAD warns of when it has succeeded: things that only show when modules and roles are looked at together. Pure.
+//! The warnings of a successful LOAD that need several modules, or the roles of servers. Pure.
+
+mod firewall;
+mod lookups;
+pub(crate) mod tls;
 
 use std::time::Duration;
 
@@ -11,7 +15,7 @@ use quorumsql_topology::{
 use super::domains::row_name;
 use super::source::Committed;
 use super::states::States;
-use super::variables::{Prefixed, prefix};
+use crate::variable_map::{Prefixed, prefix};
 
 /// How long the databases themselves take to go on without a killed writer, with their default settings.
 const GALERA_VIEW_CHANGE: Duration = Duration::from_millis(6_200);
@@ -52,11 +56,9 @@ pub(super) fn after_load(
         }
     }
     for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-        warnings.extend(super::firewall::warning(committed, protocol, loaded));
-        warnings.extend(super::tls::warnings::after_load(
-            committed, protocol, loaded,
-        ));
-        warnings.extend(super::accounts::warning(committed, protocol, loaded));
+        warnings.extend(firewall::warning(committed, protocol, loaded));
+        warnings.extend(tls::after_load(committed, protocol, loaded));
+        warnings.extend(lookups::warning(committed, protocol, loaded));
     }
     if loaded("FAILOVER") {
         warnings.extend(unused_policies(committed));

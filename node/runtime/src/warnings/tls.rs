@@ -3,7 +3,8 @@
 use quorumsql_config::{Protocol, TlsMode};
 
 use crate::source::Committed;
-use crate::variables::{self, prefix};
+use crate::variable_map::prefix;
+use crate::variables;
 
 /// The warnings of a LOAD; `loaded` says whether it was of a module such as `mysql SERVERS`.
 pub(crate) fn after_load(
@@ -50,7 +51,7 @@ fn limit_without_cache(committed: &Committed, protocol: Protocol) -> Option<Stri
 
 fn identity_without_authority(committed: &Committed, protocol: Protocol) -> Option<String> {
     let (from, name) = (committed.variables.of(protocol), prefix(protocol));
-    if variables::offers_tls(&from) && super::clients::files(&from).is_some() {
+    if variables::offers_tls(&from) && crate::tls::clients::files(&from).is_some() {
         return None;
     }
     let users = committed.side(protocol).users.values();

@@ -1,0 +1,137 @@
+//! The rows of `global_variables` with this node's overrides, and their values by type.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorumsql_config::Protocol;
+use quorumsql_store::tables::Schema;
+use quorumsql_topology::{FailoverVariables, Policy};
+
+/// Effective variables of one node: the cluster's rows under the node's own.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct VariableMap {
+    pub(crate) values: BTreeMap<String, String>,
+    /// Parsed once, as every judgement of a domain needs them.
+    failover: FailoverVariables,
+}
+
+impl VariableMap {
+    /// Lays `overrides` over the `cluster`'s rows.
+    pub fn new(
+        cluster: impl IntoIterator<Item = (String, String)>,
+        overrides: impl IntoIterator<Item = (String, String)>,
+    ) -> Self {
+        let mut values = BTreeMap::new();
+        for (name, value) in cluster.into_iter().chain(overrides) {
+            let value = Schema::newest().plain_value(&name, value);
+            values.insert(name, value);
+        }
+        let read = Self {
+            values,
+            ..Self::default()
+        };
+        Self {
+            failover: read.parse_failover(),
+            ..read
+        }
+    }
+
+    /// Full name, e.g. `mysql-max_connections`.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
+    }
+
+    /// The view of one protocol.
+    pub fn of(&self, protocol: Protocol) -> Prefixed<'_> {
+        Prefixed {
+            map: self,
+            prefix: prefix(protocol),
+        }
+    }
+
+    /// The view of `failover-*`.
+    pub(crate) fn of_failover(&self) -> Prefixed<'_> {
+        Prefixed {
+            map: self,
+            prefix: "failover",
+        }
+    }
+
+    /// The variables that the holder reads.
+    pub fn failover(&self) -> FailoverVariables {
+        self.failover
+    }
+
+    fn parse_failover(&self) -> FailoverVariables {
+        let (from, d) = (self.of_failover(), FailoverVariables::default());
+        FailoverVariables {
+            observation_interval: from.millis("observation_interval_ms", d.observation_interval),
+            burst_min: from.millis("burst_min_ms", d.burst_min),
+            openings_window: from.millis("openings_window_ms", d.openings_window),
+            write_stall: from.millis("write_stall_ms", d.write_stall),
+        }
+    }
+
+    /// The policy of a domain without a row in `failover_domains`.
+    pub(super) fn default_policy(&self) -> Policy {
+        let (from, d) = (self.of_failover(), Policy::default());
+        Policy {
+            active: from.flag("enabled", d.active),
+            writers: from
+                .text("default_writers")
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(d.writers),
+            minority: from
+                .text("default_minority_policy")
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(d.minority),
+            route_lease: from.millis("route_lease_ms", d.route_lease),
+            ..d
+        }
+    }
+}
+
+/// `mysql` or `pgsql`, as in names of variables and tables.
+pub(crate) const fn prefix(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Mysql => "mysql",
+        Protocol::Pgsql => "pgsql",
+    }
+}
+
+/// Variables of one prefix. A value that is missing or unreadable is the default's: LOAD refuses bad values, so an
+/// unreadable one can only come from another version.
+pub struct Prefixed<'a> {
+    pub(crate) map: &'a VariableMap,
+    prefix: &'static str,
+}
+
+impl<'a> Prefixed<'a> {
+    /// The text of a variable.
+    pub fn text(&self, name: &str) -> Option<&'a str> {
+        self.map.get(&format!("{}-{name}", self.prefix))
+    }
+
+    /// A boolean.
+    pub fn flag(&self, name: &str, default: bool) -> bool {
+        match self.text(name) {
+            Some("true" | "1") => true,
+            Some("false" | "0") => false,
+            _ => default,
+        }
+    }
+
+    /// A number.
+    pub fn number<N: std::str::FromStr>(&self, name: &str, default: N) -> N {
+        self.text(name)
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(default)
+    }
+
+    /// Milliseconds.
+    pub(crate) fn millis(&self, name: &str, default: Duration) -> Duration {
+        self.text(name)
+            .and_then(|text| text.parse().ok())
+            .map_or(default, Duration::from_millis)
+    }
+}
