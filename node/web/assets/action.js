@@ -1,8 +1,9 @@
-// Dialogs. An action shows its statement, and then runs exactly that.
+// Dialogs. An action shows its consequences and its statement, and then runs exactly that.
 
-/** @import { Action, Content, Statement } from "./types.d.ts" */
+/** @import { Action, Consequence, Content, Statement } from "./types.d.ts" */
 import { execute } from "./api.js";
-import { button, element, failure, field, fill, form, nodes, notice } from "./dom.js";
+import { harmful } from "./consequences.js";
+import { button, code, element, failure, field, fill, form, nodes, notice } from "./dom.js";
 
 /**
  * @param {string} title
@@ -34,6 +35,44 @@ function typed({ sql, parameters = [] }) {
   return sql.replaceAll("?", () => `'${(values.shift() ?? "").replaceAll("'", "''")}'`);
 }
 
+/** The consequences of an action, and the field for its target's name where they harm all clients. */
+class Guard {
+  #action;
+  /** Unknown until the first answer. @type {boolean | undefined} */
+  #harmsAll;
+  #name = element("input", { type: "text", autocomplete: "off", autocapitalize: "off" });
+  texts = element("div", { class: "notices", role: "status" }, "Checking the consequences…");
+  question = element("div");
+
+  /** @param {Action} action */
+  constructor(action) {
+    this.#action = action;
+    this.#name.spellcheck = false;
+  }
+
+  get allows() {
+    if (this.#harmsAll === undefined) return false;
+    return !this.#harmsAll || this.#name.value.trim() === this.#action.target;
+  }
+
+  /** An action whose consequences cannot be read counts as harmful. */
+  async assess() {
+    const { consequences, target } = this.#action;
+    const all = await consequences().catch((/** @type {Error} */ error) => [
+      harmful(`The consequences are unknown, so this may stop all clients. ${error.message}`),
+    ]);
+    const worstFirst = all.toSorted((a, b) => Number(b.harmsAll) - Number(a.harmsAll));
+    const show = (/** @type {Consequence} */ { text, harmsAll }) =>
+      harmsAll ? notice("bad", element("b", {}, text)) : notice("info", text);
+    fill(this.texts, worstFirst.map(show));
+    const harmsAll = all.some((one) => one.harmsAll);
+    if (harmsAll === this.#harmsAll) return;
+    this.#harmsAll = harmsAll;
+    const label = ["To confirm, type ", code(target)];
+    this.question.replaceChildren(...nodes(harmsAll && field(label, this.#name)));
+  }
+}
+
 /**
  * @param {Action} action
  * @param {(outcome: Content) => void} onDone
@@ -45,28 +84,42 @@ export function propose(action, onDone) {
   const text = element("pre", {}, typed(statement()));
   const preview = element("div", { class: "preview" });
   const output = element("div");
+  const guard = new Guard(action);
   openDialog(action.title, (close) => {
     const fields = [
+      guard.texts,
       element("p", {}, action.explanation),
       preview,
       action.note && field(action.note, note),
       action.option && element("label", { class: "option" }, option, action.option),
       element("div", { class: "field" }, element("span", {}, "Statement"), text),
+      guard.question,
       output,
       button("Cancel", close),
     ];
     const confirmation = form(fields, action.verb, output, async () => {
+      // While the dialog was open, a reader may have become the writer or the last reader.
+      await guard.assess();
+      update();
+      if (!confirmation.isConnected) return null;
+      if (!guard.allows) throw new Error("Nothing was done: the consequences have changed.");
       const results = await execute(statement());
       const warnings = results
         .flatMap((result) => result.warnings)
         .map((warning) => notice("warn", warning));
       const info = results.findLast((result) => result.info)?.info;
       close();
-      onDone([notice("good", `${action.title}: done${info ? ` (${info})` : ""}.`), warnings]);
+      onDone([notice("info", `${action.title}: done${info ? ` (${info})` : ""}.`), warnings]);
       return null;
     });
-    confirmation.addEventListener("input", () => fill(text, typed(statement())));
+    const update = () => {
+      fill(text, typed(statement()));
+      confirmation.querySelector("[type=submit]")?.toggleAttribute("disabled", !guard.allows);
+    };
+    confirmation.addEventListener("input", update);
     confirmation.classList.toggle("dangerous", action.isDangerous === true);
+    update();
+    void guard.assess().then(update);
     return confirmation;
   });
   action

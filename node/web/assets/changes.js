@@ -1,10 +1,8 @@
 // The difference between two configurations.
 
-/** @import { Diff, TableChanges } from "./types.d.ts" */
+/** @import { Change, Diff } from "./types.d.ts" */
 import { badge, code, element, lines, quiet } from "./dom.js";
 import { Table } from "./table.js";
-
-/** @typedef {TableChanges["rows"][number] & { table: string }} Change */
 
 /** @param {Diff} diff */
 export function changedRows(diff) {
@@ -15,7 +13,7 @@ export function changedRows(diff) {
 
 /** @param {Change} change */
 function kind({ op }) {
-  if (op === "+") return badge("good", "added");
+  if (op === "+") return badge("info", "added");
   return op === "-" ? badge("bad", "removed") : badge("warn", "changed");
 }
 

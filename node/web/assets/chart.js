@@ -1,23 +1,13 @@
 // A graph of one figure over time, with a line for each protocol.
 
 /** @import { Figures, Point } from "./types.d.ts" */
-import { element, fill } from "./dom.js";
+import { element, fill, shape } from "./dom.js";
 import { clock, PROTOCOL_NAMES, PROTOCOLS } from "./format.js";
 
 /** The drawing is stretched to its box. */
 const SIZE = 1000;
 /** Points that are further apart are not joined. */
 const GAP_MS = 15_000;
-
-/**
- * @param {string} tag
- * @param {Record<string, string>} attributes
- */
-function shape(tag, attributes) {
-  const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
-  for (const [name, value] of Object.entries(attributes)) made.setAttribute(name, value);
-  return made;
-}
 
 /**
  * The top of the axis: a round number whose half is round too.
@@ -96,7 +86,8 @@ export class Chart {
     });
     const read = this.#pointUnderPointer();
     const marker = read && shape("path", { class: "marker", d: `M${this.#x(read)} 0V${SIZE}` });
-    const curves = PROTOCOLS.toReversed().map((protocol) => this.#curve(protocol, top));
+    // The dashed line lies on top, so that both show where they are equal.
+    const curves = PROTOCOLS.map((protocol) => this.#curve(protocol, top));
     fill(this.#drawing, grid, curves, marker);
     const label = (/** @type {string} */ text) => element("span", {}, text);
     fill(this.#values, [this.#format(top), this.#format(top / 2), "0"].map(label));
@@ -137,10 +128,6 @@ export class Chart {
     }
     // `h0` makes a single point visible.
     const lines = runs.map((run) => `M${run.map(({ x, y }) => `${x} ${y}`).join("L")}h0`);
-    const areas = runs.map((run, at) => `${lines[at]}V${SIZE}H${run[0]?.x}Z`);
-    return [
-      shape("path", { class: `area ${protocol}`, d: areas.join("") }),
-      shape("path", { class: `line ${protocol}`, d: lines.join("") }),
-    ];
+    return shape("path", { class: `line ${protocol}`, d: lines.join("") });
   }
 }

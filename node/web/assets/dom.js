@@ -28,6 +28,17 @@ export function element(tag, attributes = {}, ...content) {
 }
 
 /**
+ * An element of SVG.
+ * @param {string} tag
+ * @param {Record<string, string>} attributes
+ */
+export function shape(tag, attributes) {
+  const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) made.setAttribute(name, value);
+  return made;
+}
+
+/**
  * Gives `parent` this content. Children that are equal stay, with their focus and selection.
  * @param {Element} parent
  * @param {...Content} content
@@ -69,7 +80,7 @@ export function button(text, onClick, style) {
 }
 
 /**
- * @param {string} label
+ * @param {Content} label
  * @param {HTMLElement} control
  */
 export function field(label, control) {

@@ -30,6 +30,7 @@ export function latency(micros) {
 /** @param {number | null | undefined} millis */
 export function duration(millis) {
   if (millis === null || millis === undefined) return NOTHING;
+  if (millis === 0) return "0 s";
   if (millis < 1000) return `${whole.format(millis)} ms`;
   if (millis < 60_000) return `${short.format(millis / 1000)} s`;
   const minutes = Math.floor(millis / 60_000);

@@ -27,6 +27,23 @@ export class Group {
 }
 
 /**
+ * @template R
+ * @param {R[]} rows
+ * @param {(row: R) => unknown[]} key
+ */
+export function groupBy(rows, key) {
+  /** @type {Map<string, Group<R>>} */
+  const groups = new Map();
+  for (const row of rows) {
+    const id = JSON.stringify(key(row));
+    const group = groups.get(id);
+    if (group) group.rows.push(row);
+    else groups.set(id, new Group(row));
+  }
+  return [...groups.values()];
+}
+
+/**
  * Groups the readings of a view, and keeps the last one for rates.
  * @template {{ node: string }} R
  */
@@ -48,17 +65,12 @@ export class Grouping {
   of(view) {
     // The node shares a reading for some seconds, so the same one may come again.
     if (view.time_ms !== this.#timeMs) this.#count(view);
-    /** @type {Map<string, Group<R>>} */
-    const groups = new Map();
-    for (const row of view.rows) {
-      const key = JSON.stringify(this.key(row));
-      const group = groups.get(key) ?? new Group(row);
-      if (group.first !== row) group.rows.push(row);
-      const rate = this.#counters.get(this.#id(row))?.rate ?? null;
-      if (rate !== null) group.rate = (group.rate ?? 0) + rate;
-      groups.set(key, group);
+    const groups = groupBy(view.rows, this.key);
+    for (const group of groups) {
+      const rates = group.rows.flatMap((row) => this.#counters.get(this.#id(row))?.rate ?? []);
+      group.rate = rates.length > 0 ? rates.reduce((sum, rate) => sum + rate) : null;
     }
-    return [...groups.values()];
+    return groups;
   }
 
   /** @param {View<R>} view */

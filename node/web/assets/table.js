@@ -4,6 +4,7 @@
 /** @import { Group } from "./rows.js" */
 import { arrange, button, element, fill, panel, quiet } from "./dom.js";
 import { count } from "./format.js";
+import { legend } from "./terms.js";
 
 /** More would only slow the page down: the search field finds the others. */
 const MAX_ROWS = 250;
@@ -20,6 +21,7 @@ export class Table {
   #headings;
   #body = element("tbody");
   #footer = element("p", { class: "empty" }, "Loading…");
+  #legend = element("div");
   #search = element("input", { type: "search", placeholder: "Filter" });
   #scroller;
 
@@ -47,7 +49,7 @@ export class Table {
     this.#search.ariaLabel = `Filter ${options.title}`;
     this.#search.addEventListener("input", () => this.#draw());
     /** The table alone, for a dialog or a panel of the page's own. */
-    this.bare = element("div", {}, this.#scroller, this.#footer);
+    this.bare = element("div", {}, this.#scroller, this.#footer, this.#legend);
   }
 
   /** The table under its title. */
@@ -95,6 +97,7 @@ export class Table {
       this.#body,
       [...shown.values()].map(({ line }) => line),
     );
+    fill(this.#legend, legend(this.#body));
     this.#scroller.hidden = rows.length === 0;
     this.#footer.hidden = rows.length > 0 && rows.length <= MAX_ROWS;
     if (rows.length > 0) fill(this.#footer, `The first ${MAX_ROWS} of ${count(rows.length)} rows.`);

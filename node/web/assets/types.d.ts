@@ -1,7 +1,7 @@
 // The answers of /api/v1 as far as the console reads them, and what its pages have in common.
 
 export type Protocol = "mysql" | "pgsql";
-export type Tone = "good" | "warn" | "bad" | "quiet";
+export type Tone = "good" | "warn" | "bad" | "info" | "quiet";
 export type Content = Node | string | number | null | undefined | false | Content[];
 
 export interface Account {
@@ -59,6 +59,8 @@ export interface Verdict {
   role: string;
   reason: string;
   verdict: string;
+  /** What the server last said of itself, as JSON. */
+  facts: string;
   votes: { node_name: string; vote: string; age_ms: number }[];
 }
 
@@ -95,6 +97,8 @@ export interface Figures {
   p99_us: number | null;
   clients: number;
   connections: number;
+  refused_logins_per_s: number;
+  waiting: number;
 }
 
 export interface Point extends Record<Protocol, Figures> {
@@ -106,10 +110,26 @@ export interface NodeTraffic {
   stage: string;
   uptime_s: number;
   troubles: string[];
+  refused_logins: number;
   figures: Figures;
 }
 
+export interface Problem {
+  kind: string;
+  severity: "critical" | "warning" | "info";
+  subject: string;
+  protocol: Protocol | "";
+  hostgroup?: number;
+  server: string;
+  nodes: string[];
+  since_ms: number;
+  summary: string;
+  cause: string;
+  action: string;
+}
+
 export interface Overview {
+  problems: { problems: Problem[]; time_ms: number; warnings: string[] };
   cluster: Cluster;
   failover: { domains: Domain[]; warnings: string[] };
   traffic: { time_ms: number; nodes: NodeTraffic[]; points: Point[]; warnings: string[] };
@@ -132,6 +152,8 @@ export interface TableChanges {
   deleted: number;
   rows: { op: string; key: string; columns: { name: string; old?: string; new?: string }[] }[];
 }
+
+export type Change = TableChanges["rows"][number] & { table: string };
 
 export interface Diff {
   changes?: { tables: TableChanges[] };
@@ -162,12 +184,31 @@ export interface Answers {
 type Row<Texts extends string, Numbers extends string> = Record<Texts | "node", string> &
   Record<Numbers, number> & { protocol: Protocol };
 
+/** A server in one hostgroup, on one node. */
+export interface Pool
+  extends Row<
+    "hostname" | "server" | "status" | "reason" | "role" | "role_explanation",
+    "hostgroup" | "port" | "used" | "free" | "connect_errors" | "queries" | "latency_us"
+  > {
+  weight: number;
+  max_connections: number;
+  /** The queue of the whole hostgroup. */
+  waiting: number;
+  lag_ms: number | null;
+  max_lag_ms: number | null;
+  answers: boolean | null;
+  read_only: boolean | null;
+  replication: "running" | "stopped" | "";
+  sources: string[];
+  /** The writer hostgroup of its failover domain. */
+  domain: number | null;
+  hostgroup_role: "writer" | "backup" | "reader" | "offline" | "";
+  latched: boolean;
+}
+
 /** The rows of `stats/NAME`. */
 export interface Views {
-  servers: Row<
-    "hostname" | "server" | "status" | "reason",
-    "hostgroup" | "port" | "used" | "free" | "connect_errors" | "queries" | "latency_us"
-  >;
+  servers: Pool;
   errors: Row<"hostname" | "username" | "last_error", "port" | "count_star" | "last_seen"> & {
     errno?: number;
     sqlstate?: string;
@@ -238,7 +279,10 @@ export interface Context {
 
 export interface Page {
   content: Content;
-  refresh(): Promise<void>;
+  /** Shows what a new overview says. */
+  draw?(): void;
+  /** Reads and shows the page's own lists. */
+  refresh?(): Promise<void>;
 }
 
 export interface Statement {
@@ -247,8 +291,18 @@ export interface Statement {
   parameters?: string[];
 }
 
+export interface Consequence {
+  text: string;
+  /** It hits all clients of a hostgroup or of a user, so a click is not enough. */
+  harmsAll: boolean;
+}
+
 export interface Action {
   title: string;
+  /** What it does to clients, as things stand. Asked when the dialog opens and when it is sent. */
+  consequences(): Promise<Consequence[]>;
+  /** The name to type where a consequence harms all clients. */
+  target: string;
   explanation: string;
   /** The text of the button. */
   verb: string;

@@ -18,10 +18,10 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files![
     "action.js",
-    "alerts.js",
     "api.js",
     "changes.js",
     "chart.js",
+    "consequences.js",
     "console.css",
     "dom.js",
     "format.js",
@@ -39,8 +39,15 @@ const FILES: &[(&str, &str)] = files![
     "pages/sessions.js",
     "pages/statements.js",
     "pages/workload.js",
+    "poller.js",
+    "problems.js",
     "rows.js",
+    "servers.js",
+    "shell.js",
     "table.js",
+    "terms.js",
+    "topology.css",
+    "topology.js",
 ];
 
 pub(crate) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {

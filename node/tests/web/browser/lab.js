@@ -26,6 +26,7 @@ function login(node, port, user) {
 
 export const admin = (sql) => run("mariadb", ...login(3, 6032, "admin"), "-e", sql);
 export const client = (sql) => run("mariadb", ...login(3, 6033, "demo"), "-e", sql);
+export const stranger = () => run("mariadb", ...login(1, 6033, "nobody"), "-e", "SELECT 1");
 
 /** A MySQL client that stays connected. It ends with this process, which holds its input. */
 export function openSession(node) {

@@ -14,7 +14,9 @@ import {
   PHONE,
   pidOf,
   run,
+  stranger,
 } from "./lab.js";
+import { drawsEachShapeOfReplication, knowsWhatHarmsAllClients } from "./shapes.js";
 
 const MARKUP = "<img src=x onerror=reportError>";
 const PASSWORD = "hunter2-of-the-test";
@@ -44,6 +46,18 @@ async function confirm(verb, statement) {
   await sees(statement, dialog.locator("pre"));
   await press(dialog, verb);
   await dialog.waitFor({ state: "detached" });
+}
+
+/** An action that harms all clients waits for its target's name. */
+async function isGuarded(verb, consequence) {
+  await sees(consequence, dialog.locator(".bad"));
+  const send = dialog.getByRole("button", { name: verb, exact: true });
+  const name = dialog.getByLabel("To confirm, type");
+  await name.fill("yes");
+  await name.press("Enter");
+  assert(await send.isDisabled());
+  await name.fill(await dialog.locator("label code").textContent());
+  assert(await send.isEnabled());
 }
 
 async function prepare() {
@@ -136,11 +150,19 @@ async function drainsAServerAndRollsItBack() {
   const drained = () =>
     admin("SELECT count(*) FROM runtime_mysql_servers WHERE status = 'OFFLINE_SOFT'");
   await open("Servers");
+  await press(row("Hostgroups and servers", "MySQL 10"), "Drain");
+  await isGuarded("Drain", /All writes of MySQL hostgroup 10 stop/);
+  await inspect(page, "drain-writer");
+  await press(dialog, "Cancel");
   await press(row("Hostgroups and servers", "MySQL 20"), "Drain");
+  await sees("Reads of MySQL hostgroup 20 continue on", dialog);
   await dialog.getByLabel("Comment").fill("it's slow?");
   await confirm("Drain", "COMMENT 'it''s slow?'");
   await row("Hostgroups and servers", "an operator has set this status").waitFor();
   await inspect(page, "servers");
+  await press(row("Hostgroups and servers", /MySQL 20.*ONLINE/), "Drain");
+  await isGuarded("Drain", /All reads of MySQL hostgroup 20 fall on the writer/);
+  await press(dialog, "Cancel");
   assert.equal(await drained(), "1");
 
   await open("Configuration");
@@ -167,23 +189,66 @@ async function drainsAServerAndRollsItBack() {
   assert.equal(await drained(), "0");
 }
 
+async function showsADeadPrimaryOnEveryPage(primary) {
+  await open("Overview");
+  const alert = page.locator(".alerts > .bad", { hasText: "PostgreSQL hostgroup 10" }).first();
+  await sees(/since \d\d:/, alert);
+  await sees("What to do", alert);
+  await sees("no writer takes writes", row("Writers", "PostgreSQL 10"));
+  await page.locator(".tiles > div", { hasText: "Servers online4 of 6" }).waitFor();
+  await inspect(page, "dead-primary");
+  for (const title of ["Rules", "Servers", "Failover"]) {
+    await open(title);
+    await sees(/\d critical/, page.locator(".top"));
+    const beside = page
+      .locator("tr, .server")
+      .filter({ has: page.locator("code", { hasText: primary }) });
+    if (title !== "Rules") await beside.locator(".bad").first().waitFor();
+    await beside.locator(".good").first().waitFor({ state: "detached" });
+  }
+}
+
+async function showsRefusedLogins() {
+  await open("Sessions");
+  const alert = page.locator(".alerts > li", { hasText: "nobody" });
+  while ((await alert.count()) === 0) await assert.rejects(stranger());
+  await inspect(page, "refused-logins");
+}
+
 async function followsAFailover() {
   await open("Failover");
   const writerOf = (domain, options) =>
     row("Domains", domain).locator("code", options).textContent();
   const [old, oldOfPgsql] = [await writerOf("MySQL 10"), await writerOf("PostgreSQL 10")];
+  const picture = page.getByRole("figure", { name: "Topology of PostgreSQL 10" });
+  const replicas = picture.getByRole("list", { name: `Replicas of ${oldOfPgsql}` });
+  await replicas
+    .getByRole("listitem")
+    .filter({ hasText: /reader.*lag \d/ })
+    .nth(1)
+    .waitFor();
+  await inspect(page, "topology");
+  await press(row("What the nodes see", /PostgreSQL.*writer/), "Quarantine");
+  await isGuarded("Quarantine", /All writes of PostgreSQL hostgroup 10 stop/);
+  await press(dialog, "Cancel");
+  await press(row("Domains", "PostgreSQL 10"), "Freeze");
+  await sees(`If ${oldOfPgsql} dies`, dialog);
+  await confirm("Freeze", /FAILOVER FREEZE PGSQL HOSTGROUP 10 IF VERSION \d+/);
+  await sees("a writer that dies is not replaced", row("Domains", "frozen"));
   // The demo's database has both protocols, so both writers end.
   await client("SHUTDOWN").catch(() => {});
   const writer = await writerOf("MySQL 10", { hasNotText: old });
+  await showsADeadPrimaryOnEveryPage(oldOfPgsql);
+  await press(row("Domains", "PostgreSQL 10"), "Unfreeze");
+  await confirm("Unfreeze", "FAILOVER UNFREEZE PGSQL");
   await writerOf("PostgreSQL 10", { hasNotText: oldOfPgsql });
+  await sees("latched: never becomes the writer", picture);
   const decision = page.locator(".timeline > li", { hasText: `${writer} becomes writer` }).first();
   await decision.locator("summary").first().click();
   await sees(/node\d: down/, decision.locator("tr", { hasText: old }));
   await inspect(page, "failover");
-  await press(row("Domains", "PostgreSQL 10"), "Freeze");
-  await confirm("Freeze", /FAILOVER FREEZE PGSQL HOSTGROUP 10 IF VERSION \d+/);
-  await row("Domains", "frozen").waitFor();
   await press(row("What the nodes see", /PostgreSQL.*reader/), "Quarantine");
+  await isGuarded("Quarantine", /All reads of PostgreSQL hostgroup 20/);
   await confirm("Quarantine", "FAILOVER QUARANTINE '127");
   await row("What the nodes see", "quarantined").waitFor();
 }
@@ -227,22 +292,38 @@ async function saysThatThereIsNoQuorum() {
   await inspect(page, "no-quorum");
 }
 
+/** A stopped process accepts connections and answers nothing, so no request fails. */
+async function saysThatItsNodeHangs() {
+  process.kill(pidOf(3), "SIGSTOP");
+  try {
+    await sees(/This node does not answer.*out of date/);
+    await inspect(page, "stale");
+  } finally {
+    process.kill(pidOf(3), "SIGCONT");
+  }
+  await page.getByText("This node does not answer").waitFor({ state: "detached" });
+}
+
 let status = 1;
 try {
   for (const step of [
     prepare,
     logsInAndWatchesTraffic,
+    drawsEachShapeOfReplication,
+    knowsWhatHarmsAllClients,
     testsARule,
     findsAndKillsASession,
     drainsAServerAndRollsItBack,
     followsAFailover,
+    showsRefusedLogins,
     seesWorkloadAndAgents,
     worksOnAPhoneInTheDark,
     aStatsAccountOnlyReads,
     saysThatThereIsNoQuorum,
+    saysThatItsNodeHangs,
   ]) {
     console.log(`${Math.round(performance.now() / 1000)} s: ${step.name}`);
-    await step();
+    await step(page);
     assert.deepEqual(problems, []);
     assert.equal(await page.locator("main img").count(), 0, "a user's text has become an element");
   }

@@ -4,6 +4,7 @@
 import { integer, openDialog } from "../action.js";
 import { get, previewRollback } from "../api.js";
 import { changedRows, changesTable, showChanges } from "../changes.js";
+import { harmless, ofChangedRows, ofLosingServers, takenBy } from "../consequences.js";
 import {
   button,
   code,
@@ -24,13 +25,35 @@ import { Table } from "../table.js";
 const HISTORY_LIMIT = 200;
 
 /**
+ * @param {Context} context
+ * @param {Promise<Diff>} reading
+ */
+async function consequences(context, reading) {
+  const [diff, pools] = await Promise.all([reading, context.view("servers")]);
+  const rows = changedRows(diff);
+  const tables = diff.changes?.tables ?? [];
+  const changed = tables.reduce((sum, one) => sum + one.inserted + one.updated + one.deleted, 0);
+  if (changed > rows.length) throw new Error("Too many rows change to check them all.");
+  const names = tables.map(({ table }) => table).join(", ");
+  return [
+    ...ofLosingServers(pools.rows, context.overview().failover.domains, takenBy(rows)),
+    ...ofChangedRows(rows),
+    harmless(names ? `Changes ${names} on all nodes at once.` : "Nothing changes."),
+  ];
+}
+
+/**
+ * @param {Context} context
  * @param {number} to
  * @param {number} seen the newest revision on the page
  * @returns {Action}
  */
-function rollBack(to, seen) {
+function rollBack(context, to, seen) {
+  const diff = previewRollback(to);
   return {
     title: `Roll back to revision ${to}`,
+    target: `revision ${to}`,
+    consequences: () => consequences(context, diff),
     explanation: `Makes a new revision with all rows of revision ${to}, passwords and admin accounts included.`,
     verb: "Roll back",
     isDangerous: true,
@@ -40,17 +63,20 @@ function rollBack(to, seen) {
       sql: `ROLLBACK CONFIG TO ${integer(to)} IF REVISION ${integer(seen)}${option ? " FORCE" : ""}${note && " COMMENT ?"}`,
       parameters: note ? [note] : [],
     }),
-    preview: async () => showChanges(await previewRollback(to)),
+    preview: async () => showChanges(await diff),
   };
 }
 
 /**
+ * @param {Context} context
  * @param {Diff} staged
  * @returns {Action}
  */
-function load(staged) {
+function load(context, staged) {
   return {
     title: "Load the staged changes",
+    target: "load",
+    consequences: () => consequences(context, get("config/diff")),
     explanation: "Puts all that is in MEMORY in force on all nodes, whoever has staged it.",
     verb: "Load",
     note: "Comment for the history",
@@ -90,10 +116,7 @@ function comparison() {
  */
 export function configPage(context) {
   if (!context.isAdmin) {
-    return {
-      content: notice("quiet", "The configuration needs an admin account."),
-      async refresh() {},
-    };
+    return { content: notice("quiet", "The configuration needs an admin account.") };
   }
   let newest = 0;
   const staged = changesTable(
@@ -130,7 +153,8 @@ export function configPage(context) {
       },
     ],
     buttons: ({ revision }) => ({
-      "Roll back to": revision < newest && (() => context.propose(rollBack(revision, newest))),
+      "Roll back to":
+        revision < newest && (() => context.propose(rollBack(context, revision, newest))),
       Changes: revision > 1 && (() => void showRevision(revision)),
     }),
   });
@@ -147,7 +171,7 @@ export function configPage(context) {
     fill(loadButton);
     fill(
       loadButton,
-      rows.length > 0 && button("Load…", () => context.propose(load(diff)), "small"),
+      rows.length > 0 && button("Load…", () => context.propose(load(context, diff)), "small"),
     );
   });
   return {

@@ -1,12 +1,17 @@
-// Who writes in each failover domain, and each decision with its evidence.
+// Who writes in each failover domain, who replicates from whom, and each decision with its evidence.
 
-/** @import { Action, Column, Context, Decision, Domain, Member, Page, ServerEvidence, Tone, Verdict } from "../types.d.ts" */
+/** @import { Action, Column, Content, Context, Decision, Domain, Member, Page, Pool, Problem, ServerEvidence, Tone, Verdict } from "../types.d.ts" */
 import { integer } from "../action.js";
 import { ApiError, get } from "../api.js";
+import { harmless, ofFreezing, ofLosingServers, ofReleasing, ofResuming } from "../consequences.js";
 import { arrange, badge, code, element, fill, lines, panel, quiet } from "../dom.js";
 import { dateAndTime, duration, hostgroup, words } from "../format.js";
+import { worstTone } from "../problems.js";
 import { whenChanged } from "../rows.js";
+import { serverTone } from "../servers.js";
 import { Table } from "../table.js";
+import { legend, meaning, term } from "../terms.js";
+import { topology } from "../topology.js";
 
 const DECISION_LIMIT = 50;
 
@@ -18,35 +23,75 @@ const EXPLANATIONS = {
   Release: "Ends the quarantine, unless its cause persists.",
 };
 
-/** @param {Domain} domain */
-function domainState({ phase, frozen, blocked, fenced }) {
-  return [
-    badge(phase === "open" ? "good" : "bad", phase),
-    frozen && badge("warn", "frozen"),
-    blocked && badge("bad", "blocked"),
-    fenced && badge("bad", "fenced"),
-  ];
+/** What each action of a decision does. */
+const ACTIONS = new Map([
+  ["open", "writes opened"],
+  ["close", "writes closed"],
+  ["move", "writer moved"],
+  ["quarantine", "server quarantined"],
+  ["place", "roles changed"],
+]);
+
+/** @typedef {Pick<Domain, "protocol" | "writer_hostgroup">} DomainId */
+
+/** @param {DomainId} domain */
+function nameOf({ protocol, writer_hostgroup }) {
+  return hostgroup(protocol, writer_hostgroup);
 }
 
-/** @type {Column<Domain>[]} */
-export const DOMAIN_COLUMNS = [
-  {
-    title: "Hostgroup",
-    cell: (domain) => element("b", {}, hostgroup(domain.protocol, domain.writer_hostgroup)),
-  },
-  { title: "State", cell: domainState },
-  {
-    title: "Writer",
-    cell: ({ writers }) => (writers.length > 0 ? lines(writers.map(code)) : "none"),
-  },
-  { title: "Kind", cell: (domain) => words(domain.kind) },
-];
+/**
+ * @param {Pool} row
+ * @param {DomainId} domain
+ */
+function belongsTo(row, { protocol, writer_hostgroup }) {
+  return row.protocol === protocol && row.domain === writer_hostgroup;
+}
+
+/**
+ * @param {Domain} domain
+ * @param {Problem[]} problems
+ */
+function domainState({ protocol, writer_hostgroup, phase, frozen, blocked, fenced }, problems) {
+  const own = problems.filter(
+    (one) => one.protocol === protocol && one.hostgroup === writer_hostgroup,
+  );
+  const isFailing = phase === "open" && (fenced || worstTone(own) === "bad");
+  /** @type {(word: string, tone: Tone, text?: string) => Content} */
+  const line = (word, tone, text = meaning("phase", word)) => [badge(tone, word), quiet(text)];
+  return lines([
+    isFailing
+      ? line(phase, "bad", "has a writer, but clients are not served")
+      : line(phase, phase === "open" ? "good" : "bad"),
+    frozen && line("frozen", "warn"),
+    blocked && line("blocked", "bad"),
+    fenced && line("fenced", "bad"),
+  ]);
+}
+
+/** @param {Domain} domain */
+function writersOf({ writers, phase }) {
+  if (writers.length === 0) return "none";
+  return lines([...writers.map(code), phase !== "open" && quiet("takes no writes")]);
+}
+
+/**
+ * @param {Context} context
+ * @returns {Column<Domain>[]}
+ */
+export function domainColumns(context) {
+  const problems = () => context.overview().problems.problems;
+  return [
+    { title: "Hostgroup", cell: (domain) => element("b", {}, nameOf(domain)) },
+    { title: "State", kind: "text", cell: (domain) => domainState(domain, problems()) },
+    { title: "Writer", cell: writersOf },
+  ];
+}
 
 /**
  * Only the leader has them; without one there are none.
  * @param {Context} context
  */
-export async function readVerdicts(context) {
+async function readVerdicts(context) {
   if (context.overview().cluster.leader_id === 0) return [];
   const answer = await get("failover/verdicts").catch((error) => {
     if (error instanceof ApiError && error.status >= 503) return { servers: [] };
@@ -57,24 +102,48 @@ export async function readVerdicts(context) {
 
 /**
  * @param {string} word a verdict or a vote
+ * @param {boolean} isWell whether the server is free of faults at present
  * @returns {Tone}
  */
-function toneOf(word) {
-  if (word === "healthy" || word === "up") return "good";
+function toneOf(word, isWell) {
+  if (word === "healthy" || word === "up") return isWell ? "good" : "quiet";
   return word.startsWith("down") ? "bad" : "warn";
 }
 
 /**
+ * @param {Context} context
+ * @param {keyof typeof EXPLANATIONS} verb
+ * @param {Domain} shown
+ * @param {Verdict} [member]
+ */
+async function consequences(context, verb, shown, member) {
+  const { domains } = context.overview().failover;
+  const domain = domains.find((one) => nameOf(one) === nameOf(shown)) ?? shown;
+  if (!member) return [verb === "Freeze" ? ofFreezing(domain) : ofResuming(domain)];
+  if (verb === "Release") return [ofReleasing(member.server, member.reason)];
+  const { rows } = await context.view("servers");
+  const isTaken = (/** @type {Pool} */ row) =>
+    belongsTo(row, domain) && row.server === member.server;
+  const losses = ofLosingServers(rows, domains, isTaken);
+  return losses.length > 0 ? losses : [harmless(`No client uses ${member.server} at present.`)];
+}
+
+/**
+ * @param {Context} context
  * @param {keyof typeof EXPLANATIONS} verb
  * @param {Domain} domain
- * @param {string} [server]
+ * @param {Verdict} [member]
  * @returns {Action}
  */
-function command(verb, { protocol, writer_hostgroup, role_version }, server) {
+function command(context, verb, domain, member) {
+  const { protocol, writer_hostgroup, role_version } = domain;
+  const server = member?.server;
   const word = verb === "Acknowledge" ? "ACK" : verb.toUpperCase();
   const place = `${protocol.toUpperCase()} HOSTGROUP ${integer(writer_hostgroup)}`;
   return {
     title: `${verb} ${server ?? `hostgroup ${hostgroup(protocol, writer_hostgroup)}`}`,
+    target: server ?? nameOf(domain),
+    consequences: () => consequences(context, verb, domain, member),
     explanation: EXPLANATIONS[verb],
     verb,
     isDangerous: verb === "Freeze" || verb === "Quarantine",
@@ -107,7 +176,7 @@ function evidenceTable(servers, members) {
     key: (row) => [row.server],
     columns: [
       { title: "Server", cell: (row) => code(row.server) },
-      { title: "Verdict", cell: (row) => badge(toneOf(row.verdict), row.verdict) },
+      { title: "Verdict", cell: (row) => term("verdict", row.verdict, toneOf(row.verdict, false)) },
       { title: "Role", kind: "text", cell: (row) => lines([row.role, quiet(row.why)]) },
       { title: "Votes", kind: "text", cell: votes },
     ],
@@ -142,9 +211,10 @@ function timelineEntry(decision, members) {
     element("b", {}, hostgroup(decision.protocol, decision.writer_hostgroup)),
     element("span", {}, evidence.summary ?? `${decision.action} (${words(decision.reason)})`),
     result !== "committed" && badge("bad", words(result)),
+    evidence.summary?.includes("latched") && quiet(`latched: ${meaning("role", "latched")}`),
   );
   const facts = [
-    `${decision.action} by ${decision.actor}`,
+    `${ACTIONS.get(decision.action) ?? decision.action} by ${decision.actor}`,
     moved && `writer ${before.join(", ") || "none"} → ${after.join(", ") || "none"}`,
     `detected in ${duration(decision.detect_ms)}, decided in ${duration(decision.decide_ms)}`,
     decision.fence_wait_ms > 0 && `fenced in ${duration(decision.fence_wait_ms)}`,
@@ -162,19 +232,52 @@ function timelineEntry(decision, members) {
     evidenceTable(evidence.servers ?? [], members),
     raw,
   ];
-  const tone = after.length > 0 ? "good" : "bad";
+  const tone = after.length > 0 ? "info" : "bad";
   return element("li", { class: moved ? tone : "quiet" }, element("details", {}, head, body));
 }
 
 /** @param {Domain} domain */
-function remarks({ protocol, writer_hostgroup, alerts, risks }) {
-  const subject = () => element("b", {}, hostgroup(protocol, writer_hostgroup));
-  return [
-    alerts.map(({ name, message }) =>
-      element("li", { class: "warn" }, subject(), ` ${name}: ${message}`),
-    ),
-    risks.length > 0 && element("li", { class: "quiet" }, subject(), ` risks: ${risks.join("; ")}`),
-  ];
+function risksOf(domain) {
+  const { risks } = domain;
+  return (
+    risks.length > 0 &&
+    element("li", {}, element("b", {}, nameOf(domain)), ` risks: ${risks.join("; ")}`)
+  );
+}
+
+/** @param {Context} context */
+function pictures(context) {
+  const box = element("div", { class: "domains" });
+  const terms = element("div");
+  /** Figures are kept, with their focus and scrolling. @type {Map<string, HTMLElement>} */
+  let figures = new Map();
+  /** @param {string} name */
+  const frame = (name) =>
+    element("figure", { class: "domain", tabindex: "0", "aria-label": `Topology of ${name}` });
+  /** @type {(pools: Pool[], verdicts: Verdict[]) => void} */
+  const show = (pools, verdicts) => {
+    const { failover, problems } = context.overview();
+    figures = new Map(
+      failover.domains.map((domain) => {
+        const name = nameOf(domain);
+        const figure = figures.get(name) ?? frame(name);
+        const own = pools.filter((row) => belongsTo(row, domain));
+        const judged = verdicts.filter((one) => nameOf(one) === name);
+        const picture = topology(domain, own, judged, problems.problems);
+        fill(figure, element("figcaption", {}, element("b", {}, name)), picture);
+        return [name, figure];
+      }),
+    );
+    arrange(box, [...figures.values()]);
+    fill(terms, legend(box));
+    root.hidden = figures.size === 0;
+  };
+  const hint = quiet(
+    "An arrow leads from a source to its replica. A dashed line carries no changes.",
+  );
+  const root = panel("Topology", hint, box, terms);
+  root.hidden = true;
+  return { root, show };
 }
 
 /** @param {Context} context */
@@ -209,22 +312,33 @@ function timeline(context) {
  * @returns {Page}
  */
 export function failoverPage(context) {
+  /** @type {Pool[] | undefined} */
+  let pools;
+  /** @type {Verdict[]} */
+  let judged = [];
+  /** @param {Verdict} verdict */
+  const isWell = (verdict) => {
+    const rows = pools?.filter((row) => belongsTo(row, verdict) && row.server === verdict.server);
+    const { problems } = context.overview().problems;
+    return verdict.verdict === "healthy" && serverTone(rows ?? [], problems) === "good";
+  };
   /**
    * @param {keyof typeof EXPLANATIONS} verb
    * @param {Domain | undefined} domain
-   * @param {string} [server]
+   * @param {Verdict} [member]
    */
-  const offer = (verb, domain, server) =>
+  const offer = (verb, domain, member) =>
     context.isAdmin &&
     domain !== undefined &&
-    (() => context.propose(command(verb, domain, server)));
+    (() => context.propose(command(context, verb, domain, member)));
   /** @type {Table<Domain>} */
   const domains = new Table({
     title: "Domains",
     empty: "No replication, Galera or Group Replication hostgroups are configured.",
     key: (domain) => [domain.protocol, domain.writer_hostgroup],
     columns: [
-      ...DOMAIN_COLUMNS,
+      ...domainColumns(context),
+      { title: "Kind", cell: (domain) => words(domain.kind) },
       { title: "Version", kind: "number", cell: (domain) => domain.role_version },
     ],
     buttons: (domain) => ({
@@ -241,13 +355,18 @@ export function failoverPage(context) {
     columns: [
       { title: "Hostgroup", cell: (row) => hostgroup(row.protocol, row.writer_hostgroup) },
       { title: "Server", cell: (row) => code(row.server) },
-      { title: "Verdict", cell: (row) => badge(toneOf(row.verdict), row.verdict) },
-      { title: "Role", cell: (row) => [row.role, quiet(` · ${words(row.reason)}`)] },
+      {
+        title: "Verdict",
+        cell: (row) => term("verdict", row.verdict, toneOf(row.verdict, isWell(row))),
+      },
+      { title: "Role", cell: (row) => [term("role", row.role, "quiet"), quiet(words(row.reason))] },
       {
         title: "Votes",
         kind: "text",
         cell: (row) =>
-          row.votes.map((one) => badge(toneOf(one.vote), `${one.node_name} ${words(one.vote)}`)),
+          row.votes.map(({ vote, node_name }) =>
+            term("vote", vote, toneOf(vote, isWell(row)), `${node_name} `),
+          ),
       },
     ],
     buttons: (row) => {
@@ -257,19 +376,38 @@ export function failoverPage(context) {
           (one) => one.protocol === row.protocol && one.writer_hostgroup === row.writer_hostgroup,
         );
       const verb = row.role === "quarantined" ? "Release" : "Quarantine";
-      return { [verb]: offer(verb, domain, row.server) };
+      return { [verb]: offer(verb, domain, row) };
     },
   });
   const decisions = timeline(context);
-  const alerts = element("ul", { class: "alerts" });
+  const topologies = pictures(context);
+  const risks = element("ul", { class: "risks" });
+  const draw = () => {
+    const { failover } = context.overview();
+    domains.show(failover.domains);
+    fill(risks, failover.domains.map(risksOf));
+    if (pools) topologies.show(pools, judged);
+  };
   return {
-    content: [panel("Domains", null, domains.bare, alerts), decisions.root, verdicts.panel()],
+    content: [
+      panel("Domains", null, domains.bare, risks),
+      topologies.root,
+      verdicts.panel(),
+      decisions.root,
+    ],
+    draw,
     async refresh() {
-      const { cluster, failover } = context.overview();
-      domains.show(failover.domains);
-      fill(alerts, failover.domains.map(remarks));
-      await decisions.refresh(cluster.applied_index);
-      verdicts.show(await readVerdicts(context));
+      const readPools = async () => {
+        pools = (await context.view("servers")).rows;
+        draw();
+      };
+      [judged] = await Promise.all([
+        readVerdicts(context),
+        readPools(),
+        decisions.refresh(context.overview().cluster.applied_index),
+      ]);
+      verdicts.show(judged);
+      draw();
     },
   };
 }

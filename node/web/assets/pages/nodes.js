@@ -1,9 +1,10 @@
 // The members of the cluster.
 
 /** @import { Cluster, Column, Context, Member, NodeTraffic, Overview, Page } from "../types.d.ts" */
-import { badge, code, element, fill, lines, panel, quiet } from "../dom.js";
+import { code, element, fill, lines, panel, quiet } from "../dom.js";
 import { duration, latency } from "../format.js";
 import { figure, Table } from "../table.js";
+import { term } from "../terms.js";
 
 /** @typedef {Member & { own: NodeTraffic | undefined, isHere: boolean }} NodeRow */
 
@@ -21,9 +22,10 @@ export function nodeRows({ cluster, traffic }) {
 
 /** @param {NodeRow} row */
 function state({ role, own }) {
-  if (!own) return role === "unreachable" ? badge("bad", "no answer") : badge("quiet", "unknown");
-  if (own.troubles.length > 0) return badge("bad", "degraded");
-  return badge(own.stage === "serving" ? "good" : "warn", own.stage);
+  if (role === "unreachable") return term("node", "no_answer", "bad");
+  if (!own) return term("node", "unknown", "quiet");
+  if (own.troubles.length > 0) return term("node", "degraded", "bad");
+  return term("node", own.stage, own.stage === "serving" ? "good" : "warn");
 }
 
 /** @type {Column<NodeRow>[]} */
@@ -38,6 +40,7 @@ export const NODE_COLUMNS = [
 
 /** @type {Column<NodeRow>[]} */
 const DETAILS = [
+  figure("Refused logins", (row) => row.own?.refused_logins),
   figure("Uptime", (row) => row.own && row.own.uptime_s * 1000, duration),
   figure("Lag, entries", (row) => row.lag_entries),
   figure("Last contact", (row) => row.contact_ms, duration),
@@ -74,7 +77,7 @@ export function nodesPage(context) {
   const tiles = element("dl", { class: "tiles" });
   return {
     content: [panel("Cluster", id, tiles), members.panel()],
-    async refresh() {
+    draw() {
       const overview = context.overview();
       fill(id, overview.cluster.cluster_id);
       fill(tiles, facts(overview.cluster));

@@ -1,60 +1,65 @@
 // The whole cluster at a glance.
 
-/** @import { Context, Figures, Overview, Page, Views } from "../types.d.ts" */
-/** @import { Alert } from "../alerts.js" */
-/** @import { Group } from "../rows.js" */
-import { alerts } from "../alerts.js";
+/** @import { Context, Figures, Overview, Page, Pool } from "../types.d.ts" */
 import { Chart } from "../chart.js";
-import { element, fill, notice, panel, quiet, select } from "../dom.js";
-import { count, latency, PROTOCOLS } from "../format.js";
-import { Grouping } from "../rows.js";
+import { element, fill, notice, quiet, select } from "../dom.js";
+import { clock, count, latency, PROTOCOLS } from "../format.js";
+import { groupBy } from "../rows.js";
+import { isOnline, serverKey } from "../servers.js";
 import { Table } from "../table.js";
-import { DOMAIN_COLUMNS } from "./failover.js";
+import { domainColumns } from "./failover.js";
 import { NODE_COLUMNS, nodeRows } from "./nodes.js";
-import { serverKey } from "./servers.js";
 
 const SPANS = { 60000: "Last minute", 300000: "Last 5 minutes", 900000: "Last 15 minutes" };
-const MAX_ALERTS = 8;
-
-/** @param {Alert[]} all */
-function alertList(all) {
-  if (all.length === 0)
-    return notice("good", element("b", {}, "No alerts. "), "All nodes and servers are in service.");
-  const item = (/** @type {Alert} */ { tone, subject, text, page }) =>
-    element("li", { class: tone }, element("a", { href: `#/${page}` }, subject), ` ${text}`);
-  const rest = all.length > MAX_ALERTS && quiet(`The worst ${MAX_ALERTS} of ${all.length}`);
-  return panel(
-    "Alerts",
-    rest,
-    element("ul", { class: "alerts" }, all.slice(0, MAX_ALERTS).map(item)),
-  );
-}
+/** The node samples every 2 s, and waits for a silent peer for some seconds more. */
+const OLD_SAMPLE_MS = 8000;
 
 /**
  * @param {Overview} overview
- * @param {Group<Views["servers"]>[]} servers
+ * @param {Pool[] | undefined} pools
  */
-function tiles({ cluster, traffic }, servers) {
+function tiles({ cluster, traffic }, pools) {
   const last = traffic.points.at(-1);
   const sum = (/** @type {keyof Figures} */ name) =>
     last && (last.mysql[name] ?? 0) + (last.pgsql[name] ?? 0);
   const slowest = Math.max(...PROTOCOLS.map((protocol) => last?.[protocol].p99_us ?? 0));
-  const online = servers.filter(({ rows }) => rows.every((row) => row.status === "ONLINE"));
+  const servers = groupBy(pools ?? [], serverKey);
+  const online = servers.filter(({ rows }) => isOnline(rows));
   const answering = cluster.members.filter((member) => member.role !== "unreachable");
+  const [refused, waiting] = [sum("refused_logins_per_s"), sum("waiting")];
   return [
     ["Statements per second", count(sum("queries_per_s"))],
     ["Latency, p99", latency(slowest || null)],
-    ["Errors per second", count(sum("errors_per_s"))],
-    ["Clients", count(sum("clients")), `on ${count(sum("connections"))} connections`],
-    ["Servers online", count(online.length), `of ${servers.length}`],
+    [
+      "Errors per second",
+      count(sum("errors_per_s")),
+      "",
+      refused ? `and ${count(refused)} refused logins` : "",
+    ],
+    [
+      "Clients",
+      count(sum("clients")),
+      `on ${count(sum("connections"))} connections`,
+      waiting ? `${count(waiting)} waiting` : "",
+    ],
+    ["Servers online", count(pools && online.length), pools && `of ${servers.length}`],
     ["Nodes up", count(answering.length), `of ${cluster.members.length}`],
-  ].map(([name, value, remark]) =>
+  ].map(([name, value, remark, harm]) =>
     element(
       "div",
       {},
       element("dt", {}, name),
-      element("dd", {}, value, remark && [" ", quiet(remark)]),
+      element("dd", {}, value, remark && [" ", quiet(remark)], harm && element("small", {}, harm)),
     ),
+  );
+}
+
+/** @param {Overview} overview */
+function oldSampleNotice({ traffic }) {
+  const last = traffic.points.at(-1)?.time_ms ?? traffic.time_ms;
+  return (
+    traffic.time_ms - last > OLD_SAMPLE_MS &&
+    notice("warn", `The figures are out of date: the last sample is from ${clock(last)} UTC.`)
   );
 }
 
@@ -63,7 +68,7 @@ function tiles({ cluster, traffic }, servers) {
  * @returns {Page}
  */
 export function overviewPage(context) {
-  const alertBox = element("div");
+  const notices = element("div", { class: "notices" });
   const tileBox = element("dl", { class: "tiles panel" });
   const span = select(SPANS, "60000");
   let isSpanChosen = false;
@@ -73,8 +78,10 @@ export function overviewPage(context) {
     new Chart("Latency, p99", "p99_us", latency),
     new Chart("Clients", "clients", count),
     new Chart("Errors per second", "errors_per_s", count),
+    new Chart("Waiting for a connection", "waiting", count),
+    new Chart("Refused logins per second", "refused_logins_per_s", count),
   ];
-  const draw = () => {
+  const drawCharts = () => {
     const { points, time_ms } = context.overview().traffic;
     // A node that has just started has too few points to fill five minutes.
     if (!isSpanChosen && time_ms - (points[0]?.time_ms ?? time_ms) > 120_000) span.value = "300000";
@@ -83,7 +90,7 @@ export function overviewPage(context) {
   };
   span.addEventListener("change", () => {
     isSpanChosen = true;
-    draw();
+    drawCharts();
   });
   const nodes = new Table({
     title: "Nodes",
@@ -93,34 +100,35 @@ export function overviewPage(context) {
   });
   const writers = new Table({
     title: "Writers",
-    columns: DOMAIN_COLUMNS,
+    columns: domainColumns(context),
     key: (domain) => [domain.protocol, domain.writer_hostgroup],
     empty: "No replication, Galera or Group Replication hostgroups are configured.",
   });
-  const grouping = new Grouping(serverKey);
+  /** @type {Pool[] | undefined} */
+  let pools;
   return {
     content: [
-      alertBox,
+      notices,
       tileBox,
+      element("div", { class: "columns" }, writers.panel(), nodes.panel()),
       element("div", { class: "toolbar" }, quiet("Traffic of all nodes"), span),
-      element("div", { class: "columns" }, [
-        ...charts.map((chart) => chart.root),
-        nodes.panel(),
-        writers.panel(),
-      ]),
+      element(
+        "div",
+        { class: "columns" },
+        charts.map((chart) => chart.root),
+      ),
     ],
-    async refresh() {
+    draw() {
       const overview = context.overview();
-      draw();
+      drawCharts();
       nodes.show(nodeRows(overview));
       writers.show(overview.failover.domains);
-      const [pools, breakers] = await Promise.all([
-        context.view("servers"),
-        context.view("breakers"),
-      ]);
-      const servers = grouping.of(pools);
-      fill(alertBox, alertList(alerts(overview, servers, breakers.rows)));
-      fill(tileBox, tiles(overview, servers));
+      fill(notices, oldSampleNotice(overview));
+      fill(tileBox, tiles(overview, pools));
+    },
+    async refresh() {
+      pools = (await context.view("servers")).rows;
+      fill(tileBox, tiles(context.overview(), pools));
     },
   };
 }

@@ -1,35 +1,97 @@
-// Hostgroups and their servers, with the reason for each status.
+// Hostgroups and their servers: the reason for each status, limits, queues and lag.
 
-/** @import { Action, Context, Page, SqlRow, Verdict, Views } from "../types.d.ts" */
+/** @import { Action, Context, Page, Pool, Problem, SqlRow, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
 import { integer } from "../action.js";
-import { serverTroubles } from "../alerts.js";
 import { get, query } from "../api.js";
 import { changedRows, showChanges } from "../changes.js";
-import { badge, code, lines, notice, quiet } from "../dom.js";
-import { dateAndTime, hostgroup, latency, PROTOCOL_NAMES, words } from "../format.js";
+import { harmless, ofChangedRows, ofLosingServers, takenBy } from "../consequences.js";
+import { badge, code, element, lines, notice, quiet } from "../dom.js";
+import { count, dateAndTime, duration, hostgroup, latency, PROTOCOL_NAMES } from "../format.js";
+import { worstTone } from "../problems.js";
 import { Grouping, whenChanged } from "../rows.js";
+import { lagMs, lagText, poolKey, problemsOf, serverTone, troubles } from "../servers.js";
 import { figure, Table, total } from "../table.js";
-import { readVerdicts } from "./failover.js";
+import { meaning, term } from "../terms.js";
 
-/** @typedef {Views["servers"]} Pool */
+const COMMENTS = `SELECT 'mysql' AS protocol, hostgroup_id, hostname, port, comment FROM runtime_mysql_servers;
+SELECT 'pgsql' AS protocol, hostgroup_id, hostname, port, comment FROM runtime_pgsql_servers`;
 
-const SETTINGS = `SELECT 'mysql' AS protocol, hostgroup_id, hostname, port, weight, comment FROM runtime_mysql_servers;
-SELECT 'pgsql' AS protocol, hostgroup_id, hostname, port, weight, comment FROM runtime_pgsql_servers`;
-
-/** @param {Pool} row */
-export function serverKey(row) {
-  return [row.protocol, row.hostgroup, row.hostname, row.port];
+/**
+ * @param {Group<Pool>} server
+ * @param {Problem[]} problems
+ */
+function statuses({ rows }, problems) {
+  const tone = serverTone(rows, problems);
+  const wordOf = (/** @type {Pool} */ row) => {
+    if (row.status !== "ONLINE") return row.status;
+    if (row.answers === false) return "no_answer";
+    return row.hostgroup_role === "offline" ? "set_aside" : row.status;
+  };
+  const isStandingBy = rows.every((row) => row.role === "backup" && row.answers);
+  return lines(
+    [...new Set(rows.map(wordOf))].map((word) =>
+      term("status", word, word === "SHUNNED" && isStandingBy ? "quiet" : tone),
+    ),
+  );
 }
 
 /** @param {Group<Pool>} server */
-function statuses({ rows }) {
-  return lines(
-    [...new Set(rows.map((row) => row.status))].map((status) => {
-      if (status === "ONLINE") return badge("good", status);
-      return badge(status.startsWith("SHUNNED") ? "bad" : "warn", status);
-    }),
-  );
+function why({ first, rows }) {
+  const { role, role_explanation, latched } = first;
+  const isOut = ["offline", "quarantined", "excluded"].includes(role);
+  // A reason such as "offline (down)" only abbreviates the role and its explanation.
+  const others = troubles(rows).filter((text) => !text.startsWith(`${role} (`));
+  return lines([
+    role
+      ? [role, isOut && quiet(`: ${role_explanation}`)]
+      : others.length === 0 && quiet("configured"),
+    ...others,
+    latched && [element("b", {}, "latched: "), quiet(meaning("role", "latched"))],
+  ]);
+}
+
+/** @param {Group<Pool>} server */
+function inUse(server) {
+  const full = server.rows.filter((row) => row.used > 0 && row.used >= row.max_connections);
+  const where = full.length < server.rows.length && ` on ${full.map((row) => row.node).join(", ")}`;
+  return lines([count(server.sum("used")), full.length > 0 && badge("warn", ["full", where])]);
+}
+
+/**
+ * @param {Group<Pool>} server
+ * @param {Problem[]} problems
+ */
+function queue(server, problems) {
+  const waiting = server.sum("waiting");
+  const tone = worstTone(problemsOf(server.rows, problems));
+  return waiting > 0 ? badge(tone ?? "warn", count(waiting)) : "0";
+}
+
+/**
+ * @param {Context} context
+ * @param {Pool} pool
+ * @param {boolean} drains
+ */
+async function consequences(context, { protocol, server }, drains) {
+  const [pools, staged] = await Promise.all([
+    context.view("servers"),
+    get("config/diff", { modules: `${protocol.toUpperCase()} SERVERS` }),
+  ]);
+  const isStagedOut = takenBy(changedRows(staged));
+  const isTaken = (/** @type {Pool} */ row) =>
+    row.protocol === protocol && (row.server === server ? drains : isStagedOut(row));
+  const losses = ofLosingServers(pools.rows, context.overview().failover.domains, isTaken);
+  const own = pools.rows.filter((row) => row.protocol === protocol && row.server === server);
+  const texts = [
+    drains && losses.length === 0 && `No client uses ${server} at present.`,
+    !drains && own.some((row) => row.answers === false) && `${server} does not answer at present.`,
+  ];
+  return [
+    ...losses,
+    ...ofChangedRows(changedRows(staged)),
+    ...texts.flatMap((text) => (text ? [harmless(text)] : [])),
+  ];
 }
 
 /**
@@ -38,7 +100,8 @@ function statuses({ rows }) {
  * @param {"ONLINE" | "OFFLINE_SOFT"} status
  * @returns {Action}
  */
-function setStatus(context, { protocol, hostname, port, server }, status) {
+function setStatus(context, pool, status) {
+  const { protocol, hostname, port, server } = pool;
   const module = `${protocol.toUpperCase()} SERVERS`;
   const revision =
     context.overview().cluster.modules.find((one) => one.module === `${protocol}_servers`)
@@ -46,6 +109,8 @@ function setStatus(context, { protocol, hostname, port, server }, status) {
   const drains = status === "OFFLINE_SOFT";
   return {
     title: `${drains ? "Drain" : "Enable"} ${server}`,
+    target: server,
+    consequences: () => consequences(context, pool, drains),
     explanation: drains
       ? "The server gets no new work, in any of its hostgroups. Open transactions finish."
       : "The server gets work again, in all of its hostgroups.",
@@ -99,44 +164,47 @@ function errorKey(row) {
  * @returns {Page}
  */
 export function serversPage(context) {
-  /** @type {Verdict[] | undefined} */
-  let verdicts;
   /** By the key of the server. @type {Map<string, SqlRow>} */
-  let settings = new Map();
-  const settingsOf = (/** @type {Group<Pool>} */ { first }) =>
-    settings.get(serverKey(first).join());
-  /** @param {Group<Pool>} group */
-  const why = (group) => {
-    const { protocol, server } = group.first;
-    const verdict = verdicts?.find((one) => one.protocol === protocol && one.server === server);
-    const role = verdict && [verdict.role, quiet(` · ${words(verdict.reason)}`)];
-    const troubles = serverTroubles(group);
-    return troubles.length > 0 || role
-      ? lines([...troubles, role])
-      : quiet(verdicts && "configured");
-  };
+  let comments = new Map();
+  const place = (/** @type {Group<Pool>} */ { first }) => poolKey(first).join();
+  const problems = () => context.overview().problems.problems;
   /** @type {Table<Group<Pool>>} */
   const servers = new Table({
     title: "Hostgroups and servers",
-    hint: "Sums over all nodes",
+    hint: "Sums over all nodes, except the limit. The queue is that of the hostgroup.",
     empty: "No servers are configured.",
-    key: ({ first }) => serverKey(first),
+    key: ({ first }) => poolKey(first),
     search: ({ first }) =>
       `${PROTOCOL_NAMES[first.protocol]} ${first.hostgroup} ${first.server} ${first.status}`,
     columns: [
       { title: "Hostgroup", cell: ({ first }) => hostgroup(first.protocol, first.hostgroup) },
       {
         title: "Server",
-        cell: (group) => lines([code(group.first.server), quiet(settingsOf(group)?.comment)]),
+        cell: (group) =>
+          lines([code(group.first.server), quiet(comments.get(place(group))?.comment)]),
       },
-      { title: "Status", cell: statuses },
+      { title: "Status", cell: (group) => statuses(group, problems()) },
       { title: "Why", kind: "text", cell: why },
-      figure("Weight", (group) => settingsOf(group) && Number(settingsOf(group)?.weight)),
-      figure("Stmts/s", (group) => group.rate),
-      total("In use", "used"),
+      {
+        ...figure("Lag", ({ rows }) => lagMs(rows)),
+        cell: ({ first, rows }) =>
+          lines([
+            lagText(rows, problems()),
+            first.max_lag_ms ? quiet(`of ${duration(first.max_lag_ms)}`) : null,
+          ]),
+      },
+      { ...total("In use", "used"), cell: inUse },
+      {
+        ...figure("Limit", (group) => group.max("max_connections")),
+        cell: (group) =>
+          lines([count(group.max("max_connections")), group.rows.length > 1 && quiet("per node")]),
+      },
+      { ...total("Queue", "waiting"), cell: (group) => queue(group, problems()) },
       total("Idle", "free"),
+      figure("Stmts/s", (group) => group.rate),
       total("Conn. errors", "connect_errors"),
       figure("Ping", (group) => group.max("latency_us") || null, latency),
+      figure("Weight", ({ first }) => first.weight),
     ],
     buttons: ({ first }) => {
       const isOffline = first.status.startsWith("OFFLINE");
@@ -146,9 +214,9 @@ export function serversPage(context) {
     },
   });
   const errors = errorsTable();
-  const [pools, errorGroups] = [new Grouping(serverKey, "queries"), new Grouping(errorKey)];
-  const readSettings = whenChanged(async () => {
-    const rows = context.isAdmin ? await query({ sql: SETTINGS }) : [];
+  const [pools, errorGroups] = [new Grouping(poolKey, "queries"), new Grouping(errorKey)];
+  const readComments = whenChanged(async () => {
+    const rows = context.isAdmin ? await query({ sql: COMMENTS }) : [];
     return new Map(
       rows.map((row) => [[row.protocol, row.hostgroup_id, row.hostname, row.port].join(), row]),
     );
@@ -161,12 +229,10 @@ export function serversPage(context) {
         context.view("errors"),
       ]);
       const groups = pools.of(poolView);
-      const place = (/** @type {Group<Pool>} */ { first }) => serverKey(first).join();
       groups.sort((a, b) => place(a).localeCompare(place(b), "en", { numeric: true }));
       servers.show(groups);
       errors.show(errorGroups.of(errorView));
-      settings = await readSettings(context.overview().cluster.applied_index);
-      verdicts = await readVerdicts(context);
+      comments = await readComments(context.overview().cluster.applied_index);
       servers.show(groups);
     },
   };

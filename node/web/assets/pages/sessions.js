@@ -3,20 +3,23 @@
 /** @import { Action, Context, Page, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
 import { integer } from "../action.js";
+import { harmless } from "../consequences.js";
 import { badge, code, lines, quiet } from "../dom.js";
 import { duration, hostgroup, PROTOCOL_NAMES } from "../format.js";
 import { Grouping } from "../rows.js";
+import { isInUse } from "../servers.js";
 import { figure, Table, total } from "../table.js";
+import { term } from "../terms.js";
 
 /** @typedef {Views["sessions"]} Session */
 
 /** @param {Session} session */
 function state({ command, transaction_ms, pins }) {
-  if (command === "Connect") return badge("bad", "waiting");
+  if (command === "Connect") return term("session", "waiting", "bad");
   if (command === "Connecting client") return badge("quiet", "logging in");
-  if (command !== "Sleep") return badge("good", "running");
-  if (transaction_ms !== null) return badge("warn", "idle in transaction");
-  return pins.length > 0 ? badge("warn", "pinned") : badge("quiet", "idle");
+  if (command !== "Sleep") return badge("info", "running");
+  if (transaction_ms !== null) return term("session", "idle_in_transaction", "warn");
+  return pins.length > 0 ? term("session", "pinned", "warn") : badge("quiet", "idle");
 }
 
 /**
@@ -32,21 +35,32 @@ function whyWaiting(session, pools, classes) {
     row.hostgroup === session.hostgroup;
   const own = pools.filter(isItsPlace);
   const place = `hostgroup ${session.hostgroup}`;
-  if (!own.some((pool) => pool.status === "ONLINE")) return `waits: ${place} has no online server`;
+  if (!own.some(isInUse)) return `waits: ${place} has no online server`;
   const queues = classes.filter((row) => isItsPlace(row) && row.queued > 0).map((row) => row.class);
   if (queues.length > 0)
     return `waits for ${place}, where workload limits queue the class ${queues.join(", ")}`;
-  return `waits for a connection of ${place}: ${own.reduce((sum, pool) => sum + pool.used, 0)} are in use`;
+  const sum = (/** @type {"used" | "max_connections"} */ column) =>
+    own.filter(isInUse).reduce((all, pool) => all + pool[column], 0);
+  return `waits for a connection of ${place}: ${sum("used")} of ${sum("max_connections")} are in use`;
 }
 
 /**
  * @param {Session} session
  * @returns {Action}
  */
-function kill({ id, user, client, command }) {
+function kill({ id, user, client, command, server, time_ms, transaction_ms, pins }) {
+  const texts = [
+    `Disconnects one client: ${user ?? "unknown"} from ${client}.`,
+    command !== "Sleep" && `Its statement, ${duration(time_ms)} old, is cancelled.`,
+    transaction_ms !== null &&
+      `Its transaction on ${server ?? "the server"}, open for ${duration(transaction_ms)}, is rolled back.`,
+    pins.length > 0 && `It loses its state: ${pins.map(({ reason }) => reason).join(", ")}.`,
+  ];
   return {
     title: `Kill session ${id}`,
-    explanation: `Closes the connection of ${user ?? "a client"} from ${client}. Its transaction is rolled back.`,
+    target: String(id),
+    consequences: async () => [harmless(texts.filter(Boolean).join(" "))],
+    explanation: "Whatever the session has not committed by then is lost.",
     verb: "Kill",
     isDangerous: true,
     ...(command !== "Sleep" && { option: "Cancel only the running statement" }),

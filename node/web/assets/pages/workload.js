@@ -2,10 +2,11 @@
 
 /** @import { Context, Page, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
-import { badge, element, quiet } from "../dom.js";
+import { element, quiet } from "../dom.js";
 import { count, dateAndTime, hostgroup, latency, PROTOCOL_NAMES, words } from "../format.js";
 import { Grouping } from "../rows.js";
 import { figure, Table, total } from "../table.js";
+import { term } from "../terms.js";
 
 /** @param {Views["classes"]} row */
 const classKey = (row) => [row.protocol, row.hostgroup, row.class];
@@ -62,7 +63,7 @@ function breakersTable() {
         ],
       },
       { title: "Node", cell: (row) => row.node },
-      { title: "State", cell: (row) => badge(row.level > 0 ? "bad" : "good", words(row.state)) },
+      { title: "State", cell: (row) => term("breaker", row.state, row.level > 0 ? "bad" : "good") },
       figure("Level", (row) => row.level),
       figure("p99", (row) => row.p99_us, latency),
       figure("Baseline", (row) => row.baseline_us, latency),

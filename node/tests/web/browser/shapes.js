@@ -1,0 +1,94 @@
+// The console's pure functions, on shapes of clusters that the demo does not have. They run in the
+// browser, which loads the modules as they are served.
+
+import assert from "node:assert/strict";
+
+/** A row of `stats/servers` in the domain of hostgroup 10. */
+function pool(hostname, role, more = {}) {
+  return {
+    node: "node1",
+    protocol: "mysql",
+    hostgroup: { writer: 10, backup: 11, reader: 20, offline: 30 }[role],
+    hostname,
+    port: 1,
+    server: `${hostname}:1`,
+    status: "ONLINE",
+    answers: true,
+    weight: 1,
+    max_connections: 10,
+    sources: [],
+    domain: 10,
+    hostgroup_role: role,
+    role,
+    ...more,
+  };
+}
+
+const writer = pool("w", "writer");
+const replica = (name, ...sources) =>
+  pool(name, "reader", { sources: sources.map((source) => `${source}:1`) });
+
+export async function drawsEachShapeOfReplication(page) {
+  const drawn = (...pools) =>
+    page.evaluate(async (pools) => {
+      const { forest } = await import("/topology.js");
+      const text = ({ server, replicas }) =>
+        server.slice(0, -2) + (replicas.length > 0 ? `(${replicas.map(text).join(" ")})` : "");
+      return forest(pools).map(text).join(" ");
+    }, pools);
+  assert.equal(await drawn(replica("a", "b"), replica("b", "w"), writer), "w(b(a))");
+  assert.equal(await drawn(replica("a"), replica("b", "w"), writer), "w(b) a");
+  assert.equal(await drawn(replica("a", "w"), { ...writer, sources: ["a:1"] }), "w(a)");
+  assert.equal(await drawn(replica("a", "x"), replica("b", "x"), writer), "w x(a b)");
+  assert.equal(await drawn(replica("a", "x", "w"), writer), "w(a)");
+  assert.equal(await drawn(replica("a", "a"), writer), "w a");
+  const remembered = { ...replica("a", "x"), node: "node2", answers: false };
+  assert.equal(await drawn(remembered, replica("a", "w"), writer), "w(a)");
+}
+
+export async function knowsWhatHarmsAllClients(page) {
+  /** The consequences of changed rows, each with `!` if it harms all clients. */
+  const judge = (changes, pools, domain = {}) =>
+    page.evaluate(
+      async ([changes, pools, domain]) => {
+        const { ofChangedRows, ofLosingServers, takenBy } = await import("/consequences.js");
+        const domains = [{ protocol: "mysql", writer_hostgroup: 10, ...domain }];
+        return [...ofLosingServers(pools, domains, takenBy(changes)), ...ofChangedRows(changes)]
+          .map(({ text, harmsAll }) => (harmsAll ? "!" : "") + text)
+          .join("\n");
+      },
+      [changes, pools, domain],
+    );
+  const change = (table, op, key, values = {}) => {
+    const columns = Object.entries(values).map(([name, value]) => ({ name, new: value }));
+    return { table, op, key, columns };
+  };
+  const server = (op, host, values, hostgroup = 10) =>
+    change("mysql_servers", op, `(${hostgroup}, '${host}', 1)`, values);
+  const drain = (host) => [server("~", host, { status: "OFFLINE_SOFT" })];
+  const [a, b, backup] = [pool("a", "reader"), pool("b", "reader"), pool("c", "backup")];
+  const alone = pool("it's", "writer", { domain: null, hostgroup_role: "", role: "" });
+  const lastReader = /^!All reads .* fall on the writer w:1/;
+  for (const [expected, ...input] of [
+    [/^!All writes .* w:1 is its only writer/, drain("w"), [writer, a, b]],
+    [/^!All writes/, drain("w"), [{ ...writer, status: "SHUNNED", answers: false }, a]],
+    [/^!All writes .* backup \(c:1\)/, drain("w"), [writer, backup]],
+    [/^!All writes .* wait and then fail/, drain("w"), [writer, backup], { frozen: true }],
+    [/^Writes .* continue on v:1\.$/, drain("w"), [writer, pool("v", "writer")]],
+    [/^Reads .* continue on b:1\.$/, drain("a"), [writer, a, b]],
+    [lastReader, drain("a"), [writer, a, { ...b, weight: 0 }]],
+    [lastReader, drain("a"), [writer, a, b, { ...b, node: "node2", status: "SHUNNED" }]],
+    [lastReader, [...drain("a"), server("-", "b")], [writer, a, b]],
+    [/^!All reads .* stop/, drain("a"), [a]],
+    [/^!All statements/, drain("it''s"), [alone]],
+    [/^!All writes/, [server("~", "w", { max_connections: "0" })], [writer]],
+    [/^$/, [server("~", "w", { max_connections: "5" })], [writer]],
+    [/^$/, [server("-", "w"), server("+", "w", {}, 20)], [writer]],
+    [/^$/, drain("d"), [writer, pool("d", "offline")]],
+    [/^!.*no longer log in: \('app'\)/, [change("pgsql_users", "-", "('app')")], []],
+    [/^!.*password/, [change("mysql_users", "~", "('app')", { password: "********" })], []],
+    [/^!Failover ends/, [change("mysql_galera_hostgroups", "~", "(10)", { active: "0" })], []],
+  ]) {
+    assert.match(await judge(...input), expected);
+  }
+}

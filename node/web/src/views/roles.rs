@@ -1,0 +1,31 @@
+//! The columns of `stats/servers` that place a server in its failover domain. They come from
+//! committed state, so the console can draw a topology without a leader.
+
+use quorumsql_observe::stats::PoolRow;
+use quorumsql_runtime::Effective;
+use serde_json::{Value, json};
+
+/// A server has no role outside a domain, nor before the domain's first decision.
+pub(super) fn columns(effective: &Effective, row: &PoolRow) -> Value {
+    let domains = effective.committed.domains.iter();
+    let domain = domains
+        .filter(|domain| domain.id.protocol == row.protocol)
+        .find(|domain| domain.hostgroups().contains(&row.hostgroup));
+    let hostgroup_role = domain.map(|domain| match domain.kind.group() {
+        _ if row.hostgroup == domain.id.writer => "writer",
+        _ if row.hostgroup == domain.reader => "reader",
+        Some(group) if row.hostgroup == group.backup => "backup",
+        _ => "offline",
+    });
+    let assignment = domain.and_then(|domain| {
+        let (state, member) = (effective.states.of(domain), domain.member(&row.address)?);
+        (state.is_decided(domain)).then(|| state.assignment(domain, member))
+    });
+    json!({
+        "domain": domain.map(|domain| domain.id.writer.0),
+        "hostgroup_role": hostgroup_role.unwrap_or_default(),
+        "role": assignment.map_or("", |assignment| assignment.role.as_str()),
+        "role_explanation": assignment.map_or("", |assignment| assignment.reason.explanation()),
+        "latched": assignment.is_some_and(|assignment| assignment.latched),
+    })
+}
