@@ -64,14 +64,16 @@ export function problemsOf(rows, problems) {
 }
 
 /**
- * Green only for a server that answers, is in use, and has no problem.
+ * Green only for a server that answers, is in use, replicates if it should, and has no problem.
  * @param {Pool[]} rows of one server
  * @param {Problem[]} problems
  * @returns {Tone}
  */
 export function serverTone(rows, problems) {
   if (rows.some((row) => row.answers === false)) return "bad";
-  return worstTone(problemsOf(rows, problems)) ?? (isOnline(rows) ? "good" : "warn");
+  return (
+    worstTone(problemsOf(rows, problems)) ?? (isOnline(rows) && !isStopped(rows) ? "good" : "warn")
+  );
 }
 
 /**
@@ -96,7 +98,7 @@ export function isStopped(rows) {
 export function lagText(rows, problems, prefix = "") {
   const own = problemsOf(rows, problems).filter(({ kind }) => kind.startsWith("replica_"));
   const [tone, lag] = [worstTone(own), lagMs(rows)];
-  if (isStopped(rows)) return badge(tone ?? "warn", "stopped");
+  if (isStopped(rows)) return badge(tone ?? "warn", prefix ? "replication stopped" : "stopped");
   if (lag === null) return quiet(prefix ? `${prefix}unknown` : "–");
   const text = prefix + duration(lag);
   return tone ? badge(tone, text) : text;

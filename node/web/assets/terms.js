@@ -6,7 +6,7 @@ import { words } from "./format.js";
 
 const MEANINGS = {
   phase: {
-    open: "has a writer, which takes writes",
+    open: "its writer takes writes",
     closed: "no writer takes writes",
     moving: "writes wait until every node has left the old writer",
     frozen: "a writer that dies is not replaced",

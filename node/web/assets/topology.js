@@ -117,11 +117,10 @@ export function topology(domain, pools, verdicts, problems) {
       parent && element("span", { class: "unseen" }, `replicates from ${parent.server}, `),
       others.length > 0 && quiet(`${parent ? "also " : ""}from ${others.join(", ")} · `),
     ];
-    if (isStopped(rows)) return [from, lagText(rows, problems), " does not replicate"];
-    if (sources.length > 0) return [from, lagText(rows, problems, "lag ")];
+    if (sources.length > 0 || isStopped(rows)) return [from, lagText(rows, problems, "lag ")];
     if (groupName) return queueText(verdicts.find((one) => one.server === server));
     if (isSilent(rows)) return null;
-    return rows.some((row) => row.read_only === false) ? "primary" : quiet("no known source");
+    return rows.some((row) => row.read_only === false) ? "writable" : quiet("no known source");
   };
 
   /** @type {(branch: Branch, parent: Branch | undefined) => HTMLElement} */

@@ -322,8 +322,8 @@ export interface Column<R> {
   cell(row: R): Content;
   /** Makes the column sortable, the largest first. */
   order?(row: R): number;
-  /** `number` stands to the right, `text` takes the free width. */
-  kind?: "number" | "text";
+  /** `number` stands to the right, `text` takes the free width, `name` wraps if it must. */
+  kind?: "number" | "text" | "name";
 }
 
 export interface TableOptions<R> {

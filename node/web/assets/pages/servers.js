@@ -6,13 +6,13 @@ import { integer } from "../action.js";
 import { get, query } from "../api.js";
 import { changedRows, showChanges } from "../changes.js";
 import { harmless, ofChangedRows, ofLosingServers, takenBy } from "../consequences.js";
-import { badge, code, element, lines, notice, quiet } from "../dom.js";
+import { badge, code, lines, notice, quiet } from "../dom.js";
 import { count, dateAndTime, duration, hostgroup, latency, PROTOCOL_NAMES } from "../format.js";
 import { worstTone } from "../problems.js";
 import { Grouping, whenChanged } from "../rows.js";
 import { lagMs, lagText, poolKey, problemsOf, serverTone, troubles } from "../servers.js";
 import { figure, Table, total } from "../table.js";
-import { meaning, term } from "../terms.js";
+import { term } from "../terms.js";
 
 const COMMENTS = `SELECT 'mysql' AS protocol, hostgroup_id, hostname, port, comment FROM runtime_mysql_servers;
 SELECT 'pgsql' AS protocol, hostgroup_id, hostname, port, comment FROM runtime_pgsql_servers`;
@@ -47,7 +47,7 @@ function why({ first, rows }) {
       ? [role, isOut && quiet(`: ${role_explanation}`)]
       : others.length === 0 && quiet("configured"),
     ...others,
-    latched && [element("b", {}, "latched: "), quiet(meaning("role", "latched"))],
+    latched && term("role", "latched", "warn"),
   ]);
 }
 
@@ -180,6 +180,7 @@ export function serversPage(context) {
       { title: "Hostgroup", cell: ({ first }) => hostgroup(first.protocol, first.hostgroup) },
       {
         title: "Server",
+        kind: "name",
         cell: (group) =>
           lines([code(group.first.server), quiet(comments.get(place(group))?.comment)]),
       },
