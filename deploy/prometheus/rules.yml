@@ -1,11 +1,18 @@
 # Alerts for quorumsql. docs/operate/alerts.md says what to do about each.
+# A rule on quorumsql_problem sets no severity: it has that of the problem in `quorumsql ctl status`.
 groups:
   - name: quorumsql-cluster
     rules:
+      - alert: QuorumsqlClusterDown
+        expr: max by (job) (up{job=~".*quorumsql.*"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape any node of {{ $labels.job }}."
       - alert: QuorumsqlNodeDown
         expr: up{job=~".*quorumsql.*"} == 0
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}."
       - alert: QuorumsqlNoQuorum
@@ -31,6 +38,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The tables of {{ $labels.instance }} differ from the majority's."
+      - alert: QuorumsqlNodeDegraded
+        expr: >-
+          max by (job, severity, kind, subject) (quorumsql_problem{kind="node_not_serving"}
+          or quorumsql_problem{name="config_not_in_force"}) > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.subject }} takes no new clients, or has an outdated configuration."
       - alert: QuorumsqlMemberBehind
         expr: max by (job, peer) (quorumsql_raft_peer_lag_entries) > 1000
         for: 5m
@@ -73,17 +87,19 @@ groups:
   - name: quorumsql-servers
     rules:
       - alert: QuorumsqlNoWriter
-        expr: max by (job, domain) (quorumsql_failover_phase{phase="open"}) == 0
+        expr: >-
+          min by (job, domain) (quorumsql_failover_phase{phase="open"} or
+          0 * label_join(quorumsql_problem{kind="no_writer"}, "domain", ":", "protocol", "hostgroup")) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.domain }} has no writer."
+          summary: "{{ $labels.domain }} has no writer that answers."
       - alert: QuorumsqlFailoverAlert
         expr: >-
-          max by (job, domain, alert)
-          (quorumsql_failover_alerts{alert!~"downtime|frozen|quarantined"}) > 0
+          max by (job, severity, domain, alert) (label_join(label_join(
+          quorumsql_problem{kind=~"failover_alert|writes_stalled",severity!="info"},
+          "domain", ":", "protocol", "hostgroup"), "alert", "", "name")) > 0
         for: 1m
-        labels: {severity: critical}
         annotations:
           summary: "{{ $labels.domain }} has the failover alert {{ $labels.alert }}."
       - alert: QuorumsqlNoFailoverHolder
@@ -99,19 +115,36 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes to {{ $labels.domain }}."
       - alert: QuorumsqlWriterChanged
-        expr: max by (job) (increase(quorumsql_failover_detect_seconds_count[10m])) > 0
-        labels: {severity: info}
+        expr: max by (job, severity, kind, subject) (quorumsql_problem{kind="writer_changed"}) > 0
         annotations:
-          summary: "A writer has changed in the last 10 minutes."
+          summary: "The writer of {{ $labels.subject }} has changed in the last 10 minutes."
       - alert: QuorumsqlHostgroupEmpty
-        expr: >-
-          (sum by (job, instance, protocol, hostgroup) (quorumsql_server_status{status="ONLINE"}
-          or 0 * quorumsql_server_status) and sum by (job, instance, protocol, hostgroup)
-          (increase(quorumsql_pool_queries_total[1h])) > 0) == 0
-        for: 1m
-        labels: {severity: critical}
+        expr: max by (job, severity, protocol, hostgroup) (quorumsql_problem{kind="no_server"}) > 0
+        for: 30s
         annotations:
-          summary: "{{ $labels.instance }} has no server online in {{ $labels.protocol }} hostgroup {{ $labels.hostgroup }}."
+          summary: "{{ $labels.protocol }} hostgroup {{ $labels.hostgroup }} has no server that answers."
+      - alert: QuorumsqlServerOutOfUse
+        expr: >-
+          max by (job, severity, kind, subject)
+          (quorumsql_problem{kind=~"server_down|server_shunned"}) > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.subject }} is down or shunned."
+      - alert: QuorumsqlReplicaStopped
+        expr: max by (job, severity, kind, subject) (quorumsql_problem{kind="replica_stopped"}) > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.subject }} does not replicate."
+      - alert: QuorumsqlReplicaLagging
+        expr: max by (job, severity, kind, subject) (quorumsql_problem{kind="replica_lagging"}) > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.subject }} lags behind its source."
+      - alert: QuorumsqlPoolFull
+        expr: max by (job, severity, kind, subject) (quorumsql_problem{kind="pool_full"}) > 0
+        for: 15s
+        annotations:
+          summary: "Clients wait for a connection to {{ $labels.subject }}."
       - alert: QuorumsqlPoolNearLimit
         expr: >-
           sum without (status) (quorumsql_pool_connections{status="used"}) /
@@ -122,6 +155,18 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections to {{ $labels.endpoint }}."
   - name: quorumsql-clients
     rules:
+      - alert: QuorumsqlStatementsFailing
+        expr: max by (job, severity, kind, subject) (quorumsql_problem{kind="statements_failing"}) > 0
+        for: 30s
+        annotations:
+          summary: "Statements of {{ $labels.subject }} fail."
+      - alert: QuorumsqlLoginsRefused
+        expr: >-
+          max by (job, severity, kind, subject)
+          (quorumsql_problem{kind=~"logins_refused|server_logins_refused"}) > 0
+        for: 30s
+        annotations:
+          summary: "Logins are refused: {{ $labels.subject }}."
       - alert: QuorumsqlNoServerConnection
         expr: rate(quorumsql_queries_total{outcome="no_server"}[2m]) > 0
         for: 3m
@@ -147,7 +192,7 @@ groups:
         annotations:
           summary: "The user {{ $labels.user }} has {{ $value | humanizePercentage }} of its connections on {{ $labels.instance }}."
       - alert: QuorumsqlBreakerOpen
-        expr: quorumsql_breaker_level >= 2
+        expr: quorumsql_breaker_level >= 1
         for: 1m
         labels: {severity: warning}
         annotations:

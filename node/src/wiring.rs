@@ -109,6 +109,12 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         statistics.clone(),
         runtime.clone(),
     ));
+    let failover = operator.failover.clone();
+    tasks.spawn(quorumsql_stats::problems::run(
+        statistics.clone(),
+        runtime.clone(),
+        move || failover.alerts(),
+    ));
     let health = serve_http(
         &config,
         &life,

@@ -66,6 +66,16 @@ impl Placement {
             Protocol::Pgsql => &self.servers[1],
         }
     }
+
+    /// Whether `hostgroup` has a server that may be chosen for new statements.
+    #[must_use]
+    pub fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+        self.servers(protocol).iter().any(|server| {
+            server.hostgroup == hostgroup
+                && server.status == ServerStatus::Online
+                && server.weight > 0
+        })
+    }
 }
 
 /// One row of `*_servers`, with the values that are in effect on this node.

@@ -358,13 +358,8 @@ impl DataPlane {
     pub fn stats(&self) -> Stats {
         let shared = &self.plane.shared;
         let config = self.config();
-        let mut sum = Stats::default();
-        for seat in &shared.seats {
-            sum.add_worker(&seat.cells);
-            sum.workers.push(seat.sessions());
-        }
+        let mut sum = self.traffic();
         sum.caches = shared.caches.each_ref().map(|cache| cache.stats());
-        [sum.pool, sum.former_pool] = shared.rows.all_stats();
         sum.rules =
             [Protocol::Mysql, Protocol::Pgsql].map(|protocol| config.side(protocol).rules.hits());
         sum

@@ -10,6 +10,7 @@ use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::TICK;
 use quorumsql_observe::mirror::{self, MirrorKey, MirrorRow};
 use quorumsql_observe::stats::classes::ClassRow;
+use quorumsql_observe::stats::client_errors::ClientErrors;
 use quorumsql_observe::stats::digests::merge;
 use quorumsql_observe::stats::errors::ServerErrors;
 use quorumsql_observe::stats::inventory::{
@@ -17,7 +18,7 @@ use quorumsql_observe::stats::inventory::{
 };
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_observe::stats::{
-    CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, commands,
+    CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, Stats, commands,
 };
 use quorumsql_policy::firewall::{self, UnlistedRow};
 
@@ -117,6 +118,28 @@ impl DataPlane {
         sum
     }
 
+    /// The errors that clients have received since the start, and the refused logins.
+    #[must_use]
+    pub fn client_errors(&self, protocol: Protocol) -> ClientErrors {
+        let mut sum = ClientErrors::default();
+        for seat in &self.plane.shared.seats {
+            sum.add(&seat.cells.client_errors[protocol.index()].lock());
+        }
+        sum
+    }
+
+    /// The counters of sessions and pools: [`Self::stats`] without the rules, which may be many.
+    #[must_use]
+    pub fn traffic(&self) -> Stats {
+        let (shared, mut sum) = (&self.plane.shared, Stats::default());
+        for seat in &shared.seats {
+            sum.add_worker(&seat.cells);
+            sum.workers.push(seat.sessions());
+        }
+        [sum.pool, sum.former_pool] = shared.rows.all_stats();
+        sum
+    }
+
     /// Errors of servers since the start.
     #[must_use]
     pub fn error_totals(&self, protocol: Protocol) -> BTreeMap<ErrorSource, u64> {
@@ -157,6 +180,8 @@ impl DataPlane {
                 sum.times.add(&waits.times);
                 sum.sum_micros += waits.sum_micros;
                 sum.failed += waits.failed;
+                sum.waiting += waits.waiting;
+                sum.abandoned += waits.abandoned;
             }
         }
         sums

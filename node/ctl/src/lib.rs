@@ -8,6 +8,7 @@ pub mod exit;
 mod failover;
 mod members;
 pub mod output;
+mod problems;
 mod pxc_handler;
 mod rag;
 mod tail;
@@ -63,7 +64,7 @@ impl Interceptor for Authorization {
 pub async fn ctl(args: &CtlArgs, format: Format, build: &str) -> anyhow::Result<()> {
     let connection = &args.connection;
     match &args.verb {
-        CtlVerb::Status => format.print(&status(connection).await?, table),
+        CtlVerb::Status => problems::print_status(connection, format).await,
         CtlVerb::Version => version(connection, format, build).await,
         CtlVerb::Top(args) => top::run(connection, args, format).await,
         CtlVerb::Tail(args) => tail::run(connection, args, format).await,

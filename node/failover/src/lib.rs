@@ -51,9 +51,11 @@ use std::time::{Duration, Instant};
 
 use quorumsql_dataplane::DataPlane;
 use quorumsql_monitor::Monitor;
+use quorumsql_proto::admin::Alert;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::Runtime;
 use quorumsql_store::command::Rejection;
+use quorumsql_topology::DomainId;
 use tokio::task::JoinSet;
 
 use self::exchange::Exchange;
@@ -144,6 +146,18 @@ impl Failover {
                 .confirmed_leader(holder.term)
                 .is_some()
         })
+    }
+
+    /// The alerts of each domain; none unless this node is the holder.
+    pub fn alerts(&self) -> Vec<(DomainId, Vec<Alert>)> {
+        let Some(holder) = self.holder() else {
+            return Vec::new();
+        };
+        let effective = holder.effective();
+        let views = (effective.committed.domains.iter()).filter_map(|it| holder.view(it.id));
+        views
+            .map(|view| (view.domain.id, reply::alerts(&view)))
+            .collect()
     }
 
     /// The last route lease that this process was granted.

@@ -142,6 +142,7 @@ impl Board {
             result.cause,
             result.sign(),
         );
+        let is_main = result.check == Check::main(target);
         let record = &mut entry.record;
         let (old_vote, was_silent, was_writable) =
             (record.vote(), record.is_silent(), record.is_writable());
@@ -175,6 +176,8 @@ impl Board {
             _ if is_role => {
                 vote == Vote::Suspect || is_news && cause != Cause::Recheck && !vote.is_down()
             }
+            // Outside domains the ping gives the vote, and the next one may be far off.
+            _ if is_main => vote == Vote::Suspect,
             // Another check contradicts the vote.
             None => target.role.is_some() && vote.is_down(),
             Some(sign) => target.role.is_some() && vote == Vote::Up && sign != Sign::Answered,

@@ -61,6 +61,8 @@ pub(super) struct Replication {
     /// The flag with which `sources` were read, and when, if they are not expected to change.
     steady_with: Option<(bool, Instant)>,
     sources: Option<Vec<ReplicationSource>>,
+    /// The lag that was read together with `sources`.
+    lag: Option<u64>,
     /// Why `sources` are unknown or old.
     error: Option<String>,
     /// Why lag comes from the replica status although there should be a heartbeat table.
@@ -114,6 +116,7 @@ impl Replication {
         Ok(CheckAnswer::Role(
             ServerFacts::Mysql(MysqlFacts {
                 sources: self.sources.clone(),
+                lag: self.lag.filter(|_| self.sources.is_some()),
                 ..facts
             }),
             (self.error.clone())
@@ -159,6 +162,7 @@ impl Replication {
                 self.steady_with = read_only
                     .filter(|read_only| runs && !(*read_only && sources.is_empty()))
                     .map(now);
+                self.lag = worst_lag(&status, channels).filter(|_| !sources.is_empty());
                 (self.sources, self.error) = (Some(sources), None);
             }
             Ok(Err(failure)) => {

@@ -123,7 +123,10 @@ impl Recovery {
             .number::<i64>("replay_age")
             .map(|age| age.try_into().unwrap_or(0));
         let behind = self.caught_up.map(|since| (now - since).as_secs());
-        Ok((facts, age.into_iter().chain(behind).min()))
+        let lag = age.into_iter().chain(behind).min();
+        // Without positions an idle primary looks like lag, which must raise no problem.
+        facts.lag = lag.filter(|_| facts.in_recovery && row.text("lsn").is_some());
+        Ok((facts, lag))
     }
 }
 
@@ -158,6 +161,7 @@ fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
         } else {
             Some(Vec::new())
         },
+        lag: None,
     })
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_runtime::Target;
-use quorumsql_topology::{LocalStatus, Observation, ServerFacts, Vote, fault};
+use quorumsql_topology::{LocalStatus, Observation, ReplicationSource, ServerFacts, Vote, fault};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
@@ -55,6 +55,7 @@ pub(super) struct Record {
     pings: VecDeque<Duration>,
     lags: VecDeque<Option<u64>>,
     applier_queues: VecDeque<u64>,
+    last_sources: Vec<ReplicationSource>,
 }
 
 impl Record {
@@ -184,7 +185,9 @@ impl Record {
             }
             return;
         };
-        if result.check == Check::Ping && failure.sign != Sign::Local && !result.is_late(target) {
+        // A recheck hastens the vote, but must not shorten the time that the variables give a server.
+        let is_missed = failure.sign != Sign::Local && result.cause != Cause::Recheck;
+        if result.check == Check::Ping && is_missed && !result.is_late(target) {
             self.missed_pings = self.missed_pings.saturating_add(1);
         }
         let (what, recovery) = match target.role {
@@ -230,6 +233,10 @@ impl Record {
         }
         if error.is_some() && error != self.facts_error {
             warn!(%server, check, error, "check is incomplete; decisions are made without these facts");
+        }
+        match facts.sources().unwrap_or_default() {
+            [] if facts.read_only() == Some(true) => {}
+            sources => sources.clone_into(&mut self.last_sources),
         }
         let facts = old.filter(|_| is_same).unwrap_or_else(|| Arc::new(facts));
         (self.facts, self.facts_error) = (Some((facts, asked)), error);
@@ -361,7 +368,20 @@ impl Record {
                 queue(target.settings.queue_count),
                 queue(2 * target.settings.queue_count),
             ],
+            newest_lag: self.newest_lag(target),
+            last_sources: self.last_sources.clone(),
         }
+    }
+
+    /// The role check runs more often than the lag check, but does not read the heartbeat table.
+    fn newest_lag(&self, target: &Target) -> Option<u64> {
+        self.vote().filter(|vote| *vote == Vote::Up)?;
+        let checked = (self.lags.front().copied().flatten()).filter(|_| self.lag_error.is_none());
+        let Some((facts, _)) = &self.facts else {
+            return checked;
+        };
+        let has_heartbeat = target.settings.heartbeat.is_some() && facts.read_only() == Some(true);
+        checked.filter(|_| has_heartbeat).or(facts.lag())
     }
 }
 

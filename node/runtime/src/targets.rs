@@ -26,7 +26,8 @@ pub struct Target {
     pub domains: Vec<DomainId>,
     /// `None` = it is in no domain.
     pub role: Option<RoleCheck>,
-    /// One of its rows has a `max_replication_lag`, or a breaker watches its lag.
+    /// It gets the lag check: a `max_replication_lag` or a breaker needs the lag, or no role check
+    /// reads it.
     pub lag: bool,
     /// Account and schedules of its checks.
     pub settings: Arc<MonitorSettings>,
@@ -150,7 +151,10 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             DomainKind::GroupReplication(_) => RoleCheck::Group,
         });
         // Galera and Group Replication have queues instead, which the role check reads.
-        target.lag |= (row.max_replication_lag > 0 || watched.contains(&row.hostgroup))
+        target.lag |= (row.max_replication_lag > 0
+            || watched.contains(&row.hostgroup)
+            || role.is_none()
+            || settings.heartbeat.is_some())
             && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
         target.role = target.role.or(role);
         target.domains.extend(

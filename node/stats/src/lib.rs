@@ -4,6 +4,7 @@
 //! data plane, monitor, process ─► figures ─┬─► tables ─► admin SQL
 //!                                          ├─► /metrics
 //! other nodes ─► members ─► tables         └─► sampler ─► history (stats.db)
+//! all of them ─► problems ─► console, `ctl status`, `stats_problems`, /metrics
 //! ```
 //! Nothing here is replicated. What is not measured is absent or NULL.
 #![forbid(unsafe_code)]
@@ -18,9 +19,11 @@ pub mod history;
 mod masking;
 pub mod mcp;
 pub mod members;
+pub mod problems;
 mod processes;
 pub mod rag;
 pub mod sampler;
+pub mod servers;
 pub mod spelling;
 pub mod tables;
 pub mod traffic;
@@ -69,6 +72,7 @@ pub struct Statistics {
     pub mcp: mcp::McpStats,
     /// The sources of retrieval.
     pub rag: rag::RagStats,
+    problems: problems::Board,
     /// Makes what the web console shows of this node.
     views: std::sync::OnceLock<views::ViewSource>,
     /// Answers what PgBouncer's console asks through other members.
@@ -101,6 +105,7 @@ impl Statistics {
             audit: Audit::default(),
             mcp: mcp::McpStats::default(),
             rag: rag::RagStats::default(),
+            problems: Default::default(),
             views: Default::default(),
             pgbouncer: std::sync::OnceLock::new(),
         });

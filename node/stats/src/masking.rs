@@ -43,7 +43,7 @@ impl StatsTable {
 
 /// Masks all from the first quotation mark to the last. Servers do not escape the marks inside a
 /// value, so nothing between two values is known to be the server's own words.
-fn mask_quoted(text: &str) -> String {
+pub(crate) fn mask_quoted(text: &str) -> String {
     let is_letter = |at: usize| text.as_bytes().get(at).is_some_and(u8::is_ascii_alphabetic);
     let is_apostrophe =
         |at: usize, mark: &str| mark == "'" && at > 0 && is_letter(at - 1) && is_letter(at + 1);

@@ -52,6 +52,8 @@ pub(super) enum StatsRequest {
     /// Answered by an [`Excerpt`] of [`processes::holders`].
     MysqlHolders,
     PgsqlHolders,
+    /// Answered by the problems that the node itself has found.
+    Problems,
     /// Answered by [`NodeTotals`].
     Totals,
     /// Answered by a list of [`ModuleChecksum`].
@@ -177,6 +179,7 @@ impl Statistics {
                 StatsRequest::View(view) => {
                     serde_json::to_string(&self.own_view(view).await?.cut(max_bytes))
                 }
+                StatsRequest::Problems => serde_json::to_string(&self.problems.own()),
                 StatsRequest::Totals => serde_json::to_string(&self.totals()),
                 StatsRequest::FlushMysqlQueryCache => self.flush_own_cache(Protocol::Mysql).await,
                 StatsRequest::FlushPgsqlQueryCache => self.flush_own_cache(Protocol::Pgsql).await,
@@ -226,7 +229,7 @@ impl Statistics {
     }
 
     /// Asks one member, which may be this node.
-    async fn ask<T: DeserializeOwned>(
+    pub(super) async fn ask<T: DeserializeOwned>(
         &self,
         member: MemberStatus,
         request: StatsRequest,

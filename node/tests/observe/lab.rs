@@ -86,7 +86,11 @@ impl Lab {
 
     /// The value of a series on node 1, written with `'` for `"`; 0 if it is absent.
     pub(crate) fn metric(&self, series: &str) -> f64 {
-        let (_, page) = self.demo.http(1, "/metrics").unwrap_or_default();
+        self.metric_of(1, series)
+    }
+
+    pub(crate) fn metric_of(&self, node: usize, series: &str) -> f64 {
+        let (_, page) = self.demo.http(node, "/metrics").unwrap_or_default();
         let start = series.replace('\'', "\"") + " ";
         let value = page.lines().find_map(|line| line.strip_prefix(&start));
         value.map_or(0.0, |value| value.parse().unwrap())

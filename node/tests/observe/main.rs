@@ -10,6 +10,7 @@ mod client;
 mod collector;
 mod lab;
 mod metrics;
+mod problems;
 mod prometheus;
 mod traces;
 mod variables;

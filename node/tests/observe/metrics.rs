@@ -62,7 +62,7 @@ async fn prometheus_evaluates_every_rule_and_dashboard() {
 
     let _files = make_trouble(&lab).await;
     all_expressions_have_results(&lab, &prometheus).await;
-    expect_alerts(&prometheus, &["CertificateExpires", "FailoverAlert"]).await;
+    expect_alerts(&prometheus, &["CertificateExpires", "ServerOutOfUse"]).await;
     let expired = prometheus.query("quorumsql_tls_not_after_seconds < time()");
     assert!(expired.iter().all(|it| it["certificate"] == "mysql_p2s"));
     let lasting = "count by (certificate) (quorumsql_tls_not_after_seconds > time())";
@@ -202,20 +202,23 @@ fn call_mcp(lab: &Lab) -> bool {
 /// also be in the manual.
 fn of_rules(prometheus: &Prometheus) -> impl Iterator<Item = Expectation> {
     let mut manual = read(&shipped("docs/operate/alerts.md"));
+    manual.drain(..manual.find("\n## Prometheus rules\n").unwrap());
     // The alerts from this heading on are those of the nodes, not of Prometheus.
     manual.truncate(manual.find("\n## Diagnose a failover\n").unwrap());
     let rules = prometheus.rules();
     assert_eq!(rules.len(), manual.matches("\n| `").count());
-    rules.into_iter().map(move |rule| {
+    rules.into_iter().filter_map(move |rule| {
         let name = text(&rule["name"]).strip_prefix("Quorumsql").unwrap();
-        let row = format!("| `{name}` | {} |", text(&rule["labels"]["severity"]));
+        let severity = rule["labels"]["severity"].as_str();
+        let row = format!("| `{name}` | {} |", severity.unwrap_or("as listed"));
         assert!(manual.contains(&row), "{row}");
         let mut parts = text(&rule["query"]).rsplitn(3, ' ');
         assert!(parts.next().unwrap().parse::<f64>().is_ok(), "{rule}");
-        Expectation {
+        // A rule that takes a problem's severity has no series without that problem.
+        severity.map(|_| Expectation {
             expression: parts.nth(1).unwrap().into(),
             labels: words_behind("$labels.", text(&rule["annotations"]["summary"])),
-        }
+        })
     })
 }
 

@@ -103,6 +103,33 @@ impl DomainKind {
         }
     }
 
+    /// Whether a reader must have a source. Servers on shared storage have none: their writer has
+    /// no position, or InnoDB's flag tells them apart.
+    pub const fn needs_source(self, writer_has_position: bool) -> bool {
+        writer_has_position
+            && matches!(
+                self,
+                Self::Pair(CheckType::ReadOnly | CheckType::SuperReadOnly)
+            )
+    }
+
+    /// How to bring back a member that is down, as an instruction in lower case. A former primary
+    /// that ran as it is would take writes beside its successor.
+    pub const fn way_back(self, was_primary: bool) -> &'static str {
+        match self {
+            Self::Pair(_) if was_primary => {
+                "keep this former primary down until it is rewound or rebuilt as a read-only \
+                 replica of the writer, or delete its row"
+            }
+            Self::Pair(_) => {
+                "bring it back as a read-only replica of the writer, or correct or delete its row"
+            }
+            Self::Galera(_) | Self::GroupReplication(_) => {
+                "let it rejoin the running members without a bootstrap, or correct or delete its row"
+            }
+        }
+    }
+
     /// The settings of a Galera cluster or a replication group.
     pub const fn group(self) -> Option<Group> {
         match self {

@@ -45,6 +45,10 @@ pub struct MysqlFacts {
     pub offline_mode: bool,
     /// One for each replication channel; `None` = unknown, as the monitor may not ask.
     pub sources: Option<Vec<ReplicationSource>>,
+    /// Seconds behind its source; `None` = it is no replica, or cannot tell. Only the node that
+    /// asked has this value.
+    #[serde(skip)]
+    pub lag: Option<u64>,
 }
 
 /// The server that a replica takes its changes from, as the replica names it.
@@ -175,6 +179,10 @@ pub struct PgsqlFacts {
     pub replayed: Option<Position>,
     /// Its WAL receiver, if it has one; `None` = it has one, but the monitor lacks `pg_monitor` to see its state.
     pub sources: Option<Vec<ReplicationSource>>,
+    /// Seconds behind its source; `None` = it is no replica, or cannot tell. Only the node that
+    /// asked has this value.
+    #[serde(skip)]
+    pub lag: Option<u64>,
 }
 
 impl ServerFacts {
@@ -225,17 +233,40 @@ impl ServerFacts {
         }
     }
 
+    /// Seconds behind its source; `None` = it is no replica, or cannot tell.
+    pub fn lag(&self) -> Option<u64> {
+        match self {
+            Self::Mysql(facts) => facts.lag,
+            Self::Pgsql(facts) => facts.lag,
+            Self::Galera(_) | Self::Group(_) => None,
+        }
+    }
+
+    /// Why a replica does not replicate, as a clause. Without `needs_source`, a replica may lack a
+    /// source, as one on shared storage does.
+    pub fn replication_fault(&self, needs_source: bool) -> Option<String> {
+        let sources = self.sources()?;
+        let stopped = sources
+            .iter()
+            .find(|source| !source.receiving || !source.applying);
+        Some(match stopped {
+            Some(source) if source.receiving => "it does not apply what it receives".into(),
+            Some(source) if source.error != 0 => format!(
+                "it does not receive from {}:{} (error {})",
+                source.host, source.port, source.error
+            ),
+            Some(source) => format!("it does not receive from {}:{}", source.host, source.port),
+            None if sources.is_empty() && needs_source => "it is connected to no source".into(),
+            None => return None,
+        })
+    }
+
     /// Whether it is receiving from the server at `address`, which says `theirs` of itself; `None` = unknown.
     pub fn replicates_from(&self, address: &ServerAddress, theirs: &Self) -> Option<bool> {
-        let is_it = |source: &ReplicationSource| match theirs {
-            // Servers often know one another by other addresses than the proxy does.
-            Self::Mysql(theirs) if source.server_id != 0 => source.server_id == theirs.server_id,
-            _ => *source.host == *address.host && source.port == address.port,
-        };
         Some(
             self.sources()?
                 .iter()
-                .any(|source| source.receiving && is_it(source)),
+                .any(|source| source.receiving && source.is(address, Some(theirs))),
         )
     }
 
@@ -248,6 +279,7 @@ impl ServerFacts {
                 logged: None,
                 commits_wait: false,
                 acknowledged: None,
+                lag: None,
                 ..facts
             }),
             Self::Galera(facts) => Self::Galera(GaleraFacts {
@@ -263,8 +295,22 @@ impl ServerFacts {
             Self::Pgsql(facts) => Self::Pgsql(PgsqlFacts {
                 position: None,
                 replayed: None,
+                lag: None,
                 ..facts
             }),
+        }
+    }
+}
+
+impl ReplicationSource {
+    /// Whether this is the server at `address`, which says `theirs` of itself.
+    pub fn is(&self, address: &ServerAddress, theirs: Option<&ServerFacts>) -> bool {
+        match theirs {
+            // Servers often know one another by other addresses than the proxy does.
+            Some(ServerFacts::Mysql(theirs)) if self.server_id != 0 => {
+                self.server_id == theirs.server_id
+            }
+            _ => *self.host == *address.host && self.port == address.port,
         }
     }
 }

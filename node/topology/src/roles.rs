@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_types::ServerAddress;
 
-use super::{Domain, DomainMember, Position, words};
+use super::{Domain, DomainMember, Position, ServerFacts, words};
 
 /// The committed state of one domain. The default is a domain about which nothing has been decided.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -86,6 +86,18 @@ impl Assignment {
             reason,
             latched: false,
         }
+    }
+
+    /// Whether a server with this role, whose last answer was `facts`, has been a primary since it
+    /// was last seen to replicate.
+    pub fn was_primary(self, facts: Option<&ServerFacts>) -> bool {
+        use Reason::{Diverged, StaleTimeline, TwoWritable, WriterDown, WriterReadOnly};
+        self.role == Role::Writer
+            || matches!(
+                self.reason,
+                WriterDown | WriterReadOnly | StaleTimeline | TwoWritable | Diverged
+            )
+            || facts.is_some_and(|facts| facts.read_only() == Some(false))
     }
 
     /// A latched quarantine.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorumsql_types::{Protocol, ServerAddress};
 use serde::{Deserialize, Serialize};
 
-use super::facts::ServerFacts;
+use super::facts::{ReplicationSource, ServerFacts};
 
 /// A server, whatever hostgroups it is in.
 pub type ServerId = (Protocol, ServerAddress);
@@ -85,6 +85,12 @@ pub struct LocalStatus {
     pub applier_queue: [u64; 2],
     /// The address at which the newest role check was answered, if the server has a host name.
     pub probed_at: Option<IpAddr>,
+    /// The newest reading of the lag in seconds, from whichever check has one; `None` = the server
+    /// is no replica, does not answer or cannot tell.
+    pub newest_lag: Option<u64>,
+    /// The sources that a replica named last. A PostgreSQL standby names none while its primary is
+    /// away.
+    pub last_sources: Vec<ReplicationSource>,
 }
 
 impl Vote {

@@ -10,11 +10,21 @@ use crate::error::ApiError;
 /// A value and the time at which it was made.
 type Kept<T> = Option<(Instant, Arc<T>)>;
 
-pub(crate) struct Cache<T>(Arc<Mutex<Kept<T>>>);
+/// How old a value may be that stands in for a newer one which is late.
+const MAX_STAND_IN_AGE: Duration = Duration::from_secs(10);
+
+pub(crate) struct Cache<T> {
+    /// Held by the one renewal that runs.
+    renewal: Arc<Mutex<()>>,
+    kept: Arc<parking_lot::Mutex<Kept<T>>>,
+}
 
 impl<T> Default for Cache<T> {
     fn default() -> Self {
-        Self(Arc::default())
+        Self {
+            renewal: Arc::default(),
+            kept: Arc::default(),
+        }
     }
 }
 
@@ -26,16 +36,40 @@ impl<T: Send + Sync + 'static> Cache<T> {
         max_age: Duration,
         make: impl Future<Output = Result<T, ApiError>> + Send + 'static,
     ) -> Result<Arc<T>, ApiError> {
-        let mut kept = self.0.clone().lock_owned().await;
-        if let Some((_, value)) = kept.as_ref().filter(|(at, _)| at.elapsed() < max_age) {
-            return Ok(value.clone());
+        let (turn, kept) = (self.renewal.clone().lock_owned().await, self.kept.clone());
+        if let Some(value) = self.younger_than(max_age) {
+            return Ok(value);
         }
         let renewal = tokio::spawn(async move {
             let value = Arc::new(make.await?);
-            *kept = Some((Instant::now(), value.clone()));
+            *kept.lock() = Some((Instant::now(), value.clone()));
+            drop(turn);
             Ok(value)
         });
         renewal.await.map_err(ApiError::internal)?
+    }
+
+    /// Like [`Self::get`], but after `patience` the previous value does, unless it is long outdated.
+    pub(crate) async fn get_within(
+        &self,
+        max_age: Duration,
+        patience: Duration,
+        make: impl Future<Output = Result<T, ApiError>> + Send + 'static,
+    ) -> Result<Arc<T>, ApiError> {
+        let mut fresh = std::pin::pin!(self.get(max_age, make));
+        if let Ok(answer) = tokio::time::timeout(patience, &mut fresh).await {
+            return answer;
+        }
+        match self.younger_than(MAX_STAND_IN_AGE) {
+            Some(previous) => Ok(previous),
+            None => fresh.await,
+        }
+    }
+
+    fn younger_than(&self, age: Duration) -> Option<Arc<T>> {
+        let kept = self.kept.lock();
+        let (_, value) = kept.as_ref().filter(|(at, _)| at.elapsed() < age)?;
+        Some(value.clone())
     }
 }
 
@@ -51,5 +85,7 @@ mod tests {
         assert!(values.iter().all(|value| **value == 1));
         let renewed = cache.get(Duration::ZERO, async { Ok(11) }).await;
         assert_eq!(*renewed.unwrap(), 11);
+        let late = cache.get_within(Duration::ZERO, Duration::ZERO, std::future::pending());
+        assert_eq!(*late.await.unwrap(), 11);
     }
 }

@@ -49,7 +49,11 @@ fn operation(method: Method, path: &str, target: Target) -> Value {
         Target::LogIn => own("LogIn", "Opens a session, and sets its cookie.", "Account"),
         Target::Account => own("GetAccount", "The account that calls.", "Account"),
         Target::LogOut => own("LogOut", "Ends the session.", "Empty"),
-        Target::Overview => own("GetOverview", "Cluster, failover and traffic.", "Overview"),
+        Target::Overview => own(
+            "GetOverview",
+            "Cluster, problems, failover and traffic.",
+            "Overview",
+        ),
         Target::View => own("GetView", "Statistics of all members.", "View"),
     };
     match target {
@@ -183,6 +187,7 @@ fn own_schemas() -> Value {
     let (texts, figures) = (list(text.clone()), reference("Figures"));
     let node = object(json!({
         "node_id": integer, "stage": text, "uptime_s": integer, "troubles": texts, "figures": figures,
+        "refused_logins": integer,
     }));
     let point = object(json!({ "time_ms": integer, "mysql": figures, "pgsql": figures }));
     let row =
@@ -199,10 +204,12 @@ fn own_schemas() -> Value {
         "View": object(json!({ "time_ms": integer, "rows": list(row), "warnings": texts })),
         "Figures": object(json!({
             "queries_per_s": number, "errors_per_s": number, "mean_us": micros, "p99_us": micros,
-            "clients": integer, "connections": integer,
+            "clients": integer, "connections": integer, "refused_logins_per_s": number,
+            "waiting": integer,
         })),
         "Overview": object(json!({
             "cluster": reference("StatusResponse"),
+            "problems": reference("ProblemList"),
             "failover": reference("DomainStatusList"),
             "traffic": object(json!({
                 "time_ms": integer, "nodes": list(node), "points": list(point), "warnings": texts,

@@ -36,6 +36,7 @@ pub(crate) const ROUTES: &[(Method, &str, Target)] = &[
     (Get,    "/stats/{view}",                     View),
     (Post,   "/sql",                              Rpc("Sql/Execute")),
     (Get,    "/cluster",                          Rpc("ClusterAdmin/Status")),
+    (Get,    "/problems",                         Rpc("ClusterAdmin/ListProblems")),
     (Post,   "/cluster/join-tokens",              Rpc("ClusterAdmin/CreateJoinToken")),
     (Post,   "/cluster/leave",                    Rpc("ClusterAdmin/Leave")),
     (Post,   "/cluster/replace",                  Rpc("ClusterAdmin/Replace")),

@@ -27,8 +27,11 @@ const BUCKETS: usize = CommandRow::BOUNDS.len() + 1;
 #[serde(default)]
 struct Counters {
     queries: u64,
-    /// Errors of servers, and statements that got no connection.
+    /// Errors that clients have received, and waits for a connection that they have given up.
     errors: u64,
+    refused_logins: u64,
+    /// Clients that wait for a server connection.
+    waiting: u64,
     micros: u64,
     buckets: [u64; BUCKETS],
     clients: u64,
@@ -38,11 +41,14 @@ struct Counters {
 impl Counters {
     fn take(node: &Operator, stats: &Stats, protocol: Protocol) -> Self {
         let (sessions, commands) = (stats.sessions(protocol), node.dataplane.commands(protocol));
-        let errors = node.dataplane.errors(protocol, false);
+        let errors = node.dataplane.client_errors(protocol);
+        let waits = node.dataplane.connection_waits(protocol);
         let pools = stats.pool.iter().filter(|row| row.protocol == protocol);
         Self {
             queries: sessions.queries,
-            errors: sessions.acquire_failed + errors.values().map(|row| row.count).sum::<u64>(),
+            errors: errors.statements() + waits.values().map(|it| it.abandoned).sum::<u64>(),
+            refused_logins: errors.logins.count,
+            waiting: waits.values().map(|it| it.waiting).sum(),
             micros: commands.iter().map(|row| row.micros).sum(),
             buckets: std::array::from_fn(|at| commands.iter().map(|row| row.buckets[at]).sum()),
             clients: sessions.connected,
@@ -64,7 +70,7 @@ pub(crate) struct NodeSample {
 
 impl NodeSample {
     pub(crate) fn take(node: &Operator, life: &Lifecycle) -> Self {
-        let stats = node.dataplane.stats();
+        let stats = node.dataplane.traffic();
         let has_overrides = !node.runtime.effective().overrides.is_empty();
         let troubles = [
             node.consensus.status().consensus_stopped,
@@ -91,6 +97,8 @@ impl NodeSample {
 struct Activity {
     queries_per_s: f64,
     errors_per_s: f64,
+    refused_logins_per_s: f64,
+    waiting: u64,
     micros: u64,
     buckets: [u64; BUCKETS],
     clients: u64,
@@ -102,6 +110,9 @@ impl Activity {
     fn add(&mut self, before: &Counters, now: &Counters, seconds: f64) {
         self.queries_per_s += now.queries.saturating_sub(before.queries) as f64 / seconds;
         self.errors_per_s += now.errors.saturating_sub(before.errors) as f64 / seconds;
+        self.refused_logins_per_s +=
+            now.refused_logins.saturating_sub(before.refused_logins) as f64 / seconds;
+        self.waiting += now.waiting;
         self.micros += now.micros.saturating_sub(before.micros);
         for (at, count) in self.buckets.iter_mut().enumerate() {
             *count += now.buckets[at].saturating_sub(before.buckets[at]);
@@ -132,6 +143,8 @@ impl Activity {
             p99_us: self.p99_micros(),
             clients: self.clients,
             connections: self.connections,
+            refused_logins_per_s: tenths(self.refused_logins_per_s),
+            waiting: self.waiting,
         }
     }
 }
@@ -148,6 +161,8 @@ struct Figures {
     p99_us: Option<u64>,
     clients: u64,
     connections: u64,
+    refused_logins_per_s: f64,
+    waiting: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -186,6 +201,7 @@ impl Traffic {
                 "uptime_s": sample.uptime_s,
                 "troubles": sample.troubles,
                 "figures": own.figures(),
+                "refused_logins": sample.counters.iter().map(|it| it.refused_logins).sum::<u64>(),
             }));
         }
         if !earlier.is_empty() {

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use quorumsql_types::{Counter, HostgroupId, Protocol};
 
 use super::ConnectionWaits;
+use super::client_errors::ClientErrors;
 use super::commands::CommandCells;
 use super::errors::ServerErrors;
 
@@ -189,6 +190,8 @@ pub struct RowCells {
     pub ok: Counter,
     /// Failed attempts to open a connection.
     pub err: Counter,
+    /// The part of `err` in which the server has refused the login.
+    pub refused: Counter,
     /// The peak of `used`.
     pub max_used: Counter,
     /// Writes that wait for their answers now.
@@ -213,7 +216,9 @@ pub struct WorkerCells {
     pub commands: [CommandCells; 2],
     /// Server errors, for each protocol. The worker takes the lock only to record an error.
     pub errors: [Mutex<ServerErrors>; 2],
-    /// Waits for a connection, for each protocol. The worker takes the lock only after a wait.
+    /// Errors that clients have received, for each protocol. The same holds for the lock.
+    pub client_errors: [Mutex<ClientErrors>; 2],
+    /// Waits for a connection, for each protocol. The worker takes the lock only around a wait.
     pub waits: [Mutex<BTreeMap<HostgroupId, ConnectionWaits>>; 2],
     /// Session tasks that ended by a panic.
     pub panics: Counter,

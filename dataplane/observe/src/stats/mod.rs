@@ -5,6 +5,7 @@
 
 mod cells;
 pub mod classes;
+pub mod client_errors;
 pub mod commands;
 pub mod digests;
 pub mod errors;
@@ -33,6 +34,10 @@ pub struct ConnectionWaits {
     pub sum_micros: u64,
     /// Statements that got no connection.
     pub failed: u64,
+    /// Clients that wait now.
+    pub waiting: u64,
+    /// Clients that have given up after a second or more. The other fields do not count their waits.
+    pub abandoned: u64,
 }
 
 /// A row of `stats_*_connection_pool`.
@@ -64,6 +69,12 @@ pub struct PoolRow {
     pub bytes_recv: u64,
     /// The monitor's last ping time in microseconds; 0 if unknown.
     pub latency_us: u64,
+    /// Sessions that queue because the server is at its `max_connections`.
+    pub queued: u64,
+    /// The part of `err` in which the server has refused the login.
+    pub refused: u64,
+    /// Why the last failed attempt to open a connection has failed.
+    pub last_error: String,
 }
 
 /// A snapshot of the data plane's counters. It is not atomic: workers keep counting while their

@@ -344,14 +344,6 @@ impl Ticket {
         matches!(self.state, State::Waiting(_))
     }
 
-    /// Returns the microseconds that the statement waited for its slot, and resets them to 0.
-    pub fn take_wait(&mut self) -> u64 {
-        let State::Admitted(Some(slot)) = &mut self.state else {
-            return 0;
-        };
-        (slot.grant.as_mut()).map_or(0, |grant| std::mem::take(&mut grant.waited))
-    }
-
     /// Asks for admission to `hostgroup`. An admitted statement stays admitted, even if it is
     /// retried.
     pub fn enter(

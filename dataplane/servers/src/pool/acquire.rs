@@ -20,6 +20,7 @@ use super::pick::pick;
 use super::row::ServerRow;
 use super::slots::Slot;
 use super::snapshot::{Candidate, Snapshot};
+use super::waiting::WaitingClient;
 use super::{Dialect, Pool};
 
 /// A session's request for a server connection.
@@ -138,6 +139,8 @@ impl<D: Dialect> Pool<D> {
         let (asked, cause) = (Instant::now(), RefCell::new(Cause::Unknown));
         let limit = config.variables(D::PROTOCOL).connect_timeout_server_max;
         let (ticker, mut started) = (self.worker.ticker(), asked);
+        let waiter = (request.log)
+            .and_then(|_| WaitingClient::enter(&self.worker, D::PROTOCOL, request.hostgroup));
         let found = loop {
             let search = Box::pin(self.search(&request, first.take(), &cause));
             match ticker.guard(limit, search).await.map(Result::transpose) {
@@ -152,6 +155,7 @@ impl<D: Dialect> Pool<D> {
             }
             started = Instant::now();
         };
+        waiter.into_iter().for_each(WaitingClient::finish);
         if let Ok(Ok(found)) = &found {
             let waited = u64::try_from(asked.elapsed().as_micros()).unwrap_or(0);
             found.record.traffic.wait_micros.add(waited);

@@ -96,6 +96,18 @@ impl ConnectError {
         self.fault() == Fault::Server && !matches!(self, Self::Tls(_) | Self::UnknownServer(_))
     }
 
+    /// Whether the server runs, but cannot be logged in to as configured. A client's unknown
+    /// database does not count.
+    pub(super) fn is_login_refused(&self) -> bool {
+        match self {
+            // MySQL's server has blocked this node's host, or has no account for it.
+            Self::Server { error, .. } if matches!(error.code, 1129 | 1130) => true,
+            Self::Server { fault, .. } => *fault == Fault::Full || self.is_refusal(),
+            Self::Tls(_) | Self::UnknownServer(_) | Self::Unusable(_) => true,
+            Self::Io(_) | Self::Timeout | Self::Protocol(_) => false,
+        }
+    }
+
     /// Whether the server has denied the user access: a wrong or expired password, a locked
     /// account, or a failure of the server's own `init_connect`. PostgreSQL reports SQLSTATE class
     /// 28, also for an expired role.

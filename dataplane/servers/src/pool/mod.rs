@@ -61,6 +61,7 @@ mod tests;
 mod throttle;
 mod upkeep;
 mod wait;
+mod waiting;
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;

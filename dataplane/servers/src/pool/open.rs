@@ -95,6 +95,7 @@ impl<D: Dialect> Pool<D> {
             }
             Err(error) => {
                 cells.err.add(1);
+                cells.refused.add(u64::from(error.is_login_refused()));
                 if let ConnectError::Server { error, .. } = &error {
                     let (user, schema) = key.account();
                     let origin = Origin {

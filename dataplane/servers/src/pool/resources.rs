@@ -10,6 +10,7 @@ use quorumsql_config::origin::Origin;
 use quorumsql_config::{HostgroupId, Protocol, RuntimeState};
 use quorumsql_io::random::Random;
 use quorumsql_io::{ChunkPool, Ticker};
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_observe::stats::{ErrorSource, ProtocolCells, RowCells, WorkerCells, errors};
 use tokio::sync::Notify;
 
@@ -199,6 +200,26 @@ impl WorkerResources {
             &origin.client_addr,
             message,
         );
+    }
+
+    /// Counts an error that a client receives for a statement.
+    #[cold]
+    pub fn note_client_error(
+        &self,
+        protocol: Protocol,
+        sender: Sender,
+        code: &dyn fmt::Display,
+        message: &str,
+    ) {
+        let mut errors = self.cells.client_errors[protocol.index()].lock();
+        errors.note(protocol, sender, format!("{code:.5}"), message);
+    }
+
+    /// Counts a login that this node refuses.
+    #[cold]
+    pub fn note_refused_login(&self, protocol: Protocol, user: &str, client: &str, message: &str) {
+        let mut errors = self.cells.client_errors[protocol.index()].lock();
+        errors.note_login(user, client, message);
     }
 
     /// Counts a connection to the server of `row` that failed without an error from the server.

@@ -262,6 +262,9 @@ impl ServerRow {
             bytes_sent: self.sum(|cells| &cells.bytes_sent),
             bytes_recv: self.sum(|cells| &cells.bytes_recv),
             latency_us: self.latency_us.load(Ordering::Relaxed),
+            queued: self.slots.queued(),
+            refused: self.sum(|cells| &cells.refused),
+            last_error: self.health.last_error(),
         }
     }
 }

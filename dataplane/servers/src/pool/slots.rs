@@ -179,6 +179,11 @@ impl Slots {
         self.peak.load(Ordering::Relaxed)
     }
 
+    /// The length of the queue.
+    pub(super) fn queued(&self) -> u64 {
+        self.waiting.load(Ordering::Relaxed)
+    }
+
     fn take(&self) -> bool {
         self.take_below(self.max())
     }

@@ -100,6 +100,8 @@ impl LoginWire<'_> {
             refused,
             names: [user, schema],
         } = &self.attempt;
+        let client = self.link.peer_addr().host();
+        (self.ctx).note_refused_login(Protocol::Mysql, user, &client, text);
         self.ctx
             .audit_as(session, self.link, *refused, [user, schema], text);
         self.write(|out| ErrPacket::new(code, text).encode(out));

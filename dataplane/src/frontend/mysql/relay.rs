@@ -4,6 +4,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_io::Chunk;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner, error_code};
@@ -61,6 +62,10 @@ impl MysqlSession {
             && let Some(remedy) = running.remedy(&self.state, is_start)
         {
             return Break(self.apply_remedy(remedy));
+        }
+        if let Some(error) = &running.scanner.answer().error {
+            let log = Log::new(scope, &self.session);
+            log.note_client_error(Sender::Server, &error.code, &error.message);
         }
         let rest = (scanned.forward < scanned.end).then(|| {
             self.ctx

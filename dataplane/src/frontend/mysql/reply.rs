@@ -2,6 +2,7 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_io::Link;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_wire::mysql::column::{
     Column, End, flag, write_binary_row, write_columns, write_text_row,
@@ -110,13 +111,17 @@ impl MysqlSession {
     ) -> Next {
         self.ctx.stats(Protocol::Mysql).own_errors.add(1);
         let err = ErrPacket::new(code, message);
+        (self.log()).note_client_error(Sender::Node, &err.code, &err.message);
         log_error(&self.session.log, || Some(err.clone()));
         self.send_answer(sequence, |packets| packets.packet(|out| err.encode(out)))
     }
 
     /// A payload as it is (a server's ERR).
     pub(super) fn send_payload(&mut self, sequence: u8, payload: &[u8]) -> Next {
-        log_error(&self.session.log, || ErrPacket::decode(payload).ok());
+        if let Ok(err) = ErrPacket::decode(payload) {
+            (self.log()).note_client_error(Sender::Server, &err.code, &err.message);
+            log_error(&self.session.log, || Some(err));
+        }
         self.send_answer(sequence, |packets| packets.payload(payload))
     }
 

@@ -29,6 +29,7 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
         let request = self.phase.take_waiting();
+        (request.iter()).for_each(|request| self.count_unsent(request, fields));
         if let Some(request) = request
             .as_ref()
             .filter(|_| fields.code == sqlstate::QUERY_CANCELED)

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use quorumsql_config::Variables;
 use quorumsql_observe::logs::{AuditEvent, EventKind, Parameters, SessionLog, Statement, Trace};
 use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, PendingResponse};
 use quorumsql_servers::pool::ServerRow;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -89,6 +90,12 @@ impl PgsqlSession {
     pub(super) fn log_close(&self, end: &End) {
         if self.input.has_said_goodbye() {
             self.log().audit(&self.link, AuditEvent::Quit);
+        }
+        // Timeouts of idle sessions and the end of a drain fail no statement.
+        if let End::Fatal(fields) = end
+            && !matches!(&*fields.code, "25P03" | "57P01" | "57P05")
+        {
+            (self.log()).note_client_error(Sender::Node, &fields.code, &fields.message);
         }
         let unknown = ErrorFields::fatal(sqlstate::CONNECTION_FAILURE, SESSION_ENDED);
         let (fields, reason) = match end {

@@ -90,9 +90,9 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
             Ok(identity) => return Some(identity),
             Err(Refused::Quiet) => {}
             Err(Refused::Told(fields)) => {
-                ctx.logins
-                    .refusals
-                    .log(&link.peer_addr().host(), &fields.message);
+                let client = link.peer_addr().host();
+                ctx.logins.refusals.log(&client, &fields.message);
+                ctx.note_refused_login(Protocol::Pgsql, &names[0], &client, &fields.message);
                 ctx.stats(Protocol::Pgsql)
                     .denied_password
                     .add(u64::from(fields.code == sqlstate::INVALID_PASSWORD));

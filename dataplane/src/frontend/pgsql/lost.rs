@@ -6,6 +6,7 @@
 use std::ops::ControlFlow::Break;
 
 use quorumsql_config::Protocol;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_servers::backend::pgsql::pending::Unfinished;
 use quorumsql_servers::fence::UNSEEN_WRITES;
 use quorumsql_servers::pool::snapshot::Snapshot;
@@ -160,6 +161,7 @@ impl PgsqlSession {
             }
             Some(unfinished) => {
                 let is_open = unfinished == Unfinished::OpenBatch;
+                (self.log()).note_client_error(Sender::Node, &fields.code, &fields.message);
                 self.write_error(&fields, !is_open);
                 self.phase = if is_open {
                     Phase::SkipToSync

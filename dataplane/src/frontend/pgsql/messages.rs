@@ -6,6 +6,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use quorumsql_config::Protocol;
 use quorumsql_io::Chunk;
 use quorumsql_observe::logs::EventKind;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::pool::Dialect as _;
@@ -359,6 +360,7 @@ impl PgsqlSession {
         if has_failed && fields.routine == Routine::ReadOnly {
             return self.refuse(&ErrorFields::failed_transaction(), header);
         }
+        (self.log()).note_client_error(Sender::Node, &fields.code, &fields.message);
         let kind = (header.tag == b'P').then_some(EventKind::Prepare);
         self.guard
             .log

@@ -220,7 +220,8 @@ impl Phase {
     /// Takes the waiting request out. Any other phase stays as it is.
     fn take_waiting(&mut self) -> Option<Box<Request>> {
         self.waiting()?;
-        if let Self::Waiting(request) = std::mem::take(self) {
+        if let Self::Waiting(mut request) = std::mem::take(self) {
+            request.end_wait();
             Some(request)
         } else {
             None

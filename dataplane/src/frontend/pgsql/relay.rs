@@ -4,6 +4,7 @@
 use std::error::Error;
 
 use quorumsql_io::Chunk;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_servers::backend::pgsql::ends_connection;
 use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
 use quorumsql_servers::backend::pgsql::prepared::renamed;
@@ -328,8 +329,12 @@ impl PgsqlSession {
         {
             self.phase = Phase::SkipToSync;
         }
+        let log = Log::new(self.identity.scope(&self.ctx), &self.guard);
+        // The session's own refusal was counted when it was made.
+        if !matches!(failed.audience, Audience::ClientRefused(_)) {
+            log.note_client_error(Sender::Server, &fields.code, &fields.message);
+        }
         if let (Some(timer), Audience::Client) = (&failed.timer, &failed.audience) {
-            let log = Log::new(self.identity.scope(&self.ctx), &self.guard);
             log.count_failure(timer.workload, server.conn.hostgroup());
         }
         server.request.cache.on_error(&fields);

@@ -150,6 +150,7 @@ impl PgsqlSession {
         };
         request.attempts.retry_elsewhere(avoid, true);
         request.has_bound = false;
+        request.begin_wait();
         self.phase = Phase::Waiting(Box::new(request));
     }
 }

@@ -11,13 +11,14 @@ use quorumsql_servers::backend::pgsql::pending::StatementTimer;
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange};
 
-use super::messages::{Handled, MessageStep, decode, drop_message};
+use super::messages::{Handled, LONGEST, MessageStep, decode, drop_message};
+use super::request::Request;
 use super::{AttachedServer, PgsqlSession, Phase, SessionState};
 use crate::session::parts::DeferredBegin;
 
@@ -217,6 +218,35 @@ impl PgsqlSession {
         }
     }
 
+    /// Counts the first statement of a request that has waited in vain, with the time of its waits.
+    #[cold]
+    pub(super) fn count_unsent(&self, request: &Request, error: &ErrorFields) {
+        let config = self.config();
+        let of_batch = || {
+            let input = self.input.bytes.as_ref()?;
+            let header = Header::decode(input, LONGEST).ok()??;
+            let text = match decode(header, input).continue_value()? {
+                FrontendMessage::Parse(parse) => {
+                    self.text(&config, parse.sql, parse.parameter_types)
+                }
+                FrontendMessage::Bind(bind) => {
+                    Rc::clone(&self.prepared_statement(bind.statement)?.text)
+                }
+                _ => return None,
+            };
+            Some(Rc::clone(&text.scanned))
+        };
+        if config.pgsql.times_statements()
+            && let Some(facts) = request.text.clone().or_else(of_batch)
+        {
+            // A refusal by a workload limit does not count for the latency that steers the limit.
+            let hostgroup = (error.routine != Routine::Workload).then(|| request.route.hostgroup());
+            let statement = (&*facts, request.admission.class());
+            let started = micros().saturating_sub(request.waited);
+            (self.log()).count(&config, hostgroup, statement, started, RowCounts::default());
+        }
+    }
+
     /// Counts a statement that has ended.
     pub(super) fn count(&self, config: &Snapshot, timer: &StatementTimer) {
         let hostgroup = self.server.as_ref().map(|server| server.conn.hostgroup());
@@ -239,7 +269,7 @@ impl PgsqlSession {
 }
 
 impl AttachedServer {
-    /// Times a statement that is sent now, together with its request's wait for admission.
+    /// Times a statement that is sent now, together with its request's waits.
     #[inline]
     pub(super) fn timer(
         &mut self,
@@ -250,7 +280,7 @@ impl AttachedServer {
         let mut timer = timer(config, facts, workload)?;
         timer.started = timer
             .started
-            .saturating_sub(self.request.admission.take_wait());
+            .saturating_sub(std::mem::take(&mut self.request.waited));
         Some(timer)
     }
 }

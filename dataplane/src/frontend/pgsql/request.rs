@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorumsql_config::Variables;
 use quorumsql_config::rules::Multiplex;
+use quorumsql_io::ticker::micros;
 use quorumsql_observe::mirror::MirrorPlan;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::Run;
@@ -68,6 +69,11 @@ pub(super) struct Request {
     /// The request is a Query that ends a batch outside a transaction block, and begins no block.
     pub(super) ends_pipeline: bool,
 
+    /// When the present wait began, by [`micros`].
+    pub(super) wait_began: u64,
+    /// The microseconds of the request's past waits, which count for its first statement.
+    pub(super) waited: u64,
+
     /// The judge step's result.
     pub(super) verdict: Verdict,
     /// The request waits for the end of its database's pause.
@@ -91,6 +97,15 @@ impl Request {
         if run.read.may_write {
             self.assume_write();
         }
+    }
+
+    pub(super) fn begin_wait(&mut self) {
+        self.wait_began = micros();
+    }
+
+    /// Adds the wait that ends now to `waited`.
+    pub(super) fn end_wait(&mut self) {
+        self.waited += micros().saturating_sub(self.wait_began);
     }
 
     /// Treats the request as a write, whatever its text says, because a reader has refused it.

@@ -73,7 +73,8 @@ impl PgsqlSession {
 
 impl Phase {
     /// Keeps `request` while its message waits for `step`.
-    pub(super) fn wait(&mut self, request: Request, step: MessageStep) -> MessageStep {
+    pub(super) fn wait(&mut self, mut request: Request, step: MessageStep) -> MessageStep {
+        request.begin_wait();
         *self = Self::Waiting(Box::new(request));
         step
     }

@@ -115,12 +115,6 @@ impl Admission {
         self.ticket.as_deref().is_some_and(Ticket::has_queued_again)
     }
 
-    /// The microseconds that the request has waited in the queue. Later calls return 0.
-    #[inline]
-    pub(crate) fn take_wait(&mut self) -> u64 {
-        self.ticket.as_mut().map_or(0, |ticket| ticket.take_wait())
-    }
-
     /// Frees the slot of an answered request, or moves it to `slot` if it must last for the
     /// transaction.
     #[inline]

@@ -11,6 +11,7 @@ use quorumsql_config::{HostgroupId, Variables};
 use quorumsql_io::Link;
 use quorumsql_observe::logs::{AuditEvent, EventError, EventKind, Statement};
 use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::pool::ServerRow;
 use quorumsql_servers::pool::snapshot::Snapshot;
@@ -83,6 +84,11 @@ impl<'a> Log<'a> {
     /// Adds a server's error to `stats_*_errors`.
     pub(crate) fn note_error(self, server: &ServerRow, code: &dyn Display, message: &str) {
         (self.scope.ctx).note_error(server, self.scope.origin, code, message);
+    }
+
+    /// Counts an error that the client receives.
+    pub(crate) fn note_client_error(self, sender: Sender, code: &dyn Display, message: &str) {
+        (self.scope.ctx).note_client_error(self.scope.protocol, sender, code, message);
     }
 
     /// Counts a failed statement of a workload class.

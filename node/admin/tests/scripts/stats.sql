@@ -66,6 +66,7 @@ stats_pgsql_query_rules
 stats_pgsql_sharing
 stats_pgsql_stat_activity
 stats_pgsql_users
+stats_problems
 stats_proxysql_message_metrics
 stats_proxysql_message_metrics_reset
 stats_proxysql_servers_checksums

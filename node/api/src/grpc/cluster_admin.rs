@@ -2,14 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use quorumsql_admin::modules;
+use quorumsql_admin::{AdminServer, modules};
 use quorumsql_proto::admin::cluster_admin_server::ClusterAdmin;
 use quorumsql_proto::admin::create_join_token_request::Role;
 use quorumsql_proto::admin::{
     BackupRequest, CreateJoinTokenRequest, CreateJoinTokenResponse, FinalizeUpgradeRequest,
-    FinalizeUpgradeResponse, LeaveRequest, Member, MemberChangeResponse, MemberRequest, Quorum,
-    RemoveRequest, RemoveResponse, ReplaceRequest, RotatePeerKeyRequest, StatusRequest,
-    StatusResponse, TransferLeadershipRequest, TransferLeadershipResponse,
+    FinalizeUpgradeResponse, LeaveRequest, ListProblemsRequest, Member, MemberChangeResponse,
+    MemberRequest, ProblemList, Quorum, RemoveRequest, RemoveResponse, ReplaceRequest,
+    RotatePeerKeyRequest, StatusRequest, StatusResponse, TransferLeadershipRequest,
+    TransferLeadershipResponse,
 };
 use quorumsql_raft::membership::exposure;
 use quorumsql_raft::{ClusterStatus, Consensus};
@@ -40,14 +41,16 @@ const MAX_TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct ClusterAdminService {
     consensus: Consensus,
+    admin: AdminServer,
     credentials: Credentials,
     backups: Backups,
 }
 
 impl ClusterAdminService {
-    pub(super) fn new(consensus: Consensus, credentials: Credentials) -> Self {
+    pub(super) fn new(consensus: Consensus, admin: AdminServer, credentials: Credentials) -> Self {
         Self {
             consensus,
+            admin,
             credentials,
             backups: Backups::new(),
         }
@@ -167,6 +170,13 @@ impl ClusterAdmin for ClusterAdminService {
             })
             .collect();
         Ok(Response::new(response))
+    }
+
+    async fn list_problems(
+        &self,
+        _: Request<ListProblemsRequest>,
+    ) -> Result<Response<ProblemList>, Status> {
+        Ok(Response::new(self.admin.statistics().problems()))
     }
 
     #[tracing::instrument(name = "grpc.create_join_token", skip_all)]

@@ -100,6 +100,7 @@ impl Services {
         let consensus = operator.consensus.clone();
         let cluster = ClusterAdminServer::new(ClusterAdminService::new(
             consensus.clone(),
+            admin.clone(),
             credentials.clone(),
         ));
         let failover = FailoverServer::new(FailoverService {

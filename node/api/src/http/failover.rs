@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use parking_lot::Mutex;
-use quorumsql_failover::operator::{Operator, Selector};
+use quorumsql_failover::operator::{Operator, Selector, phase_in_effect};
 use quorumsql_failover::reply::alerts;
 use quorumsql_proto::admin::Decision;
 use quorumsql_topology::{DomainId, Phase};
@@ -106,7 +106,10 @@ fn decisions(
 
 fn domains(out: &mut Exposition, facts: &HealthFacts) {
     let (effective, holder) = (facts.runtime.effective(), facts.failover.holder());
-    let domains = effective.committed.domains.iter();
+    let (domains, placement) = (
+        effective.committed.domains.iter(),
+        facts.dataplane.placement(),
+    );
     let records: Vec<_> = domains
         .clone()
         .filter_map(|domain| Some((label(domain.id), effective.states.record(domain.id)?)))
@@ -133,13 +136,16 @@ fn domains(out: &mut Exposition, facts: &HealthFacts) {
     let mut phases = out.family(
         "quorumsql_failover_phase",
         MetricKind::Gauge,
-        "1 for the phase that a domain is in; open = it has a writer",
+        "1 for the phase that a domain is in; open = it has a writer that this node can use",
     );
-    for (domain, record) in &records {
+    for id in domains.clone().map(|domain| domain.id) {
+        let Some(record) = effective.states.record(id) else {
+            continue;
+        };
         for phase in [Phase::Open, Phase::Closed, Phase::Moving].map(Phase::as_str) {
             phases.sample(
-                &[("domain", domain), ("phase", phase)],
-                u8::from(record.phase == phase),
+                &[("domain", &label(id)), ("phase", phase)],
+                u8::from(phase_in_effect(&record.phase, id, &placement) == phase),
             );
         }
     }

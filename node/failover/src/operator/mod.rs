@@ -29,6 +29,7 @@ use self::command::Effect;
 pub use self::command::{OperatorCommand, Verb};
 pub use self::selector::Selector;
 use self::selector::{listed, with_server};
+pub use self::status::phase_in_effect;
 use crate::Failover;
 use crate::command::{ChangeOrder, CommandError, HolderRequest, Outcome};
 use crate::reply::committed_plan;

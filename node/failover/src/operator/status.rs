@@ -1,7 +1,8 @@
 //! `SHOW FAILOVER STATUS` and `LOCKS`. They answer without a leader too: that is when they are needed most.
 
+use quorumsql_config::Placement;
 use quorumsql_proto::admin::{Alert, DomainLock, DomainStatus};
-use quorumsql_topology::{Domain, DomainKind, MinorityPolicy, Phase};
+use quorumsql_topology::{Domain, DomainId, DomainKind, MinorityPolicy, Phase};
 use rusqlite::{OptionalExtension as _, Row};
 
 use super::{Operator, Selector, number, servers};
@@ -92,6 +93,7 @@ impl Operator {
             );
         }
         DomainStatus {
+            phase: phase_in_effect(&status.phase, domain.id, &self.dataplane.placement()).into(),
             fenced,
             minority_policy: domain.policy.minority.to_string(),
             risks: risks(domain),
@@ -134,6 +136,16 @@ impl Operator {
                 .collect()
         })
         .await
+    }
+}
+
+/// The phase that this node's clients meet. A writer keeps its role until it has a successor, so the
+/// `committed` phase stays open while the writer is dead or drained.
+pub fn phase_in_effect<'a>(committed: &'a str, id: DomainId, placement: &Placement) -> &'a str {
+    if committed == Phase::Open.as_str() && !placement.has_server(id.protocol, id.writer) {
+        Phase::Closed.as_str()
+    } else {
+        committed
     }
 }
 

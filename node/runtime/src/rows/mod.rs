@@ -22,7 +22,7 @@ pub struct ServerRow {
     pub status: ServerStatus,
     pub weight: u32,
     pub max_connections: u32,
-    pub(crate) max_replication_lag: u64,
+    pub max_replication_lag: u64,
     pub(crate) max_latency_ms: u64,
     pub(crate) use_ssl: bool,
     pub(crate) compression: bool,

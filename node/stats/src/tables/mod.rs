@@ -11,6 +11,7 @@ mod firewall;
 mod mcp;
 mod mirror;
 mod monitor;
+mod problems;
 mod rag;
 mod servers;
 mod sessions;
@@ -104,6 +105,7 @@ pub static STATS: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
         firewall::TABLES,
         mirror::TABLES,
         mcp::TABLES,
+        problems::TABLES,
         rag::TABLES,
         servers::TABLES,
         sessions::TABLES,

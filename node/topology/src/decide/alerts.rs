@@ -9,7 +9,7 @@ use super::plan::AlertKind;
 use super::server::DraftServer;
 use super::{overrides, request};
 use crate::verdict::Verdict;
-use crate::{CheckType, DomainKind, GroupFacts, Readers, Reason, Role, ServerFacts, Vote};
+use crate::{GroupFacts, Readers, Reason, Role, ServerFacts, Vote};
 
 /// A server that takes longer to start may never accept connections, like a standby with `hot_standby=off`.
 const SLOW_START: Duration = Duration::from_secs(60);
@@ -155,10 +155,12 @@ fn of_unreached_replica(draft: &mut Draft<'_>, at: usize) {
     let is_unreached =
         server.verdict == Verdict::Down || server.verdict == Verdict::Unknown && error.is_some();
     if is_unreached && draft.note(at, Topic::Unreached).duration >= REPLICA_PATIENCE {
+        let was_primary = server.after.was_primary(server.ballot.last_facts());
         let text = format!(
-            "no node reaches {}: {}. To do: start it, or correct or delete its row",
+            "no node reaches {}: {}. To do: {}",
             server.address(),
-            error.unwrap_or("it is down")
+            error.unwrap_or("it is down"),
+            draft.domain.kind.way_back(was_primary)
         );
         draft.alert(AlertKind::ReplicaDown, Some(at), text);
     }
@@ -168,32 +170,15 @@ fn of_unreached_replica(draft: &mut Draft<'_>, at: usize) {
 fn of_stopped_replica(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
     let writer = draft.writer().map(|writer| draft.servers[writer]);
-    let (Some(writer), Some(sources)) = (writer, server.facts.and_then(ServerFacts::sources))
-    else {
+    let (Some(writer), Some(facts)) = (writer, server.facts) else {
         return;
     };
     if !writer.is_writable() || server.after.role != Role::Reader || !server.is_read_only() {
         return;
     }
-    // Servers on shared storage have no source: their writer has no position, or InnoDB's flag
-    // tells them apart.
-    let needs_source = writer.applied().is_some()
-        && matches!(
-            draft.domain.kind,
-            DomainKind::Pair(CheckType::ReadOnly | CheckType::SuperReadOnly)
-        );
-    let stopped = sources
-        .iter()
-        .find(|source| !source.receiving || !source.applying);
-    let why = match stopped {
-        Some(source) if source.receiving => "it does not apply what it receives".into(),
-        Some(source) if source.error != 0 => format!(
-            "it does not receive from {}:{} (error {})",
-            source.host, source.port, source.error
-        ),
-        Some(source) => format!("it does not receive from {}:{}", source.host, source.port),
-        None if sources.is_empty() && needs_source => "it is connected to no source".into(),
-        None => return,
+    let needs_source = draft.domain.kind.needs_source(writer.applied().is_some());
+    let Some(why) = facts.replication_fault(needs_source) else {
+        return;
     };
     if draft.note(at, Topic::Stopped).duration >= REPLICA_PATIENCE {
         let text = format!(

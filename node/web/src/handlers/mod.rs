@@ -29,6 +29,8 @@ use crate::{Port, openapi};
 const MAX_STATS_BODY_BYTES: usize = 128 << 10;
 /// How long consoles share one status of the cluster.
 const STATUS_AGE: Duration = Duration::from_secs(1);
+/// How long a console waits for a newer status, which takes seconds while the leader hangs.
+const STATUS_WAIT: Duration = Duration::from_secs(1);
 
 static DESCRIPTION: LazyLock<SharedBody> =
     LazyLock::new(|| SharedBody::new(JSON, format!("{:#}\n", openapi::description())));
@@ -187,6 +189,7 @@ async fn overview(
         _ => None,
     };
     let after_ms = after_ms.ok_or_else(|| ApiError::invalid("this call takes after_ms=NUMBER"))?;
+    let problems = Call::new("ClusterAdmin/ListProblems", caller.clone())?;
     let web = port.web.clone();
     // Both calls answer every account alike, so all can share the result.
     let status = async move {
@@ -199,7 +202,10 @@ async fn overview(
             failover.unwrap_or_else(|error| json!({ "domains": [], "warnings": [error.message] }));
         Ok(json!({ "cluster": ask("ClusterAdmin/Status").await?, "failover": failover }))
     };
-    let mut overview = Value::clone(&*port.cluster.get(STATUS_AGE, status).await?);
+    let status = port.cluster.get_within(STATUS_AGE, STATUS_WAIT, status);
+    let mut overview = Value::clone(&*status.await?);
+    let problems = problems.answer(&port.web).await?;
+    overview["problems"] = serde_json::from_str(&problems).map_err(ApiError::internal)?;
     overview["traffic"] = port.traffic.lock().to_json(after_ms);
     Ok(reply::json(overview))
 }

@@ -1,7 +1,9 @@
 //! This node's rows of each view. They hold only what a stats account may read.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_failover::operator::Operator;
@@ -9,6 +11,7 @@ use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_observe::stats::PoolRow;
 use quorumsql_observe::stats::inventory::SessionRow;
 use quorumsql_runtime::Effective;
+use quorumsql_stats::servers::ServerState;
 use quorumsql_stats::spelling::spell;
 use quorumsql_stats::tables::STATS;
 use quorumsql_stats::views::{Row, View};
@@ -96,9 +99,19 @@ impl Source<'_> {
     fn servers(&self, protocol: Protocol) -> Vec<Row> {
         let (effective, pool) = (
             self.node.runtime.effective(),
-            self.node.dataplane.stats().pool,
+            self.node.dataplane.traffic().pool,
         );
+        let states = self.statistics.servers(&effective);
+        let states = states.iter().filter(|state| state.protocol == protocol);
+        let states: HashMap<_, _> = states.map(|state| (&state.address, state)).collect();
+        let placement = self.node.dataplane.placement();
+        let limits: HashMap<_, _> = (placement.servers(protocol).iter())
+            .map(|server| ((server.hostgroup, &server.address), server.max_connections))
+            .collect();
+        let waits = self.node.dataplane.connection_waits(protocol);
         let row = |row: &PoolRow| {
+            let state = states.get(&row.address);
+            let millis = |time: Option<Duration>| time.map(|time| time.as_millis());
             object(json!({
                 "hostgroup": row.hostgroup.0,
                 "hostname": &*row.address.host,
@@ -111,6 +124,14 @@ impl Source<'_> {
                 "connect_errors": row.err,
                 "queries": row.queries,
                 "latency_us": row.latency_us,
+                "max_connections": limits.get(&(row.hostgroup, &row.address)).unwrap_or(&0),
+                "waiting": waits.get(&row.hostgroup).map_or(0, |waits| waits.waiting),
+                "lag_ms": state.and_then(|state| millis(state.lag)),
+                "max_lag_ms": state.and_then(|state| millis(state.max_lag)),
+                "answers": state.and_then(|state| state.answers),
+                "read_only": state.and_then(|state| state.read_only),
+                "replication": state.map_or("", |state| replication(state)),
+                "sources": state.map_or(&[][..], |state| &state.sources),
             }))
         };
         let own = pool.iter().filter(|row| row.protocol == protocol);
@@ -152,6 +173,16 @@ fn reason<'a>(effective: &'a Effective, row: &PoolRow) -> &'a str {
             "it has left this hostgroup, or a local override takes it out"
         }
         _ => "connections to it have failed (shun_on_failures)",
+    }
+}
+
+/// Empty for a server that is not known to be a replica.
+fn replication(server: &ServerState) -> &'static str {
+    match (&server.replication_fault, server.answers) {
+        (Some(_), _) => "stopped",
+        _ if server.sources.is_empty() => "",
+        (None, Some(false)) => "stopped",
+        (None, _) => "running",
     }
 }
 

@@ -1,9 +1,10 @@
-//! What `/metrics` shows: this node only.
+//! What `/metrics` shows: this node only, except for the problems.
 
 mod certificates;
 mod consensus;
 mod limits;
 mod mcp;
+mod problems;
 mod rag;
 mod statements;
 mod traffic;
@@ -51,6 +52,7 @@ pub async fn render(facts: &HealthFacts) -> String {
     let stats = facts.dataplane.stats();
     sessions(&mut out, &stats);
     pools(&mut out, &stats);
+    problems::render(&mut out, facts);
     limits::render(&mut out, &facts.dataplane);
     statements::render(&mut out, &facts.dataplane, &stats);
     certificates::render(&mut out, facts);

@@ -148,6 +148,7 @@ impl Observed {
                 commits_wait: self.gtid("acked").is_some(),
                 acknowledged: self.gtid("acked"),
                 offline_mode: false,
+                lag: None,
             }),
             Flavour::Pgsql => ServerFacts::Pgsql(PgsqlFacts {
                 in_recovery: self.flag("ro"),
@@ -157,6 +158,7 @@ impl Observed {
                 position: self.number("at").map(Position::Lsn),
                 replayed: self.number("at").map(Position::Lsn),
                 sources,
+                lag: None,
             }),
             Flavour::Galera => ServerFacts::Galera(self.galera()),
             Flavour::Group => ServerFacts::Group(self.group()),

@@ -1,0 +1,166 @@
+//! What a rule finds at one moment: a problem without its history.
+
+use std::fmt;
+use std::time::Duration;
+
+use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
+use quorumsql_topology::words;
+
+words! {
+    /// The harm to clients, the worst first.
+    Severity {
+        /// Clients are not served, or the next fault will not be survived.
+        Critical = "critical",
+        /// Some clients are served worse, or the cluster has lost a reserve.
+        Warning = "warning",
+        /// No harm: something that the operator on call should know.
+        Info = "info",
+    }
+}
+
+words! {
+    /// The kind of a problem. The words are in metrics and alert rules.
+    Kind {
+        NoWriter = "no_writer",
+        NoServer = "no_server",
+        WritesStalled = "writes_stalled",
+        NodeFenced = "node_fenced",
+        FailoverAlert = "failover_alert",
+        WriterChanged = "writer_changed",
+        ServerDown = "server_down",
+        ServerShunned = "server_shunned",
+        ServerOffline = "server_offline",
+        ReplicaStopped = "replica_stopped",
+        ReplicaLagging = "replica_lagging",
+        PoolFull = "pool_full",
+        ServerLoginsRefused = "server_logins_refused",
+        LoginsRefused = "logins_refused",
+        StatementsFailing = "statements_failing",
+        BreakerOpen = "breaker_open",
+        NoQuorum = "no_quorum",
+        NodeLost = "node_lost",
+        NodeTrouble = "node_trouble",
+        NodeNotServing = "node_not_serving",
+        LocalOverride = "local_override",
+        MixedBuilds = "mixed_builds",
+        UpgradePending = "upgrade_pending",
+    }
+}
+
+impl Kind {
+    /// How long a finding must last to be a problem. A start, an election, a switchover and a busy
+    /// pool all show some of these for a moment.
+    pub(super) fn patience(self) -> Duration {
+        Duration::from_millis(match self {
+            Self::NodeNotServing => 9500,
+            Self::ReplicaStopped | Self::ServerShunned | Self::NoQuorum | Self::PoolFull => 2500,
+            Self::NoWriter
+            | Self::NoServer
+            | Self::NodeFenced
+            | Self::FailoverAlert
+            | Self::ServerDown
+            | Self::NodeLost => 1500,
+            _ => 0,
+        })
+    }
+}
+
+/// What a problem is about.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Subject {
+    Cluster,
+    Node(String),
+    Clients(Protocol),
+    Hostgroup(Protocol, HostgroupId),
+    Server(Protocol, ServerAddress),
+    Pool(Protocol, HostgroupId, ServerAddress),
+    Breaker(Protocol, String),
+}
+
+impl Subject {
+    pub(super) fn protocol(&self) -> Option<Protocol> {
+        match self {
+            Self::Cluster | Self::Node(_) => None,
+            Self::Clients(protocol)
+            | Self::Hostgroup(protocol, _)
+            | Self::Server(protocol, _)
+            | Self::Pool(protocol, ..)
+            | Self::Breaker(protocol, _) => Some(*protocol),
+        }
+    }
+
+    pub(super) fn hostgroup(&self) -> Option<HostgroupId> {
+        match self {
+            Self::Hostgroup(_, hostgroup) | Self::Pool(_, hostgroup, _) => Some(*hostgroup),
+            _ => None,
+        }
+    }
+
+    pub(super) fn server(&self) -> Option<&ServerAddress> {
+        match self {
+            Self::Server(_, server) | Self::Pool(_, _, server) => Some(server),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cluster => f.write_str("Cluster"),
+            Self::Node(name) => f.write_str(name),
+            Self::Clients(protocol) => write!(f, "{} clients", product(*protocol)),
+            Self::Hostgroup(protocol, id) => write!(f, "{} hostgroup {}", product(*protocol), id.0),
+            Self::Server(_, server) => write!(f, "{server}"),
+            Self::Pool(_, id, server) => write!(f, "{server} in hostgroup {}", id.0),
+            Self::Breaker(_, id) => write!(f, "Breaker {id}"),
+        }
+    }
+}
+
+/// The name of a protocol for people.
+pub(super) fn product(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Mysql => "MySQL",
+        Protocol::Pgsql => "PostgreSQL",
+    }
+}
+
+/// The name of a protocol in tables, variables and labels.
+pub(super) fn prefix(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Mysql => "mysql",
+        Protocol::Pgsql => "pgsql",
+    }
+}
+
+/// One condition that holds now.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Finding {
+    pub(super) kind: Kind,
+    pub(super) severity: Severity,
+    pub(super) subject: Subject,
+    /// Tells findings of one kind and subject apart.
+    pub(super) name: String,
+    /// When the condition began, if the observations tell.
+    pub(super) since_ms: Option<u64>,
+    pub(super) summary: String,
+    pub(super) cause: String,
+    pub(super) action: String,
+}
+
+impl Finding {
+    /// A finding that lacks its texts.
+    pub(super) fn new(kind: Kind, severity: Severity, subject: Subject) -> Self {
+        Self {
+            kind,
+            severity,
+            subject,
+            name: String::new(),
+            since_ms: None,
+            summary: String::new(),
+            cause: String::new(),
+            action: String::new(),
+        }
+    }
+}

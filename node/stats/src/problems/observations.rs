@@ -1,0 +1,170 @@
+//! All that the rules know: the state of one node at one moment, and its recent counts.
+
+use std::time::Duration;
+
+use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
+use quorumsql_host::lifecycle::Stage;
+use quorumsql_proto::admin::Alert;
+use quorumsql_raft::MemberStatus;
+use quorumsql_topology::{DomainId, DomainKind};
+
+use crate::servers::ServerState;
+
+/// The past that "recent" counts cover. It is longer than the default wait for a connection, so
+/// that clients which time out one after the other keep a problem in the list.
+pub(super) const WINDOW: Duration = Duration::from_secs(15);
+
+/// What one node sees.
+#[derive(Debug, Default)]
+pub(super) struct Observations {
+    pub(super) now_ms: u64,
+    pub(super) node: NodeState,
+    pub(super) domains: Vec<DomainState>,
+    /// The hostgroups that have no server for new statements on this node.
+    pub(super) empty_hostgroups: Vec<EmptyHostgroup>,
+    pub(super) servers: Vec<ServerState>,
+    pub(super) pools: Vec<PoolState>,
+    /// By protocol.
+    pub(super) clients: [ClientActivity; 2],
+    pub(super) breakers: Vec<BreakerState>,
+}
+
+/// This node and its view of the others.
+#[derive(Debug, Default)]
+pub(super) struct NodeState {
+    pub(super) name: String,
+    /// `None` = it serves clients.
+    pub(super) idle_stage: Option<Stage>,
+    pub(super) members: Vec<MemberStatus>,
+    pub(super) has_leader: bool,
+    pub(super) voters: usize,
+    pub(super) voters_reachable: usize,
+    /// Why the node takes no part in consensus.
+    pub(super) consensus_stopped: Option<String>,
+    pub(super) config_diverged: bool,
+    /// Why the newest configuration is not in force.
+    pub(super) config_error: Option<String>,
+    /// The authors of the local overrides.
+    pub(super) overrides: Vec<String>,
+    /// The build knows a higher feature level than the cluster has.
+    pub(super) awaits_finalize: bool,
+}
+
+/// A failover domain.
+#[derive(Debug)]
+pub(super) struct DomainState {
+    pub(super) id: DomainId,
+    pub(super) kind: DomainKind,
+    pub(super) is_frozen: bool,
+    /// This node refuses writes because its route lease has ended.
+    pub(super) is_fenced: bool,
+    /// The writer is that of the cluster from which this one was restored.
+    pub(super) is_undecided: bool,
+    /// Empty unless this node is the leader.
+    pub(super) alerts: Vec<Alert>,
+    pub(super) last_change: Option<WriterChange>,
+}
+
+/// A decision that has replaced a writer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct WriterChange {
+    pub(super) time_ms: u64,
+    pub(super) former: Vec<String>,
+    pub(super) present: Vec<String>,
+    /// The reason and the actor of the decision that took the role from `former`.
+    pub(super) reason: String,
+    pub(super) actor: String,
+}
+
+/// A hostgroup without a server that takes statements.
+#[derive(Debug)]
+pub(super) struct EmptyHostgroup {
+    pub(super) protocol: Protocol,
+    pub(super) id: HostgroupId,
+    pub(super) purpose: Purpose,
+    /// The servers that could serve it: of a domain's hostgroup, all members.
+    pub(super) servers: Vec<ServerAddress>,
+}
+
+/// Why clients need a hostgroup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Purpose {
+    /// It is the writer hostgroup of a domain.
+    Writer,
+    /// It is in no domain and a user's `default_hostgroup`, so it gets that user's writes.
+    Default,
+    /// A rule names it, or statements have recently waited for it.
+    Destination,
+    Unused,
+}
+
+/// This node's connections to one server in one hostgroup.
+#[derive(Debug)]
+pub(super) struct PoolState {
+    pub(super) protocol: Protocol,
+    pub(super) hostgroup: HostgroupId,
+    pub(super) address: ServerAddress,
+    pub(super) max_connections: u64,
+    pub(super) used: u64,
+    /// Sessions in the queue for a connection.
+    pub(super) queued: u64,
+    /// No statement has been sent for some seconds.
+    pub(super) is_stuck: bool,
+    /// Recent waits for a connection of the hostgroup that have failed or were given up.
+    pub(super) failed_waits: u64,
+    /// Recent logins that have succeeded.
+    pub(super) opened: u64,
+    /// Recent logins that the server has refused.
+    pub(super) refused: u64,
+    pub(super) last_error: String,
+}
+
+/// What the clients of one protocol have recently met.
+#[derive(Debug, Default)]
+pub(super) struct ClientActivity {
+    pub(super) statements: u64,
+    /// Sound statements that were not served, and the last error of that class.
+    pub(super) outages: u64,
+    pub(super) last_outage: String,
+    /// Statements whose clients gave up waiting for a server connection.
+    pub(super) abandoned: u64,
+    /// Statements that were wrong, forbidden, over a limit or too slow.
+    pub(super) rejections: u64,
+    pub(super) last_rejection: String,
+    pub(super) refused_logins: u64,
+    /// The part of `refused_logins` that was over a `max_connections`.
+    pub(super) logins_over_limit: u64,
+    pub(super) last_refused_login: String,
+}
+
+/// A breaker that is not closed.
+#[derive(Debug)]
+pub(super) struct BreakerState {
+    pub(super) protocol: Protocol,
+    pub(super) id: String,
+    pub(super) level: u8,
+    pub(super) reason: String,
+}
+
+impl Observations {
+    pub(super) fn server(
+        &self,
+        protocol: Protocol,
+        address: &ServerAddress,
+    ) -> Option<&ServerState> {
+        let order =
+            |server: &ServerState| (server.protocol, &server.address).cmp(&(protocol, address));
+        let at = self.servers.binary_search_by(order).ok()?;
+        self.servers.get(at)
+    }
+
+    pub(super) fn domain(&self, id: DomainId) -> Option<&DomainState> {
+        self.domains.iter().find(|domain| domain.id == id)
+    }
+
+    /// Whether this node has no server for the writes of a domain.
+    pub(super) fn lacks_writer(&self, id: DomainId) -> bool {
+        let mut empty = self.empty_hostgroups.iter();
+        empty.any(|hostgroup| (hostgroup.protocol, hostgroup.id) == (id.protocol, id.writer))
+    }
+}

@@ -1,0 +1,345 @@
+//! Reads the node's state and counters into [`Observations`]. It waits for no worker and no peer.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumsql_config::{HostgroupId, Protocol, ServerAddress, ServerStatus};
+use quorumsql_host::lifecycle::Stage;
+use quorumsql_observe::stats::client_errors::{ClientErrors, RefusedLogin, StatementError, Tally};
+use quorumsql_observe::stats::{ConnectionWaits, PoolRow, SessionStats};
+use quorumsql_runtime::{Effective, Runtime};
+use quorumsql_store::command::now_ms;
+use quorumsql_store::tables::newest_level;
+use quorumsql_topology::{Domain, DomainId, Phase};
+
+use super::observations::{
+    BreakerState, ClientActivity, DomainState, EmptyHostgroup, NodeState, Observations, PoolState,
+    Purpose, WINDOW, WriterChange,
+};
+use super::writers;
+use crate::masking::mask_quoted;
+use crate::{PROTOCOLS, Statistics};
+
+/// A pool that has sent no statement for so long is stuck.
+const STUCK_AFTER: Duration = Duration::from_millis(2500);
+
+type AlertSource =
+    Box<dyn Fn() -> Vec<(DomainId, Vec<quorumsql_proto::admin::Alert>)> + Send + Sync>;
+type PoolKey = (Protocol, HostgroupId, ServerAddress);
+
+/// Keeps the counters of the last [`WINDOW`].
+pub(super) struct Observer {
+    statistics: Arc<Statistics>,
+    runtime: Arc<Runtime>,
+    alerts: AlertSource,
+    /// The oldest first.
+    samples: VecDeque<Sample>,
+    /// The index of the failover state for which `changes` were read.
+    changes_index: u64,
+    changes: BTreeMap<DomainId, WriterChange>,
+}
+
+/// The node's counters at one moment. The arrays are by protocol.
+struct Sample {
+    at: Instant,
+    sessions: [SessionStats; 2],
+    errors: [ClientErrors; 2],
+    waits: [BTreeMap<HostgroupId, ConnectionWaits>; 2],
+    pools: BTreeMap<PoolKey, PoolRow>,
+}
+
+/// The samples at both ends of the window, and the one that is [`STUCK_AFTER`] old.
+#[derive(Clone, Copy)]
+struct Window<'a> {
+    first: &'a Sample,
+    lately: &'a Sample,
+    now: &'a Sample,
+}
+
+impl Window<'_> {
+    fn growth(self, counter: impl Fn(&Sample) -> u64) -> u64 {
+        counter(self.now).saturating_sub(counter(self.first))
+    }
+
+    fn of_pool(self, key: &PoolKey, counter: fn(&PoolRow) -> u64) -> u64 {
+        self.growth(|sample| sample.pools.get(key).map_or(0, counter))
+    }
+
+    fn failed_waits(self, protocol: Protocol, hostgroup: HostgroupId) -> u64 {
+        self.growth(|sample| {
+            let waits = sample.waits[protocol.index()].get(&hostgroup);
+            waits.map_or(0, |waits| waits.failed + waits.abandoned)
+        })
+    }
+}
+
+impl Observer {
+    pub(super) fn new(
+        statistics: Arc<Statistics>,
+        runtime: Arc<Runtime>,
+        alerts: AlertSource,
+    ) -> Self {
+        Self {
+            statistics,
+            runtime,
+            alerts,
+            samples: VecDeque::new(),
+            changes_index: 0,
+            changes: BTreeMap::new(),
+        }
+    }
+
+    /// Blocks while it reads new failover decisions.
+    pub(super) fn observe(&mut self) -> Observations {
+        let (effective, now) = (self.runtime.effective(), self.sample());
+        self.read_changes(&effective);
+        // The newest sample that is too old stays, so that a late look still has one to compare with.
+        while (self.samples.get(1)).is_some_and(|second| now.at - second.at >= WINDOW) {
+            self.samples.pop_front();
+        }
+        let first = self.samples.front().unwrap_or(&now);
+        let lately = (self.samples.iter()).rfind(|sample| now.at - sample.at >= STUCK_AFTER);
+        let window = Window {
+            first,
+            lately: lately.unwrap_or(first),
+            now: &now,
+        };
+        let mut seen = Observations {
+            now_ms: now_ms(),
+            node: self.node(&effective),
+            domains: self.domains(&effective),
+            empty_hostgroups: Vec::new(),
+            servers: self.statistics.servers(&effective),
+            pools: self.pools(window),
+            clients: PROTOCOLS.map(|protocol| self.clients(protocol, window)),
+            breakers: self.breakers(),
+        };
+        judge_unmonitored(&mut seen, window);
+        let empty = |protocol| self.empty_hostgroups(protocol, &effective, &seen, window);
+        seen.empty_hostgroups = PROTOCOLS.into_iter().flat_map(empty).collect();
+        self.samples.push_back(now);
+        seen
+    }
+
+    fn sample(&self) -> Sample {
+        let dataplane = &self.statistics.dataplane;
+        let traffic = dataplane.traffic();
+        let keyed = |row: PoolRow| ((row.protocol, row.hostgroup, row.address.clone()), row);
+        Sample {
+            at: Instant::now(),
+            sessions: traffic.sessions,
+            errors: PROTOCOLS.map(|protocol| dataplane.client_errors(protocol)),
+            waits: PROTOCOLS.map(|protocol| dataplane.connection_waits(protocol)),
+            pools: traffic.pool.into_iter().map(keyed).collect(),
+        }
+    }
+
+    /// A failure leaves the earlier changes, and the next look tries again.
+    fn read_changes(&mut self, effective: &Effective) {
+        if self.changes_index == effective.states.index {
+            return;
+        }
+        let changes = self.statistics.consensus.reader().and_then(|state| {
+            let mut changes = BTreeMap::new();
+            for domain in effective.committed.domains.iter() {
+                let change = writers::last_change(&state, domain.id)?;
+                changes.extend(change.map(|change| (domain.id, change)));
+            }
+            Ok(changes)
+        });
+        if let Ok(changes) = changes {
+            (self.changes, self.changes_index) = (changes, effective.states.index);
+        }
+    }
+
+    fn node(&self, effective: &Effective) -> NodeState {
+        let (cluster, stage) = (
+            self.statistics.consensus.status(),
+            self.statistics.life.stage(),
+        );
+        let authors = effective.overrides.iter().map(|it| it.author.clone());
+        NodeState {
+            name: cluster.name,
+            idle_stage: (!matches!(stage, Stage::Serving | Stage::HandedOver)).then_some(stage),
+            members: cluster.members,
+            has_leader: cluster.leader_id.is_some(),
+            voters: cluster.voters,
+            voters_reachable: cluster.voters_reachable,
+            consensus_stopped: cluster.consensus_stopped,
+            config_diverged: cluster.config_diverged,
+            config_error: self.runtime.trouble(),
+            overrides: authors.collect(),
+            awaits_finalize: (1..newest_level()).contains(&cluster.feature_level),
+        }
+    }
+
+    fn domains(&self, effective: &Effective) -> Vec<DomainState> {
+        let mut alerts = BTreeMap::from_iter((self.alerts)());
+        let fences = self.statistics.dataplane.fences();
+        let describe = |domain: &Domain| {
+            let (id, state) = (domain.id, effective.states.of(domain));
+            let fence =
+                (fences.iter()).find(|it| (it.protocol, it.writer) == (id.protocol, id.writer));
+            DomainState {
+                id,
+                kind: domain.kind,
+                is_frozen: state.frozen,
+                is_fenced: fence.is_some_and(|fence| fence.remaining().is_zero()),
+                is_undecided: state.phase == Phase::Closed && state.writers().next().is_some(),
+                alerts: alerts.remove(&id).unwrap_or_default(),
+                last_change: self.changes.get(&id).cloned(),
+            }
+        };
+        effective.committed.domains.iter().map(describe).collect()
+    }
+
+    fn pools(&self, window: Window<'_>) -> Vec<PoolState> {
+        let (placement, mut pools) = (self.statistics.dataplane.placement(), Vec::new());
+        for protocol in PROTOCOLS {
+            for server in placement.servers(protocol) {
+                let key = (protocol, server.hostgroup, server.address.clone());
+                let Some(row) = window.now.pools.get(&key) else {
+                    continue;
+                };
+                let lately = window.lately.pools.get(&key);
+                pools.push(PoolState {
+                    protocol,
+                    hostgroup: server.hostgroup,
+                    address: server.address.clone(),
+                    max_connections: server.max_connections.into(),
+                    used: row.used,
+                    queued: row.queued,
+                    is_stuck: lately.is_some_and(|lately| lately.queries == row.queries),
+                    failed_waits: window.failed_waits(protocol, server.hostgroup),
+                    opened: window.of_pool(&key, |row| row.ok),
+                    refused: window.of_pool(&key, |row| row.refused),
+                    last_error: row.last_error.clone(),
+                });
+            }
+        }
+        pools
+    }
+
+    fn empty_hostgroups(
+        &self,
+        protocol: Protocol,
+        effective: &Effective,
+        seen: &Observations,
+        window: Window<'_>,
+    ) -> Vec<EmptyHostgroup> {
+        let (side, placement) = (
+            effective.committed.side(protocol),
+            self.statistics.dataplane.placement(),
+        );
+        let mut candidates = BTreeMap::<HostgroupId, BTreeSet<&ServerAddress>>::new();
+        for row in &side.servers.rows {
+            let servers = candidates.entry(row.hostgroup).or_default();
+            servers.insert(&row.address);
+        }
+        let domains = effective.committed.domains.iter();
+        let domains = domains.filter(|it| it.id.protocol == protocol && !it.members.is_empty());
+        for domain in domains.clone() {
+            for hostgroup in [domain.id.writer, domain.reader] {
+                let members = domain.members.iter().map(|member| &member.address);
+                candidates.insert(hostgroup, members.collect());
+            }
+        }
+        for server in placement.servers(protocol) {
+            let answers = seen
+                .server(protocol, &server.address)
+                .and_then(|it| it.answers);
+            if server.status == ServerStatus::Online && server.weight > 0 && answers != Some(false)
+            {
+                candidates.remove(&server.hostgroup);
+            }
+        }
+        let purpose = |id: HostgroupId| {
+            let is_default = side.users.values().any(|user| user.default_hostgroup == id);
+            let waits = window.now.waits[protocol.index()].get(&id);
+            if domains.clone().any(|domain| domain.id.writer == id) {
+                Purpose::Writer
+            } else if is_default && !domains.clone().any(|it| it.hostgroups().contains(&id)) {
+                Purpose::Default
+            } else if is_default
+                || (side.rules.iter()).any(|rule| rule.destination_hostgroup == Some(id))
+                || waits.is_some_and(|waits| waits.waiting > 0)
+                || window.failed_waits(protocol, id) > 0
+            {
+                Purpose::Destination
+            } else {
+                Purpose::Unused
+            }
+        };
+        let describe = |(id, servers): (HostgroupId, BTreeSet<&ServerAddress>)| EmptyHostgroup {
+            protocol,
+            id,
+            purpose: purpose(id),
+            servers: servers.into_iter().cloned().collect(),
+        };
+        candidates.into_iter().map(describe).collect()
+    }
+
+    /// The texts are shown to stats accounts, so they lose the values that clients have sent.
+    fn clients(&self, protocol: Protocol, window: Window<'_>) -> ClientActivity {
+        let (at, config) = (protocol.index(), self.statistics.dataplane.config());
+        let errors = &window.now.errors[at];
+        let last_error = |tally: &Tally<StatementError>| match &tally.last {
+            Some((_, error)) if error.message.is_empty() => format!("error {}", error.code),
+            Some((_, error)) => format!("error {}: {}", error.code, mask_quoted(&error.message)),
+            None => String::new(),
+        };
+        // A name that is no user's may be a password that was typed into the wrong field.
+        let last_login = |(_, login): &(Instant, RefusedLogin)| {
+            let (client, message) = (&login.client, mask_quoted(&login.message));
+            match config.side(protocol).user(&login.user) {
+                Some(user) => format!("user {} from {client}: {message}", user.name),
+                None => {
+                    format!("a name without a row in the users table, from {client}: {message}")
+                }
+            }
+        };
+        let over_limit = |it: &SessionStats| it.denied_limit + it.denied_user_limit;
+        ClientActivity {
+            statements: window.growth(|it| it.sessions[at].queries),
+            outages: window.growth(|it| it.errors[at].outages.count),
+            last_outage: last_error(&errors.outages),
+            abandoned: window.growth(|it| it.waits[at].values().map(|it| it.abandoned).sum()),
+            rejections: window.growth(|it| it.errors[at].rejections.count),
+            last_rejection: last_error(&errors.rejections),
+            refused_logins: window.growth(|it| it.errors[at].logins.count),
+            logins_over_limit: window.growth(|it| over_limit(&it.sessions[at])),
+            last_refused_login: (errors.logins.last.as_ref().map(last_login)).unwrap_or_default(),
+        }
+    }
+
+    fn breakers(&self) -> Vec<BreakerState> {
+        let of_protocol = |protocol| {
+            let report = self.statistics.dataplane.workload().breakers(protocol);
+            let open = (report.breakers.into_iter()).filter(|it| it.position.level() > 0);
+            open.map(move |breaker| BreakerState {
+                protocol,
+                id: breaker.id.to_string(),
+                level: breaker.position.level(),
+                reason: breaker.reason.to_string(),
+            })
+        };
+        PROTOCOLS.into_iter().flat_map(of_protocol).collect()
+    }
+}
+
+/// Without the monitor's opinion, a server does not answer if all recent connects have failed.
+fn judge_unmonitored(seen: &mut Observations, window: Window<'_>) {
+    let mut failing = BTreeMap::new();
+    for (key, row) in &window.now.pools {
+        let unanswered = window.of_pool(key, |row| row.err.saturating_sub(row.refused));
+        if unanswered > 0 && window.of_pool(key, |row| row.ok) == 0 && row.used + row.free == 0 {
+            failing.insert((row.protocol, &row.address), &row.last_error);
+        }
+    }
+    for server in seen.servers.iter_mut().filter(|it| it.answers.is_none()) {
+        if let Some(error) = failing.get(&(server.protocol, &server.address)) {
+            (server.answers, server.error) = (Some(false), (*error).clone());
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Hostgroups that clients need and that have no server.
+
+use quorumsql_topology::{DomainId, DomainKind};
+
+use crate::problems::finding::Severity::Critical;
+use crate::problems::finding::{Finding, Kind, Subject, prefix};
+use crate::problems::observations::{DomainState, EmptyHostgroup, Observations, Purpose};
+use crate::servers::{Exclusion, ServerState};
+
+/// The servers whose state a cause describes.
+const MAX_NAMED: usize = 5;
+
+pub(super) fn findings(seen: &Observations) -> impl Iterator<Item = Finding> {
+    (seen.empty_hostgroups.iter()).filter_map(|hostgroup| finding(seen, hostgroup))
+}
+
+fn finding(seen: &Observations, hostgroup: &EmptyHostgroup) -> Option<Finding> {
+    let (protocol, writer) = (hostgroup.protocol, hostgroup.id);
+    let (kind, harm) = match hostgroup.purpose {
+        Purpose::Writer => (
+            Kind::NoWriter,
+            "no writer that answers: writes wait and fail",
+        ),
+        Purpose::Default => (
+            Kind::NoWriter,
+            "no writer that answers: its users' statements wait and fail",
+        ),
+        Purpose::Destination => (
+            Kind::NoServer,
+            "no server that answers: statements for it wait and fail",
+        ),
+        Purpose::Unused => return None,
+    };
+    let servers = hostgroup.servers.iter();
+    let mut servers = Vec::from_iter(servers.filter_map(|it| seen.server(protocol, it)));
+    servers.sort_by_key(|server| !server.was_primary);
+    let states = servers.iter().take(MAX_NAMED).map(|server| state(server));
+    let subject = Subject::Hostgroup(protocol, writer);
+    Some(Finding {
+        summary: format!("{subject} has {harm}."),
+        cause: format!("{}.", Vec::from_iter(states).join("; ")),
+        action: action(&servers, seen.domain(DomainId { protocol, writer })),
+        ..Finding::new(kind, Critical, subject)
+    })
+}
+
+/// Why a server does not serve the hostgroup.
+fn state(server: &ServerState) -> String {
+    let why = match &server.exclusion {
+        _ if server.answers == Some(false) => format!("does not answer ({})", server.error),
+        Some(Exclusion::Status(status)) => format!("was set {} by an operator", status.as_str()),
+        Some(Exclusion::Quarantine) => "was quarantined by an operator".into(),
+        Some(Exclusion::Downtime) => "is in a downtime".into(),
+        Some(Exclusion::Lag(why) | Exclusion::Shunned(why)) => format!("is out of use ({why})"),
+        None if server.read_only == Some(true) => "is read-only".into(),
+        None if server.domain.is_some() => "has weight 0 or lacks the role".into(),
+        None => "has weight 0, or a local override takes it out".into(),
+    };
+    format!("{} {why}", server.address)
+}
+
+/// `domain` is set for the writer hostgroup of a domain.
+fn action(servers: &[&ServerState], domain: Option<&DomainState>) -> String {
+    let could_serve = |server: &&&ServerState| {
+        server.answers != Some(false) && (domain.is_none() || server.read_only != Some(true))
+    };
+    let able = Vec::from_iter(servers.iter().filter(could_serve));
+    if let Some(undo) = able.iter().find_map(|server| undo_exclusion(server)) {
+        return undo;
+    }
+    let Some(domain) = domain else {
+        return "Find the fault in the servers' logs and in the network, or add a server that \
+                works to the hostgroup. If a replica has been promoted, a former primary must be \
+                rewound or rebuilt before it runs again."
+            .into();
+    };
+    let hostgroup = domain.id.in_sql();
+    let remedy = match domain.kind {
+        _ if domain.is_frozen && !able.is_empty() => {
+            format!("The domain is frozen: run FAILOVER UNFREEZE {hostgroup}.")
+        }
+        DomainKind::Pair(_) if !able.is_empty() => {
+            "A server is writable, but has not got the role: see the domain's other problems."
+                .into()
+        }
+        DomainKind::Pair(_) if servers.len() == 1 => {
+            "The domain has no replica to promote. Find the fault in the server's log and in the \
+             network, or add the server that has taken over."
+                .into()
+        }
+        DomainKind::Pair(_) => {
+            "Promote the replica that is furthest ahead, in the database or with your failover \
+             manager; quorumsql follows. After that the former primary must be rewound or rebuilt \
+             as a replica before it runs again."
+                .into()
+        }
+        DomainKind::Galera(_) | DomainKind::GroupReplication(_) => {
+            "Give the members a majority again. If all are down, bootstrap only the one with the \
+             newest data."
+                .into()
+        }
+    };
+    format!("{remedy} FAILOVER EVALUATE {hostgroup} gives the details.")
+}
+
+/// The command that takes back what an operator has done to a server.
+pub(super) fn undo_exclusion(server: &ServerState) -> Option<String> {
+    let (address, prefix) = (&server.address, prefix(server.protocol));
+    Some(match server.exclusion.as_ref()? {
+        Exclusion::Status(_) => format!(
+            "To use {address} again, set its status to ONLINE in {prefix}_servers, and run LOAD {} \
+             SERVERS TO RUNTIME.",
+            prefix.to_uppercase()
+        ),
+        Exclusion::Quarantine => {
+            format!("If the data of {address} is right, run FAILOVER RELEASE '{address}'.")
+        }
+        Exclusion::Downtime => {
+            format!("When the work on {address} is done, run FAILOVER END DOWNTIME '{address}'.")
+        }
+        Exclusion::Lag(_) | Exclusion::Shunned(_) => return None,
+    })
+}

@@ -1,0 +1,27 @@
+//! Decides what is a problem and how bad it is. Pure.
+
+mod clients;
+mod failover;
+mod hostgroups;
+mod nodes;
+mod servers;
+#[cfg(test)]
+mod tests;
+
+use quorumsql_host::lifecycle::Stage;
+
+use super::finding::Finding;
+use super::observations::Observations;
+
+/// All conditions that hold on one node.
+pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
+    let mut all = nodes::findings(&seen.node);
+    // A node that starts has no clients, and has not checked all servers yet.
+    if seen.node.idle_stage != Some(Stage::Starting) {
+        all.extend(hostgroups::findings(seen));
+        all.extend(failover::findings(seen));
+        all.extend(servers::findings(seen));
+        all.extend(clients::findings(seen));
+    }
+    all
+}

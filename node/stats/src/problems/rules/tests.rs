@@ -1,0 +1,194 @@
+//! The rules, on a pair of PostgreSQL servers.
+
+use std::time::Duration;
+
+use quorumsql_config::{HostgroupId, Protocol, ServerAddress, ServerStatus};
+use quorumsql_host::lifecycle::Stage;
+use quorumsql_proto::admin::Alert;
+use quorumsql_topology::{CheckType, DomainId, DomainKind};
+
+use super::findings;
+use crate::problems::observations::{
+    DomainState, EmptyHostgroup, NodeState, Observations, PoolState, Purpose, WriterChange,
+};
+use crate::servers::{Exclusion, ServerState};
+
+const DOMAIN: DomainId = DomainId {
+    protocol: Protocol::Pgsql,
+    writer: HostgroupId(10),
+};
+
+fn address(host: &str) -> ServerAddress {
+    ServerAddress {
+        host: host.into(),
+        port: 5432,
+    }
+}
+
+/// The primary `a` and its replica `b`, with 100 recent statements.
+fn healthy() -> Observations {
+    let server = |host, is_primary: bool| ServerState {
+        domain: Some(DOMAIN),
+        answers: Some(true),
+        read_only: Some(!is_primary),
+        was_primary: is_primary,
+        ..ServerState::new(Protocol::Pgsql, address(host))
+    };
+    let mut seen = Observations {
+        node: NodeState {
+            has_leader: true,
+            voters: 3,
+            voters_reachable: 3,
+            ..NodeState::default()
+        },
+        domains: vec![DomainState {
+            id: DOMAIN,
+            kind: DomainKind::Pair(CheckType::ReadOnly),
+            is_frozen: false,
+            is_fenced: false,
+            is_undecided: false,
+            alerts: Vec::new(),
+            last_change: None,
+        }],
+        servers: vec![server("a", true), server("b", false)],
+        pools: vec![PoolState {
+            protocol: Protocol::Pgsql,
+            hostgroup: DOMAIN.writer,
+            address: address("a"),
+            max_connections: 2,
+            used: 2,
+            queued: 0,
+            is_stuck: false,
+            failed_waits: 0,
+            opened: 0,
+            refused: 0,
+            last_error: String::new(),
+        }],
+        ..Observations::default()
+    };
+    seen.clients[1].statements = 100;
+    seen
+}
+
+fn empty(seen: &mut Observations, id: u32, purpose: Purpose) {
+    seen.empty_hostgroups.push(EmptyHostgroup {
+        protocol: Protocol::Pgsql,
+        id: HostgroupId(id),
+        purpose,
+        servers: vec![address("a"), address("b")],
+    });
+}
+
+fn kill_primary(seen: &mut Observations) {
+    seen.servers[0].answers = Some(false);
+    seen.servers[1].replication_fault = Some("it is connected to no source".into());
+    empty(seen, 10, Purpose::Writer);
+}
+
+fn fail_over(seen: &mut Observations) {
+    seen.servers[0].answers = Some(false);
+    seen.domains[0].last_change = Some(WriterChange {
+        time_ms: 0,
+        former: vec!["a:5432".into()],
+        present: vec!["b:5432".into()],
+        reason: "writer_down".into(),
+        actor: "auto:1".into(),
+    });
+}
+
+fn raise(seen: &mut Observations, name: &str) {
+    let (name, message) = (name.into(), String::new());
+    seen.domains[0].alerts.push(Alert { name, message });
+}
+
+const fn seconds(count: u64) -> Option<Duration> {
+    Some(Duration::from_secs(count))
+}
+
+#[test]
+fn each_condition_has_the_severity_of_its_harm() {
+    type Fault = fn(&mut Observations);
+    #[rustfmt::skip]
+    let cases: &[(Fault, &str)] = &[
+        (|_| {}, ""),
+        (kill_primary, "critical no_writer"),
+        (|it| { kill_primary(it); it.node.idle_stage = Some(Stage::Starting); }, "warning node_not_serving"),
+        (|it| empty(it, 1, Purpose::Default), "critical no_writer"),
+        (|it| empty(it, 1, Purpose::Destination), "critical no_server"),
+        (|it| empty(it, 1, Purpose::Unused), ""),
+        (fail_over, "info writer_changed, warning server_down"),
+        (|it| { fail_over(it); it.now_ms = 600_000; }, "warning server_down"),
+        (|it| { it.servers[1].answers = Some(false); it.servers[1].exclusion = Some(Exclusion::Downtime); }, "info server_offline"),
+        (|it| it.servers[1].exclusion = Some(Exclusion::Shunned(String::new())), "warning server_shunned"),
+        (|it| it.servers[1].replication_fault = Some(String::new()), "warning replica_stopped"),
+        (|it| it.servers[1].lag = seconds(10), ""),
+        (|it| it.servers[1].lag = seconds(11), "warning replica_lagging"),
+        (|it| (it.servers[1].lag, it.servers[1].max_lag) = (seconds(11), seconds(3600)), ""),
+        (|it| it.pools[0].queued = 1, "warning pool_full"),
+        (|it| (it.pools[0].queued, it.pools[0].is_stuck) = (1, true), "critical pool_full"),
+        (|it| it.pools[0].failed_waits = 1, "critical pool_full"),
+        (|it| it.pools[0].is_stuck = true, ""),
+        (|it| it.pools[0].refused = 3, "critical server_logins_refused"),
+        (|it| (it.pools[0].refused, it.pools[0].opened) = (3, 1), "warning server_logins_refused"),
+        (|it| it.clients[1].refused_logins = 2, ""),
+        (|it| it.clients[1].refused_logins = 500, "warning logins_refused"),
+        (|it| it.clients[0].refused_logins = 10, "critical logins_refused"),
+        (|it| (it.clients[1].refused_logins, it.clients[1].logins_over_limit) = (3, 3), "critical logins_refused"),
+        (|it| it.clients[1].outages = 4, "warning statements_failing"),
+        (|it| it.clients[1].abandoned = 5, "critical statements_failing"),
+        (|it| it.clients[1].rejections = 24, ""),
+        (|it| it.clients[1].rejections = 100, "warning statements_failing"),
+        (|it| it.node.voters_reachable = 1, "critical no_quorum"),
+        (|it| it.node.has_leader = false, "critical no_quorum"),
+        (|it| it.node.config_diverged = true, "critical node_trouble"),
+        (|it| it.domains[0].is_fenced = true, "critical node_fenced"),
+        (|it| raise(it, "storage_full"), "critical writes_stalled"),
+        (|it| { raise(it, "up_unknown"); raise(it, "up_unknown"); }, "warning failover_alert"),
+        (|it| raise(it, "frozen"), "info failover_alert"),
+        (|it| raise(it, "replica_down"), ""),
+    ];
+    for (number, (fault, expected)) in cases.iter().enumerate() {
+        let mut seen = healthy();
+        fault(&mut seen);
+        let found = findings(&seen);
+        let names = found
+            .iter()
+            .map(|it| format!("{} {}", it.severity, it.kind));
+        assert_eq!(Vec::from_iter(names).join(", "), *expected, "case {number}");
+        for finding in &found {
+            let texts = [&finding.summary, &finding.cause, &finding.action];
+            assert!(texts.iter().all(|it| it.ends_with('.')), "{finding:?}");
+        }
+    }
+}
+
+#[test]
+fn a_former_primary_is_to_be_rewound_and_never_started() {
+    for fault in [kill_primary, fail_over] {
+        let mut seen = healthy();
+        fault(&mut seen);
+        for finding in findings(&seen) {
+            let action = finding.action.to_lowercase();
+            assert!(
+                action.contains("rebuil") && !action.contains("start"),
+                "{action}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_writer_that_an_operator_has_taken_out_is_to_be_put_back() {
+    let drained = Exclusion::Status(ServerStatus::OfflineSoft);
+    for (exclusion, command) in [
+        (drained, "LOAD PGSQL SERVERS"),
+        (Exclusion::Quarantine, "FAILOVER RELEASE 'a:5432'"),
+    ] {
+        let mut seen = healthy();
+        seen.servers[0].exclusion = Some(exclusion);
+        empty(&mut seen, 10, Purpose::Writer);
+        let finding = &findings(&seen)[0];
+        assert!(finding.cause.contains("by an operator"), "{finding:?}");
+        assert!(finding.action.contains(command), "{finding:?}");
+    }
+}

@@ -1,0 +1,335 @@
+//! Faults of real servers, clients and nodes, as the list of problems shows them on node 1. The
+//! clients use node 2.
+
+use std::process::Command;
+
+use quorumsql_harness::cluster::binary;
+use quorumsql_harness::process::{Signal, try_output};
+use quorumsql_harness::servers::{MariaDb, Postgres};
+use serde_json::Value;
+
+use crate::client::{Client, FORMS};
+use crate::lab::{Lab, Protocol, eventually, until};
+use crate::prometheus::{curl, list};
+
+struct Servers {
+    mariadb: [MariaDb; 2],
+    postgres: [Postgres; 2],
+}
+
+#[tokio::test]
+async fn what_harms_clients_is_listed_until_it_ends() {
+    let primary = Postgres::start(&[]);
+    let standby = primary.standby();
+    let mut servers = Servers {
+        mariadb: MariaDb::replicated(),
+        postgres: [primary, standby],
+    };
+    let mysql = servers.mariadb.each_ref().map(MariaDb::address).join(",");
+    let pgsql = servers.postgres.each_ref().map(Postgres::address).join(",");
+    let mut lab = Lab::start(3, &["--mysql", &mysql, "--pgsql", &pgsql], &Vec::new());
+    both(
+        &lab,
+        "SET {p}-connect_timeout_server_max = 500; LOAD {p} VARIABLES TO RUNTIME",
+    )
+    .await;
+
+    ordinary_errors(&lab).await;
+    replicas(&lab, &servers).await;
+    full_pools(&lab).await;
+    refused_logins(&lab).await;
+    drained_writers(&lab).await;
+    expect_only(&lab, &[]).await;
+
+    dead_primaries(&lab, &mut servers).await;
+    lab.demo.kill(3);
+    expect(&lab, &["warning node_lost "]).await;
+    lab.demo.signal(2, Signal::STOP);
+    expect(&lab, &["critical no_quorum "]).await;
+    servers.postgres[1].kill_all();
+    expect(&lab, &["critical no_writer pgsql"]).await;
+}
+
+/// Runs admin statements for each protocol.
+async fn both(lab: &Lab, statements: &str) {
+    for protocol in Protocol::BOTH {
+        lab.admin(&protocol.expand(statements)).await;
+    }
+}
+
+/// Severity, kind and protocol of each problem.
+async fn problems(lab: &Lab) -> Vec<String> {
+    let sql = "SELECT severity, kind, protocol FROM stats_problems";
+    lab.admin(sql).await.iter().map(|it| it.join(" ")).collect()
+}
+
+/// Waits until the list has these problems; `{p}` stands for both protocols.
+async fn expect(lab: &Lab, expected: &[&str]) {
+    wait_for_list(lab, expected, false).await;
+}
+
+async fn expect_only(lab: &Lab, expected: &[&str]) {
+    wait_for_list(lab, expected, true).await;
+}
+
+async fn wait_for_list(lab: &Lab, expected: &[&str], is_all: bool) {
+    let expand = |text: &&str| Protocol::BOTH.map(|protocol| protocol.expand(text));
+    let expected: Vec<_> = expected.iter().flat_map(expand).collect();
+    until(async || {
+        let found = problems(lab).await;
+        let has_others = found.iter().any(|it| !expected.contains(it));
+        let is_met = expected.iter().all(|it| found.contains(it)) && !(is_all && has_others);
+        (is_met.then_some(())).ok_or_else(|| format!("{expected:?}, but the list has {found:?}"))
+    })
+    .await;
+}
+
+/// One column of all problems of a kind.
+async fn column(lab: &Lab, kind: &str, column: &str) -> Vec<String> {
+    let sql = format!("SELECT {column} FROM stats_problems WHERE kind = '{kind}'");
+    lab.admin(&sql).await.concat()
+}
+
+fn rest(lab: &Lab, path: &str) -> Value {
+    let url = format!("http://{}:6080/api/v1/{path}", lab.demo.host(1));
+    serde_json::from_str(&curl(&["--user", "admin:admin", &url]).1).unwrap()
+}
+
+/// The value of a series on node 2.
+fn metric(lab: &Lab, protocol: Protocol, series: &str) -> f64 {
+    lab.metric_of(2, &protocol.expand(series))
+}
+
+async fn ordinary_errors(lab: &Lab) {
+    for protocol in Protocol::BOTH {
+        let mut client = lab.client(2, protocol).await;
+        for sql in [
+            "CREATE TABLE t (i int PRIMARY KEY)",
+            "INSERT INTO t VALUES (0)",
+        ] {
+            client.query(sql).await.unwrap();
+        }
+        for form in FORMS.repeat(10) {
+            client
+                .run(form, "INSERT INTO t VALUES (0)")
+                .await
+                .unwrap_err();
+        }
+        for (class, count) in [("ordinary", 20.0), ("rejected", 0.0), ("outage", 0.0)] {
+            let series =
+                format!("quorumsql_client_errors_total{{protocol='{{p}}',class='{class}'}}");
+            assert_eq!(
+                metric(lab, protocol, &series),
+                count,
+                "{protocol:?} {class}"
+            );
+        }
+    }
+    expect_only(lab, &[]).await;
+}
+
+async fn replicas(lab: &Lab, servers: &Servers) {
+    let ([_, mariadb], [_, postgres]) = (&servers.mariadb, &servers.postgres);
+    let pairs = [
+        servers.mariadb.each_ref().map(MariaDb::address),
+        servers.postgres.each_ref().map(Postgres::address),
+    ];
+    for [primary, replica] in &pairs {
+        eventually("a replica without lag", async || {
+            list(&rest(lab, "stats/servers")["rows"]).iter().any(|row| {
+                let follows = row["sources"][0] == **primary && row["replication"] == "running";
+                row["server"] == **replica && follows && row["lag_ms"] == 0
+            })
+        })
+        .await;
+    }
+    let _done = mariadb.root("STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 600; START SLAVE");
+    postgres.set("recovery_min_apply_delay", "600s");
+    for protocol in Protocol::BOTH {
+        let mut client = lab.client(2, protocol).await;
+        client.query("INSERT INTO t VALUES (1)").await.unwrap();
+    }
+    expect_only(lab, &["warning replica_lagging {p}"]).await;
+    for (protocol, [_, replica]) in Protocol::BOTH.into_iter().zip(&pairs) {
+        let name = "quorumsql_server_replication_lag_seconds";
+        let series = format!("{name}{{protocol='{{p}}',endpoint='{replica}'}}");
+        eventually(&series, async || metric(lab, protocol, &series) > 10.0).await;
+    }
+
+    let _done = mariadb.root("STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 0");
+    let _done = postgres.root("postgres", "SELECT pg_wal_replay_pause()");
+    expect(lab, &["warning replica_stopped {p}"]).await;
+    let _done = mariadb.root("START SLAVE");
+    postgres.set("recovery_min_apply_delay", "0");
+    let _done = postgres.root("postgres", "SELECT pg_wal_replay_resume()");
+}
+
+async fn full_pools(lab: &Lab) {
+    both(
+        lab,
+        "UPDATE {p}_servers SET max_connections = 1; LOAD {p} SERVERS TO RUNTIME",
+    )
+    .await;
+    let (mut holders, mut waiters) = (Vec::new(), Vec::new());
+    for protocol in Protocol::BOTH {
+        let mut holder = lab.client(2, protocol).await;
+        holder.query("BEGIN").await.unwrap();
+        holder.query("INSERT INTO t VALUES (2)").await.unwrap();
+        holders.push(holder);
+        let mut waiter = lab.client(2, protocol).await;
+        let time = "quorumsql_command_seconds_sum{protocol='{p}',command='INSERT'}";
+        for form in FORMS {
+            // MySQL's prepare is no statement, so it has no time.
+            let is_timed = protocol == Protocol::Pgsql || form == FORMS[0];
+            let before = metric(lab, protocol, time);
+            waiter
+                .run(form, "INSERT INTO t VALUES (3)")
+                .await
+                .unwrap_err();
+            assert!(
+                !is_timed || metric(lab, protocol, time) - before > 0.3,
+                "{protocol:?}"
+            );
+        }
+        let outages = "quorumsql_client_errors_total{protocol='{p}',class='outage'}";
+        assert_eq!(metric(lab, protocol, outages), 2.0, "{protocol:?}");
+        waiters.push(waiter);
+    }
+    both(
+        lab,
+        "SET {p}-connect_timeout_server_max = 600000; LOAD {p} VARIABLES TO RUNTIME",
+    )
+    .await;
+    let [mysql, pgsql] = &mut waiters[..] else {
+        unreachable!()
+    };
+    let look = async {
+        expect(lab, &["critical pool_full {p}"]).await;
+        assert_eq!(column(lab, "pool_full", "nodes").await, ["node2", "node2"]);
+        eventually("the queues", async || {
+            let rows = rest(lab, "stats/servers");
+            let is_full = |row: &&Value| row["waiting"] == 1 && row["max_connections"] == 1;
+            list(&rows["rows"]).iter().filter(is_full).count() == 2
+        })
+        .await;
+        for holder in &mut holders {
+            holder.query("COMMIT").await.unwrap();
+        }
+    };
+    let write = "INSERT INTO t VALUES (3)";
+    let (mysql, pgsql, ()) = tokio::join!(mysql.query(write), pgsql.query(write), look);
+    mysql.and(pgsql).unwrap();
+    both(
+        lab,
+        "UPDATE {p}_servers SET max_connections = 9; LOAD {p} SERVERS TO RUNTIME",
+    )
+    .await;
+}
+
+async fn refused_logins(lab: &Lab) {
+    both(
+        lab,
+        "INSERT INTO {p}_users (username, password, default_hostgroup) VALUES ('ghost', 'x', 10); \
+         LOAD {p} USERS TO RUNTIME",
+    )
+    .await;
+    let host = lab.demo.host(2);
+    let log_in = async |protocol, account| match protocol {
+        Protocol::Mysql => Client::mysql((&host, 6033), account, None).await,
+        Protocol::Pgsql => Client::pgsql((&host, 6133), account, "demo").await,
+    };
+    let expected = [
+        "warning logins_refused {p}",
+        "critical server_logins_refused {p}",
+        "critical statements_failing {p}",
+    ];
+    let provoke = async {
+        loop {
+            for protocol in Protocol::BOTH {
+                assert!(log_in(protocol, ("my-secret", "x")).await.is_err());
+                if let Ok(mut ghost) = log_in(protocol, ("ghost", "x")).await {
+                    ghost.query("DELETE FROM t").await.unwrap_err();
+                }
+            }
+        }
+    };
+    tokio::select! {
+        () = provoke => {}
+        () = expect(lab, &expected) => {}
+    }
+    let causes = column(lab, "logins_refused", "cause").await;
+    assert!(!causes.concat().contains("my-secret"), "{causes:?}");
+    let causes = column(lab, "server_logins_refused", "cause").await;
+    assert!(causes.iter().all(|it| it.contains("ghost")), "{causes:?}");
+}
+
+async fn drained_writers(lab: &Lab) {
+    let set = |status| {
+        format!(
+            "UPDATE {{p}}_servers SET status = '{status}' WHERE hostgroup_id = 10; LOAD {{p}} SERVERS TO RUNTIME FORCE"
+        )
+    };
+    both(lab, &set("OFFLINE_SOFT")).await;
+    expect(lab, &["critical no_writer {p}", "info server_offline {p}"]).await;
+    both(lab, &set("ONLINE")).await;
+}
+
+async fn dead_primaries(lab: &Lab, servers: &mut Servers) {
+    let open = |protocol: Protocol| {
+        lab.metric(&protocol.expand("quorumsql_failover_phase{domain='{p}:10',phase='open'}"))
+    };
+    assert_eq!(Protocol::BOTH.map(open), [1.0; 2]);
+    // Hostgroup 1 is in no domain.
+    let plain = format!(
+        "INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (1, 'localhost', {}); \
+         LOAD PGSQL SERVERS TO RUNTIME; \
+         UPDATE pgsql_users SET default_hostgroup = 1 WHERE username = 'ghost'; \
+         LOAD PGSQL USERS TO RUNTIME",
+        servers.postgres[0].port
+    );
+    lab.admin(&plain).await;
+    servers.mariadb[0].process.signal(Signal::STOP);
+    servers.postgres[0].kill_all();
+    eventually("three hostgroups without a writer", async || {
+        let is_closed = Protocol::BOTH.map(open) == [0.0; 2];
+        is_closed && column(lab, "no_writer", "subject").await.len() == 3
+    })
+    .await;
+    let overview = rest(lab, "overview");
+    assert_eq!(overview["problems"]["problems"][0]["severity"], "critical");
+    assert!(lab.metric("quorumsql_problems{severity='critical'}") >= 3.0);
+    let mut ctl = Command::new(binary());
+    ctl.args([
+        "ctl",
+        "status",
+        "--endpoint",
+        &format!("{}:6034", lab.demo.host(1)),
+    ]);
+    let text = try_output(&mut ctl).unwrap();
+    assert!(
+        text.contains("critical  MySQL hostgroup 10 has no writer"),
+        "{text}"
+    );
+    let json: Value = serde_json::from_str(&try_output(ctl.args(["-o", "json"])).unwrap()).unwrap();
+    assert_eq!(
+        (&json["name"], &json["problems"][0]["severity"]),
+        (&"node1".into(), &"critical".into())
+    );
+
+    lab.admin(
+        "DELETE FROM pgsql_servers WHERE hostgroup_id = 1; LOAD PGSQL SERVERS TO RUNTIME FORCE",
+    )
+    .await;
+    servers.mariadb[0].process.kill();
+    servers.mariadb[1].promote();
+    servers.postgres[1].promote();
+    expect_only(lab, &["info writer_changed {p}", "warning server_down {p}"]).await;
+    assert_eq!(Protocol::BOTH.map(open), [1.0; 2]);
+    let advice = column(lab, "server_down", "action").await;
+    assert!(
+        advice
+            .iter()
+            .all(|it| it.contains("keep this former primary down")),
+        "{advice:?}"
+    );
+}
