@@ -44,6 +44,7 @@ struct CodeEffects {
     reads_numbers: bool,
     names_settings: bool,
     sets_locally: bool,
+    asks: bool,
 }
 
 impl CodeEffects {
@@ -55,6 +56,7 @@ impl CodeEffects {
             reads_numbers: code.reads_numbers,
             names_settings: code.names_settings,
             sets_locally: code.sets_locally,
+            asks: code.is_dynamic,
         }
     }
 
@@ -66,6 +68,7 @@ impl CodeEffects {
             reads_numbers: self.reads_numbers || other.reads_numbers,
             sets_locally: self.sets_locally || other.sets_locally,
             names_settings: self.names_settings || other.names_settings,
+            asks: self.asks || other.asks,
         }
     }
 }
@@ -86,12 +89,16 @@ pub(super) struct Schema {
 #[derive(Debug, Default)]
 pub struct Catalog {
     routines: HashMap<Box<str>, CodeEffects>,
+    /// The routines that pin sessions, each with its label and reason.
+    causes: HashMap<Box<str>, String>,
     /// The schemas whose stored code pins sessions, each with the statements that run that code.
     keeps: HashMap<Box<str>, Runs>,
     /// The statements whose implicit code may define a custom setting.
     names_settings: Option<Runs>,
     /// The statements whose implicit code may set a parameter for the transaction.
     sets_locally: Option<Runs>,
+    /// The statements whose implicit code may run dynamic SQL.
+    asks: Option<Runs>,
     /// A cached plan may contain the value of a setting.
     freezes_settings: bool,
     /// A trigger or default reads the session's last generated id, as `lastval()` does.
@@ -115,6 +122,8 @@ pub struct Judgement {
     pub names_settings: bool,
     /// The statement may set a parameter for the rest of the transaction.
     pub sets_locally: bool,
+    /// The statement may run dynamic SQL, so the server is asked what the transaction has left.
+    pub asks: bool,
 }
 
 impl Judgement {
@@ -125,6 +134,7 @@ impl Judgement {
             calls_write: self.calls_write || other.calls_write,
             sets_locally: self.sets_locally || other.sets_locally,
             names_settings: self.names_settings || other.names_settings,
+            asks: self.asks || other.asks,
         }
     }
 }
@@ -173,6 +183,8 @@ impl Catalog {
                 let known = self.routines.entry(key.clone()).or_default();
                 *known = known.with(effects);
                 schema.routines.extend(told.clone());
+                self.causes
+                    .extend(told.clone().map(|told| (key.clone(), told)));
             }
             if object.is_immutable && effects.reads_settings {
                 self.freezes_settings = true;
@@ -187,6 +199,7 @@ impl Catalog {
                 .names_settings
                 .max(effects.names_settings.then_some(runs));
             self.sets_locally = self.sets_locally.max(effects.sets_locally.then_some(runs));
+            self.asks = self.asks.max(effects.asks.then_some(runs));
             if effects.keeps {
                 let known = self.keeps.entry(object.schema.clone()).or_insert(runs);
                 *known = runs.max(*known);
@@ -200,6 +213,7 @@ impl Catalog {
     pub(super) fn without_proofs(&self) -> Self {
         Self {
             routines: HashMap::new(),
+            causes: HashMap::new(),
             keeps: self.keeps.clone(),
             is_read: false,
             account: self.account.clone(),
@@ -233,13 +247,16 @@ impl Catalog {
     pub(super) fn is_stricter_than(&self, older: &Self) -> bool {
         let is_worse = |key: &str, now: &CodeEffects| {
             older.routines.get(key).is_some_and(|before| {
-                now.keeps && !before.keeps || now.names_settings && !before.names_settings
+                now.keeps && !before.keeps
+                    || now.names_settings && !before.names_settings
+                    || now.asks && !before.asks
             })
         };
         self.keeps
             .iter()
             .any(|(schema, runs)| older.keeps.get(schema) < Some(runs))
             || self.names_settings > older.names_settings
+            || self.asks > older.asks
             || self.routines.iter().any(|(key, now)| is_worse(key, now))
     }
 
@@ -316,6 +333,7 @@ impl Catalog {
             calls_write: effects.keeps || effects.writes || effects.reads_numbers,
             names_settings: effects.names_settings,
             sets_locally: effects.sets_locally,
+            asks: effects.asks,
         }
     }
 
@@ -339,10 +357,37 @@ impl Catalog {
         self.judge_objects("", Runs::Always, &[], calls)
     }
 
+    /// The object for which a statement in `schema` gets the pin `reason`, and what that object
+    /// does: "trigger audit on orders: changes a setting". Called once for each new pin.
+    #[cold]
+    pub fn cause(
+        &self,
+        protocol: Protocol,
+        schema: &str,
+        facts: &StatementFacts,
+        reason: &str,
+    ) -> Option<String> {
+        if reason == pins::ROUTINE {
+            let mut keys = facts
+                .calls
+                .iter()
+                .map(|name| routine_key(protocol, schema, name));
+            return keys.find_map(|key| self.causes.get(&key).cloned());
+        }
+        let own = schema.to_lowercase();
+        std::iter::once(own.as_str())
+            .chain(facts.qualifiers.iter().map(|name| &**name))
+            .filter(|name| self.keeps.contains_key(*name))
+            .find_map(|name| self.schemas.get(name)?.objects.first().cloned())
+    }
+
     /// Whether only explicitly called routines can leave state.
     #[inline]
     pub(super) fn has_no_hidden_code(&self) -> bool {
-        self.keeps.is_empty() && self.names_settings.is_none() && self.sets_locally.is_none()
+        self.keeps.is_empty()
+            && self.names_settings.is_none()
+            && self.sets_locally.is_none()
+            && self.asks.is_none()
     }
 
     fn judge_objects(
@@ -367,6 +412,7 @@ impl Catalog {
             pin: keeps.then_some(pins::STORED_CODE).or(calls.pin),
             names_settings: calls.names_settings || self.names_settings >= needed,
             sets_locally: calls.sets_locally || self.sets_locally >= needed,
+            asks: calls.asks || self.asks >= needed,
             ..calls
         }
     }

@@ -146,8 +146,7 @@ impl PgsqlSession {
             return Judgement {
                 pin: Some(pins::ROUTINE),
                 calls_write: true,
-                names_settings: false,
-                sets_locally: false,
+                ..Judgement::default()
             };
         }
         view.judge_calls("", facts)

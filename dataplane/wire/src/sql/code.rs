@@ -17,6 +17,11 @@ pub struct Code {
     pub names_settings: bool,
     /// PostgreSQL: it sets a parameter for the rest of the transaction.
     pub sets_locally: bool,
+    /// PL/pgSQL: it executes a text that it composes. The server is asked what that has left.
+    pub is_dynamic: bool,
+    /// What it leaves can be neither asked for nor reset, such as a library's variables. `keeps` is
+    /// set too.
+    pub hides_state: bool,
     /// Routines that it may call, in lower case. MySQL: `name` or `schema.name`.
     pub calls: Vec<Box<str>>,
     /// MySQL: names before a dot, in lower case. Those of schemas are among them.
@@ -27,6 +32,12 @@ impl Code {
     /// Notes the first reason only.
     pub fn keep(&mut self, reason: &'static str) {
         self.keeps.get_or_insert(reason);
+    }
+
+    /// Like [`Self::keep`], for state that the server can neither show nor reset.
+    pub fn hide(&mut self, reason: &'static str) {
+        self.hides_state = true;
+        self.keep(reason);
     }
 
     /// Leaves each name once.
