@@ -165,7 +165,10 @@ impl StatementCache {
             ..KnownStatement::default()
         };
         let (bytes, known) = (
-            size_of::<KnownStatement>() + known.skeleton.len() + known.digest_text.len(),
+            size_of::<KnownStatement>()
+                + known.skeleton.len()
+                + known.digest_text.len()
+                + known.names.keys().map_or(0, size_of_val),
             Rc::new(known),
         );
         self.known.insert(hash, bytes, Rc::clone(&known));

@@ -90,6 +90,52 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
     ),
     (
         &[
+            REMEMBERS,
+            "CREATE TABLE visits (v INT)",
+            "CREATE VIEW seen AS SELECT v FROM visits",
+            "CREATE VIEW through AS SELECT v FROM t",
+            "CREATE PROCEDURE visit() INSERT INTO seen VALUES (1)",
+        ],
+        "kept after a write",
+        &[
+            "A INSERT INTO through VALUES ('a')",
+            "B INSERT INTO visits VALUES (LENGTH('t'))",
+            "B CALL visit()",
+            "B SELECT v FROM through",
+            "A INSERT INTO `through` VALUES ('again')",
+            "B SELECT v FROM t",
+        ],
+        1,
+    ),
+    (
+        &[
+            "CREATE TABLE `2nd` (v TEXT)",
+            "CREATE TRIGGER counts BEFORE INSERT ON `2nd` FOR EACH ROW SET NEW.v = (@n := IFNULL(@n, 0) + 1)",
+        ],
+        "kept after a write",
+        &[
+            "A INSERT INTO demo.2nd VALUES ('')",
+            "B INSERT INTO 2nd VALUES ('')",
+            "A SELECT v FROM 2nd",
+        ],
+        2,
+    ),
+    (
+        &[
+            "CREATE TABLE notes (parent INT)",
+            "CREATE TRIGGER parents BEFORE INSERT ON notes FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()",
+        ],
+        "kept after a write",
+        &[
+            "B INSERT INTO t (v) VALUES ('b')",
+            "A INSERT INTO t (v) VALUES ('a')",
+            "B INSERT INTO notes VALUES (0)",
+            "A SELECT * FROM notes",
+        ],
+        2,
+    ),
+    (
+        &[
             "CREATE DATABASE other",
             "CREATE TABLE other.notes (parent INT)",
             "CREATE TRIGGER other.parents BEFORE INSERT ON other.notes FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()",

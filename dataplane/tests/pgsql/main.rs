@@ -24,6 +24,7 @@ mod pipelines;
 mod prepared;
 mod random;
 mod raw;
+mod reach;
 mod remains;
 mod repeat;
 mod routing;

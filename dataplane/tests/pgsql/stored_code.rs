@@ -42,7 +42,7 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
         "CREATE FUNCTION lower(int) RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.last', 'mine', false) $$",
         "kept",
         &["A SELECT lower(1)", "B SELECT current_setting('app.last', true)"],
-        2,
+        1,
     ),
     (
         "CREATE FUNCTION tenant() RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT current_setting('app.t') $$;
@@ -148,11 +148,11 @@ async fn play(port: u16, objects: &str, steps: &[&str]) -> (Vec<String>, [Client
     (seen, clients)
 }
 
-fn row(plane: &Plane) -> SharingRow {
+pub(crate) fn row(plane: &Plane) -> SharingRow {
     plane.plane.sharing(Protocol::Pgsql).remove(0)
 }
 
-fn pinned(plane: &Plane) -> u64 {
+pub(crate) fn pinned(plane: &Plane) -> u64 {
     plane
         .plane
         .pins(Protocol::Pgsql)

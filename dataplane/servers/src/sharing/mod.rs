@@ -18,8 +18,12 @@ mod catalog;
 mod changes;
 mod database;
 mod grants;
+mod graph;
 mod mysql;
+mod object;
 mod pgsql;
+mod progress;
+mod reach;
 mod reader;
 #[cfg(test)]
 mod tests;

@@ -9,38 +9,44 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Code, is_mysql_builtin, read_mysql_code};
+use quorumsql_wire::sql::{Code, NameKey, is_mysql_builtin, read_mysql_code};
 
 use super::accounts::{AccountKind, Accounts, Failure, Rows};
-use super::catalog::{Catalog, Object, Runs, Schema, routine_key};
+use super::catalog::{Catalog, Schema};
 use super::grants::Grants;
+use super::object::{Object, Runs, routine_key};
 use super::reader::{PollState, ReadResult, judge_off_worker};
 
 const NOT_SYSTEM: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
 
-/// The catalog queries. Each row has: kind, schema, name, definition, `sql_mode`.
+/// From MySQL 9.7, this variable lets a cascading foreign key fire triggers. No other server does.
+const CASCADES: &str =
+    "SHOW GLOBAL VARIABLES WHERE Variable_name = 'enable_cascade_triggers' AND Value = 'ON'";
+
+/// The catalog queries. Each row has: kind, schema, name, definition, `sql_mode`, and the table or
+/// view through which statements reach the object.
 fn queries() -> [String; 6] {
     [
         format!(
-            "SELECT 'schema', SCHEMA_NAME, '', '', '' FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_SYSTEM}"
+            "SELECT 'schema', SCHEMA_NAME, '', '', '', '' FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_SYSTEM}"
         ),
         format!(
-            "SELECT 'trigger', TRIGGER_SCHEMA, TRIGGER_NAME, ACTION_STATEMENT, SQL_MODE FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA {NOT_SYSTEM}"
+            "SELECT 'trigger', TRIGGER_SCHEMA, TRIGGER_NAME, ACTION_STATEMENT, SQL_MODE, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA {NOT_SYSTEM}"
         ),
         format!(
-            "SELECT 'view', TABLE_SCHEMA, TABLE_NAME, VIEW_DEFINITION, '' FROM information_schema.VIEWS WHERE TABLE_SCHEMA {NOT_SYSTEM}"
+            "SELECT 'view', TABLE_SCHEMA, TABLE_NAME, VIEW_DEFINITION, '', TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA {NOT_SYSTEM}"
         ),
         format!(
-            "SELECT LOWER(ROUTINE_TYPE), ROUTINE_SCHEMA, ROUTINE_NAME, IF(ROUTINE_BODY = 'SQL', ROUTINE_DEFINITION, NULL), SQL_MODE \
+            "SELECT LOWER(ROUTINE_TYPE), ROUTINE_SCHEMA, ROUTINE_NAME, IF(ROUTINE_BODY = 'SQL', ROUTINE_DEFINITION, NULL), SQL_MODE, '' \
              FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA {NOT_SYSTEM}"
         ),
         format!(
-            "SELECT CONCAT('parameter of ', LOWER(ROUTINE_TYPE)), SPECIFIC_SCHEMA, SPECIFIC_NAME, PARAMETER_NAME, '' \
+            "SELECT CONCAT('parameter of ', LOWER(ROUTINE_TYPE)), SPECIFIC_SCHEMA, SPECIFIC_NAME, PARAMETER_NAME, '', '' \
              FROM information_schema.PARAMETERS WHERE SPECIFIC_SCHEMA {NOT_SYSTEM}"
         ),
         // MySQL allows no session state in a default, and skips the comment.
         format!(
-            "SELECT 'default of', TABLE_SCHEMA, CONCAT(TABLE_NAME, '.', COLUMN_NAME), COLUMN_DEFAULT, '' FROM information_schema.COLUMNS \
+            "SELECT 'default of', TABLE_SCHEMA, CONCAT(TABLE_NAME, '.', COLUMN_NAME), COLUMN_DEFAULT, '', TABLE_NAME FROM information_schema.COLUMNS \
              WHERE (0 /*M! OR 1 */) AND TABLE_SCHEMA {NOT_SYSTEM} AND COLUMN_DEFAULT REGEXP '@|(nextval|lastval|setval|connection_id|last_insert_id)[(]'"
         ),
     ]
@@ -52,6 +58,8 @@ struct AccountView {
     user: String,
     grants: Vec<String>,
     rows: Rows,
+    /// Cascading keys can fire triggers.
+    has_cascades: bool,
 }
 
 impl AccountView {
@@ -123,6 +131,7 @@ async fn read_as(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<Accoun
         user: accounts.user(who).into(),
         grants,
         rows,
+        has_cascades: !accounts.query(who, CASCADES).await?.is_empty(),
     })
 }
 
@@ -132,6 +141,7 @@ struct Definition<'r> {
     /// Empty if no account may see the definition.
     text: &'r str,
     sql_mode: &'r str,
+    table: &'r str,
     parameters: Vec<&'r str>,
 }
 
@@ -141,7 +151,7 @@ type Definitions<'r> = HashMap<(&'r str, &'r str, &'r str), Definition<'r>>;
 fn definitions<'r>(views: &'r [(AccountKind, AccountView)]) -> Definitions<'r> {
     let mut all = Definitions::new();
     for row in views.iter().flat_map(|(_, view)| &view.rows) {
-        let [kind, schema, name, text, sql_mode] = &row[..] else {
+        let [kind, schema, name, text, sql_mode, table] = &row[..] else {
             continue;
         };
         let routine = kind.strip_prefix("parameter of ");
@@ -151,7 +161,7 @@ fn definitions<'r>(views: &'r [(AccountKind, AccountView)]) -> Definitions<'r> {
         if routine.is_some() {
             known.parameters.push(text);
         } else if !text.is_empty() {
-            (known.text, known.sql_mode) = (text, sql_mode);
+            (known.text, known.sql_mode, known.table) = (text, sql_mode, table);
         }
     }
     all
@@ -174,7 +184,18 @@ fn catalog(views: &[(AccountKind, AccountView)]) -> Catalog {
                 views[0].1.user
             ));
         } else if kind != "schema" {
-            objects.push(object((kind, name, own), &definition));
+            let mut object = object((kind, name, own), &definition);
+            if kind == "trigger" && views.iter().any(|(_, view)| view.has_cascades) {
+                object.behind.clear();
+            }
+            objects.extend((kind == "view").then(|| object.written_through()));
+            objects.push(object);
+        }
+    }
+    // A view that no account sees may lead to any table of its schema.
+    for object in &mut objects {
+        if schemas[&object.schema].problem.is_some() {
+            object.behind.clear();
         }
     }
     // Stored code can call routines that the client may not call, and therefore cannot see.
@@ -225,8 +246,12 @@ fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>)
         *call = routine_key(Protocol::Mysql, schema, call);
     }
     let is_routine = matches!(kind, "function" | "procedure");
+    let through = if is_routine { name } else { definition.table };
+    // The lexer takes the start of such a name for a number.
+    let is_found = !through.starts_with(|first: char| first.is_ascii_digit());
     Object {
         schema: schema.to_lowercase().into(),
+        behind: Vec::from_iter(is_found.then(|| NameKey::of(through.as_bytes()))),
         label: format!("{kind} {schema}.{name}"),
         key: is_routine.then(|| format!("{schema}.{name}").to_lowercase().into()),
         runs: match kind {
@@ -237,7 +262,7 @@ fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>)
             "function" if is_mysql_builtin(name) => Some(Runs::Always),
             _ => None,
         },
-        is_immutable: false,
         code,
+        ..Object::default()
     }
 }

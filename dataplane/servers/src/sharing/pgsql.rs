@@ -1,32 +1,22 @@
 //! Reads the stored code of a PostgreSQL database.
 //!
 //! The queries lock only catalog tables. Functions like `pg_get_viewdef` would wait for a
-//! migration's locks, so the functions that an expression calls are taken from its stored tree.
+//! migration's locks, so the functions and tables that an expression uses are taken from its stored tree.
 
 use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Code, is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
+use quorumsql_wire::sql::{Code, NameKey, is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
 
 use super::accounts::{AccountKind, Accounts, Failure, Rows};
-use super::catalog::{Catalog, Object, Runs, Schema};
+use super::catalog::{Catalog, Schema};
+use super::object::{Object, Runs};
+use super::progress::Change;
 use super::reader::{PollState, ReadResult, judge_off_worker};
 
-/// The catalog tables that hold code. 16384 is the first OID of user objects.
-const TABLES: [&str; 12] = [
-    "pg_proc WHERE oid >= 16384",
-    "pg_trigger WHERE NOT tgisinternal",
-    "pg_event_trigger",
-    "pg_rewrite WHERE oid >= 16384",
-    "pg_policy",
-    "pg_attrdef",
-    "pg_constraint WHERE conbin IS NOT NULL",
-    "pg_index WHERE indexprs IS NOT NULL OR indpred IS NOT NULL",
-    "pg_partitioned_table",
-    "pg_type WHERE typdefaultbin IS NOT NULL",
-    "pg_operator WHERE oid >= 16384",
-    "pg_cast WHERE oid >= 16384",
-];
+/// The catalog tables that the queries read.
+const TABLES: &str = "pg_proc, pg_trigger, pg_event_trigger, pg_rewrite, pg_policy, pg_attrdef, \
+    pg_constraint, pg_index, pg_partitioned_table, pg_inherits, pg_type, pg_operator, pg_cast, pg_class";
 
 /// Hashes the roles and defaults that decide who may log in, and with which settings.
 const ACCOUNTS: &str = "SELECT hashtext(concat(\
@@ -35,7 +25,12 @@ const ACCOUNTS: &str = "SELECT hashtext(concat(\
     (SELECT concat(datallowconn, datacl) FROM pg_database WHERE datname = current_database()), \
     (SELECT sum(xmin::text::bigint) FROM pg_event_trigger), extract(epoch FROM pg_conf_load_time())))";
 
-const OBJECTS: &str = include_str!("pgsql.sql");
+/// Libraries among [`LIBRARIES`] whose functions use the tables, or run the SQL, that their
+/// arguments name.
+const SQL_LIBRARIES: [&str; 4] = ["libpgrouting", "pgxml", "refint", "tablefunc"];
+
+/// The commands that evaluate the expressions of indexes in tables that they do not name.
+const MAINTENANCE: [&str; 5] = ["analyse", "analyze", "cluster", "reindex", "vacuum"];
 
 /// Libraries whose C functions leave no session state: PostgreSQL's `contrib` and other common
 /// extensions. `dblink` is left out on purpose.
@@ -64,14 +59,11 @@ pub(super) async fn read(
             }
         }
     }
-    poll_state.fingerprint.clear();
+    poll_state.pgsql.require_read();
     let monitor = Some(accounts.user(AccountKind::Monitor)).filter(|name| !name.is_empty());
     answer.refusal = Some(format!(
-        "{}. The account needs CONNECT on the database, and: GRANT SELECT ON {} TO {}",
+        "{}. The account needs CONNECT on the database, and: GRANT SELECT ON {TABLES} TO {}",
         refusals.join("; "),
-        TABLES
-            .map(|table| table.split(' ').next().unwrap_or(table))
-            .join(", "),
         monitor.unwrap_or(accounts.user(AccountKind::Client)),
     ));
     Ok(answer)
@@ -88,28 +80,30 @@ async fn read_as(
         Err(Failure::Refused(_)) if accounts.is_connected() => {}
         Err(failure) => return Err(failure),
     }
-    // Every change of a row gives it a new xmin.
-    let sums = TABLES
-        .map(|rows| format!("(SELECT concat(count(*), ' ', sum(xmin::text::bigint)) FROM {rows})"));
-    let fingerprint = accounts
-        .query(who, &format!("SELECT {}", sums.join(", ")))
-        .await?
-        .concat()
-        .join(",");
-    if fingerprint != poll_state.fingerprint {
-        let (rows, account) = (
-            accounts.query(who, OBJECTS).await?,
-            accounts.user(who).to_owned(),
-        );
-        answer.catalog =
-            Some(judge_off_worker(accounts.catalogs, move || catalog(&rows, account)).await?);
-        poll_state.fingerprint = fingerprint;
+    let progress = &mut poll_state.pgsql;
+    loop {
+        let polled = accounts.query(who, &progress.poll()).await?.concat();
+        let fingerprint = match progress.note(&polled) {
+            Change::None => return Ok(()),
+            Change::Unknown => continue,
+            Change::To(fingerprint) => fingerprint,
+        };
+        let rows = accounts.query(who, &progress.read()).await?;
+        let account = accounts.user(who).to_owned();
+        let catalog = judge_off_worker(accounts.catalogs, move || catalog(&rows, account)).await?;
+        if progress.note_read(fingerprint, !catalog.has_no_hidden_code()) {
+            answer.catalog = Some(catalog);
+            return Ok(());
+        }
     }
-    Ok(())
 }
 
 fn catalog(rows: &Rows, account: String) -> Catalog {
-    let objects: Vec<_> = rows.iter().filter_map(|row| object(row)).collect();
+    let mut objects = Vec::new();
+    for (row, object) in rows.iter().filter_map(|row| Some((row, object(row)?))) {
+        objects.extend((row[1] == "view").then(|| object.written_through()));
+        objects.push(object);
+    }
     let mut catalog = Catalog::new(
         Protocol::Pgsql,
         &objects,
@@ -119,11 +113,11 @@ fn catalog(rows: &Rows, account: String) -> Catalog {
     catalog
 }
 
-/// Parses a row of [`OBJECTS`].
+/// Parses a row of [`Progress::read`](super::progress::Progress::read).
 fn object(row: &[String]) -> Option<Object> {
     let [
         label,
-        runs,
+        runs_as,
         name,
         language,
         volatility,
@@ -131,6 +125,8 @@ fn object(row: &[String]) -> Option<Object> {
         source,
         settings,
         calls,
+        relation,
+        relations,
     ] = row
     else {
         return None;
@@ -143,23 +139,39 @@ fn object(row: &[String]) -> Option<Object> {
         "internal" => note_pgsql_call(source, &mut code),
         "c" => {
             note_pgsql_call(source, &mut code);
-            if volatility == "v" && !is_known_library(library) {
-                code.keep("is VOLATILE, in a library that may keep state");
+            let library = library_name(library);
+            let is_known = LIBRARIES.split(',').any(|known| known == library);
+            if volatility == "v" && !is_known {
+                code.hide("is VOLATILE, in a library that may keep state");
+            } else if volatility != "i" && (!is_known || SQL_LIBRARIES.contains(&library)) {
+                code.writes |= library == "refint";
+                code.names.open();
             }
         }
-        _ => code.keep("is in a language that keeps variables"),
+        _ => code.hide("is in a language that keeps variables"),
     }
     code.names_settings |= settings == "t";
+    // A query of a parent table applies no policy of its children, so only writes follow a link.
+    code.writes |= runs_as == "link";
     for name in calls.split('\u{1}').filter(|name| !name.is_empty()) {
         note_pgsql_call(&name.to_lowercase(), &mut code);
     }
+    for name in relations.split('\u{1}').filter(|name| !name.is_empty()) {
+        code.names.add(name.as_bytes());
+    }
+    let also: &[&str] = match runs_as.as_str() {
+        "truncate" => &["cascade"],
+        "index" => &MAINTENANCE,
+        _ => &[],
+    };
+    let behind = [&**relation, name].into_iter().chain(also.iter().copied());
+    let behind = behind.filter(|name| !name.is_empty());
     let key = (!name.is_empty()).then(|| name.to_lowercase());
-    let runs = match runs.as_str() {
+    let runs = match runs_as.as_str() {
         "ddl" => Some(Runs::OnDdl),
-        "write" => Some(Runs::OnWrite),
-        "always" => Some(Runs::Always),
-        // The lexer takes a call of this name for the built-in function, so any statement may run
-        // it.
+        "write" | "truncate" | "index" | "link" => Some(Runs::OnWrite),
+        "always" | "view" | "login" => Some(Runs::Always),
+        // The lexer takes this name for the built-in function, and reports no call.
         _ => key
             .as_deref()
             .filter(|key| is_pgsql_builtin(key) && language != "c")
@@ -170,14 +182,15 @@ fn object(row: &[String]) -> Option<Object> {
         label: label.clone(),
         key: key.map(Into::into),
         runs,
+        behind: behind.map(|name| NameKey::of(name.as_bytes())).collect(),
+        is_login_trigger: runs_as == "login",
         is_immutable: volatility == "i",
         code,
     })
 }
 
-/// Whether `path` names one of [`LIBRARIES`], ignoring the version: `$libdir/postgis-3` is
-/// `postgis`.
-fn is_known_library(path: &str) -> bool {
+/// The name of the library at `path`, without its version: `$libdir/postgis-3` is `postgis`.
+fn library_name(path: &str) -> &str {
     let file = path
         .rsplit('/')
         .next()
@@ -187,9 +200,7 @@ fn is_known_library(path: &str) -> bool {
         text.bytes()
             .all(|byte| byte.is_ascii_digit() || byte == b'.')
     };
-    let name = file
-        .rsplit_once('-')
+    file.rsplit_once('-')
         .filter(|(_, end)| is_version(end))
-        .map_or(file, |(name, _)| name);
-    LIBRARIES.split(',').any(|known| known == name)
+        .map_or(file, |(name, _)| name)
 }

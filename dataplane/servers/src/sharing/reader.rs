@@ -13,6 +13,7 @@ use super::accounts::{Accounts, Failure};
 use super::catalog::Catalog;
 use super::changes::ChangeDetector;
 use super::database::{Database, Key, MAX_READERS, State};
+use super::progress::Progress;
 use super::{Catalogs, mysql, pgsql};
 use crate::pool::DatabaseUse;
 
@@ -37,8 +38,7 @@ pub(super) struct ReadResult {
 /// The state that lets a reader see cheaply that nothing has changed on its server.
 #[derive(Default)]
 pub(super) struct PollState {
-    /// PostgreSQL: the row counts and xmin sums of the catalog tables.
-    pub(super) fingerprint: String,
+    pub(super) pgsql: Progress,
     /// MySQL: a hash of the last full read.
     pub(super) hash: u64,
     pub(super) changes: ChangeDetector,

@@ -1,10 +1,11 @@
 use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{ScanOptions, StatementFacts, read_mysql_code, scan_mysql};
+use quorumsql_wire::sql::{NameKey, ScanOptions, StatementFacts, read_mysql_code, scan_mysql};
 
 use super::Judgement;
-use super::catalog::{Catalog, Object, Runs, Schema, routine_key};
+use super::catalog::{Catalog, Schema};
+use super::object::{Object, Runs, routine_key};
 use crate::pins;
 
 fn object(schema: &str, name: &str, runs: Option<Runs>, body: &str) -> Object {
@@ -19,8 +20,16 @@ fn object(schema: &str, name: &str, runs: Option<Runs>, body: &str) -> Object {
             .is_none()
             .then(|| routine_key(Protocol::Mysql, schema, name)),
         runs,
-        is_immutable: false,
         code,
+        ..Object::default()
+    }
+}
+
+/// An object that statements reach through the table or view `table`.
+fn behind(table: &str, runs: Runs, body: &str) -> Object {
+    Object {
+        behind: vec![NameKey::of(table.as_bytes())],
+        ..object("shop", table, Some(runs), body)
     }
 }
 
@@ -75,7 +84,7 @@ fn a_routine_pins_only_its_callers_and_theirs() {
 }
 
 #[test]
-fn a_trigger_pins_whatever_writes_to_its_schema_from_anywhere() {
+fn code_that_no_name_reveals_pins_whatever_writes_to_its_schema_from_anywhere() {
     let catalog = catalog(&[
         object(
             "audit",
@@ -103,7 +112,7 @@ fn a_trigger_pins_whatever_writes_to_its_schema_from_anywhere() {
     );
     assert_eq!(
         catalog.schemas["shop"].objects.first().unwrap(),
-        "copy: uses schema audit"
+        "copy: reaches remember"
     );
     for (schema, sql) in [
         ("shop", "DELETE FROM t"),
@@ -112,7 +121,10 @@ fn a_trigger_pins_whatever_writes_to_its_schema_from_anywhere() {
     ] {
         assert_eq!(pin(&catalog, schema, sql), Some(pins::STORED_CODE), "{sql}");
     }
-    assert_eq!(pin(&catalog, "other", "SELECT note()"), Some(pins::ROUTINE));
+    assert_eq!(
+        pin(&catalog, "other", "SELECT note()"),
+        Some(pins::STORED_CODE)
+    );
     assert_eq!(pin(&catalog, "shop", "BEGIN; SELECT * FROM t"), None);
     assert_eq!(pin(&catalog, "other", "DELETE FROM t"), None);
 }
@@ -132,4 +144,84 @@ fn a_view_pins_reads_and_a_replaced_routine_is_stricter() {
     );
     assert!(after.is_stricter_than(&before) && !before.is_stricter_than(&after));
     assert_eq!(Catalog::default().verdict("shop"), "not verified");
+}
+
+#[test]
+fn only_the_names_that_lead_to_state_pin() {
+    let view = behind("open_orders", Runs::Always, "SELECT * FROM orders");
+    let catalog = catalog(&[
+        behind("carts", Runs::OnWrite, "DELETE FROM open_orders"),
+        behind(
+            "visits",
+            Runs::OnWrite,
+            "SET NEW.n = (SELECT 1 FROM orders)",
+        ),
+        view.written_through(),
+        view,
+        behind("orders", Runs::OnWrite, "SET @last = NEW.id"),
+        object("shop", "buy", None, "DELETE FROM carts"),
+        object("shop", "look", None, "DELETE FROM visits"),
+    ]);
+    for (schema, sql) in [
+        ("shop", "DELETE FROM orders"),
+        ("shop", "DELETE FROM open_orders"),
+        ("shop", "DELETE FROM carts"),
+        ("shop", "CALL buy()"),
+        ("shop", "EXECUTE s"),
+        ("other", "DELETE FROM shop.carts"),
+    ] {
+        assert_eq!(pin(&catalog, schema, sql), Some(pins::STORED_CODE), "{sql}");
+    }
+    for (schema, sql) in [
+        ("shop", "SELECT * FROM orders, open_orders, carts"),
+        ("shop", "DELETE FROM visits WHERE page = 'orders'"),
+        ("shop", "CALL look()"),
+        ("other", "DELETE FROM orders"),
+    ] {
+        assert_eq!(pin(&catalog, schema, sql), None, "{sql}");
+    }
+    assert_eq!(
+        Vec::from_iter(&catalog.schemas["shop"].objects),
+        [
+            "carts: reaches open_orders",
+            "open_orders: reaches orders",
+            "orders: sets a user variable"
+        ]
+    );
+    let stale = catalog.without_proofs();
+    assert!(pin(&stale, "shop", "DELETE FROM renamed").is_some());
+}
+
+#[test]
+fn a_trigger_that_reads_an_earlier_statements_result_pins_every_write() {
+    for body in ["SET NEW.n = LAST_INSERT_ID()", "SET NEW.n = ROW_COUNT()"] {
+        let catalog = catalog(&[behind("lines", Runs::OnWrite, body)]);
+        assert!(pin(&catalog, "shop", "INSERT INTO orders VALUES ()").is_some());
+    }
+}
+
+#[test]
+fn a_new_way_to_the_same_code_is_stricter() {
+    let trigger = |table| behind(table, Runs::OnWrite, "SET @last = NEW.id");
+    let (one, two) = (
+        catalog(&[trigger("orders")]),
+        catalog(&[trigger("orders"), trigger("carts")]),
+    );
+    assert!(two.is_stricter_than(&one) && !one.is_stricter_than(&two));
+    assert!(catalog(&[trigger("renamed")]).is_stricter_than(&one));
+    assert!(!two.is_stricter_than(&two));
+}
+
+#[test]
+fn a_chain_that_is_too_long_to_follow_pins_every_write() {
+    let link = |at| {
+        behind(
+            &format!("t{at}"),
+            Runs::OnWrite,
+            &format!("DELETE FROM t{}", at + 1),
+        )
+    };
+    let mut objects: Vec<_> = (0..500).map(link).collect();
+    objects.push(behind("t500", Runs::OnWrite, "SET @last = 1"));
+    assert!(pin(&catalog(&objects), "shop", "DELETE FROM t0").is_some());
 }

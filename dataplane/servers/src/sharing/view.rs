@@ -13,8 +13,9 @@ use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_wire::sql::StatementFacts;
 
 use super::accounts::ClientLogin;
-use super::catalog::{Catalog, Judgement, routine_key};
+use super::catalog::{Catalog, Judgement};
 use super::database::{Database, Databases, Key};
+use super::object::routine_key;
 use super::reader;
 use crate::pool::WorkerResources;
 

@@ -93,6 +93,9 @@ impl MysqlSession {
             Judgement::default()
         };
         request.pin = view.catalog().judge(schema, &request.facts, calls).pin;
+        if view.catalog().reads_may_pin(schema) && self.opens_transaction(request) {
+            self.move_to_writer(request);
+        }
         // Vector functions only read, and the catalog has shown that these leave no session state.
         if request.facts.calls_only_vectors && request.pin.is_none() {
             request.traits.effects = request.traits.effects.without(Effects::CALLS_UNKNOWN);
@@ -107,8 +110,20 @@ impl MysqlSession {
         if !request.on_held && (self.state.affinity.hidden.is_some() || self.sharing.has_parked()) {
             self.change_domain(request);
         }
-        if request.pin.is_some()
-            && !self.state.affinity.hard()
+        if request.pin.is_some() {
+            self.move_to_writer(request);
+        }
+    }
+
+    /// Whether the request's connection stays with the session for later statements.
+    fn opens_transaction(&self, request: &Request) -> bool {
+        request.facts.begins() || self.state.begin.is_some() || !self.state.settings.autocommit
+    }
+
+    /// Sends a request to the writer, unless the session cannot leave its connection.
+    #[inline(never)]
+    fn move_to_writer(&self, request: &mut Request) {
+        if !self.state.affinity.hard()
             && pin_on_writer(
                 &request.config.mysql,
                 &self.default_hostgroup,

@@ -376,6 +376,7 @@ impl PgsqlSession {
             server.pins.follow_rule(run.multiplex);
             server.separate_statements(config);
         }
+        self.judge_late(config, facts);
         Ok(())
     }
 }

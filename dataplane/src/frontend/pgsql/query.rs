@@ -17,7 +17,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, FrontendMessage};
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{SessionChange, StatementClass};
+use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts};
 
 use super::begin::{plain_end, tag_of};
 use super::messages::{Handled, MessageStep, decode, drop_message, forward, violation};
@@ -28,6 +28,9 @@ use super::run::{Progress, Source};
 use super::statement::{SentAs, run_or_error};
 use super::{PgsqlIdentity, PgsqlSession};
 use crate::session::parts::DeferredBegin;
+
+/// The OIDs from here on belong to objects that users and extensions have made.
+const FIRST_USER_OID: u32 = 16384;
 
 /// The OIDs of the large-object functions, from PostgreSQL's `pg_proc.dat`. Clients call them with
 /// FunctionCall.
@@ -228,6 +231,13 @@ impl PgsqlSession {
         let allowed = judge_command(ctx, Protocol::Pgsql, &config.pgsql, origin, name.as_bytes())
             .map_err(|why| ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, why.to_string()));
         self.or_refuse(allowed, header)?;
-        Continue(self.identity.unknown_request(config))
+        let mut request = self.identity.unknown_request(config);
+        // A user's function may use any table.
+        if number >= FIRST_USER_OID {
+            let mut facts = StatementFacts::new();
+            facts.names.open();
+            request.note_text(&KnownStatement::new(facts));
+        }
+        Continue(request)
     }
 }

@@ -105,9 +105,10 @@ impl Request {
         config.is_some_and(|config| self.attempts.has_retry(&config.pgsql.variables, failure))
     }
 
-    /// Keeps a statement's text for the judge step if it calls functions or changes settings.
+    /// Keeps a statement's text for the judge step.
     #[inline]
     pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
+        self.verdict.note_text(text);
         if text.effects.contains(Effects::CALLS_UNKNOWN) || !text.changes.is_empty() {
             self.texts.push(Rc::clone(text));
         }

@@ -6,12 +6,13 @@ use std::rc::Rc;
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, UserSharing};
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_servers::sharing::{Judgement, View, leaves_domain};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+use quorumsql_wire::sql::{Effects, Names, StatementClass, StatementFacts};
 
 use super::messages::MessageStep;
 use super::request::Request;
@@ -28,6 +29,11 @@ pub(super) struct Verdict {
     /// The catalog that the request waits for, or has waited for.
     pub(super) catalog: Option<Rc<View>>,
     is_reached: bool,
+    /// The request's first text, and the other texts of a batch that have arrived with it.
+    first: Option<Rc<KnownStatement>>,
+    others: Vec<Rc<KnownStatement>>,
+    /// The request begins a transaction in which a later read may pin the session.
+    needs_writer: bool,
     /// Why stored code pins the session.
     pub(super) pin: Option<Pin>,
     /// The catalog of the request's database has been read.
@@ -39,6 +45,15 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
+    /// Notes a text of the request, whose names tell what code it can reach.
+    #[inline]
+    pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
+        match self.first {
+            None => self.first = Some(Rc::clone(text)),
+            Some(_) => self.others.push(Rc::clone(text)),
+        }
+    }
+
     /// The verdict for the deferred BEGIN that goes before this request.
     pub(super) fn for_begin(&self) -> Self {
         Self {
@@ -79,8 +94,8 @@ impl PgsqlIdentity {
 
 impl AttachedServer {
     /// Applies the verdict to the connection when a request begins. A routine that the statement
-    /// calls pins only when it is executed. Code that the statement does not name pins here,
-    /// because it may already run during planning.
+    /// calls pins only when it is executed. A view or policy pins here,
+    /// because its code may already run during planning.
     ///
     /// The connection discards its cached plans if other clients have made some that may depend on
     /// their settings: a literal that was parsed as a time, or the result of an IMMUTABLE function.
@@ -174,6 +189,25 @@ impl PgsqlSession {
             })
     }
 
+    /// Judges a later statement of a batch before the server plans it. The statement may have
+    /// arrived after the request was judged.
+    pub(super) fn judge_late(&mut self, config: &RuntimeConfig, facts: &StatementFacts) {
+        if !self.identity.sharing.has_no_hidden_code()
+            && let Some(server) = &mut self.server
+            && server.request.multiplex != Some(Multiplex::AssumeStateless)
+            && let Some(view) = (self.identity).view(&self.ctx, config, server.conn.hostgroup())
+        {
+            let judgement = (view.catalog()).judge_plan(&facts.names, Judgement::default());
+            if judgement.pin.is_some() {
+                server.pins.add(Pin::StoredCode);
+            }
+            if judgement.names_settings {
+                self.identity.account.login.names.add(UNKNOWN_NAMES);
+                server.conn.state.names.add(UNKNOWN_NAMES);
+            }
+        }
+    }
+
     /// Judges a request before it gets a connection. Breaks if the request must first wait for the
     /// catalog or for RESUME.
     #[inline]
@@ -234,7 +268,8 @@ impl PgsqlSession {
         {
             self.change_domain(&config.pgsql, request);
         }
-        if request.verdict.pin.is_some() && self.server.is_none() {
+        if (request.verdict.pin.is_some() || request.verdict.needs_writer) && self.server.is_none()
+        {
             pin_on_writer(
                 &config.pgsql,
                 &self.identity.default_hostgroup,
@@ -262,6 +297,8 @@ impl PgsqlSession {
             request.verdict.may_read_last_id,
         ) = (catalog.may_freeze_settings(), catalog.may_read_last_id());
         request.verdict.is_verified = catalog.is_read();
+        request.verdict.needs_writer =
+            (request.begins || self.begin.is_some()) && catalog.reads_may_pin("");
         if is_declared_stateless {
             return;
         }
@@ -274,7 +311,14 @@ impl PgsqlSession {
         if !calls.calls_write && !request.texts.is_empty() {
             request.effects = request.effects.without(Effects::CALLS_UNKNOWN);
         }
-        let all = catalog.judge_any(calls);
+        let verdict = &mut request.verdict;
+        let all = match &verdict.first {
+            Some(first) => (verdict.others.iter())
+                .fold(catalog.judge_plan(&first.names, calls), |all, text| {
+                    catalog.judge_plan(&text.names, all)
+                }),
+            None => catalog.judge_plan(&Names::default(), calls),
+        };
         request.verdict.pin = all.pin.map(Pin::of_stored_code);
         if all.names_settings {
             self.identity.account.login.names.add(UNKNOWN_NAMES);

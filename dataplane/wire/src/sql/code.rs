@@ -2,6 +2,8 @@
 //!
 //! It is read by its words, not parsed. Whatever may leave state counts as leaving it.
 
+use super::Names;
+
 /// What a body does itself, without the routines that it calls.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Code {
@@ -26,6 +28,8 @@ pub struct Code {
     pub calls: Vec<Box<str>>,
     /// MySQL: names before a dot, in lower case. Those of schemas are among them.
     pub qualifiers: Vec<Box<str>>,
+    /// The names in its statements. Those of tables and views are among them.
+    pub names: Names,
 }
 
 impl Code {
@@ -46,6 +50,7 @@ impl Code {
             names.sort_unstable();
             names.dedup();
         }
+        self.names.compact();
         self
     }
 }

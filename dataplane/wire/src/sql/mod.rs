@@ -20,6 +20,7 @@ mod hints;
 mod keyword;
 mod lexeme;
 mod mysql;
+mod names;
 mod output;
 mod pgsql;
 mod skeleton;
@@ -46,9 +47,10 @@ pub use mysql::{
     TlsVariable, is_mysql_builtin, local_files, lock_names, nearest_rows, optional_setting,
     read_mysql_code, scan_mysql, temporary_tables,
 };
+pub use names::{NameKey, Names};
 pub use pgsql::{
     ConfigCall, RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, is_pgsql_builtin,
-    note_pgsql_call, read_pgsql_code, scan_pgsql,
+    note_pgsql_call, read_pgsql_code, scan_pgsql, stateful_pgsql_builtins,
 };
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
 pub use spooky::spooky_hash64;
@@ -123,6 +125,8 @@ pub struct StatementFacts {
     /// One of its statements is [`StatementClass::Write`], whatever the class of all together is. PostgreSQL: does what no read-only transaction
     /// allows.
     pub writes: bool,
+    /// One of its statements is [`StatementClass::Ddl`].
+    pub has_ddl: bool,
     /// One of its statements ends a transaction, or prepares its end.
     pub ends: bool,
     /// One of its statements is a BEGIN, SET, RESET or USE.
@@ -146,6 +150,8 @@ pub struct StatementFacts {
     /// MySQL: the names before a dot and behind USE, in lower case. An empty name stands for those
     /// that are too many.
     pub qualifiers: Vec<Box<str>>,
+    /// Its names, which tell what triggers, views and other stored code it can reach.
+    pub names: Names,
     /// MySQL: a statement that the session can answer, or must follow.
     pub command: Option<Box<MysqlCommand>>,
     /// PostgreSQL: what it does to its session, in order.
@@ -170,6 +176,7 @@ impl StatementFacts {
         self.effects = Effects::NONE;
         self.statements = 0;
         self.writes = false;
+        self.has_ddl = false;
         self.ends = false;
         self.begins_or_sets = false;
         self.selects = false;
@@ -180,6 +187,7 @@ impl StatementFacts {
         self.workload = WorkloadClass::Oltp;
         self.workload_reads_strings = false;
         self.qualifiers.clear();
+        self.names.clear();
         self.command = None;
         self.changes.clear();
     }
@@ -198,6 +206,9 @@ impl StatementFacts {
 
     /// Digest and class are known.
     fn finish(&mut self, options: &ScanOptions) {
+        if (self.effects).intersects(Effects::AMBIGUOUS | Effects::EXECUTE_TEXT) {
+            self.names.open();
+        }
         let hashed = self.digest_text.len().min(options.max_digest_length);
         self.digest = spooky_hash64(&self.digest_text[..hashed]);
     }
@@ -245,6 +256,7 @@ impl StatementFacts {
                 | StatementClass::Use
         );
         self.writes |= class == StatementClass::Write;
+        self.has_ddl |= class == StatementClass::Ddl;
         self.ends |= matches!(
             class,
             StatementClass::Transaction(

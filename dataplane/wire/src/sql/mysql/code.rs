@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use super::functions;
 use super::lexer::Lexer;
+use crate::sql::Names;
 use crate::sql::code::{Code, Cursor, Word};
 use crate::sql::token::Token;
 
@@ -15,9 +16,10 @@ pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code
     let backslash = !sql_mode.contains("NO_BACKSLASH_ESCAPES");
     let mut lexer = Lexer::new(body, backslash, sql_mode.contains("ANSI_QUOTES"));
     // `information_schema` drops the escapes in strings, so that `'it''s'` reads `'it's'` there.
-    let mut is_garbled = false;
+    let (mut is_garbled, mut names) = (false, Names::default());
     let words = Word::all(|| {
         let token = lexer.next();
+        names.add_token(token);
         if let Token::String(inner) = token {
             let span = lexer.span();
             is_garbled |= inner.len() + 2 > span.len()
@@ -40,6 +42,7 @@ pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code
             .code
             .keep("has a quote in a string, which the catalog does not show as it is");
     }
+    reader.code.names = names;
     reader.code.finished()
 }
 
@@ -164,6 +167,7 @@ impl Reader {
             "last_insert_id" if !here.is(2, b')') => self.code.keep("sets LAST_INSERT_ID()"),
             "last_insert_id" => self.code.reads_numbers |= !self.has_inserted,
             "row_count" | "found_rows" if !self.has_counted => {
+                self.code.reads_numbers = true;
                 self.code.keep("reads the counts of the statement before");
             }
             _ => {}

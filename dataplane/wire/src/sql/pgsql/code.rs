@@ -39,6 +39,7 @@ const SETS: &str = "changes a setting";
 pub fn read_pgsql_code(body: &[u8]) -> Code {
     let mut code = Code::default();
     read(body, false, &mut code);
+    code.names = super::names::of_body(body, code.is_dynamic);
     code.finished()
 }
 

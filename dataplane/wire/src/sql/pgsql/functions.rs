@@ -241,6 +241,14 @@ pub(super) fn lookup(name: &[u8]) -> Option<Call> {
     exact.or_else(prefix).map(|(_, call)| *call)
 }
 
+/// The beginnings of the names of the server's functions that leave or read session state, or run
+/// SQL that they are given.
+pub fn stateful_pgsql_builtins() -> impl Iterator<Item = &'static str> {
+    let all = EXACT.iter().chain(PREFIXES);
+    all.filter(|(_, call)| !call.effects.without(Effects::NEXTVAL).is_empty())
+        .map(|(name, _)| *name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

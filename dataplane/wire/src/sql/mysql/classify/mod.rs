@@ -33,6 +33,11 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
             }
             token => {
                 scan.names_table |= matches!(token, Token::Word(Keyword::From | Keyword::Table, _));
+                match token {
+                    // A name if the server's `sql_mode` has ANSI_QUOTES, which the session may not know.
+                    Token::String(text) if sql[lexer.span().start] == b'"' => scan.names.add(text),
+                    _ => scan.names.add_token(token),
+                }
                 statement.on_token(token);
                 has_set |= statement.class == StatementClass::Set;
             }

@@ -5,6 +5,7 @@ mod words;
 
 use super::body::Body;
 use super::lexer::Lexer;
+use super::names;
 use super::questions::Questions;
 use super::session::SessionChange;
 use super::similarity::{self, Similarity};
@@ -31,6 +32,12 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
             && (statement.lead != Lead::Body || statement.body.is_over());
         if !is_over && token != Token::End {
             scan.names_table |= matches!(token, Token::Word(Keyword::From | Keyword::Table, _));
+            match token {
+                Token::String(body) if statement.lead == Lead::Do => {
+                    names::add_block(body, &mut scan.names)
+                }
+                _ => scan.names.add_token(token),
+            }
             statement.on_token(token);
             continue;
         }

@@ -1,0 +1,149 @@
+//! A statement pins its session if, and only if, its names lead to code that leaves state.
+
+use quorumsql_harness::servers::Postgres;
+use tokio_postgres::Client;
+
+use crate::stored_code::{pinned, row};
+use crate::support::{Plane, Setup, config_at, connect, one, run, until};
+
+const SCHEMA: &str = r#"
+    CREATE FUNCTION mark() RETURNS int LANGUAGE sql AS $$ SELECT length(set_config('app.mark', 'yes', false)) $$;
+    CREATE FUNCTION marks() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM mark(); RETURN new; END $$;
+    CREATE TABLE visits (v int DEFAULT abs(-1) CHECK (v > 0), at timestamptz DEFAULT now());
+    CREATE TABLE owners (id int PRIMARY KEY); CREATE TABLE kinds (id int PRIMARY KEY);
+    INSERT INTO owners VALUES (1); INSERT INTO kinds VALUES (1), (2);
+    CREATE TABLE shops (owner int REFERENCES owners ON UPDATE CASCADE, kind int REFERENCES kinds);
+    INSERT INTO shops VALUES (1, 1);
+    CREATE TRIGGER t BEFORE INSERT OR UPDATE ON shops FOR EACH ROW EXECUTE FUNCTION marks();
+    CREATE VIEW stores AS SELECT * FROM shops; CREATE VIEW outlets AS SELECT * FROM stores;
+    CREATE TABLE ruled (v int); CREATE RULE r AS ON INSERT TO ruled DO ALSO INSERT INTO outlets DEFAULT VALUES;
+    CREATE TABLE given (v int DEFAULT mark());
+    CREATE TABLE built_in (v text DEFAULT set_config('app.mark', 'yes', false));
+    CREATE TABLE checked (v int CHECK (mark() > 0));
+    CREATE TABLE parts (v int) PARTITION BY LIST (v);
+    CREATE TABLE part1 PARTITION OF parts FOR VALUES IN (1); CREATE TABLE part2 PARTITION OF parts FOR VALUES IN (2);
+    CREATE TRIGGER t AFTER INSERT ON part1 FOR EACH ROW EXECUTE FUNCTION marks();
+    CREATE TABLE years (v int) PARTITION BY LIST (v); CREATE TABLE year1 PARTITION OF years FOR VALUES IN (1);
+    CREATE TRIGGER t AFTER INSERT ON years FOR EACH ROW EXECUTE FUNCTION marks();
+    CREATE TABLE roots (id int PRIMARY KEY); CREATE TABLE leaves (root int REFERENCES roots);
+    CREATE TRIGGER t AFTER TRUNCATE ON leaves EXECUTE FUNCTION marks();
+    CREATE TABLE "Läden ""A""" (v int DEFAULT mark());
+    CREATE VIEW marked AS SELECT mark(); CREATE VIEW nested AS TABLE marked;
+    CREATE MATERIALIZED VIEW stored AS TABLE nested;
+    CREATE TABLE guarded AS SELECT 1 AS v; ALTER TABLE guarded ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+    CREATE POLICY p ON guarded USING (EXISTS (TABLE nested));
+    CREATE FUNCTION opens() RETURNS void LANGUAGE plpgsql AS $$ BEGIN INSERT INTO outlets DEFAULT VALUES; END $$;
+    CREATE FUNCTION opens_atomic() RETURNS void BEGIN ATOMIC INSERT INTO shops DEFAULT VALUES; END;
+    CREATE FUNCTION fills(t text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('INSERT INTO %I DEFAULT VALUES', t); END $$;
+    CREATE FUNCTION visits() RETURNS void LANGUAGE sql AS $$ INSERT INTO visits DEFAULT VALUES $$;
+    CREATE FUNCTION counts() RETURNS bigint LANGUAGE sql AS $$ SELECT count(*) FROM shops $$;
+    CREATE FUNCTION badge(kinds) RETURNS int LANGUAGE sql AS $$ SELECT mark() $$"#;
+
+const REACHING: &[&str] = &[
+    "INSERT INTO public . SHOPS DEFAULT VALUES",
+    "INSERT INTO outlets DEFAULT VALUES",
+    "UPDATE owners SET id = id + 1",
+    "INSERT INTO ruled VALUES (1)",
+    "INSERT INTO given DEFAULT VALUES",
+    "INSERT INTO built_in DEFAULT VALUES",
+    "INSERT INTO checked VALUES (1)",
+    "INSERT INTO parts VALUES (1)",
+    "INSERT INTO year1 VALUES (1)",
+    "TRUNCATE roots CASCADE",
+    r#"INSERT INTO "Läden ""A""" DEFAULT VALUES"#,
+    "TABLE nested",
+    "TABLE guarded",
+    "SELECT table_to_xml('nested', true, true, '')",
+    "SELECT opens()",
+    "SELECT opens_atomic()",
+    "SELECT fills('sh' || 'ops')",
+    "SELECT k.badge FROM kinds k",
+    "WITH w AS (INSERT INTO shops DEFAULT VALUES RETURNING 1) TABLE w",
+    "BEGIN; SELECT 1; INSERT INTO shops DEFAULT VALUES; COMMIT",
+    "DO $$ BEGIN INSERT INTO shops DEFAULT VALUES; END $$",
+];
+
+const SHARING: &[&str] = &[
+    "INSERT INTO visits VALUES (length('shops')) -- shops",
+    "SELECT * FROM shops, outlets, parts, given, stored",
+    "DELETE FROM kinds WHERE id = 2",
+    "INSERT INTO part2 VALUES (2)",
+    "INSERT INTO roots VALUES (1)",
+    "SELECT visits(), counts()",
+    "BEGIN; SET LOCAL work_mem = '5MB'; SELECT visits(); COMMIT",
+    "DO $$ BEGIN DELETE FROM visits; END $$",
+    "CREATE TABLE fresh (id serial)",
+];
+
+const MARK: &str = "SELECT current_setting('app.mark', true)";
+
+async fn until_pinned(plane: &Plane, sessions: u64, sql: &str) {
+    until(&format!("{sessions} are pinned after {sql}"), || {
+        (pinned(plane), plane.used()) == (sessions, sessions)
+    })
+    .await;
+}
+
+async fn client(port: u16) -> Client {
+    connect(config_at(port).user("app").password("app"))
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn only_the_names_that_lead_to_state_pin() {
+    let server = Postgres::start(&[]);
+    let account = "CREATE ROLE app LOGIN PASSWORD 'app'; GRANT ALL ON SCHEMA public TO app";
+    let _made = server.root("demo", account);
+    let owner = client(server.port).await;
+    run(&owner, SCHEMA).await;
+    let plane = Setup::writer(&server, 3).user("app", "app").start();
+    let bystander = client(plane.port).await;
+    for sql in REACHING {
+        let client = client(plane.port).await;
+        run(&client, sql).await;
+        until_pinned(&plane, 1, sql).await;
+        let marks = (one(&client, MARK).await, one(&bystander, MARK).await);
+        assert_eq!(marks, ("yes".into(), "NULL".into()), "{sql}");
+        drop(client);
+        until_pinned(&plane, 0, sql).await;
+    }
+    for sql in SHARING {
+        run(&bystander, sql).await;
+        until_pinned(&plane, 0, sql).await;
+        assert_eq!(one(&bystander, MARK).await, "NULL", "{sql}");
+    }
+
+    // A prepared statement is judged again after each change that leads its name to state.
+    let insert = "INSERT INTO visits DEFAULT VALUES";
+    for (change, object, undo) in [
+        (
+            "ALTER TABLE visits ALTER at SET DEFAULT to_timestamp(mark())",
+            "default of column 2 of public.visits: calls function public.mark",
+            "ALTER TABLE visits ALTER at DROP DEFAULT",
+        ),
+        (
+            "ALTER TABLE visits RENAME TO old; ALTER TABLE given RENAME TO visits",
+            "default of column 1 of public.visits: calls function public.mark",
+            "ALTER TABLE visits RENAME TO given; ALTER TABLE old RENAME TO visits",
+        ),
+    ] {
+        let client = client(plane.port).await;
+        let statement = client.prepare(insert).await.unwrap();
+        client.execute(&statement, &[]).await.unwrap();
+        until_pinned(&plane, 0, insert).await;
+        let is_listed = || row(&plane).objects.iter().any(|known| known == object);
+        run(&owner, change).await;
+        while !is_listed() {
+            one(&bystander, "SELECT pg_sleep(0.05)").await;
+        }
+        client.execute(&statement, &[]).await.unwrap();
+        until_pinned(&plane, 1, change).await;
+        assert_eq!(one(&client, MARK).await, "yes");
+        drop(client);
+        run(&owner, undo).await;
+        while is_listed() {
+            one(&bystander, "SELECT pg_sleep(0.05)").await;
+        }
+    }
+}
