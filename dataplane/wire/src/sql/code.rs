@@ -2,6 +2,8 @@
 //!
 //! It is read by its words, not parsed. Whatever may leave state counts as leaving it.
 
+use super::Names;
+
 /// What a body does itself, without the routines that it calls.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Code {
@@ -17,10 +19,17 @@ pub struct Code {
     pub names_settings: bool,
     /// PostgreSQL: it sets a parameter for the rest of the transaction.
     pub sets_locally: bool,
+    /// PL/pgSQL: it executes a text that it composes. The server is asked what that has left.
+    pub is_dynamic: bool,
+    /// What it leaves can be neither asked for nor reset, such as a library's variables. `keeps` is
+    /// set too.
+    pub hides_state: bool,
     /// Routines that it may call, in lower case. MySQL: `name` or `schema.name`.
     pub calls: Vec<Box<str>>,
     /// MySQL: names before a dot, in lower case. Those of schemas are among them.
     pub qualifiers: Vec<Box<str>>,
+    /// The names in its statements. Those of tables and views are among them.
+    pub names: Names,
 }
 
 impl Code {
@@ -29,12 +38,19 @@ impl Code {
         self.keeps.get_or_insert(reason);
     }
 
+    /// Like [`Self::keep`], for state that the server can neither show nor reset.
+    pub fn hide(&mut self, reason: &'static str) {
+        self.hides_state = true;
+        self.keep(reason);
+    }
+
     /// Leaves each name once.
     pub(super) fn finished(mut self) -> Self {
         for names in [&mut self.calls, &mut self.qualifiers] {
             names.sort_unstable();
             names.dedup();
         }
+        self.names.compact();
         self
     }
 }
