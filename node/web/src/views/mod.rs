@@ -1,6 +1,7 @@
 //! `/stats/{view}`: rows of all members in one list. No SQL is involved.
 
 pub(crate) mod own;
+mod roles;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,6 +20,7 @@ use rusqlite::types::Value as SqlValue;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
+use super::roles;
 use crate::traffic::NodeSample;
 
 /// Rows of a ranked list, for each node and protocol.
@@ -105,14 +106,15 @@ impl Source<'_> {
         let states = states.iter().filter(|state| state.protocol == protocol);
         let states: HashMap<_, _> = states.map(|state| (&state.address, state)).collect();
         let placement = self.node.dataplane.placement();
-        let limits: HashMap<_, _> = (placement.servers(protocol).iter())
-            .map(|server| ((server.hostgroup, &server.address), server.max_connections))
+        let placed: HashMap<_, _> = (placement.servers(protocol).iter())
+            .map(|server| ((server.hostgroup, &server.address), server))
             .collect();
         let waits = self.node.dataplane.connection_waits(protocol);
         let row = |row: &PoolRow| {
             let state = states.get(&row.address);
             let millis = |time: Option<Duration>| time.map(|time| time.as_millis());
-            object(json!({
+            let placed = placed.get(&(row.hostgroup, &row.address));
+            let mut columns = object(json!({
                 "hostgroup": row.hostgroup.0,
                 "hostname": &*row.address.host,
                 "port": row.address.port,
@@ -124,7 +126,8 @@ impl Source<'_> {
                 "connect_errors": row.err,
                 "queries": row.queries,
                 "latency_us": row.latency_us,
-                "max_connections": limits.get(&(row.hostgroup, &row.address)).unwrap_or(&0),
+                "max_connections": placed.map_or(0, |server| server.max_connections),
+                "weight": placed.map_or(0, |server| server.weight),
                 "waiting": waits.get(&row.hostgroup).map_or(0, |waits| waits.waiting),
                 "lag_ms": state.and_then(|state| millis(state.lag)),
                 "max_lag_ms": state.and_then(|state| millis(state.max_lag)),
@@ -132,7 +135,9 @@ impl Source<'_> {
                 "read_only": state.and_then(|state| state.read_only),
                 "replication": state.map_or("", |state| replication(state)),
                 "sources": state.map_or(&[][..], |state| &state.sources),
-            }))
+            }));
+            columns.extend(object(roles::columns(&effective, row)));
+            columns
         };
         let own = pool.iter().filter(|row| row.protocol == protocol);
         own.take(MAX_ROWS).map(row).collect()
