@@ -19,6 +19,7 @@ const KINDS = {
     "no_server",
     "server_down",
     "server_offline",
+    "server_shunned",
     "pool_full",
     "server_logins_refused",
     "replica_lagging",

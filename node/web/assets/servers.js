@@ -57,7 +57,8 @@ export function troubles(rows) {
 export function problemsOf(rows, problems) {
   const concerns = (/** @type {Problem} */ problem, /** @type {Pool} */ row) => {
     if (problem.protocol !== row.protocol) return false;
-    if (problem.server) return problem.server === row.server;
+    const isHere = (problem.hostgroup ?? row.hostgroup) === row.hostgroup;
+    if (problem.server) return problem.server === row.server && isHere;
     return problem.hostgroup === row.hostgroup && problem.severity === "critical";
   };
   return problems.filter((problem) => rows.some((row) => concerns(problem, row)));

@@ -92,12 +92,16 @@ async function prepare() {
   openSession(2)("SELECT 1 AS nowhere");
 }
 
-async function logsInAndWatchesTraffic() {
+async function logsIn() {
   await page.goto("/");
   await page.getByRole("heading", { name: "Log in" }).waitFor();
   await inspect(page, "login");
   await logIn("admin");
   await sees("Quorum 3 of 3");
+  await sees("No alerts");
+}
+
+async function watchesTraffic() {
   await page.locator(".tiles > div", { hasText: /^Statements per second[1-9]/ }).waitFor();
   assert.match(await page.locator(".chart .line.mysql").first().getAttribute("d"), /^M\d/);
   const sizes = await page.evaluate(() =>
@@ -110,7 +114,7 @@ async function logsInAndWatchesTraffic() {
   console.log(`the first page has ${plain} bytes, ${sent} as sent`);
   assert(plain < MAX_FIRST_PAGE_BYTES);
   await page.reload();
-  await sees("No alerts");
+  await page.locator(".tiles > div", { hasText: "Servers online6 of 6" }).waitFor();
   await inspect(page, "overview");
   await open("Nodes");
   await row("Members", "leader").waitFor();
@@ -307,8 +311,9 @@ async function saysThatItsNodeHangs() {
 let status = 1;
 try {
   for (const step of [
+    logsIn,
     prepare,
-    logsInAndWatchesTraffic,
+    watchesTraffic,
     drawsEachShapeOfReplication,
     knowsWhatHarmsAllClients,
     testsARule,
