@@ -13,7 +13,7 @@ mod statements;
 
 use std::process::Command;
 
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 
 #[test]
 fn rest_serves_the_services_to_those_who_may_call_them() {
@@ -32,7 +32,8 @@ fn rest_serves_the_services_to_those_who_may_call_them() {
 /// console's files from there instead of the binary.
 #[test]
 fn an_operator_works_in_the_console() {
-    let demo = Demo::start_with(3, &[], &[("QUORUMSQL_DEMO_NO_MCP", "false")]);
+    let environment = [&PATIENT[..], &[("QUORUMSQL_DEMO_NO_MCP", "false")]].concat();
+    let demo = Demo::start_with(3, &[], &environment);
     client::allow_slow_changes(&demo);
     let modules = std::env::var("QUORUMSQL_BROWSER_MODULES").expect("run ./deploy/test");
     let status = Command::new("node")

@@ -10,6 +10,8 @@ import { isInUse, poolKey } from "./servers.js";
 
 /** The key of a row of `*_servers`, such as `(10, 'db1', 3306)`. */
 const SERVER_KEY = /^\((\d+), '(.*)', (\d+)\)$/s;
+/** The first value of any key: a user's name, or a writer hostgroup. */
+const FIRST_OF_KEY = /^\(('(?:[^']|'')*'|\d+)/;
 
 /** @param {string} text */
 export const harmless = (text) => ({ text, harmsAll: false });
@@ -141,7 +143,9 @@ export function takenBy(changes) {
  */
 export function ofChangedRows(changes) {
   const keys = (/** @type {(change: Change) => boolean | undefined} */ test) => {
-    const all = [...new Set(changes.filter(test).map(({ key }) => key))];
+    const all = [
+      ...new Set(changes.filter(test).map(({ key }) => FIRST_OF_KEY.exec(key)?.[1] ?? key)),
+    ];
     return all.slice(0, 5).join(", ") + (all.length > 5 ? ` and ${all.length - 5} more` : "");
   };
   const ends = (/** @type {Change} */ one) =>

@@ -80,7 +80,7 @@ function describe(problem, nowMs) {
   const detail = (/** @type {string} */ name, /** @type {string} */ text) =>
     text !== "" && element("p", {}, quiet(name), element("span", {}, text));
   return [
-    element("div", {}, badge(TONES[severity], severity), link),
+    element("div", {}, badge(TONES[severity], severity), " ", link),
     element("time", {}, `since ${start} UTC, ${duration(Math.floor(ageMs / 1000) * 1000)}`),
     detail("Cause ", cause),
     detail("What to do ", action),

@@ -1,7 +1,7 @@
 // What the nodes' rows of `stats/servers` say of a server, for every page that shows one.
 
 /** @import { Pool, Problem, Tone } from "./types.d.ts" */
-import { badge, quiet } from "./dom.js";
+import { badge, lines, quiet } from "./dom.js";
 import { duration } from "./format.js";
 import { worstTone } from "./problems.js";
 
@@ -99,7 +99,10 @@ export function isStopped(rows) {
 export function lagText(rows, problems, prefix = "") {
   const own = problemsOf(rows, problems).filter(({ kind }) => kind.startsWith("replica_"));
   const [tone, lag] = [worstTone(own), lagMs(rows)];
-  if (isStopped(rows)) return badge(tone ?? "warn", prefix ? "replication stopped" : "stopped");
+  if (isStopped(rows)) {
+    const stopped = badge(tone ?? "warn", prefix ? "replication stopped" : "stopped");
+    return lines([stopped, lag !== null && lag > 0 && prefix + duration(lag)]);
+  }
   if (lag === null) return quiet(prefix ? `${prefix}unknown` : "–");
   const text = prefix + duration(lag);
   return tone ? badge(tone, text) : text;

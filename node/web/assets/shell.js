@@ -62,9 +62,18 @@ function hasQuorum({ leader_id, quorum }) {
   return leader_id !== 0 && quorum.reachable >= quorum.needed;
 }
 
-/** @param {Cluster} cluster */
-function clusterNotice(cluster) {
-  if (hasQuorum(cluster)) {
+/**
+ * An election leaves the cluster without a leader for a moment, which is no problem.
+ * @param {Overview} overview
+ */
+function hasLostQuorum({ cluster, problems }) {
+  return !hasQuorum(cluster) && problems.problems.some(({ kind }) => kind === "no_quorum");
+}
+
+/** @param {Overview} overview */
+function clusterNotice(overview) {
+  const { cluster } = overview;
+  if (!hasLostQuorum(overview)) {
     const reason = cluster.read_only_reason;
     return reason !== "" && notice("warn", `The configuration is read-only: ${reason}`);
   }
@@ -76,14 +85,18 @@ function clusterNotice(cluster) {
 }
 
 /** @param {Overview} overview */
-function clusterFacts({ cluster, problems }) {
+function clusterFacts(overview) {
+  const { cluster, problems } = overview;
   const { reachable, voters } = cluster.quorum;
   const leader = cluster.members.find((member) => member.node_id === cluster.leader_id);
   const fact = (/** @type {string} */ name, /** @type {string | number} */ value) =>
     element("span", {}, quiet(`${name} `), value);
+  const leaderless = hasLostQuorum(overview)
+    ? badge("bad", "No quorum")
+    : badge("warn", "No leader");
   const quorum = hasQuorum(cluster)
     ? badge(reachable < voters ? "warn" : "good", `Quorum ${reachable} of ${voters}`)
-    : badge("bad", "No quorum");
+    : leaderless;
   return [
     element("span", {}, severityBadges(problems.problems), quorum),
     fact("Node", cluster.name),
@@ -284,7 +297,7 @@ export class Shell {
         ? notice("bad", element("b", {}, failure), outOfDate, " Try the console of another node.")
         : isStale && notice("warn", element("b", {}, why), outOfDate),
       isPageStale && notice("warn", failureOf(this.#lists), " The lists below are out of date."),
-      overview && clusterNotice(overview.cluster),
+      overview && clusterNotice(overview),
       this.#warnings.map((warning) => notice("warn", warning)),
     );
     fill(this.#facts, failure ? badge("bad", "No answer") : overview && clusterFacts(overview));

@@ -31,7 +31,8 @@ export class Table {
     this.#sortedBy = options.columns.find((column) => column.title === options.sortedBy);
     this.#headings = options.columns.map((column) => this.#heading(column));
     const last =
-      options.buttons && element("th", {}, element("span", { class: "unseen" }, "Actions"));
+      options.buttons &&
+      element("th", { class: "buttons" }, element("span", { class: "unseen" }, "Actions"));
     const table = element(
       "table",
       {},

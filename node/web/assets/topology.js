@@ -117,6 +117,7 @@ export function topology(domain, pools, verdicts, problems) {
       parent && element("span", { class: "unseen" }, `replicates from ${parent.server}, `),
       others.length > 0 && quiet(`${parent ? "also " : ""}from ${others.join(", ")} · `),
     ];
+    if (isSilent(parent?.rows ?? []) && !isStopped(rows)) return [from, quiet("lag unknown")];
     if (sources.length > 0 || isStopped(rows)) return [from, lagText(rows, problems, "lag ")];
     if (groupName) return queueText(verdicts.find((one) => one.server === server));
     if (isSilent(rows)) return null;

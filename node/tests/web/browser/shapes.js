@@ -85,7 +85,7 @@ export async function knowsWhatHarmsAllClients(page) {
     [/^$/, [server("~", "w", { max_connections: "5" })], [writer]],
     [/^$/, [server("-", "w"), server("+", "w", {}, 20)], [writer]],
     [/^$/, drain("d"), [writer, pool("d", "offline")]],
-    [/^!.*no longer log in: \('app'\)/, [change("pgsql_users", "-", "('app')")], []],
+    [/^!.*no longer log in: 'app'\.$/, [change("pgsql_users", "-", "('app', 1)")], []],
     [/^!.*password/, [change("mysql_users", "~", "('app')", { password: "********" })], []],
     [/^!Failover ends/, [change("mysql_galera_hostgroups", "~", "(10)", { active: "0" })], []],
   ]) {

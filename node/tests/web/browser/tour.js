@@ -107,7 +107,7 @@ async function watchesTraffic() {
   const sizes = await page.evaluate(() =>
     performance
       .getEntries()
-      .filter((entry) => entry.decodedBodySize)
+      .filter((entry) => entry.decodedBodySize && !entry.name.includes("/api/"))
       .map((entry) => [entry.decodedBodySize, entry.transferSize]),
   );
   const [plain, sent] = [0, 1].map((at) => sizes.reduce((sum, size) => sum + size[at], 0));

@@ -57,7 +57,7 @@ function domainState({ protocol, writer_hostgroup, phase, frozen, blocked, fence
   );
   const isFailing = phase === "open" && (fenced || worstTone(own) === "bad");
   /** @type {(word: string, tone: Tone, text?: string) => Content} */
-  const line = (word, tone, text = meaning("phase", word)) => [badge(tone, word), quiet(text)];
+  const line = (word, tone, text = meaning("phase", word)) => [badge(tone, word), " ", quiet(text)];
   return lines([
     isFailing
       ? line(phase, "bad", "has a writer, but clients are not served")
@@ -359,7 +359,10 @@ export function failoverPage(context) {
         title: "Verdict",
         cell: (row) => term("verdict", row.verdict, toneOf(row.verdict, isWell(row))),
       },
-      { title: "Role", cell: (row) => [term("role", row.role, "quiet"), quiet(words(row.reason))] },
+      {
+        title: "Role",
+        cell: (row) => [term("role", row.role, "quiet"), " ", quiet(words(row.reason))],
+      },
       {
         title: "Votes",
         kind: "text",

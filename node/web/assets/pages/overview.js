@@ -34,7 +34,7 @@ function tiles({ cluster, traffic }, pools) {
       "Errors per second",
       count(sum("errors_per_s")),
       "",
-      refused ? `and ${count(refused)} refused logins` : "",
+      refused ? `${count(refused)} refused logins/s` : "",
     ],
     [
       "Clients",

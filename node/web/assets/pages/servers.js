@@ -51,11 +51,23 @@ function why({ first, rows }) {
   ]);
 }
 
+/**
+ * A node keeps the last ping of a server that has stopped answering.
+ * @param {Group<Pool>} server
+ */
+function ping({ rows }) {
+  return Math.max(...rows.map((row) => (row.answers === false ? 0 : row.latency_us))) || null;
+}
+
 /** @param {Group<Pool>} server */
 function inUse(server) {
   const full = server.rows.filter((row) => row.used > 0 && row.used >= row.max_connections);
-  const where = full.length < server.rows.length && ` on ${full.map((row) => row.node).join(", ")}`;
-  return lines([count(server.sum("used")), full.length > 0 && badge("warn", ["full", where])]);
+  const where = full.length < server.rows.length && `on ${full.map((row) => row.node).join(", ")}`;
+  return lines([
+    count(server.sum("used")),
+    full.length > 0 && badge("warn", "full"),
+    full.length > 0 && where && quiet(where),
+  ]);
 }
 
 /**
@@ -204,7 +216,7 @@ export function serversPage(context) {
       total("Idle", "free"),
       figure("Stmts/s", (group) => group.rate),
       total("Conn. errors", "connect_errors"),
-      figure("Ping", (group) => group.max("latency_us") || null, latency),
+      figure("Ping", ping, latency),
       figure("Weight", ({ first }) => first.weight),
     ],
     buttons: ({ first }) => {
