@@ -38,6 +38,8 @@ pub struct ServerState {
     pub sources: Vec<String>,
     /// Why the server gets no statements in some hostgroup that it should serve.
     pub exclusion: Option<Exclusion>,
+    /// Operators have set it offline in some of its hostgroups, but not in all.
+    pub is_partly_offline: bool,
 }
 
 /// Why a server is out of use.
@@ -71,6 +73,7 @@ impl ServerState {
             replication_fault: None,
             sources: Vec::new(),
             exclusion: None,
+            is_partly_offline: false,
         }
     }
 
@@ -179,9 +182,18 @@ impl Statistics {
         };
         for placed in self.dataplane.placement().servers(protocol) {
             let (hostgroup, address) = (placed.hostgroup, &placed.address);
+            let Some(server) = servers.get_mut(address) else {
+                continue;
+            };
+            if let Some(Exclusion::Status(status)) = server.exclusion {
+                let is_offline = matches!(
+                    placed.status,
+                    ServerStatus::OfflineSoft | ServerStatus::OfflineHard
+                );
+                server.is_partly_offline |= !is_offline && placed.status != status;
+            }
             if let Some(why) = effective.servers[protocol.index()].trouble(hostgroup, address)
                 && !stands_by(hostgroup, address)
-                && let Some(server) = servers.get_mut(address)
             {
                 server.exclusion.get_or_insert(match placed.status {
                     ServerStatus::Lagging => Exclusion::Lag(why.into()),

@@ -16,11 +16,16 @@ pub(super) fn findings(seen: &Observations) -> impl Iterator<Item = Finding> {
     seen.servers.iter().filter_map(|server| {
         // Without a writer no replica can follow, and the domain's problem has the primary's state.
         let lacks_writer = server.domain.is_some_and(|id| seen.lacks_writer(id));
-        offline(server).or_else(|| match server.answers {
+        let fault = || match server.answers {
             Some(false) => (!lacks_writer || !server.was_primary).then(|| down(seen, server)),
             _ if lacks_writer => None,
             _ => (stopped(server).or_else(|| lagging(server))).or_else(|| shunned(server)),
-        })
+        };
+        if server.is_partly_offline {
+            fault().or_else(|| offline(server))
+        } else {
+            offline(server).or_else(fault)
+        }
     })
 }
 
@@ -66,8 +71,8 @@ fn down(seen: &Observations, server: &ServerState) -> Finding {
 /// What a replica's state means for the clients that read.
 fn harm(server: &ServerState) -> &'static str {
     match server.exclusion {
-        Some(_) => "it gets no reads",
-        None => "reads from it may be stale",
+        Some(Exclusion::Lag(_) | Exclusion::Shunned(_)) => "it gets no reads",
+        _ => "reads from it may be stale",
     }
 }
 

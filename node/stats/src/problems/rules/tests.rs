@@ -121,6 +121,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { it.servers[1].answers = Some(false); it.servers[1].exclusion = Some(Exclusion::Downtime); }, "info server_offline"),
         (|it| it.servers[1].exclusion = Some(Exclusion::Shunned(String::new())), "warning server_shunned"),
         (|it| it.servers[1].replication_fault = Some(String::new()), "warning replica_stopped"),
+        (|it| { it.servers[1].answers = Some(false); it.servers[1].exclusion = Some(Exclusion::Status(ServerStatus::OfflineHard)); it.servers[1].is_partly_offline = true; }, "warning server_down"),
         (|it| it.servers[1].lag = seconds(10), ""),
         (|it| it.servers[1].lag = seconds(11), "warning replica_lagging"),
         (|it| (it.servers[1].lag, it.servers[1].max_lag) = (seconds(11), seconds(3600)), ""),
