@@ -144,7 +144,7 @@ async fn replicas(lab: &Lab, servers: &Servers) {
         .await;
     }
     let _done = mariadb.root("STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 600; START SLAVE");
-    postgres.set("recovery_min_apply_delay", "600s");
+    postgres.set("recovery_min_apply_delay", "601s");
     for protocol in Protocol::BOTH {
         let mut client = lab.client(2, protocol).await;
         client.query("INSERT INTO t VALUES (1)").await.unwrap();
