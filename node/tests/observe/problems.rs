@@ -238,10 +238,13 @@ async fn refused_logins(lab: &Lab) {
         Protocol::Mysql => Client::mysql((&host, 6033), account, None).await,
         Protocol::Pgsql => Client::pgsql((&host, 6133), account, "demo").await,
     };
+    // A server's refusal fails a MySQL client's statement, but a PostgreSQL client's login. So no
+    // PostgreSQL statement runs, which makes those refusals critical.
     let expected = [
-        "warning logins_refused {p}",
+        "warning logins_refused mysql",
+        "critical logins_refused pgsql",
         "critical server_logins_refused {p}",
-        "critical statements_failing {p}",
+        "critical statements_failing mysql",
     ];
     let provoke = async {
         loop {
