@@ -60,6 +60,9 @@ pub enum ConditionError {
 /// The condition that a client does not meet.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
+    /// The user has `use_ssl`, and the client has no TLS.
+    #[error("use_ssl requires TLS, and the client has connected without it")]
+    NoTls,
     /// The client's address is outside `allowed_networks`.
     #[error("the client is outside allowed_networks")]
     Network,

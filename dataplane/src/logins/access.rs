@@ -1,30 +1,15 @@
-//! Decides who may try a password: checks each user's networks and certificate identity, and blocks
-//! addresses that have failed too often.
+//! Decides who may try a password: checks each user's `use_ssl`, networks and certificate identity,
+//! and blocks addresses that have failed too often.
 //!
 //! A client that fails a user's conditions is treated as one that names no user. It learns neither
 //! that the user exists nor whether its password is right; the reason goes to the log.
 
+use quorumsql_config::access::AccessError;
 use quorumsql_config::tls::NoIdentity;
 use quorumsql_config::{Protocol, User};
 use quorumsql_io::Link;
 
-use crate::logins::Account;
-use crate::logins::WorkerLogins;
-
-/// Returns `account`, or the stand-in for an unknown name if the client on `link` may not use it.
-pub(crate) fn screen(
-    logins: &WorkerLogins,
-    protocol: Protocol,
-    link: &Link,
-    account: &Account,
-) -> Account {
-    let name = &account.user.name;
-    if admits(logins, protocol, link, name, &account.user) {
-        account.clone()
-    } else {
-        logins.stand_in(protocol, name)
-    }
-}
+use crate::logins::{Account, Unavailable, WorkerLogins};
 
 /// Whether a screened account needs no password, because the client's certificate has proved its
 /// identity.
@@ -37,13 +22,16 @@ pub(crate) fn is_enough(account: &Account) -> bool {
 
 /// Whether the client on `link`, which logs in as `name`, meets the conditions of `user`. Logs the
 /// reason if not.
+///
+/// # Errors
+/// The node cannot verify any certificate, and the user needs one.
 pub(crate) fn admits(
     logins: &WorkerLogins,
     protocol: Protocol,
     link: &Link,
     name: &str,
     user: &User,
-) -> bool {
+) -> Result<bool, Unavailable> {
     let identify = || {
         let config = logins.worker.config();
         let tls = config.side(protocol).client_tls.as_ref();
@@ -53,28 +41,37 @@ pub(crate) fn admits(
             .ok_or(NoIdentity::NoAuthority)?
             .identify(chain.unwrap_or_default())
     };
-    let Err(unmet) = user.access.check(link.peer_addr().ip(), identify) else {
-        return true;
+    let has_tls = link.tls().is_some();
+    let checked = if user.require_tls && !has_tls {
+        Err(AccessError::NoTls)
+    } else {
+        user.access.check(link.peer_addr().ip(), identify)
+    };
+    let Err(unmet) = checked else {
+        return Ok(true);
     };
     let reason = format!("user '{name}': {unmet}");
     logins.refusals.log(&link.peer_addr().host(), &reason);
-    false
+    match unmet {
+        AccessError::NoIdentity(why) if has_tls && why.is_node_failure() => Err(Unavailable),
+        _ => Ok(false),
+    }
 }
 
 /// The error text for the client on `link` if its address is blocked.
 pub(crate) fn blocked(logins: &WorkerLogins, protocol: Protocol, link: &Link) -> Option<String> {
     let address = link.peer_addr().ip()?;
-    logins.hosts[protocol.index()].is_blocked(address).then(|| {
-        logins.worker.stats(protocol).denied_host.add(1);
-        let name = match protocol {
-            Protocol::Mysql => "MYSQL",
-            Protocol::Pgsql => "PGSQL",
-        };
-        format!(
-            "Host '{address}' is blocked because of many failed logins; \
-                 unblock with PROXYSQL FLUSH {name} CLIENT HOSTS"
-        )
-    })
+    let left = logins.hosts[protocol.index()].blocked_for(address)?;
+    logins.worker.stats(protocol).denied_host.add(1);
+    let name = match protocol {
+        Protocol::Mysql => "MYSQL",
+        Protocol::Pgsql => "PGSQL",
+    };
+    Some(format!(
+        "Host '{address}' is blocked because of many failed logins; try again in {} s, or \
+         unblock with PROXYSQL FLUSH {name} CLIENT HOSTS",
+        left.as_millis().div_ceil(1000)
+    ))
 }
 
 /// Counts a refused name or password against the client's address.

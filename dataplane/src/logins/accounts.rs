@@ -1,7 +1,6 @@
 //! Every name has an account, so that nobody can tell which users exist: who does not gets one that looks like another user's, with a
 //! password that nobody knows.
 
-use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use quorumsql_config::{AuthMethod, HostgroupId, Protocol, User};
@@ -51,8 +50,8 @@ pub(crate) struct StandIns(Vec<(u64, Arc<User>)>);
 
 impl StandIns {
     /// Among these users. Cost: a sort.
-    pub(crate) fn among(users: &HashMap<String, Arc<User>>, secret: &Secret) -> Self {
-        let with_password = users.values().filter(|user| !user.password.is_empty());
+    pub(crate) fn among<'a>(users: impl Iterator<Item = &'a Arc<User>>, secret: &Secret) -> Self {
+        let with_password = users.filter(|user| !user.password.is_empty());
         let mut circle: Vec<_> = with_password
             .map(|user| (place(secret, &user.name), Arc::clone(user)))
             .collect();
@@ -124,6 +123,8 @@ fn place(secret: &Secret, name: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+
     use super::*;
 
     fn users(forms: &[&str], count: usize) -> HashMap<String, Arc<User>> {
@@ -155,8 +156,8 @@ mod tests {
             users(&["clear", hash, ""], 303),
         );
         let (few, more) = (
-            StandIns::among(&few, &secret),
-            StandIns::among(&more, &secret),
+            StandIns::among(few.values(), &secret),
+            StandIns::among(more.values(), &secret),
         );
         let looks = |among: &StandIns| -> Vec<String> {
             (0..1000)
@@ -191,7 +192,7 @@ mod tests {
         assert!(changed < 50, "three more users change few: {changed}");
         let by_md5 = few.account(Protocol::Pgsql, AuthMethod::Md5, "x", &secret);
         assert!(by_md5.user.password.starts_with("md5"));
-        let nobody = StandIns::among(&HashMap::new(), &secret).account(
+        let nobody = StandIns::among([].iter(), &secret).account(
             Protocol::Pgsql,
             AuthMethod::Scram,
             "x",

@@ -3,9 +3,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+
+/// How long an address stays blocked after its last failure. Attempts during the block do not
+/// prolong it, so an application that keeps retrying gets in once its password is repaired.
+const BLOCK_TIME: Duration = Duration::from_secs(60);
 
 /// A row of `stats_*_client_host_cache`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,8 +37,8 @@ struct Hosts {
     limit: u32,
     /// The serial number of the latest failure.
     serial: u64,
-    /// The rows by the serial number of their last failure, oldest first.
-    rows: BTreeMap<u64, HostErrors>,
+    /// The rows by the serial number of their last failure, oldest first, each with its time.
+    rows: BTreeMap<u64, (HostErrors, Instant)>,
     serials: HashMap<IpAddr, u64>,
 }
 
@@ -47,26 +51,18 @@ impl HostCache {
         self.is_on.store(size > 0, Ordering::Relaxed);
     }
 
-    pub(super) fn is_blocked(&self, address: IpAddr) -> bool {
-        self.watches(address) && self.hosts.lock().is_blocked(address)
+    /// The time for which `address` stays blocked; `None` = it is not blocked.
+    pub(super) fn blocked_for(&self, address: IpAddr) -> Option<Duration> {
+        if !self.watches(address) {
+            return None;
+        }
+        self.hosts.lock().blocked_for(address, Instant::now())
     }
 
     pub(super) fn note_failure(&self, address: IpAddr) {
-        if !self.watches(address) {
-            return;
+        if self.watches(address) {
+            self.hosts.lock().note_failure(address, Instant::now());
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let hosts = &mut *self.hosts.lock();
-        let before = hosts.remove(address).map_or(0, |row| row.count);
-        let row = HostErrors {
-            address,
-            count: before.saturating_add(1),
-            updated: now.unwrap_or_default().as_secs(),
-        };
-        hosts.serial += 1;
-        hosts.serials.insert(address, hosts.serial);
-        hosts.rows.insert(hosts.serial, row);
-        hosts.trim();
     }
 
     /// Clears the address's failures. A login that began before the address was blocked does not
@@ -74,7 +70,7 @@ impl HostCache {
     pub(super) fn note_success(&self, address: IpAddr) {
         if self.watches(address) {
             let mut hosts = self.hosts.lock();
-            if !hosts.is_blocked(address) {
+            if hosts.blocked_for(address, Instant::now()).is_none() {
                 hosts.remove(address);
             }
         }
@@ -83,7 +79,12 @@ impl HostCache {
     /// The rows, oldest first. With `take`, the cache is empty afterwards.
     pub(crate) fn rows(&self, take: bool) -> Vec<HostErrors> {
         let mut hosts = self.hosts.lock();
-        let rows = hosts.rows.values().copied().collect();
+        let now = Instant::now();
+        let current = hosts
+            .rows
+            .values()
+            .filter(|row| !hosts.has_expired(row, now));
+        let rows = current.map(|(row, _)| *row).collect();
         if take {
             (hosts.rows, hosts.serials) = Default::default();
         }
@@ -99,18 +100,44 @@ impl HostCache {
 }
 
 impl Hosts {
-    fn is_blocked(&self, address: IpAddr) -> bool {
-        let row = self.serials.get(&address).and_then(|at| self.rows.get(at));
-        self.limit > 0 && row.is_some_and(|row| row.count >= self.limit)
+    fn blocks(&self, row: &HostErrors) -> bool {
+        self.limit > 0 && row.count >= self.limit
     }
 
-    fn remove(&mut self, address: IpAddr) -> Option<HostErrors> {
+    /// Whether the row is that of a block which is over. Such a row counts as absent.
+    fn has_expired(&self, (row, failed): &(HostErrors, Instant), now: Instant) -> bool {
+        self.blocks(row) && now >= *failed + BLOCK_TIME
+    }
+
+    fn blocked_for(&self, address: IpAddr, now: Instant) -> Option<Duration> {
+        let (row, failed) = self.rows.get(self.serials.get(&address)?)?;
+        let left = (*failed + BLOCK_TIME).saturating_duration_since(now);
+        (self.blocks(row) && !left.is_zero()).then_some(left)
+    }
+
+    fn note_failure(&mut self, address: IpAddr, now: Instant) {
+        let before = self
+            .remove(address)
+            .filter(|row| !self.has_expired(row, now));
+        let clock = SystemTime::now().duration_since(UNIX_EPOCH);
+        let row = HostErrors {
+            address,
+            count: before.map_or(1, |(row, _)| row.count.saturating_add(1)),
+            updated: clock.unwrap_or_default().as_secs(),
+        };
+        self.serial += 1;
+        self.serials.insert(address, self.serial);
+        self.rows.insert(self.serial, (row, now));
+        self.trim();
+    }
+
+    fn remove(&mut self, address: IpAddr) -> Option<(HostErrors, Instant)> {
         self.rows.remove(&self.serials.remove(&address)?)
     }
 
     fn trim(&mut self) {
         while self.rows.len() > self.size
-            && let Some((_, oldest)) = self.rows.pop_first()
+            && let Some((_, (oldest, _))) = self.rows.pop_first()
         {
             self.serials.remove(&oldest.address);
         }
@@ -131,6 +158,25 @@ mod tests {
     }
 
     #[test]
+    fn a_block_expires_and_the_count_begins_anew() {
+        let (cache, start) = (HostCache::default(), Instant::now());
+        cache.configure(10, 2);
+        let (mut hosts, second) = (cache.hosts.lock(), Duration::from_secs(1));
+        hosts.note_failure(host(1), start);
+        hosts.note_failure(host(1), start);
+        let end = start + BLOCK_TIME;
+        assert_eq!(hosts.blocked_for(host(1), end - second), Some(second));
+        assert_eq!(hosts.blocked_for(host(1), end), None);
+        hosts.note_failure(host(1), end);
+        assert_eq!(hosts.blocked_for(host(1), end), None);
+        hosts.note_failure(host(1), end + BLOCK_TIME);
+        assert_eq!(
+            hosts.blocked_for(host(1), end + BLOCK_TIME),
+            Some(BLOCK_TIME)
+        );
+    }
+
+    #[test]
     fn the_address_that_failed_longest_ago_makes_room() {
         let cache = HostCache::default();
         cache.note_failure(host(1));
@@ -146,12 +192,12 @@ mod tests {
             cache.note_failure(address);
         }
         assert_eq!(counts(&cache), [(host(1), 2), (host(3), 1)]);
-        assert!(cache.is_blocked(host(1)) && !cache.is_blocked(host(3)));
+        assert!(cache.blocked_for(host(1)).is_some() && cache.blocked_for(host(3)).is_none());
         cache.note_success(host(1));
         cache.note_success(host(3));
         assert_eq!(counts(&cache), [(host(1), 2)]);
         cache.configure(2, 0);
-        assert!(!cache.is_blocked(host(1)));
+        assert_eq!(cache.blocked_for(host(1)), None);
         cache.configure(0, 2);
         assert_eq!(counts(&cache), []);
     }

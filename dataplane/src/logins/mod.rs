@@ -1,7 +1,7 @@
 //! The login state that all workers share, and the limits on unauthenticated clients.
 //!
 //! `frontend/*/login.rs` drives a login with the dialogues of `quorumsql_wire`. `access` first
-//! checks the client's address and certificate. `lookup` asks servers about users that are not in
+//! checks the client's TLS, address and certificate. `lookup` asks servers about users that are not in
 //! the tables. `quorumsql_config::mapping` turns the client's user and database into those of the
 //! servers: a session's `Origin` has the client's names, and its pool key the servers'.
 //!
@@ -19,6 +19,9 @@
 //! An unauthenticated client cannot learn whether a user exists. An unknown name gets a stand-in
 //! account with a password that nobody knows (`accounts`), and each refusal is delayed as if the
 //! most expensive check had run.
+//!
+//! Only credentials that were checked and found wrong count against an address. A login that the
+//! node cannot check ends with [`Unavailable`].
 
 pub(crate) mod access;
 pub(crate) mod accounts;
@@ -43,6 +46,11 @@ pub(crate) use worker::WorkerLogins;
 /// Ticks from a client's last message to its refusal. One tick is longer than any check takes; the
 /// second is needed because the first is partial.
 pub(crate) const REFUSAL_TICKS: u64 = 2;
+
+/// The node cannot check a login. The log says why; a client that has not logged in is not told.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the account cannot be checked now; try again, or see the proxy's log for the reason")]
+pub(crate) struct Unavailable;
 
 /// The most cleartext passwords that [`KnownPasswords`] holds.
 const MAX_KNOWN: usize = 10_000;

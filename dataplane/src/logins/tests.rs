@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use quorumsql_config::{
-    HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, User, Variables,
+    Accounts, AuthMethod, HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, User,
+    Variables,
 };
 use quorumsql_io::Link;
 use quorumsql_servers::testing::{block_on, next_turn, poll_once};
 use quorumsql_wire::mysql::auth::{Sha2Hash, native_reply, native_stage1, sha2_reply};
 use quorumsql_wire::mysql::handshake::{
-    CLEAR, Greeting, HandshakeResponse, MAX_LOGIN_PACKET, NATIVE,
+    CACHING_SHA2, CLEAR, Greeting, HandshakeResponse, MAX_LOGIN_PACKET, NATIVE,
 };
 use quorumsql_wire::mysql::{Capabilities, PacketWriter, decode_packet};
 
@@ -27,8 +28,16 @@ const USER: &str = "alice";
 /// Two workers with `max_connections` = 1, and a user `alice` with this password.
 fn workers(password: &str) -> Workers {
     let user = User::new(USER, password, HostgroupId(1), 1);
+    workers_with(vec![user], AuthMethod::Scram)
+}
+
+fn workers_with(users: Vec<User>, method: AuthMethod) -> Workers {
+    let mut accounts = Accounts::default();
+    accounts.settings.method = method;
+    let named = |user: User| (user.name.clone(), Arc::new(user));
     let side = Arc::new(ProtocolConfig {
-        users: HashMap::from([(user.name.clone(), Arc::new(user))]),
+        users: users.into_iter().map(named).collect(),
+        accounts: accounts.into(),
         variables: Arc::new(Variables {
             max_connections: 1,
             ..Variables::default()
@@ -335,6 +344,77 @@ fn a_refusal_comes_at_its_time_whoever_it_is_for() {
                 "ProxySQL Error: Access denied for user 'USER'@'127.0.0.1' (using password: YES)"
             );
         }
+    });
+}
+
+/// `alice`, and `secure` with `use_ssl` and this stored password.
+fn with_a_tls_user(stored: &str, method: AuthMethod) -> Workers {
+    let user = |name, password| User::new(name, password, HostgroupId(1), 1);
+    let secure = User {
+        require_tls: true,
+        ..user("secure", stored)
+    };
+    workers_with(vec![user(USER, "secret"), secure], method)
+}
+
+#[test]
+fn without_tls_a_mysql_user_with_use_ssl_is_an_unknown_name() {
+    let sha2 = Sha2Hash::new(b"secret", *b"0123456789abcdefghij").text();
+    let native = "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
+    block_on(async {
+        for stored in ["secret", native, str::from_utf8(&sha2).unwrap()] {
+            let workers = with_a_tls_user(stored, AuthMethod::Scram);
+            for plugin in [NATIVE, CACHING_SHA2, CLEAR] {
+                let dialogue = async |user| {
+                    let mut stranger = Stranger::new(&workers, Protocol::Mysql).await;
+                    let mut next = response(&stranger.hears().await, user, plugin, b"secret");
+                    let mut heard = Vec::new();
+                    loop {
+                        assert_eq!(stranger.says(&next).await, None);
+                        workers.advance(REFUSAL_TICKS);
+                        let end = stranger.run();
+                        let packet = stranger.hears().await;
+                        let text = String::from_utf8_lossy(&packet[5..]).replace(user, "USER");
+                        heard.push(text.split('\0').next().unwrap().to_owned());
+                        if end.is_some() {
+                            return heard;
+                        }
+                        assert_eq!(packet[4], 0xfe, "only a switch to another challenge");
+                        next = [&[20, 0, 0, packet[3] + 1][..], &[7; 20]].concat();
+                    }
+                };
+                let heard = dialogue("secure").await;
+                assert_eq!(heard, dialogue("nobody").await, "{stored} by {plugin}");
+                assert!(!heard.contains(&CLEAR.to_owned()), "{heard:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn without_tls_a_pgsql_user_with_use_ssl_is_an_unknown_name() {
+    const CLEARTEXT: u8 = 3;
+    block_on(async {
+        let request = async |workers: &Workers, user| {
+            let mut stranger = Stranger::new(workers, Protocol::Pgsql).await;
+            assert_eq!(stranger.says(&startup(user)).await, None);
+            stranger.hears().await[8]
+        };
+        for stored in ["secret", "md500000000000000000000000000000000"] {
+            for (method, of_users, of_others) in [
+                (AuthMethod::Cleartext, CLEARTEXT, 10),
+                (AuthMethod::Md5, 5, 5),
+                (AuthMethod::Scram, 10, 10),
+            ] {
+                let workers = with_a_tls_user(stored, method);
+                assert_eq!(request(&workers, USER).await, of_users);
+                assert_eq!(request(&workers, "secure").await, of_others);
+                assert_eq!(request(&workers, "nobody").await, of_others);
+            }
+        }
+        // Without such users, nothing tells unknown names from known ones.
+        let workers = workers_with(Vec::new(), AuthMethod::Cleartext);
+        assert_eq!(request(&workers, "nobody").await, CLEARTEXT);
     });
 }
 

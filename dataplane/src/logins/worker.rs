@@ -5,13 +5,13 @@ use std::ops::Deref;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use quorumsql_config::{ANY_NAME, Protocol};
+use quorumsql_config::{ANY_NAME, HostgroupId, Protocol, User};
+use quorumsql_io::Link;
 use quorumsql_servers::pool::WorkerResources;
 use quorumsql_servers::pool::snapshot::Snapshot;
 
-use super::accounts::StandIns;
+use super::accounts::{StandIns, unknown_password};
 use super::lookup::auth_query::Spare;
-use super::lookup::pass_through;
 use super::{Account, Logins};
 
 /// What the logins of one worker use. Derefs to the state that all workers share.
@@ -24,7 +24,14 @@ pub(crate) struct WorkerLogins {
 }
 
 /// A configuration, and each protocol's stand-in accounts that were built from it.
-type ConfigStandIns = (Weak<Snapshot>, [OnceCell<StandIns>; 2]);
+type ConfigStandIns = (Weak<Snapshot>, [OnceCell<ChannelStandIns>; 2]);
+
+struct ChannelStandIns {
+    with_tls: StandIns,
+    /// Omits the users with `use_ssl`: to clients without TLS they do not exist. `None` = there are
+    /// no such users.
+    without_tls: Option<StandIns>,
+}
 
 impl WorkerLogins {
     pub(crate) fn new(worker: Rc<WorkerResources>, shared: Arc<Logins>) -> Self {
@@ -36,45 +43,63 @@ impl WorkerLogins {
         }
     }
 
-    /// The account for `name`. An unknown name gets a stand-in.
-    pub(crate) fn account(&self, config: &Rc<Snapshot>, protocol: Protocol, name: &str) -> Account {
-        let side = config.side(protocol);
+    /// The account that the tables have for `name`.
+    pub(super) fn listed(
+        &self,
+        config: &Rc<Snapshot>,
+        protocol: Protocol,
+        name: &str,
+    ) -> Option<Account> {
         // Build the stand-ins for existing users too, so that the first login under a new
         // configuration takes equally long for every name.
-        self.with_stand_ins(config, protocol, |stand_ins| {
-            if protocol == Protocol::Mysql
-                && let Some(account) = pass_through::account(side, name)
-            {
-                return account;
-            }
-            match side.users.get(name).filter(|_| name != ANY_NAME) {
-                Some(user) => Account {
-                    user: Arc::clone(user),
-                    exists: true,
-                    lookup: None,
-                },
-                None => {
-                    stand_ins.account(protocol, side.accounts.settings.method, name, &self.secret)
-                }
-            }
+        self.with_stand_ins(config, protocol, |_| ());
+        let user = config.side(protocol).users.get(name);
+        user.filter(|_| name != ANY_NAME).map(|user| Account {
+            user: Arc::clone(user),
+            exists: true,
+            lookup: None,
         })
     }
 
-    /// The account that `name` would have if no user had that name.
-    pub(super) fn stand_in(&self, protocol: Protocol, name: &str) -> Account {
-        let config = self.worker.config();
+    /// The account that the client on `link` would get if no user had that name.
+    pub(super) fn stand_in(
+        &self,
+        config: &Rc<Snapshot>,
+        protocol: Protocol,
+        link: &Link,
+        name: &str,
+    ) -> Account {
         let method = config.side(protocol).accounts.settings.method;
-        self.with_stand_ins(&config, protocol, |stand_ins| {
+        self.with_stand_ins(config, protocol, |all| {
+            let without_tls = all.without_tls.as_ref().filter(|_| link.tls().is_none());
+            let stand_ins = without_tls.unwrap_or(&all.with_tls);
             stand_ins.account(protocol, method, name, &self.secret)
         })
     }
 
-    fn with_stand_ins(
+    /// Replaces a stand-in whose client would be asked for a cleartext password, if the client has
+    /// no TLS and `name` could be a user with `use_ssl`. The password of the returned user has a
+    /// form that a challenge can check.
+    pub(crate) fn challenge_only(
         &self,
         config: &Rc<Snapshot>,
         protocol: Protocol,
-        find: impl FnOnce(&StandIns) -> Account,
-    ) -> Account {
+        link: &Link,
+        name: &str,
+    ) -> Option<Arc<User>> {
+        let has_tls_users = self.with_stand_ins(config, protocol, |all| all.without_tls.is_some());
+        (has_tls_users && link.tls().is_none()).then(|| {
+            let password = unknown_password(protocol, "", name, &self.secret);
+            Arc::new(User::new(name, &password, HostgroupId(0), 0))
+        })
+    }
+
+    fn with_stand_ins<T>(
+        &self,
+        config: &Rc<Snapshot>,
+        protocol: Protocol,
+        find: impl FnOnce(&ChannelStandIns) -> T,
+    ) -> T {
         let mut all = self.stand_ins.borrow_mut();
         all.retain(|(made_of, _)| made_of.strong_count() > 0);
         let is_own = |(made_of, _): &ConfigStandIns| made_of.as_ptr() == Rc::as_ptr(config);
@@ -83,7 +108,13 @@ impl WorkerLogins {
             all.len() - 1
         });
         let (_, stand_ins) = &all[position];
-        let among = || StandIns::among(&config.side(protocol).users, &self.secret);
+        let users = || config.side(protocol).users.values();
+        let among = || ChannelStandIns {
+            with_tls: StandIns::among(users(), &self.secret),
+            without_tls: users()
+                .any(|user| user.require_tls)
+                .then(|| StandIns::among(users().filter(|user| !user.require_tls), &self.secret)),
+        };
         find(stand_ins[protocol.index()].get_or_init(among))
     }
 }

@@ -148,7 +148,7 @@ fn mysql_clients_verify_our_certificate() {
         )
         .unwrap_err();
         assert!(
-            refused.contains("1045") && refused.contains("SSL is required"),
+            refused.contains("1045") && refused.contains("Access denied for user 'secure'"),
             "{refused}"
         );
     }
@@ -266,8 +266,7 @@ fn pgsql_clients_verify_our_certificate() {
         }
         let plain = python(PSYCOPG, &[&conninfo(&plane, "secure", "sslmode=disable")]).unwrap_err();
         assert!(
-            plain
-                .contains("Access denied for user 'secure' (using password: YES). SSL is required"),
+            plain.contains("password authentication failed for user \"secure\""),
             "{plain}"
         );
         if good {

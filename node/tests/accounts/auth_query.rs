@@ -30,12 +30,11 @@ pub(crate) async fn check(lab: &Lab) {
         assert_eq!(salt.len(), raw::challenge(lab, node, "postgres").1.len());
     }
 
-    // A stranger cannot tell a database without the function, or none at all, from a wrong password.
+    // A database without the function is the operator's mistake, and one that does not exist the client's.
     let erin = ("erin", "hers");
     create(lab, erin.0, erin.1);
-    for database in ["sbtest", "none"] {
-        assert_eq!(seen(lab, 3, erin, database).await, denied(lab));
-    }
+    assert_eq!(seen(lab, 3, erin, "sbtest").await, "login 57P03");
+    assert_eq!(seen(lab, 3, erin, "none").await, denied(lab));
     for name in ["erin", "nobody"] {
         let salts = ["demo", "none"].map(|database| raw::challenge_in(lab, 3, name, database));
         assert_ne!(salts[0], salts[1], "salts would tell whether {name} exists");

@@ -6,7 +6,7 @@ use futures::future::join_all;
 
 use crate::client::Form;
 use crate::lab::{HOME, Lab, eventually};
-use crate::{NODES, create, denied, seen};
+use crate::{NODES, create, denied, raw, seen};
 
 const CAROL: (&str, &str) = ("carol", "hers");
 
@@ -49,6 +49,7 @@ pub(crate) async fn check(lab: &Lab, switch: (&str, &str), asked: impl Fn() -> u
         );
     }
     has_the_limits_of_the_template(lab).await;
+    hides_users_with_use_ssl(lab).await;
     has_a_firewall(lab).await;
     is_not_flooded(lab, asked).await;
     inherits_nothing_with_a_name(lab).await;
@@ -84,6 +85,25 @@ async fn has_the_limits_of_the_template(lab: &Lab) {
         .await;
     assert_eq!(seen(lab, 2, dave, "demo").await, denied(lab));
     lab.load("USERS", &[&attributes("")]).await;
+}
+
+/// Without TLS, such a user is asked and answered like a name that the servers do not know.
+async fn hides_users_with_use_ssl(lab: &Lab) {
+    create(lab, "secure", "hers");
+    let row = format!(
+        "INSERT INTO {{p}}_users (username, password, use_ssl, default_hostgroup) VALUES ('secure', 'hers', 1, {HOME})"
+    );
+    lab.load("USERS", &[&row]).await;
+    assert_eq!(seen(lab, 1, ("secure", "hers"), "demo").await, denied(lab));
+    if lab.pick(true, false) {
+        let [secure, nobody] = ["secure", "nobody"].map(|name| raw::public_key(lab, 1, name));
+        assert_eq!(secure, nobody);
+        return;
+    }
+    lab.set("authentication_method", "1").await;
+    let asked = ["secure", "nobody", "carol"].map(|name| raw::challenge(lab, 1, name).0);
+    assert_eq!(asked, [10, 10, 3], "SCRAM, SCRAM and a cleartext password");
+    lab.set("authentication_method", "3").await;
 }
 
 async fn has_a_firewall(lab: &Lab) {
@@ -207,9 +227,11 @@ pub(crate) async fn needs_a_server(lab: &Lab) {
         &["UPDATE {p}_users SET default_hostgroup = 77 WHERE username = '*'"],
     )
     .await;
-    assert_eq!(
-        seen(lab, 1, CAROL, "demo").await,
-        lab.pick("login 9002", "login 57P03")
-    );
+    for account in [CAROL, ("secure", "hers")] {
+        assert_eq!(
+            seen(lab, 1, account, "demo").await,
+            lab.pick("login 9002", "login 57P03")
+        );
+    }
     assert_eq!(seen(lab, 1, ("demo", "demo"), "demo").await, "demo/demo");
 }

@@ -25,6 +25,12 @@ pub(crate) fn check_networks(lab: &Lab) {
         lab.root("CREATE USER other IDENTIFIED BY 'other'");
         lab.user("other", "other", "");
         assert_eq!([&inside, &outside].map(changes_to_demo), [true, false]);
+        lab.load(
+            "USERS",
+            "UPDATE mysql_users SET use_ssl = 1 WHERE username = 'demo'",
+        );
+        assert!(!changes_to_demo(&inside));
+        lab.awaits_log("user 'demo': use_ssl requires TLS");
     }
 
     let refusal = lab.try_user("demo", "demo", r#"{"allowed_networks": ["10.%"]}"#);
@@ -79,10 +85,69 @@ pub(crate) fn check_host_cache(lab: &Lab) {
 
     lab.denies(&wrong(&other));
     assert_eq!([rows("_reset"), rows("")], ["192.0.2.2\t1", ""]);
+    let ann = Login {
+        user: "ann",
+        password: "hers",
+        ..balanced(&direct, "192.0.2.3")
+    };
+    lab.pick::<fn(&Lab, &Login)>(break_pass_through, break_auth_query)(lab, &ann);
+    assert_eq!(rows(""), "");
+    lab.denies(&wrong(&ann));
+    assert_eq!(rows(""), "192.0.2.3\t1");
+    lab.set(&[lab.pick(("passthrough_auth_enabled", "false"), ("auth_user", ""))]);
+    lab.load("USERS", "DELETE FROM {p}_users WHERE username = '*'");
     lab.set(&[
         ("client_host_cache_size", "0"),
         ("client_host_error_counts", "0"),
     ]);
+}
+
+const TEMPLATE: &str = "INSERT INTO {p}_users (username, default_hostgroup) VALUES ('*', 10)";
+
+#[track_caller]
+fn cannot_check(lab: &Lab, login: &Login) {
+    let error = lab.query(login, "SELECT 1").unwrap_err();
+    assert!(error.contains("cannot be checked now"), "{error}");
+}
+
+/// More failures of the node than would block the address.
+fn break_auth_query(lab: &Lab, ann: &Login) {
+    lab.root(
+        "CREATE ROLE ann LOGIN PASSWORD 'old'; CREATE VIEW logins AS SELECT rolname, rolpassword FROM pg_authid; \
+         GRANT SELECT ON logins TO demo",
+    );
+    lab.load("USERS", TEMPLATE);
+    let good = "SELECT * FROM logins WHERE rolname = $1";
+    for (user, query) in [
+        ("without_row", good),
+        ("demo", "SELECT * FROM gone WHERE rolname = $1"),
+        ("demo", "SELECT * FROM logins WHERE rolname != $1"),
+        (
+            "demo",
+            "SELECT rolpassword, rolname FROM logins WHERE rolname = $1",
+        ),
+    ] {
+        lab.set(&[("auth_user", user), ("auth_query", query)]);
+        cannot_check(lab, ann);
+    }
+    lab.set(&[("auth_query", good), ("auth_cache_ttl_ms", "3600000")]);
+    lab.admits(&Login {
+        password: "old",
+        ..ann.clone()
+    });
+    lab.root("ALTER ROLE ann PASSWORD 'hers'");
+    cannot_check(lab, ann);
+    lab.awaits_log("hostgroup 10 does not confirm the user");
+    lab.admits(ann);
+}
+
+/// More failures of the server than would block the address.
+fn break_pass_through(lab: &Lab, ann: &Login) {
+    lab.root("CREATE USER ann IDENTIFIED BY 'hers'; SET GLOBAL init_connect = 'CALL gone()'");
+    lab.load("USERS", TEMPLATE);
+    lab.set(&[("passthrough_auth_enabled", "true")]);
+    (0..3).for_each(|_| cannot_check(lab, ann));
+    lab.root("SET GLOBAL init_connect = ''");
 }
 
 fn wrong(login: &Login) -> Login {

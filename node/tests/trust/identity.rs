@@ -27,7 +27,8 @@ pub(crate) fn check(lab: &Lab, pki: &Pki) {
         r#"{"spiffe_id": "spiffe://example.org/billing"}"#,
     );
     assert!(warning.contains("cannot log in until"), "{warning}");
-    lab.denies(&with("billing", &demo));
+    let error = lab.query(&with("billing", &demo), "SELECT 1").unwrap_err();
+    assert!(error.contains("cannot be checked now"), "{error}");
     assert_eq!(lab.set(&[("ssl_c2p_ca", &pki.path("ca.pem"))]), "");
     lab.admits(&with("billing", &demo));
     lab.denies(&Login {
@@ -84,7 +85,7 @@ pub(crate) fn check(lab: &Lab, pki: &Pki) {
     lab.awaits(
         &with("billing", &service),
         "SELECT 6 * 7",
-        lab.pick("Access denied", "password"),
+        "cannot be checked now",
     );
     lab.admits(&with("billing", &demo));
     lab.load(

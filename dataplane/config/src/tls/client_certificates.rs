@@ -10,7 +10,7 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::extensions::GeneralName;
 
 use super::version1::as_version_3;
@@ -67,6 +67,21 @@ impl ClientAuthorities {
         self.0
             .verify_client_cert(leaf, intermediates, UnixTime::now())?;
         only_uri(leaf).ok_or(NoIdentity::NoUri)
+    }
+}
+
+impl NoIdentity {
+    /// Whether the node's own files are at fault, so that no certificate could have passed.
+    #[must_use]
+    pub fn is_node_failure(&self) -> bool {
+        matches!(
+            self,
+            Self::NoAuthority
+                | Self::Invalid(Error::InvalidCertificate(
+                    CertificateError::ExpiredRevocationList
+                        | CertificateError::ExpiredRevocationListContext { .. }
+                ))
+        )
     }
 }
 

@@ -85,11 +85,7 @@ impl PendingLogin<MysqlWorker> {
             let sequence = wire.sequence;
             return self.admit_private(&config, response, sequence, profile.status);
         }
-        let account = self.ctx.logins.account(
-            &config,
-            Protocol::Mysql,
-            &String::from_utf8_lossy(response.user),
-        );
+        let name = String::from_utf8_lossy(response.user);
         let first = FirstReply {
             offered,
             scramble,
@@ -98,8 +94,10 @@ impl PendingLogin<MysqlWorker> {
             fresh_scramble: new_scramble().ok()?,
             secure: wire.link.is_secure(),
         };
-        // ProxySQL's order of checks: password, the node's limit, the user's limit, TLS.
-        let proof = wire.prove(&account, AuthOccasion::Login, &first).await?;
+        // ProxySQL's order of checks: password, the node's limit, the user's limit.
+        let (user, proof) = wire
+            .prove(&config, &name, AuthOccasion::Login, first)
+            .await?;
         let Some(place) = self
             .ctx
             .shared()
@@ -111,10 +109,9 @@ impl PendingLogin<MysqlWorker> {
         };
         let identity = MysqlIdentity {
             _place: place,
-            user_place: wire.user_place(&account.user)?,
-            user: account.user,
+            user_place: wire.user_place(&user)?,
+            user,
         };
-        wire.check_tls(&identity.user)?;
         if let Some(text) = super::options::schema_refusal(&identity.user, response.schema) {
             return wire.refuse(error_code::SCHEMA_DENIED, &text);
         }

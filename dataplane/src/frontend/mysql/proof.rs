@@ -1,10 +1,12 @@
 //! How a client proves who it is, at login and with COM_CHANGE_USER.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_config::{Protocol, User};
 use quorumsql_io::{Chunk, Link};
 use quorumsql_observe::logs::AuditEvent;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::auth::StoredPassword;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
@@ -106,18 +108,32 @@ impl LoginWire<'_> {
         None
     }
 
-    /// Lets the client prove that it is who `account` is for.
+    /// Lets the client prove that it is the user `name`.
     pub(super) async fn prove(
         &mut self,
-        account: &Account,
+        config: &Rc<Snapshot>,
+        name: &str,
         occasion: AuthOccasion,
-        first: &FirstReply<'_>,
-    ) -> Option<Proof> {
+        mut first: FirstReply<'_>,
+    ) -> Option<(Arc<User>, Proof)> {
         if let Some(text) = access::blocked(&self.ctx.logins, Protocol::Mysql, self.link) {
             return self.refuse(error_code::HOST_IS_BLOCKED, &text);
         }
-        let account = access::screen(&self.ctx.logins, Protocol::Mysql, self.link, account);
-        let (user, ctx) = (&account.user, self.ctx);
+        let ctx = self.ctx;
+        let mut account = match pass_through::account(&ctx.logins, config, self.link, name) {
+            Ok(account) => account,
+            Err(error) => return self.refuse(error_code::CONNECT_FAILURE, &error.to_string()),
+        };
+        // A Unix socket has no TLS, but allows cleartext passwords.
+        if first.secure
+            && !pass_through::may_exist(&account)
+            && let Some(user) = ctx
+                .logins
+                .challenge_only(config, Protocol::Mysql, self.link, name)
+        {
+            (account.user, account.lookup, first.secure) = (user, None, false);
+        }
+        let (user, first) = (&account.user, &first);
         let known = match &account.lookup {
             Some(key) => pass_through::last_password(&ctx.logins, key),
             None => ctx.shared().logins.known.of(&user.password),
@@ -142,14 +158,12 @@ impl LoginWire<'_> {
             }
             match step {
                 AuthStep::Continue(payload) => reply = self.ask(payload).await?,
-                AuthStep::Accepted { before, proof, .. }
-                    if account.exists || account.lookup.is_some() =>
-                {
+                AuthStep::Accepted { before, proof, .. } if pass_through::may_exist(&account) => {
                     if !before.is_empty() {
                         self.write(|out| out.extend(before));
                     }
                     access::note_success(&ctx.logins, Protocol::Mysql, self.link);
-                    return Some(proof);
+                    return Some((account.user, proof));
                 }
                 AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
                     let denial = if let AuthStep::Denied(denial) = step {
@@ -158,7 +172,9 @@ impl LoginWire<'_> {
                         Denial::WrongPassword
                     };
                     ctx.stats(Protocol::Mysql).denied_password.add(1);
-                    access::note_failure(&ctx.logins, Protocol::Mysql, self.link);
+                    if denial == Denial::WrongPassword {
+                        access::note_failure(&ctx.logins, Protocol::Mysql, self.link);
+                    }
                     ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
                     return self.refuse(
                         error_code::ACCESS_DENIED,
@@ -177,22 +193,6 @@ impl LoginWire<'_> {
             let text = format!("User '{name}' has exceeded the 'max_user_connections' resource (current value: {max})");
             self.refuse(error_code::USER_LIMIT, &text)
         })
-    }
-
-    pub(super) fn check_tls(&mut self, user: &User) -> Option<()> {
-        if user.require_tls && self.link.tls().is_none() {
-            let using = if user.password.is_empty() {
-                "NO"
-            } else {
-                "YES"
-            };
-            let text = format!(
-                "ProxySQL Error: Access denied for user '{}' (using password: {using}). SSL is required",
-                user.name
-            );
-            return self.refuse(error_code::ACCESS_DENIED, &text);
-        }
-        Some(())
     }
 }
 

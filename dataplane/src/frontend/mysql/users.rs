@@ -76,7 +76,6 @@ impl MysqlSession {
         wire.attempt.asks_for(change.user, change.schema);
         let config = self.ctx.config();
         let name = String::from_utf8_lossy(change.user).into_owned();
-        let account = self.ctx.logins.account(&config, Protocol::Mysql, &name);
         let default_plugin = &config
             .side(Protocol::Mysql)
             .variables
@@ -93,15 +92,13 @@ impl MysqlSession {
             fresh_scramble: new_scramble().ok()?,
             secure: wire.link.is_secure(),
         };
-        let proof = wire
-            .prove(&account, AuthOccasion::ChangeUser, &first)
+        let (user, proof) = wire
+            .prove(&config, &name, AuthOccasion::ChangeUser, first)
             .await?;
-        let user = account.user;
         // Who stays the same has a place.
         if user.name != self.identity.user.name {
             self.identity.user_place = wire.user_place(&user)?;
         }
-        wire.check_tls(&user)?;
         if let Some(text) = super::options::schema_refusal(&user, change.schema) {
             return wire.refuse(error_code::SCHEMA_DENIED, &text);
         }

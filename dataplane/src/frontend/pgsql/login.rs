@@ -5,10 +5,11 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use quorumsql_config::mapping::{Mapping, MappingError};
 use quorumsql_config::tls::{ALPN_POSTGRESQL, ClientTls};
-use quorumsql_config::{Protocol, User, UserSharing};
+use quorumsql_config::{AuthMethod, Protocol, User, UserSharing};
 use quorumsql_io::{Chunk, Link};
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_servers::backend::pgsql::messages::MessageReader;
@@ -30,7 +31,7 @@ use super::{PendingLogin, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
 use crate::client_limits::Permit;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::lookup::auth_query;
-use crate::logins::{REFUSAL_TICKS, access};
+use crate::logins::{REFUSAL_TICKS, Unavailable, access};
 use crate::private::Target;
 use crate::session::DefaultHostgroup;
 use crate::session::parts::{OwnWrites, ServerAccount, Sharing};
@@ -65,6 +66,12 @@ impl From<MappingError> for Refused {
             MappingError::Backend(_) => sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
         };
         ErrorFields::fatal(code, error.to_string()).into()
+    }
+}
+
+impl From<Unavailable> for Refused {
+    fn from(error: Unavailable) -> Self {
+        ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, error.to_string()).into()
     }
 }
 
@@ -184,13 +191,6 @@ async fn dialogue(
             .await?
         }
     };
-    if user.require_tls && tls.is_none() {
-        let text = format!(
-            "ProxySQL Error: Access denied for user '{}' (using password: YES). SSL is required",
-            user.name
-        );
-        return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
-    }
     let mapping = match &target {
         Some(_) => Mapping::default(),
         None => config
@@ -448,24 +448,26 @@ async fn authenticate(
         return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
     }
     let logins = &ctx.shared().logins;
-    let account = auth_query::account(
-        &ctx.logins,
-        config,
-        link,
-        &parameters.user,
-        &parameters.database,
-    )
-    .await
-    .map_err(|error| ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, error.to_string()))?;
+    let (name, database, began) = (&parameters.user, &parameters.database, Instant::now());
+    let mut account = auth_query::account(&ctx.logins, config, link, name, database).await?;
     if access::is_enough(&account) {
         access::note_success(&ctx.logins, Protocol::Pgsql, link);
         return Ok((account.user, None));
+    }
+    let mut method = config.pgsql.accounts.settings.method;
+    if method == AuthMethod::Cleartext
+        && !account.exists
+        && let Some(user) = ctx
+            .logins
+            .challenge_only(config, Protocol::Pgsql, link, name)
+    {
+        (account.user, method) = (user, AuthMethod::Scram);
     }
     let secrets = worker.secrets(&account, &logins.secret);
     let mut auth = ServerAuth::start(
         &parameters.user,
         secrets,
-        config.pgsql.accounts.settings.method,
+        method,
         tls.and_then(ClientTls::end_point),
         nonce()?,
         out,
@@ -503,10 +505,12 @@ async fn authenticate(
                 return Ok((account.user, auth.into_proof()));
             }
             ServerStep::Done | ServerStep::Failed(_) => {
-                access::note_failure(&ctx.logins, Protocol::Pgsql, messages.link);
-                if let Some(key) = &account.lookup {
-                    logins.lookups.doubt(key);
+                let (side, link) = (&*config.pgsql, &*messages.link);
+                if auth_query::has_changed(&ctx.logins, side, link, &account, database, began).await
+                {
+                    return Err(Unavailable.into());
                 }
+                access::note_failure(&ctx.logins, Protocol::Pgsql, link);
                 ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
                 let ServerStep::Failed(fields) = step else {
                     return Err(password_failed(&parameters.user).into());

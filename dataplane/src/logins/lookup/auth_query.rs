@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use quorumsql_config::{ProbeAccount, Protocol, ProtocolConfig, User};
 use quorumsql_io::{Link, Ticker, driver};
@@ -11,10 +12,9 @@ use quorumsql_servers::pool::{ConnectError, DatabaseUse, Gate};
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 use quorumsql_wire::pgsql::sqlstate;
 
-use super::{Answer, Failure, Key, Lookup, Unavailable};
-use crate::logins::WorkerLogins;
+use super::{Answer, Failure, Key, Lookup, NOBODY};
 use crate::logins::accounts::unknown_password;
-use crate::logins::{Account, access};
+use crate::logins::{Account, Unavailable, WorkerLogins, access};
 
 /// Bytes of a name. A server would cut a longer one, and so take it for another.
 const MAX_NAME: usize = 63;
@@ -22,6 +22,8 @@ const MAX_NAME: usize = 63;
 const MAX_PASSWORD: usize = 2048;
 /// Ticks for which a connection is kept for the next lookup: fewer than DROP DATABASE waits.
 const KEPT: u64 = 20;
+/// The longest delay of a refusal by [`has_changed`].
+const RECHECK_LIMIT: Duration = Duration::from_secs(1);
 /// Errors of the query that say nothing about the user: its time limit, a standby's conflict with
 /// recovery, and a function that writes on a server that is no writer.
 const OF_THIS_SERVER: [&str; 3] = [
@@ -40,21 +42,88 @@ pub(crate) async fn account(
     database: &str,
 ) -> Result<Account, Unavailable> {
     let (side, secret) = (&*config.pgsql, &logins.secret);
-    let template = side
-        .template_for(name)
-        .filter(|row| access::admits(logins, Protocol::Pgsql, link, name, row));
-    let Some((template, key)) =
-        template.and_then(|row| Some((row, key(side, row, name, database)?)))
-    else {
-        let stored = logins.account(config, Protocol::Pgsql, name);
-        return Ok(access::screen(logins, Protocol::Pgsql, link, &stored));
+    let admits = |user: &User| access::admits(logins, Protocol::Pgsql, link, name, user);
+    let stand_in = || logins.stand_in(config, Protocol::Pgsql, link, name);
+    let asked = match logins.listed(config, Protocol::Pgsql, name) {
+        Some(account) if admits(&account.user)? => return Ok(account),
+        Some(_) => NOBODY,
+        None => name,
     };
+    let template = match side.template_for(asked) {
+        Some(template) if admits(template)? => template,
+        _ => return Ok(stand_in()),
+    };
+    let Some(key) = key(side, template, asked, database) else {
+        return Ok(stand_in());
+    };
+    let found = Box::pin(look_up(logins, side, link, &key, database, None)).await?;
+    let (password, exists) = match &found {
+        Answer::Account(stored) if asked != NOBODY => {
+            (String::from_utf8_lossy(stored).into_owned(), true)
+        }
+        // A role's salt is shown only where its servers have answered. So must this one be, or a
+        // stranger would tell the two apart by naming a database that does not exist.
+        Answer::Account(_) | Answer::Nobody => {
+            let there = format!("{name}\0{}", key.hostgroup.0);
+            (unknown_password(Protocol::Pgsql, "", &there, secret), false)
+        }
+        Answer::Refused | Answer::Broken => return Ok(stand_in()),
+    };
+    let user = User {
+        name: name.to_owned(),
+        password,
+        additional_password: None,
+        ..User::clone(template)
+    };
+    Ok(Account {
+        user: Arc::new(user),
+        exists,
+        lookup: Some(key),
+    })
+}
+
+/// Whether a login that `began` then has failed against a cached password which the server no longer
+/// has. That failure is the node's, and the client's next login gets the new password.
+pub(crate) async fn has_changed(
+    logins: &WorkerLogins,
+    side: &ProtocolConfig,
+    link: &Link,
+    account: &Account,
+    database: &str,
+    began: Instant,
+) -> bool {
+    let Some(key) = &account.lookup else {
+        return false;
+    };
+    let asked = Box::pin(look_up(logins, side, link, key, database, Some(began)));
+    let Ok(Ok(answer)) = logins.worker.ticker().guard(RECHECK_LIMIT, asked).await else {
+        logins.lookups.doubt(key);
+        return false;
+    };
+    let has_changed = key.name != NOBODY
+        && matches!(answer, Answer::Account(stored) if **stored != *account.user.password.as_bytes());
+    if has_changed {
+        let reason = format!("user '{}': the cached password was outdated", key.name);
+        logins.refusals.log(&link.peer_addr().host(), &reason);
+    }
+    has_changed
+}
+
+async fn look_up(
+    logins: &WorkerLogins,
+    side: &ProtocolConfig,
+    link: &Link,
+    key: &Key,
+    database: &str,
+    failed_login: Option<Instant>,
+) -> Result<Answer, Unavailable> {
     let lookup = Lookup {
         logins,
-        key: &key,
+        key,
         client: &link.peer_addr().host(),
         ttl: side.accounts.settings.cache_ttl,
         given: None,
+        failed_login,
     };
     let question = Question {
         key: key.clone(),
@@ -65,29 +134,8 @@ pub(crate) async fn account(
         gate: Arc::clone(logins.worker.rows.gate(Protocol::Pgsql)),
         client_database: database.into(),
     };
-    let found = lookup.run(async move |connector, server| question.ask(connector, server).await);
-    let found = Box::pin(found).await?;
-    let password = match &found {
-        Answer::Account(stored) => String::from_utf8_lossy(stored).into_owned(),
-        // A role's salt is shown only where its servers have answered. So must this one be, or a
-        // stranger would tell the two apart by naming a database that does not exist.
-        Answer::Nobody => {
-            let there = format!("{name}\0{}", key.hostgroup.0);
-            unknown_password(Protocol::Pgsql, "", &there, secret)
-        }
-        Answer::Refused => return Ok(logins.account(config, Protocol::Pgsql, name)),
-    };
-    let user = User {
-        name: name.to_owned(),
-        password,
-        additional_password: None,
-        ..User::clone(template)
-    };
-    Ok(Account {
-        user: Arc::new(user),
-        exists: matches!(found, Answer::Account(_)),
-        lookup: Some(key),
-    })
+    let ask = async move |connector: &_, server: &_| question.ask(connector, server).await;
+    lookup.run(ask).await
 }
 
 /// `None` = nobody is asked.
@@ -152,7 +200,7 @@ impl Question {
             password: self
                 .password
                 .clone()
-                .ok_or_else(|| Failure::Refused(missing()))?,
+                .ok_or_else(|| Failure::Broken(missing()))?,
             database: database.clone(),
         };
         let mut spare = self
@@ -165,7 +213,8 @@ impl Question {
             let mut connection = match spare.take() {
                 Some((.., connection)) => connection,
                 None => {
-                    let mut connection = connector.connect(server, &account).await?;
+                    let connected = connector.connect(server, &account).await;
+                    let mut connection = connected.map_err(|error| self.login_failure(error))?;
                     connection
                         .query(&format!("SET statement_timeout = {}", self.limit))
                         .await?;
@@ -188,6 +237,20 @@ impl Question {
                 }
                 Err(error) => return Err(error.into()),
             }
+        }
+    }
+
+    /// A failed login of `auth_user` is the node's failure, unless the client has named a database
+    /// that does not exist.
+    fn login_failure(&self, error: ConnectError) -> Failure {
+        match error {
+            ConnectError::Server { error, .. }
+                if error.sqlstate == sqlstate::INVALID_CATALOG_NAME.as_bytes()
+                    && self.key.question[1] == self.client_database =>
+            {
+                Failure::Refused(error.message)
+            }
+            other => other.into(),
         }
     }
 
@@ -220,20 +283,26 @@ impl Question {
 /// The row must name the user as the client does: another spelling would be another user to the
 /// tables, the firewall and the limits.
 fn password(answer: &QueryRows, name: &str) -> Result<Answer, Failure> {
-    let refused = |text: &str| Err(Failure::Refused(format!("auth_query {text}")));
+    let broken = |text: &str| Err(Failure::Broken(format!("auth_query {text}")));
     match &answer.rows[..] {
         [] => Ok(Answer::Nobody),
         [row] => match &row[..] {
-            [Some(found), _] if found != name => refused("returns another name than the client's"),
+            // A query that ignores letter case works for the clients that spell their name right.
+            [Some(found), _] if found != name && found.to_lowercase() == name.to_lowercase() => {
+                Err(Failure::Refused(
+                    "auth_query spells the client's name differently".into(),
+                ))
+            }
+            [Some(found), _] if found != name => broken("returns another name than the client's"),
             [_, Some(stored)] if stored.len() > MAX_PASSWORD => {
-                refused("returns too long a password")
+                broken("returns too long a password")
             }
             [Some(_), Some(stored)] if !stored.is_empty() => {
                 Ok(Answer::Account(stored.clone().into_bytes().into()))
             }
             [_, _] => Ok(Answer::Nobody),
-            _ => refused("must return two columns, name and password"),
+            _ => broken("must return two columns, name and password"),
         },
-        _ => refused("returns more than one row"),
+        _ => broken("returns more than one row"),
     }
 }

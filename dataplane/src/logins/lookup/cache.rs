@@ -33,8 +33,10 @@ pub(super) enum Answer {
     Account(Password),
     /// The server has no such account.
     Nobody,
-    /// It has refused the question, or MySQL the login.
+    /// The server has refused what the client has named: a database, or MySQL's credentials.
     Refused,
+    /// The lookup fails whatever the client names.
+    Broken,
 }
 
 #[derive(PartialEq, Eq, Debug)]

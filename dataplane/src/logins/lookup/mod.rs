@@ -23,7 +23,7 @@ use quorumsql_servers::pool::{ConnectError, Fault};
 use quorumsql_servers::probe::{ProbeConnector, ProbedServer};
 use tokio::sync::oneshot;
 
-use crate::logins::WorkerLogins;
+use crate::logins::{Unavailable, WorkerLogins};
 use cache::{Answer, Cache, Known, Password};
 use lane::Lane;
 
@@ -31,6 +31,9 @@ pub(crate) use cache::Key;
 
 /// Servers that one lookup tries.
 const MAX_SERVERS: usize = 3;
+/// The name that is looked up in place of a listed user whose conditions the client does not meet.
+/// The client then gets the delays and errors of an unknown name, and never gets in.
+const NOBODY: &str = "";
 
 /// What a node knows of such users, for all its workers.
 #[derive(Default)]
@@ -40,15 +43,12 @@ pub(crate) struct Lookups {
     lanes: Mutex<HashMap<(Protocol, HostgroupId, bool), Arc<Lane>>>,
 }
 
-/// No server has answered. The log says why; a client that has not logged in is not told.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the account cannot be checked now, because no server answers; try again")]
-pub(crate) struct Unavailable;
-
 /// Why a server confirms no account.
 enum Failure {
-    /// It has answered, and would say the same again.
+    /// The client is at fault.
     Refused(String),
+    /// The configuration or the query is at fault, and other servers would say the same.
+    Broken(String),
     /// Another server may do better.
     Unreachable(String),
 }
@@ -56,7 +56,7 @@ enum Failure {
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error.fault() {
-            Fault::Client => Self::Refused(error.to_string()),
+            Fault::Client => Self::Broken(error.to_string()),
             Fault::Server | Fault::Starting | Fault::Full => Self::Unreachable(error.to_string()),
         }
     }
@@ -71,11 +71,14 @@ struct Lookup<'a> {
     ttl: Duration,
     /// MySQL: the password that is to be checked.
     given: Option<&'a Password>,
+    /// PostgreSQL: the start of a login that has failed. Older answers do not count, and the lookup
+    /// is paced like that of an unknown name.
+    failed_login: Option<Instant>,
 }
 
 impl Lookups {
     /// A login has failed with what is known of an account, which may have changed.
-    pub(crate) fn doubt(&self, key: &Key) {
+    fn doubt(&self, key: &Key) {
         self.cache.lock().doubt(key);
     }
 }
@@ -83,7 +86,14 @@ impl Lookups {
 impl Lookup<'_> {
     fn known(&self) -> Known {
         let cache = self.logins.lookups.cache.lock();
-        cache.get(self.key, self.given, self.ttl, Instant::now())
+        let now = Instant::now();
+        let Some(began) = self.failed_login else {
+            return cache.get(self.key, self.given, self.ttl, now);
+        };
+        match cache.get(self.key, self.given, now - began, now) {
+            Known::Stale => Known::Nothing,
+            other => other,
+        }
     }
 
     /// The answer from the cache, or as `ask` has it from a server.
@@ -91,9 +101,13 @@ impl Lookup<'_> {
         self,
         ask: impl AsyncFn(&ProbeConnector, &ProbedServer) -> Result<Answer, Failure> + 'static,
     ) -> Result<Answer, Unavailable> {
+        let usable = |answer| match answer {
+            Answer::Broken => Err(Unavailable),
+            answer => Ok(answer),
+        };
         let (logins, key) = (self.logins, self.key);
         let is_confirmed = match self.known() {
-            Known::Fresh(answer) => return Ok(answer),
+            Known::Fresh(answer) => return usable(answer),
             Known::Stale => true,
             Known::Nothing => false,
         };
@@ -101,7 +115,7 @@ impl Lookup<'_> {
         let lane = Arc::clone(logins.lookups.lanes.lock().entry(id).or_default());
         let place = lane.place(self.client).await.ok_or(Unavailable)?;
         if let Known::Fresh(answer) = self.known() {
-            return Ok(answer);
+            return usable(answer);
         }
         while !is_confirmed && !lane.take_token() {
             logins.worker.ticker().next_tick().await;
@@ -117,6 +131,7 @@ impl Lookup<'_> {
             .connect_timeout_server;
         let (shared, ticker) = (Arc::clone(&logins.shared), logins.worker.ticker().clone());
         let (key, given, client) = (key.clone(), self.given.cloned(), self.client.to_owned());
+        let is_free_if_found = !is_confirmed && self.failed_login.is_none();
         let (tell, told) = oneshot::channel();
         // A task of its own, which the client's end does not cut short: MySQL shuts out a host
         // that leaves many logins unfinished.
@@ -132,27 +147,30 @@ impl Lookup<'_> {
                     break;
                 }
             }
-            if let Err(Failure::Refused(why) | Failure::Unreachable(why)) = &answer {
+            if let Err(Failure::Refused(why) | Failure::Broken(why) | Failure::Unreachable(why)) =
+                &answer
+            {
                 let text = format!("hostgroup {hostgroup} does not confirm the user: {why}");
                 shared.refusals.log(&client, &text);
             }
             let answer = match answer {
                 Ok(answer) => Ok(answer),
                 Err(Failure::Refused(_)) => Ok(Answer::Refused),
+                Err(Failure::Broken(_)) => Ok(Answer::Broken),
                 Err(Failure::Unreachable(_)) => Err(Unavailable),
             };
             if let Ok(answer) = &answer {
                 let mut cache = shared.lookups.cache.lock();
                 cache.put(key, given.as_ref(), answer.clone(), began);
             }
-            if !is_confirmed && matches!(answer, Ok(Answer::Account(_))) {
+            if is_free_if_found && matches!(answer, Ok(Answer::Account(_))) {
                 lane.return_token();
             }
             drop(place);
             // The client may be gone.
             let _ = tell.send(answer);
         });
-        told.await.unwrap_or(Err(Unavailable))
+        usable(told.await.unwrap_or(Err(Unavailable))?)
     }
 }
 

@@ -1,16 +1,18 @@
 //! MySQL: a user is who a server lets in with the password that the client has sent.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
-use quorumsql_config::{ProbeAccount, Protocol, ProtocolConfig, User};
+use quorumsql_config::{ProbeAccount, Protocol, User};
+use quorumsql_io::Link;
 use quorumsql_servers::backend::mysql::ServerLogin;
 use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::charset;
 use quorumsql_wire::mysql::server_auth::Proof;
 
-use super::{Answer, Failure, Key, Lookup, Password, Unavailable};
-use crate::logins::Account;
-use crate::logins::WorkerLogins;
+use super::{Answer, Failure, Key, Lookup, NOBODY, Password};
+use crate::logins::{Account, Unavailable, WorkerLogins, access};
 
 /// Bytes of a name: MariaDB's 128 characters.
 const MAX_NAME: usize = 384;
@@ -18,15 +20,31 @@ const MAX_NAME: usize = 384;
 const MAX_PASSWORD: usize = 1024;
 /// The errors of an account's limits. A server sends them only when it has taken the password.
 const AT_LIMIT: [u16; 2] = [1203, 1226];
+/// The errors that blame the client: a wrong name or password, an expired password, a locked account.
+const DENIED: [u16; 8] = [1045, 1698, 1820, 1862, 3118, 3955, 4150, 4151];
 /// A hash of `caching_sha2_password` without rounds. No password fits it, so a client is asked for
 /// the password itself unless it proves the one that was confirmed last.
 const NO_HASH: &str = "$A$000$...............................................................";
 
-/// The account of a name that servers are asked about.
-pub(crate) fn account(side: &ProtocolConfig, name: &str) -> Option<Account> {
-    let template = side
-        .template_for(name)
-        .filter(|_| (1..=MAX_NAME).contains(&name.len()))?;
+/// The account behind a name: a user's of the tables, one that servers are asked about, or one that
+/// stands in, also for a user whose conditions the client on `link` does not meet.
+pub(crate) fn account(
+    logins: &WorkerLogins,
+    config: &Rc<Snapshot>,
+    link: &Link,
+    name: &str,
+) -> Result<Account, Unavailable> {
+    let side = &*config.mysql;
+    let admits = |user: &User| access::admits(logins, Protocol::Mysql, link, name, user);
+    let asked = match logins.listed(config, Protocol::Mysql, name) {
+        Some(account) if admits(&account.user)? => return Ok(account),
+        Some(_) => NOBODY,
+        None => name,
+    };
+    let template = match side.template_for(asked) {
+        Some(template) if (1..=MAX_NAME).contains(&name.len()) && admits(template)? => template,
+        _ => return Ok(logins.stand_in(config, Protocol::Mysql, link, name)),
+    };
     let user = User {
         name: name.to_owned(),
         password: NO_HASH.to_owned(),
@@ -36,14 +54,23 @@ pub(crate) fn account(side: &ProtocolConfig, name: &str) -> Option<Account> {
     let key = Key {
         protocol: Protocol::Mysql,
         hostgroup: side.writer_of(template.default_hostgroup),
-        name: name.to_owned(),
+        name: asked.to_owned(),
         question: Default::default(),
     };
-    Some(Account {
+    Ok(Account {
         user: Arc::new(user),
         exists: false,
         lookup: Some(key),
     })
+}
+
+/// Whether any password can let a client in as `account`.
+pub(crate) fn may_exist(account: &Account) -> bool {
+    account.exists
+        || account
+            .lookup
+            .as_ref()
+            .is_some_and(|key| key.name != NOBODY)
 }
 
 /// The password that was confirmed last. It may be outdated: only [`confirms`] lets a client in.
@@ -61,12 +88,16 @@ pub(crate) async fn confirms(
     if !(1..=MAX_PASSWORD).contains(&password.len()) {
         return Ok(false);
     }
+    // No server gets the password of a client that cannot be let in.
+    let placeholder = (key.name == NOBODY).then(|| Password::new(NO_HASH.into()));
+    let password = placeholder.as_ref().unwrap_or(password);
     let lookup = Lookup {
         logins,
         key,
         client,
         ttl: logins.worker.config().mysql.accounts.settings.cache_ttl,
         given: Some(password),
+        failed_login: None,
     };
     let account = ProbeAccount {
         user: key.name.clone(),
@@ -88,12 +119,13 @@ pub(crate) async fn confirms(
             {
                 return Ok(Answer::Account(password.clone()));
             }
-            other => other?,
+            other => other.map_err(failure)?,
         };
         // A server cuts names, strips their quotes, and has accounts for any name. Each would let
         // a client pass under a name that the tables, the firewall and the limits take for another.
-        let answer = connection.query("SELECT CURRENT_USER() LIMIT 1").await?;
+        let answer = connection.query("SELECT CURRENT_USER() LIMIT 1").await;
         let current = answer
+            .map_err(failure)?
             .rows
             .concat()
             .into_iter()
@@ -110,7 +142,16 @@ pub(crate) async fn confirms(
         }
         Ok(Answer::Account(password.clone()))
     });
-    Ok(matches!(found.await?, Answer::Account(_)))
+    Ok(matches!(found.await?, Answer::Account(_)) && placeholder.is_none())
+}
+
+fn failure(error: ConnectError) -> Failure {
+    match &error {
+        ConnectError::Server { error: sent, .. } if DENIED.contains(&sent.code) => {
+            Failure::Refused(error.to_string())
+        }
+        _ => error.into(),
+    }
 }
 
 #[cfg(test)]
