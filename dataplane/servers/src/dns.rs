@@ -88,6 +88,16 @@ impl NameCache {
             .retain(|_, addresses| addresses.values().any(|(watch, _)| watch.is_used()));
     }
 
+    /// Lists the cached names, each with its addresses and the time until its next lookup.
+    pub fn list(&self) -> Vec<(ServerAddress, Vec<SocketAddr>, Duration)> {
+        let names = self.0.lock();
+        let describe = |(server, entry): (&ServerAddress, &CachedName)| {
+            let left = names.refresh.saturating_sub(entry.asked.elapsed());
+            (server.clone(), entry.addresses.clone(), left)
+        };
+        names.entries.iter().map(describe).collect()
+    }
+
     /// Opens a socket to `server`.
     pub(crate) async fn connect(
         &self,

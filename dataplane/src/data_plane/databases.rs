@@ -1,7 +1,10 @@
 //! The PostgreSQL pools by database, as clients name it: what PgBouncer's console asks and orders.
 
-use quorumsql_config::Paused;
+use std::net::SocketAddr;
+use std::time::Duration;
+
 use quorumsql_config::Protocol::Pgsql;
+use quorumsql_config::{Paused, ServerAddress};
 use quorumsql_servers::pool::{OpenConnection, TrafficReport};
 
 use super::DataPlane;
@@ -37,6 +40,12 @@ impl DataPlane {
     #[must_use]
     pub fn traffic_by_database(&self) -> TrafficReport {
         self.plane.shared.rows.ledger(Pgsql).traffic()
+    }
+
+    /// The DNS cache: each name with its addresses and the time until its next lookup.
+    #[must_use]
+    pub fn cached_names(&self) -> Vec<(ServerAddress, Vec<SocketAddr>, Duration)> {
+        self.plane.shared.dialer.names[Pgsql.index()].list()
     }
 
     /// As [`Self::retire_connections`], for one database.

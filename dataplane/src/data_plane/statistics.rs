@@ -334,6 +334,7 @@ fn idle_connections(ctx: &Rc<WorkerContext>, protocol: Protocol) -> Vec<IdleRow>
             row.ends.id = backend.state.key.as_ref().map(|key| key.pid);
             rows.push(IdleRow {
                 time_zone: backend.state.reported("TimeZone").map(String::from),
+                statements: backend.state.prepared.keys().count(),
                 ..row
             });
         }),

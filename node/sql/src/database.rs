@@ -187,6 +187,8 @@ pub struct Done {
     pub tag: String,
     /// PostgreSQL notices.
     pub notices: Vec<String>,
+    /// The message and detail of a PostgreSQL NOTICE, which is no warning.
+    pub notice: Option<(&'static str, &'static str)>,
     /// The server ends the connection after this answer (`PROXYSQL SHUTDOWN`).
     pub close: bool,
 }

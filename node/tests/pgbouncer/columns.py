@@ -4,20 +4,17 @@ import sys
 
 import psycopg2
 
+LISTS = """POOLS STATS STATS_TOTALS STATS_AVERAGES TOTALS CLIENTS SERVERS SOCKETS ACTIVE_SOCKETS
+DATABASES USERS LISTS CONFIG VERSION MEM DNS_HOSTS DNS_ZONES"""
+
 connection = psycopg2.connect(sys.argv[1], dbname="pgbouncer")
 connection.autocommit = True
 cursor = connection.cursor()
-for name in [
-    "POOLS",
-    "STATS",
-    "CLIENTS",
-    "SERVERS",
-    "DATABASES",
-    "LISTS",
-    "CONFIG",
-    "VERSION",
-]:
+for name in LISTS.split():
     cursor.execute(f"SHOW {name}")
     print(name, *(f"{column.name}:{column.type_code}" for column in cursor.description))
-cursor.execute("SHOW LISTS")
-print(*(row[0] for row in cursor.fetchall()))
+for name in ["LISTS", "TOTALS"]:
+    cursor.execute(f"SHOW {name}")
+    print(*(row[0] for row in cursor.fetchall()))
+cursor.execute("SHOW HELP")
+print(cursor.statusmessage, connection.notices[-1].splitlines()[0])

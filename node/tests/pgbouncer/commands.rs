@@ -1,4 +1,4 @@
-//! PAUSE, RESUME, RECONNECT, and what is refused.
+//! PAUSE, RESUME, RECONNECT, WAIT_CLOSE, and what is refused.
 
 use quorumsql_harness::process::{Signal, signal_pid, wait_for};
 
@@ -8,7 +8,8 @@ pub(crate) fn others_are_refused_by_name(lab: &Lab) {
     for (sql, text) in [
         ("SUSPEND", "PgBouncer's SUSPEND is not available"),
         ("KILL demo", "PgBouncer's KILL db is not available"),
-        ("SHOW MEM", "PgBouncer's SHOW MEM is not available"),
+        ("SHOW FDS", "PgBouncer's SHOW FDS is not available"),
+        ("KILL_CLIENT x", "expected an id"),
         (
             "SET default_pool_size = 5",
             "PgBouncer's SET default_pool_size is not available",
@@ -18,7 +19,10 @@ pub(crate) fn others_are_refused_by_name(lab: &Lab) {
     ] {
         lab.try_console(1, sql).assert_fails(text);
     }
-    Answer::of(lab.psql(1, "stats", "pgbouncer", "PAUSE")).assert_fails("admin access needed");
+    for sql in ["PAUSE", "WAIT_CLOSE"] {
+        Answer::of(lab.psql(1, "stats", "pgbouncer", sql)).assert_fails("admin access needed");
+    }
+    assert!(!Answer::of(lab.psql(1, "stats", "pgbouncer", "KILL_CLIENT 1")).is_ok);
     let misspelt = lab.try_console(1, "RECONNECT dmeo").messages;
     assert!(misspelt.contains("a database named dmeo"), "{misspelt}");
 }
@@ -38,11 +42,48 @@ pub(crate) async fn reconnect_replaces_the_connections_of_one_database(lab: &Lab
         "SHOW SERVERS",
         &[("remote_pid", &before[1]), ("close_needed", "1")],
     );
+    let mut waits = lab.psql(1, "admin", "pgbouncer", "WAIT_CLOSE");
+    lab.console(1, "WAIT_CLOSE sbtest");
     assert_eq!(pid(&busy).await, before[1]);
+    assert!(waits.try_wait().unwrap().is_none());
     busy.batch_execute("COMMIT").await.unwrap();
+    assert!(Answer::of(waits).is_ok);
+    let servers = lab.console(1, "SHOW SERVERS");
+    assert!(servers.iter().all(|row| row["remote_pid"] != before[1]));
     lab.await_end(&before[1]);
     assert_ne!(pid(&idle).await, before[0]);
     assert_eq!(pid(&other).await, before[2]);
+}
+
+/// PgBouncer's way to move a database: change the host, RELOAD, WAIT_CLOSE.
+pub(crate) async fn wait_close_waits_for_a_server_that_is_replaced(lab: &Lab) {
+    let busy = lab.client(3, "demo").await;
+    busy.batch_execute("BEGIN").await.unwrap();
+    let held = pid(&busy).await;
+    lab.console(
+        1,
+        "INSERT INTO pgsql_servers (hostgroup_id, hostname, port) SELECT DISTINCT 77, 'localhost', port FROM pgsql_servers; \
+         UPDATE pgsql_servers SET status = 'OFFLINE_SOFT' WHERE hostgroup_id != 77; \
+         LOAD PGSQL SERVERS TO RUNTIME FORCE WAIT ALL 60000",
+    );
+    let mut waits = lab.psql(2, "admin", "pgbouncer", "WAIT_CLOSE demo");
+    lab.await_row(
+        1,
+        "SHOW SERVERS",
+        &[("remote_pid", &held), ("close_needed", "1")],
+    );
+    let name = lab.await_row(1, "SHOW DNS_HOSTS", &[("hostname", "localhost")]);
+    assert!(name["addrs"].contains("127.0.0.1"), "{name:?}");
+    assert!(waits.try_wait().unwrap().is_none());
+    busy.batch_execute("COMMIT").await.unwrap();
+    assert!(Answer::of(waits).is_ok);
+    let servers = lab.console(1, "SHOW SERVERS");
+    assert!(servers.iter().all(|row| row["database"] != "demo"));
+    lab.console(
+        1,
+        "DELETE FROM pgsql_servers WHERE hostgroup_id = 77; UPDATE pgsql_servers SET status = 'ONLINE'; \
+         LOAD PGSQL SERVERS TO RUNTIME FORCE WAIT ALL 60000",
+    );
 }
 
 pub(crate) async fn pause_waits_for_transactions_and_clients_wait_for_resume(lab: &Lab) {
@@ -113,6 +154,7 @@ pub(crate) async fn a_node_that_was_down_joins_the_pause(lab: &mut Lab) {
         "{warned:?}"
     );
 
+    let wait_close = lab.psql(1, "admin", "pgbouncer", "WAIT_CLOSE");
     let pause = lab.psql(1, "admin", "pgbouncer", "PAUSE");
     lab.await_row(
         1,
@@ -123,8 +165,11 @@ pub(crate) async fn a_node_that_was_down_joins_the_pause(lab: &mut Lab) {
             ("current_connections", "0"),
         ],
     );
+    lab.await_row(1, "SHOW STATE", &[("key", "paused"), ("value", "yes")]);
     let early = tokio::spawn(async move { value(&early, "SELECT 1").await });
-    Answer::of(pause).assert_fails(&format!("not confirmed by {name}"));
+    for command in [pause, wait_close] {
+        Answer::of(command).assert_fails(&format!("not confirmed by {name}"));
+    }
 
     lab.demo.restart(down);
     wait_for("all to confirm", LIMIT, || {

@@ -1,6 +1,8 @@
 //! `SHOW …`
 
-use quorumsql_harness::process::{Process, connects, free_port, run};
+use std::collections::BTreeSet;
+
+use quorumsql_harness::process::{Process, connects, free_port, run, wait_for};
 use quorumsql_harness::servers::PgBouncer;
 
 use crate::lab::{Answer, LIMIT, Lab, Row, pid, value};
@@ -18,7 +20,15 @@ pub(crate) fn columns_and_types_are_pgbouncers(lab: &Lab) {
         "host={} port=6132 user=stats password=stats",
         lab.demo.host(1)
     ));
-    assert_eq!(ours.replace(" total_requests:1700", ""), theirs);
+    assert_eq!(ours.lines().count(), theirs.lines().count());
+    for (ours, theirs) in ours.lines().zip(theirs.lines()) {
+        // The columns of later releases follow.
+        assert!(ours.starts_with(theirs), "{ours}\n{theirs}");
+    }
+    for empty in ["MEM", "PEERS", "PEER_POOLS", "DNS_ZONES"] {
+        assert_eq!(lab.console(1, &format!("SHOW {empty}")), []);
+    }
+    lab.await_row(2, "SHOW STATE", &[("key", "active"), ("value", "yes")]);
     assert!(lab.console(2, "SHOW VERSION")[0]["version"].starts_with("PgBouncer 1.18"));
     lab.await_row(
         2,
@@ -72,6 +82,16 @@ pub(crate) async fn lists_cover_all_nodes(lab: &Lab) {
         ],
     );
     lab.await_row(3, "SHOW LISTS", &[("list", "used_clients"), ("items", "3")]);
+    let user = [
+        ("name", "demo"),
+        ("current_connections", "3"),
+        ("current_client_connections", "3"),
+    ];
+    lab.await_row(1, "SHOW USERS", &user);
+    assert_eq!(lab.console(2, "SHOW SOCKETS").len(), 6);
+    let active = lab.console(2, "SHOW ACTIVE_SOCKETS");
+    let active: Vec<_> = active.iter().map(|row| &row["ptr"]).collect();
+    assert_eq!(active, [&client["ptr"], &server["ptr"]]);
 
     clients[2].batch_execute("COMMIT").await.unwrap();
     let counts = [
@@ -95,6 +115,17 @@ pub(crate) async fn lists_cover_all_nodes(lab: &Lab) {
     ] {
         assert!(number(&stats, name) > 0, "{name}: {stats:?}");
     }
+    let totals = [
+        ("database", "sbtest"),
+        ("query_count", "6"),
+        ("bytes_sent", &stats["total_sent"]),
+        ("server_assignment_count", "4"),
+    ];
+    lab.await_row(1, "SHOW STATS_TOTALS", &totals);
+    let averages = lab.await_row(1, "SHOW STATS_AVERAGES", &[("database", "sbtest")]);
+    assert!(number(&averages, "query_time") > 0, "{averages:?}");
+    let all = lab.await_row(3, "SHOW TOTALS", &[("name", "total_query_count")]);
+    assert_eq!(all["value"], "6");
     // Closed connections still count.
     lab.console(1, "RECONNECT");
     lab.await_row(1, "SHOW LISTS", &[("list", "used_servers"), ("items", "0")]);
@@ -107,6 +138,80 @@ pub(crate) async fn lists_cover_all_nodes(lab: &Lab) {
             .any(|row| row["name"] == "main")
     );
     assert_eq!(elsewhere("SHOW POOLS")[0]["database"], "sbtest");
+}
+
+pub(crate) async fn prepared_statements_are_counted(lab: &Lab) {
+    let client = lab.client(2, "postgres").await;
+    let statement = client.prepare("SELECT 1").await.unwrap();
+    for _ in 0..2 {
+        lab.console(1, "RECONNECT postgres");
+        client.query(&statement, &[]).await.unwrap();
+    }
+    let counts = [
+        ("database", "postgres"),
+        ("client_parse_count", "1"),
+        ("server_parse_count", "3"),
+        ("bind_count", "2"),
+    ];
+    lab.await_row(1, "SHOW STATS_TOTALS", &counts);
+    let one = [
+        ("database", "postgres"),
+        ("prepared_statements", "1"),
+        ("replication", "none"),
+    ];
+    lab.await_row(1, "SHOW SERVERS", &one);
+    let id = &lab.await_row(1, "SHOW CLIENTS", &one)["id"];
+    lab.console(3, &format!("KILL_CLIENT {id}"));
+    wait_for("the client's end", LIMIT, || {
+        client.is_closed().then_some(())
+    });
+}
+
+/// What the exporter of prometheus-community (0.12) demands: an answer to each of its queries, a
+/// number in each column that becomes a metric, and no metric twice.
+pub(crate) fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &Lab) {
+    let show = |list: &str| {
+        let answer = Answer::of(lab.psql(3, "stats", "pgbouncer", &format!("SHOW {list};")));
+        assert!(answer.is_ok && answer.messages.is_empty(), "{answer:?}");
+        answer.rows
+    };
+    for list in ["STATS", "VERSION", "CONFIG", "CLIENTS"] {
+        show(list);
+    }
+    for (list, labels, metrics) in [
+        ("LISTS", "list", "items"),
+        (
+            "pools",
+            "database user",
+            "cl_active cl_waiting sv_active sv_idle sv_login maxwait",
+        ),
+        (
+            "databases",
+            "name host port database force_user pool_mode",
+            "pool_size reserve_pool max_connections current_connections paused disabled",
+        ),
+        (
+            "stats_totals",
+            "database",
+            "query_count query_time bytes_received bytes_sent wait_time xact_count xact_time \
+             client_parse_count server_parse_count bind_count server_assignment_count",
+        ),
+    ] {
+        let (rows, mut series) = (show(list), BTreeSet::new());
+        assert!(!rows.is_empty(), "{list}");
+        for row in &rows {
+            let labels: Vec<_> = labels.split(' ').map(|label| &row[label]).collect();
+            let is_number = |name| row[name].parse::<f64>().is_ok();
+            assert!(
+                series.insert(labels) && metrics.split(' ').all(is_number),
+                "{row:?}"
+            );
+            assert!(
+                !row.contains_key("reserve_pool_size"),
+                "it would repeat reserve_pool"
+            );
+        }
+    }
 }
 
 pub(crate) async fn debians_exporter_works(lab: &Lab) {

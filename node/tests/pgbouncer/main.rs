@@ -19,8 +19,11 @@ async fn pgbouncers_users_feel_at_home() {
     lists::columns_and_types_are_pgbouncers(lab);
     lists::lists_cover_all_nodes(lab).await;
     lists::debians_exporter_works(lab).await;
+    lists::prepared_statements_are_counted(lab).await;
+    lists::the_queries_of_prometheus_communitys_exporter_are_answered(lab);
     commands::others_are_refused_by_name(lab);
     commands::reconnect_replaces_the_connections_of_one_database(lab).await;
+    commands::wait_close_waits_for_a_server_that_is_replaced(lab).await;
     commands::pause_waits_for_transactions_and_clients_wait_for_resume(lab).await;
     pause::nothing_is_left_in_a_paused_database(lab).await;
     commands::a_node_that_was_down_joins_the_pause(lab).await;

@@ -59,6 +59,8 @@ pub struct SessionRow {
     pub summary: SessionSummary,
     /// The server connection that the session holds.
     pub server: Option<ConnectionEnds>,
+    /// The number of statements that are prepared on that connection (PostgreSQL).
+    pub server_statements: usize,
     /// The session's activity, as ProxySQL names it.
     pub command: &'static str,
     /// The time spent in the current activity.
@@ -107,6 +109,8 @@ pub struct IdleRow {
     pub sql_mode: Option<String>,
     /// MySQL's `autocommit`.
     pub autocommit: bool,
+    /// The number of statements that are prepared on the connection (PostgreSQL).
+    pub statements: usize,
     /// The time since the connection was last used.
     pub idle: Duration,
     /// The time since the connection was opened.

@@ -231,6 +231,7 @@ impl<D: Dialect> Pool<D> {
                 time_zone: None,
                 sql_mode: None,
                 autocommit: true,
+                statements: 0,
                 idle: ticker.since(idle.last_used),
                 age: ticker.since(idle.born),
             };

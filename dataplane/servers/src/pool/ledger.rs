@@ -64,6 +64,14 @@ traffic! {
     query_micros,
     /// Time that clients have waited for the connections.
     wait_micros,
+    /// Times that a client got one of the connections.
+    assignments,
+    /// Parse messages of clients for named statements.
+    client_parses,
+    /// Those messages, and the repetitions of a statement on another connection.
+    server_parses,
+    /// Bind messages of clients for named statements.
+    binds,
 }
 
 /// The traffic of all databases.

@@ -124,6 +124,7 @@ impl PgsqlSession {
         if !has_names(&conn) && !effects.contains(Effects::LAST_INSERT_ID) {
             conn.prefer(|other| has_names(other) && Pgsql::fits(other, login));
         }
+        conn.traffic().assignments.add(1);
         self.server = Some(Box::new(AttachedServer {
             conn,
             rest: None,

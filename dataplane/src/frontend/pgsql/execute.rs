@@ -154,6 +154,10 @@ impl PgsqlSession {
         let needs_no_description = text.needs_no_description();
         let statement = self.identity.new_statement(text);
         let number = if parse.name.is_empty() { 0 } else { next_id() };
+        if let Some(server) = self.server.as_ref().filter(|_| number != 0) {
+            server.conn.traffic().client_parses.add(1);
+            server.conn.traffic().server_parses.add(1);
+        }
         let on_success = OnSuccess::Define {
             name: parse.name.into(),
             statement,
@@ -202,6 +206,11 @@ impl PgsqlSession {
                 server.capture_bind(scope, &self.state, &bind, input.len() >= header.size());
             }
             server.request.has_bound = true;
+            server
+                .conn
+                .traffic()
+                .binds
+                .add(u64::from(!bind.statement.is_empty()));
         }
         self.expect(PendingResponse::new(Expects::Bind));
         let Some(there) = there else {

@@ -55,6 +55,7 @@ impl Inspect for PgsqlSession {
         else {
             return;
         };
+        row.server_statements = conn.state.prepared.keys().count();
         if !conn.due.is_empty() {
             row.command = if request.text.is_some() {
                 "Query"

@@ -188,6 +188,7 @@ impl PgsqlSession {
         }
         server.set_all(steps);
         let there = server.parse(key, &statement.text.sql, &parsed.types);
+        server.conn.traffic().server_parses.add(1);
         server.set_all(have.align_literals(want));
         if is_plain {
             return Continue(there);

@@ -1,39 +1,29 @@
 //! The commands of PgBouncer's console, on the PostgreSQL port.
 
 use quorumsql_sql::lexer::{Kind, Token, tokens};
+use quorumsql_stats::members::KillScope;
 
-use super::Command;
+use super::{Command, StatsCommand};
 
 /// The database by which a client asks for the console.
 pub(crate) const CONSOLE: &str = "pgbouncer";
 /// PostgreSQL's names have at most 63 bytes, and an alias need not be much longer.
 const MAX_NAME: usize = 255;
-const AVAILABLE: &str = "the console has SHOW POOLS|STATS|CLIENTS|SERVERS|DATABASES|LISTS|CONFIG|VERSION, \
-                         PAUSE [db], RESUME [db], RECONNECT [db] and RELOAD";
-const OTHER_VERBS: [&str; 6] = [
-    "DISABLE",
-    "ENABLE",
-    "KILL_CLIENT",
-    "SHUTDOWN",
-    "SUSPEND",
-    "WAIT_CLOSE",
-];
-const OTHER_LISTS: [&str; 14] = [
-    "ACTIVE_SOCKETS",
-    "DNS_HOSTS",
-    "DNS_ZONES",
-    "FDS",
-    "HELP",
-    "MEM",
-    "PEERS",
-    "PEER_POOLS",
-    "SOCKETS",
-    "STATE",
-    "STATS_AVERAGES",
-    "STATS_TOTALS",
-    "TOTALS",
-    "USERS",
-];
+/// The detail of `SHOW HELP`.
+pub(crate) const USAGE: &str = "
+\tSHOW HELP|CONFIG|DATABASES|POOLS|CLIENTS|SERVERS|USERS|VERSION
+\tSHOW PEERS|PEER_POOLS
+\tSHOW SOCKETS|ACTIVE_SOCKETS|LISTS|MEM|STATE
+\tSHOW DNS_HOSTS|DNS_ZONES
+\tSHOW STATS|STATS_TOTALS|STATS_AVERAGES|TOTALS
+\tRELOAD
+\tPAUSE [<db>]
+\tRESUME [<db>]
+\tRECONNECT [<db>]
+\tKILL_CLIENT <client_id>
+\tWAIT_CLOSE [<db>]";
+const INSTEAD_OF_KILL: &str = "use PAUSE, and KILL_CLIENT for the clients that SHOW CLIENTS lists";
+const INSTEAD_OF_SUSPEND: &str = "PROXYSQL RESTART restarts a node without closing its ports";
 /// How PgBouncer's settings begin, and none that a driver sets.
 const SETTINGS: &str = "admin_users application_name_add auth_ autodb_ cancel_wait client_idle client_login client_tls \
                         default_pool disable_pqexec dns_ idle_transaction_timeout ignore_startup listen_ log_connections \
@@ -44,9 +34,11 @@ const SETTINGS: &str = "admin_users application_name_add auth_ autodb_ cancel_wa
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ConsoleCommand {
     Show(ConsoleList),
+    Help,
     Pause(Option<String>),
     Resume(Option<String>),
     Reconnect(Option<String>),
+    WaitClose(Option<String>),
     Reload,
 }
 
@@ -55,12 +47,24 @@ pub(crate) enum ConsoleCommand {
 pub(crate) enum ConsoleList {
     Pools,
     Stats,
+    StatsTotals,
+    StatsAverages,
+    Totals,
     Clients,
     Servers,
+    Sockets,
+    ActiveSockets,
     Databases,
+    Users,
     Lists,
     Config,
+    State,
     Version,
+    DnsHosts,
+    DnsZones,
+    Mem,
+    Peers,
+    PeerPools,
 }
 
 /// `None` = the statement is the admin interface's. Unless the client `is_in_console`, so is all
@@ -80,18 +84,26 @@ pub(crate) fn parse(sql: &str, is_in_console: bool) -> Option<Command> {
         ("PAUSE", _) => Some(with_database(ConsoleCommand::Pause)),
         ("RESUME", _) => Some(with_database(ConsoleCommand::Resume)),
         ("RECONNECT", _) => Some(with_database(ConsoleCommand::Reconnect)),
+        ("WAIT_CLOSE", _) => Some(with_database(ConsoleCommand::WaitClose)),
         ("RELOAD", []) => Some(Command::Pgbouncer(ConsoleCommand::Reload)),
         ("SHOW", [name]) if name.kind == Kind::Word => {
             show(&name.text.to_ascii_uppercase(), is_in_console)
         }
         _ if !is_in_console => None,
-        ("KILL", []) => Some(unavailable("KILL")),
-        ("KILL", [name]) if name.is_name() => Some(unavailable("KILL db")),
+        ("KILL", []) => Some(unavailable("KILL", INSTEAD_OF_KILL)),
+        ("KILL", [name]) if name.is_name() => Some(unavailable("KILL db", INSTEAD_OF_KILL)),
+        ("KILL_CLIENT", _) => Some(kill_client(rest)),
+        ("DISABLE" | "ENABLE", _) => Some(unavailable(
+            &verb,
+            "set active in pgsql_databases, then RELOAD",
+        )),
+        ("SUSPEND", _) => Some(unavailable(&verb, INSTEAD_OF_SUSPEND)),
+        ("SHUTDOWN", _) => Some(unavailable(&verb, "PROXYSQL SHUTDOWN stops one node")),
         ("SET", [name, ..]) if is_setting(name) => Some(Command::Refused(format!(
             "PgBouncer's SET {} is not available: use the pgsql-* variables and the pgsql_* tables, then RELOAD",
             name.text
         ))),
-        (verb, _) => OTHER_VERBS.contains(&verb).then(|| unavailable(verb)),
+        _ => None,
     }
 }
 
@@ -99,6 +111,9 @@ fn show(name: &str, is_in_console: bool) -> Option<Command> {
     let list = match name {
         "POOLS" => ConsoleList::Pools,
         "STATS" => ConsoleList::Stats,
+        "STATS_TOTALS" => ConsoleList::StatsTotals,
+        "STATS_AVERAGES" => ConsoleList::StatsAverages,
+        "TOTALS" => ConsoleList::Totals,
         "CLIENTS" => ConsoleList::Clients,
         "SERVERS" => ConsoleList::Servers,
         "LISTS" => ConsoleList::Lists,
@@ -106,13 +121,29 @@ fn show(name: &str, is_in_console: bool) -> Option<Command> {
         "DATABASES" => ConsoleList::Databases,
         "CONFIG" => ConsoleList::Config,
         "VERSION" => ConsoleList::Version,
-        _ => {
-            return OTHER_LISTS
-                .contains(&name)
-                .then(|| unavailable(&format!("SHOW {name}")));
-        }
+        "USERS" => ConsoleList::Users,
+        "STATE" => ConsoleList::State,
+        "SOCKETS" => ConsoleList::Sockets,
+        "ACTIVE_SOCKETS" => ConsoleList::ActiveSockets,
+        "DNS_HOSTS" => ConsoleList::DnsHosts,
+        "DNS_ZONES" => ConsoleList::DnsZones,
+        "MEM" => ConsoleList::Mem,
+        "PEERS" => ConsoleList::Peers,
+        "PEER_POOLS" => ConsoleList::PeerPools,
+        "HELP" => return Some(Command::Pgbouncer(ConsoleCommand::Help)),
+        "FDS" => return Some(unavailable("SHOW FDS", INSTEAD_OF_SUSPEND)),
+        _ => return None,
     };
     Some(Command::Pgbouncer(ConsoleCommand::Show(list)))
+}
+
+fn kill_client(rest: &[Token<'_>]) -> Command {
+    if let [id] = rest
+        && let Ok(id) = id.text.parse()
+    {
+        return Command::Stats(StatsCommand::Kill(id, KillScope::Connection));
+    }
+    Command::Refused("KILL_CLIENT: expected an id from SHOW CLIENTS".into())
 }
 
 /// As in PgBouncer, a name keeps its letter case, with or without quotes.
@@ -139,10 +170,8 @@ fn is_setting(name: &Token<'_>) -> bool {
     SETTINGS.split(' ').any(|start| name.starts_with(start))
 }
 
-fn unavailable(command: &str) -> Command {
-    Command::Refused(format!(
-        "PgBouncer's {command} is not available; {AVAILABLE}"
-    ))
+fn unavailable(command: &str, advice: &str) -> Command {
+    Command::Refused(format!("PgBouncer's {command} is not available; {advice}"))
 }
 
 #[cfg(test)]
@@ -187,6 +216,7 @@ mod tests {
             "PAUSE \"shop",
             "PAUSE 'shop'",
             "RESUME *",
+            "WAIT_CLOSE a b",
         ] {
             assert!(
                 matches!(parse(sql, true), Some(Command::Refused(_))),

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use quorumsql_config::Protocol;
+use quorumsql_config::{Paused, Protocol, UserSharing};
 use rusqlite::Connection;
 
-use super::local::{DatabaseStats, Pool, Socket};
+use super::columns::BUFFERS;
+use super::local::{DnsHost, Pool, Socket};
 use super::settings::{ANY, Settings};
-use super::{Row, row};
+use super::{Cell, NULL, Row, row};
 
 /// The pools of the cluster.
 #[derive(Default)]
@@ -19,6 +20,23 @@ pub(super) struct Pools {
     used: BTreeSet<String>,
     /// Clients that have not logged in.
     logins: u64,
+}
+
+/// The sum of the pools of one database or user.
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    /// The lowest for which a connection was opened.
+    hostgroup: Option<u32>,
+    servers: u64,
+    clients: u64,
+}
+
+impl Usage {
+    fn add(&mut self, pool: &Pool) {
+        self.hostgroup = self.hostgroup.into_iter().chain(pool.hostgroup).min();
+        self.servers += pool.servers();
+        self.clients += pool.active_clients + pool.waiting_clients;
+    }
 }
 
 impl Pool {
@@ -69,32 +87,30 @@ pub(super) fn pools(pools: &Pools, settings: &Settings) -> Vec<Row> {
             pool.longest_wait.as_secs(),
             u64::from(pool.longest_wait.subsec_micros()),
             settings.destination(database, pool.hostgroup).mode,
+            NULL,
         ]
     };
     pools.named.iter().map(row).collect()
 }
 
-/// The names that are configured, paused or used, each with the lowest hostgroup and the number
-/// of its connections.
-fn names<'a>(pools: &'a Pools, settings: &'a Settings) -> BTreeMap<&'a str, (Option<u32>, u64)> {
+/// The names that are configured, paused or used.
+fn names<'a>(pools: &'a Pools, settings: &'a Settings) -> BTreeMap<&'a str, Usage> {
     let listed = settings.databases.keys().chain(&settings.paused.databases);
-    let mut names: BTreeMap<_, _> = listed
+    let mut names: BTreeMap<&str, _> = listed
         .chain(&pools.used)
         .filter(|name| *name != ANY)
-        .map(|name| (&**name, (None, 0)))
+        .map(|name| (&**name, Usage::default()))
         .collect();
     for ((database, _), pool) in &pools.named {
-        let (hostgroup, connections) = names.entry(database).or_default();
-        *hostgroup = hostgroup.iter().copied().chain(pool.hostgroup).min();
-        *connections += pool.servers();
+        names.entry(database).or_default().add(pool);
     }
     names
 }
 
 pub(super) fn databases(pools: &Pools, settings: &Settings) -> Vec<Row> {
-    let row = |(name, (hostgroup, connections)): (&str, _)| {
+    let row = |(name, usage): (&str, Usage)| {
         let (to, entry) = (
-            settings.destination(name, hostgroup),
+            settings.destination(name, usage.hostgroup),
             settings.database(name),
         );
         let set = |text: &'_ str| (!text.is_empty()).then(|| text.to_owned());
@@ -112,12 +128,73 @@ pub(super) fn databases(pools: &Pools, settings: &Settings) -> Vec<Row> {
             to.reserve,
             to.mode,
             to.size + to.reserve,
-            connections,
+            usage.servers,
             u64::from(settings.paused.covers(name)),
             u64::from(entry.is_some_and(|entry| !entry.is_active)),
+            settings.server_lifetime(),
+            NULL,
+            0,
+            usage.clients,
         ]
     };
     names(pools, settings).into_iter().map(row).collect()
+}
+
+/// The users that have a row, and the looked-up users that have clients or connections.
+fn user_names<'a>(pools: &'a Pools, settings: &'a Settings) -> BTreeMap<&'a str, Usage> {
+    let listed = settings.side.users.keys().filter(|name| *name != ANY);
+    let mut users: BTreeMap<&str, _> = listed.map(|name| (&**name, Usage::default())).collect();
+    for ((_, user), pool) in &pools.named {
+        users.entry(user).or_default().add(pool);
+    }
+    users
+}
+
+pub(super) fn users(pools: &Pools, settings: &Settings) -> Vec<Row> {
+    let row = |(name, usage): (&str, Usage)| {
+        let listed = settings.side.users.get(name);
+        let user = listed.or_else(|| settings.side.template_for(name));
+        let is_pinned = user.is_some_and(|user| user.sharing == UserSharing::Never);
+        let max_clients = user.map_or(0, |user| u64::from(user.max_connections));
+        row![
+            name,
+            is_pinned.then_some("session"),
+            "",
+            "",
+            0,
+            usage.servers,
+            (max_clients * settings.members).min(i32::MAX as u64),
+            usage.clients,
+        ]
+    };
+    user_names(pools, settings).into_iter().map(row).collect()
+}
+
+/// As in PgBouncer, the pause of a single database does not show here.
+pub(super) fn state(paused: &Paused) -> Vec<Row> {
+    let states = [
+        ("active", !paused.all),
+        ("paused", paused.all),
+        ("suspended", false),
+    ];
+    let row = |(key, holds)| row![key, if holds { "yes" } else { "no" }];
+    states.map(row).into()
+}
+
+/// A row for each name: the addresses that any member has for it, and the earliest next lookup.
+pub(super) fn dns_hosts(parts: Vec<DnsHost>) -> Vec<Row> {
+    let mut hosts = BTreeMap::<String, (u64, BTreeSet<String>)>::new();
+    for part in parts {
+        let (ttl, addresses) = hosts
+            .entry(part.name)
+            .or_insert((part.ttl, BTreeSet::new()));
+        *ttl = part.ttl.min(*ttl);
+        addresses.extend(part.addresses);
+    }
+    let row = |(name, (ttl, addresses)): (String, (u64, BTreeSet<String>))| {
+        row![&*name, ttl, &*Vec::from_iter(addresses).join(",")]
+    };
+    hosts.into_iter().map(row).collect()
 }
 
 /// `SHOW LISTS`. What is "free" is the room below the limits.
@@ -138,7 +215,7 @@ pub(super) fn counts(pools: &Pools, settings: &Settings) -> Vec<Row> {
         .collect();
     let counts = [
         ("databases", names(pools, settings).len() as u64),
-        ("users", settings.side.users.len() as u64),
+        ("users", user_names(pools, settings).len() as u64),
         ("pools", pools.named.len() as u64),
         (
             "free_clients",
@@ -155,6 +232,8 @@ pub(super) fn counts(pools: &Pools, settings: &Settings) -> Vec<Row> {
         ("dns_zones", 0),
         ("dns_queries", 0),
         ("dns_pending", 0),
+        ("peers", 0),
+        ("peer_pools", 0),
     ];
     counts
         .into_iter()
@@ -162,60 +241,17 @@ pub(super) fn counts(pools: &Pools, settings: &Settings) -> Vec<Row> {
         .collect()
 }
 
-pub(super) fn stats(parts: Vec<DatabaseStats>) -> Vec<Row> {
-    #[derive(Default)]
-    struct Sum {
-        total: [u64; 7],
-        recent: [u64; 7],
-        /// Each member's periods begin at another time.
-        per_second: [f64; 7],
-    }
-    let mut sums = BTreeMap::<String, Sum>::new();
-    for part in parts {
-        let sum = sums.entry(part.database).or_default();
-        for at in 0..7 {
-            sum.total[at] += part.total[at];
-            sum.recent[at] += part.recent[at];
-            sum.per_second[at] += part.recent[at] as f64 / part.period.as_secs_f64().max(1.0);
-        }
-    }
-    let row = |(database, sum): (String, Sum)| {
-        let [
-            transactions,
-            queries,
-            _,
-            _,
-            transaction_time,
-            query_time,
-            wait_time,
-        ] = sum.recent;
-        let each = |time: u64, count| time.checked_div(count).unwrap_or(0);
-        let rates = sum.per_second.map(|rate| rate as u64);
-        let times = [
-            each(transaction_time, transactions),
-            each(query_time, queries),
-            each(wait_time, transactions),
-        ];
-        let numbers = sum
-            .total
-            .iter()
-            .chain(&rates[..4])
-            .chain(&times)
-            .chain([&sum.total[1]]);
-        let mut row = row![&*database];
-        row.extend(numbers.flat_map(|number| row![*number]));
-        row
-    };
-    sums.into_iter().map(row).collect()
-}
-
-/// `SHOW CLIENTS` and `SHOW SERVERS`. SQLite is the calendar.
-pub(super) fn sockets(clock: &Connection, sockets: &[Socket]) -> rusqlite::Result<Vec<Row>> {
+/// The lists of clients and server connections. SQLite is the calendar.
+pub(super) fn sockets(
+    clock: &Connection,
+    sockets: &[Socket],
+    has_buffers: bool,
+) -> rusqlite::Result<Vec<Row>> {
     let mut calendar = clock.prepare("SELECT datetime(?1, 'unixepoch') || ' UTC'")?;
     let mut time =
         |seconds: u64| calendar.query_row([seconds.cast_signed()], |row| row.get::<_, String>(0));
     let row = |socket: &Socket| {
-        Ok(row![
+        let mut row = row![
             if socket.is_server { "S" } else { "C" },
             &*socket.user,
             &*socket.database,
@@ -234,34 +270,17 @@ pub(super) fn sockets(clock: &Connection, sockets: &[Socket]) -> rusqlite::Resul
             u64::from(socket.pid),
             &*socket.tls,
             &*socket.application_name,
-        ])
+        ];
+        if has_buffers {
+            row.extend(BUFFERS.split(' ').map(|_| NULL.value()));
+        }
+        row.extend(row![
+            socket.replication.as_deref().unwrap_or("none"),
+            socket.statements,
+            // Only a client has a number that is unique in the cluster.
+            socket.id.parse::<u64>().ok(),
+        ]);
+        Ok(row)
     };
     sockets.iter().map(row).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn rates_add_up_and_times_are_averaged_over_all_members() {
-        let part = |recent, seconds| DatabaseStats {
-            database: "shop".into(),
-            total: [1, 2, 3, 4, 5, 6, 7],
-            recent,
-            period: Duration::from_secs(seconds),
-        };
-        let rows = stats(vec![
-            part([60, 120, 600, 0, 900, 0, 0], 60),
-            part([240, 480, 0, 1200, 0, 1200, 1500], 120),
-        ]);
-        assert_eq!(
-            rows,
-            [row![
-                "shop", 2, 4, 6, 8, 10, 12, 14, 3, 6, 10, 10, 3, 2, 5, 4
-            ]]
-        );
-    }
 }

@@ -1,11 +1,12 @@
 //! This node's part of the console's lists, in the form in which it is sent to the node that asks.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_config::{HostgroupId, Placement, Protocol, ServerAddress, ServerStatus};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_observe::stats::inventory::{ConnectionEnds, SessionRow};
+use quorumsql_observe::stats::inventory::{ConnectionEnds, IdleRow, SessionRow};
 use quorumsql_servers::pool::{OpenConnection, Traffic};
 use serde::{Deserialize, Serialize};
 
@@ -45,14 +46,43 @@ pub(super) struct Socket {
     pub(super) pid: u32,
     pub(super) tls: String,
     pub(super) application_name: String,
+    /// `logical` or `physical`.
+    pub(super) replication: Option<String>,
+    /// Prepared statements; `None` = the member runs an older build.
+    pub(super) statements: Option<u64>,
 }
 
-/// The counters are in the order of `SHOW STATS`.
+impl Socket {
+    /// Whether this is a client that has or awaits a server, or a server connection that is not idle.
+    pub(super) fn is_in_use(&self) -> bool {
+        if self.is_server {
+            self.state != "idle"
+        } else {
+            self.state == "waiting" || !self.link.is_empty()
+        }
+    }
+}
+
+/// An entry of the DNS cache.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct DnsHost {
+    pub(super) name: String,
+    /// Seconds until the next lookup.
+    pub(super) ttl: u64,
+    pub(super) addresses: Vec<String>,
+}
+
+/// The counters are in the order of `SHOW STATS_TOTALS`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct DatabaseStats {
     pub(super) database: String,
     pub(super) total: [u64; 7],
     pub(super) recent: [u64; 7],
+    /// The counters that members of older builds do not send.
+    #[serde(default)]
+    pub(super) later_total: [u64; 4],
+    #[serde(default)]
+    pub(super) later_recent: [u64; 4],
     /// The time that `recent` is about.
     pub(super) period: Duration,
 }
@@ -70,8 +100,8 @@ pub(crate) struct Drain {
 pub(super) struct Census {
     sessions: Vec<SessionRow>,
     connections: Vec<OpenConnection>,
-    /// For how long each idle connection has been so.
-    idle: HashMap<Ends, Duration>,
+    idle: HashMap<Ends, IdleRow>,
+    placement: Arc<Placement>,
     now: Duration,
 }
 
@@ -84,6 +114,11 @@ fn ends(ends: &ConnectionEnds) -> Ends {
 
 fn is_waiting(session: &SessionRow) -> bool {
     session.command == "Connect"
+}
+
+fn replication(session: &SessionRow) -> Option<String> {
+    let kind = session.command.strip_suffix(" replication")?;
+    Some(kind.to_ascii_lowercase())
 }
 
 /// A client's is the id that KILL takes.
@@ -104,7 +139,8 @@ impl Census {
         Self {
             sessions,
             connections,
-            idle: idle.iter().map(|row| (ends(&row.ends), row.idle)).collect(),
+            idle: idle.into_iter().map(|row| (ends(&row.ends), row)).collect(),
+            placement: plane.placement(),
             now: UNIX_EPOCH.elapsed().unwrap_or_default(),
         }
     }
@@ -113,8 +149,34 @@ impl Census {
         self.now.saturating_sub(time).as_secs()
     }
 
-    fn idle_for(&self, connection: &OpenConnection) -> Option<Duration> {
-        self.idle.get(&ends(&connection.ends.as_ref()?.0)).copied()
+    fn idle_row(&self, connection: &OpenConnection) -> Option<&IdleRow> {
+        self.idle.get(&ends(&connection.ends.as_ref()?.0))
+    }
+
+    /// Whether the connection will be closed when it is released: an operator has retired it, or
+    /// has taken its server out of the `hostgroup` that uses it (`None` = unknown) or offline.
+    fn is_close_needed(&self, connection: &OpenConnection, hostgroup: Option<HostgroupId>) -> bool {
+        let has_server = self
+            .placement
+            .servers(Protocol::Pgsql)
+            .iter()
+            .any(|server| {
+                server.address == connection.address
+                    && hostgroup.is_none_or(|hostgroup| hostgroup == server.hostgroup)
+                    && !matches!(
+                        server.status,
+                        ServerStatus::OfflineSoft | ServerStatus::OfflineHard
+                    )
+            });
+        connection.is_retired || !has_server
+    }
+
+    /// Counts the connections to `database` (`None` = to any) that WAIT_CLOSE waits for.
+    pub(super) fn closing(&self, context: &Context, database: Option<&str>) -> usize {
+        let is_awaited = |socket: &&Socket| {
+            socket.is_retired && database.is_none_or(|name| name == socket.database)
+        };
+        self.servers(context).iter().filter(is_awaited).count() + predecessors(context)
     }
 
     pub(super) fn pools(&self, plane: &DataPlane) -> Vec<Pool> {
@@ -143,7 +205,7 @@ impl Census {
                 .into_iter()
                 .chain([connection.hostgroup.0])
                 .min();
-            match (&connection.ends, self.idle_for(connection)) {
+            match (&connection.ends, self.idle_row(connection)) {
                 (None, _) => pool.new_servers += 1,
                 (_, None) => pool.active_servers += 1,
                 (_, Some(_)) => pool.idle_servers += 1,
@@ -192,6 +254,8 @@ impl Census {
                 link: held.map_or_else(String::new, |held| server_id(context, held)),
                 tls: session.tls.into(),
                 application_name: session.application_name.clone(),
+                replication: replication(session),
+                statements: Some(session.summary.statements.into()),
                 ..Socket::default()
             })
         };
@@ -205,7 +269,12 @@ impl Census {
         let socket = |connection: &OpenConnection| {
             let (own, tls) = connection.ends.clone().unzip();
             let holder = own.as_ref().and_then(|own| holders.get(&ends(own)));
-            let idle_for = self.idle_for(connection);
+            let idle = self.idle_row(connection);
+            let idle_for = idle.map(|idle| idle.idle);
+            let hostgroup = holder.and_then(|session| session.summary.hostgroup);
+            let hostgroup = hostgroup.or(idle.map(|idle| idle.hostgroup));
+            let statements = holder.map(|session| session.server_statements);
+            let statements = statements.or(idle.map(|idle| idle.statements));
             let state = match (&own, idle_for) {
                 (None, _) => "new",
                 (_, None) => "active",
@@ -225,13 +294,15 @@ impl Census {
                 connected: self.ago(connection.age),
                 requested: self.ago(last_use.unwrap_or(connection.age)),
                 wait: Duration::ZERO,
-                is_retired: connection.is_retired,
+                is_retired: self.is_close_needed(connection, hostgroup),
                 id: server_id(context, connection),
                 link: holder.map_or_else(String::new, |session| client_id(session)),
                 pid: own.and_then(|own| own.id).unwrap_or(0),
                 tls: tls.unwrap_or_default().into(),
                 application_name: holder
                     .map_or_else(String::new, |session| session.application_name.clone()),
+                replication: holder.and_then(|session| replication(session)),
+                statements: Some(statements.unwrap_or(0) as u64),
             }
         };
         self.connections.iter().map(socket).collect()
@@ -251,25 +322,42 @@ pub(super) fn stats(plane: &DataPlane) -> Vec<DatabaseStats> {
             of.wait_micros,
         ]
     };
+    let later = |of: Traffic| [of.assignments, of.client_parses, of.server_parses, of.binds];
     let report = plane.traffic_by_database();
     let stats = |(database, [total, recent]): (String, [Traffic; 2])| DatabaseStats {
         database,
         total: counters(total),
         recent: counters(recent),
+        later_total: later(total),
+        later_recent: later(recent),
         period: report.recent,
     };
     report.databases.into_iter().map(stats).collect()
 }
 
+pub(super) fn dns_hosts(plane: &DataPlane) -> Vec<DnsHost> {
+    let names = plane.cached_names().into_iter();
+    let hosts = names.map(|(server, addresses, left)| DnsHost {
+        name: server.host.to_string(),
+        ttl: left.as_secs(),
+        addresses: addresses.iter().map(ToString::to_string).collect(),
+    });
+    hosts.collect()
+}
+
+/// The old process of a restart may have connections for as long as it runs, and so counts as one.
+fn predecessors(context: &Context) -> usize {
+    let operator = context.facts.operator();
+    usize::from(operator.is_some_and(|node| node.runtime.has_predecessor()))
+}
+
 pub(super) fn drain(context: &Context, database: Option<&str>) -> Drain {
-    let (plane, operator) = (&context.dataplane, context.facts.operator());
-    // The old process of a restart may have connections for as long as it runs.
-    let has_predecessor = operator.is_some_and(|node| node.runtime.has_predecessor());
+    let (plane, predecessors) = (&context.dataplane, predecessors(context));
     // Before the count: only then is a count of 0 final.
     let paused = plane.paused();
     Drain {
         is_paused: database.map_or(paused.all, |name| paused.databases.contains(name)),
-        connections: plane.connections_to(database) + usize::from(has_predecessor),
+        connections: plane.connections_to(database) + predecessors,
         is_known: database
             .is_none_or(|name| plane.traffic_by_database().databases.contains_key(name)),
     }

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::local;
 use crate::context::Context;
 
-/// How long a member may take for a list. A scrape of an exporter asks for four.
+/// How long a member may take for a list. A scrape of an exporter asks for up to six.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long it may take for a command, which has no partial result to show instead.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,6 +30,10 @@ pub(crate) enum Request {
     /// [`local::Socket`]s.
     Clients,
     Servers,
+    /// [`local::DnsHost`]s.
+    DnsHosts,
+    /// One number: the connections that WAIT_CLOSE waits for.
+    Closing(Option<String>),
     /// One [`local::Drain`].
     Drain(Option<String>),
     /// No rows.
@@ -70,6 +74,14 @@ fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<Stri
             Request::Clients => json(local::Census::take(plane).await.clients(context), max_bytes),
             Request::Servers => json(local::Census::take(plane).await.servers(context), max_bytes),
             Request::Stats => json(local::stats(plane), max_bytes),
+            Request::DnsHosts => json(local::dns_hosts(plane), max_bytes),
+            Request::Closing(database) => {
+                let census = local::Census::take(plane).await;
+                json(
+                    vec![census.closing(context, database.as_deref())],
+                    max_bytes,
+                )
+            }
             Request::Drain(database) => {
                 json(vec![local::drain(context, database.as_deref())], max_bytes)
             }
@@ -105,6 +117,8 @@ async fn ask(
         | Request::Stats
         | Request::Clients
         | Request::Servers
+        | Request::DnsHosts
+        | Request::Closing(_)
         | Request::Drain(_) => LIST_TIMEOUT,
         Request::Reconnect(_) | Request::ReloadTls => COMMAND_TIMEOUT,
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_config::{HostgroupId, Paused, Placement, Protocol, ProtocolConfig};
+use quorumsql_config::{AuthMethod, HostgroupId, Paused, Placement, Protocol, ProtocolConfig};
 use quorumsql_documents::import::pgbouncer::{TIMES, VALUES};
 use quorumsql_servers::pool::STATS_PERIOD;
 use quorumsql_sql::SqlError;
@@ -111,6 +111,12 @@ impl Settings {
         u64::from(self.side.variables.max_connections) * self.members
     }
 
+    /// In seconds; 0 = no limit.
+    pub(super) fn server_lifetime(&self) -> u64 {
+        let millis = value_or_default(&self.variables, "pgsql-connection_max_age_ms");
+        millis.parse::<u64>().unwrap_or(0).div_ceil(1000)
+    }
+
     /// `SHOW CONFIG`: the settings that have a counterpart. None is a secret.
     pub(super) fn config(&self) -> Vec<Row> {
         let seconds = |millis: &str| {
@@ -146,6 +152,12 @@ impl Settings {
         ] {
             all.insert(key, (value, None, "yes"));
         }
+        let auth_type = match self.side.accounts.settings.method {
+            AuthMethod::Cleartext => "plain",
+            AuthMethod::Md5 => "md5",
+            AuthMethod::Scram => "scram-sha-256",
+        };
+        all.insert("auth_type", (auth_type.into(), None, "yes"));
         let listener = value_or_default(&self.variables, "pgsql-interfaces")
             .split(';')
             .next();

@@ -27,7 +27,7 @@ fn scope(command: &Command) -> StatementScope {
         Command::Read
         | Command::Show(_)
         | Command::ShowConfig(_)
-        | Command::Pgbouncer(ConsoleCommand::Show(_))
+        | Command::Pgbouncer(ConsoleCommand::Show(_) | ConsoleCommand::Help)
         | Command::ExplainRules(_)
         | Command::Mcp(McpCommand::Explain(_))
         | Command::DollarProbe => StatementScope::Nothing,

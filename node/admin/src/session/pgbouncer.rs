@@ -1,4 +1,4 @@
-//! PgBouncer's console: PAUSE, RESUME, RECONNECT and RELOAD, each for the whole cluster.
+//! PgBouncer's console: PAUSE, RESUME, RECONNECT, WAIT_CLOSE and RELOAD, each for the whole cluster.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -20,6 +20,8 @@ use crate::pgbouncer::settings::Settings;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Between two questions of a PAUSE.
 const POLL: Duration = Duration::from_millis(50);
+/// Between two questions of a WAIT_CLOSE, for which each member lists its sessions.
+const CLOSE_POLL: Duration = Duration::from_millis(200);
 /// What RELOAD puts in force.
 const MODULES: [&str; 4] = [
     "PGSQL SERVERS",
@@ -43,7 +45,7 @@ impl AdminSession {
         &mut self,
         command: ConsoleCommand,
     ) -> Result<StatementResult, SqlError> {
-        if !matches!(command, ConsoleCommand::Show(_)) {
+        if !matches!(command, ConsoleCommand::Show(_) | ConsoleCommand::Help) {
             self.refuse_in_transaction()?;
         }
         match command {
@@ -52,6 +54,13 @@ impl AdminSession {
                 rows.notices.iter().for_each(|note| self.warn(note.clone()));
                 return Ok(StatementResult::Rows(rows));
             }
+            ConsoleCommand::Help => {
+                return Ok(done(Done {
+                    notice: Some(("Console usage", parse::pgbouncer::USAGE)),
+                    ..Done::default()
+                }));
+            }
+            ConsoleCommand::WaitClose(database) => self.wait_close(database).await?,
             ConsoleCommand::Pause(database) => self.pause(database).await?,
             ConsoleCommand::Resume(database) => self.resume(database).await?,
             ConsoleCommand::Reconnect(database) => {
@@ -119,6 +128,43 @@ impl AdminSession {
                 return Err(SqlError::new(1317, "70100", "57014", text));
             }
             tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Waits until no member has a connection with `close_needed`.
+    async fn wait_close(&mut self, database: Option<String>) -> Result<(), SqlError> {
+        self.check_database(database.as_deref()).await?;
+        let waiting = self.context.running.wait(self.owner());
+        let (request, mut answered) = (Request::Closing(database), HashMap::new());
+        loop {
+            // Members that have been silent for too long, and whether others may still answer.
+            let (mut lost, mut is_awaited, mut open) = (Vec::new(), false, 0);
+            for (member, answer) in ask_all::<usize>(&self.context, &request).await {
+                let last = answered.entry(member.clone()).or_insert_with(Instant::now);
+                match answer {
+                    Ok(counts) => {
+                        *last = Instant::now();
+                        open += counts.rows.iter().sum::<usize>();
+                    }
+                    Err(_) if last.elapsed() < PATIENCE => is_awaited = true,
+                    Err(why) => lost.push(format!("{member} ({why})")),
+                }
+            }
+            if open == 0 && !is_awaited {
+                return lost.is_empty().then_some(()).ok_or_else(|| {
+                    handler_error(format!(
+                        "not confirmed by {}: a member that runs may still have old server connections. The others have none",
+                        lost.join(", ")
+                    ))
+                });
+            }
+            if waiting.flag().load(Ordering::Relaxed) {
+                let text = format!(
+                    "canceled while {open} server connections had close_needed; see SHOW SERVERS"
+                );
+                return Err(SqlError::new(1317, "70100", "57014", text));
+            }
+            tokio::time::sleep(CLOSE_POLL).await;
         }
     }
 

@@ -26,7 +26,7 @@ pub(super) fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlE
                 "Access denied: FAILOVER needs an admin account; this one may use SHOW FAILOVER",
             ))
         }
-        Command::Pgbouncer(ConsoleCommand::Show(_)) => Ok(()),
+        Command::Pgbouncer(ConsoleCommand::Show(_) | ConsoleCommand::Help) => Ok(()),
         Command::Pgbouncer(_) => Err(SqlError::new(1227, "42000", "42501", "admin access needed")),
         Command::Show(ShowCommand::Rows { table, .. }) => {
             Err(sql_error(format!("no such table: {table}")))

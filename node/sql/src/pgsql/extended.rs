@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use quorumsql_wire::pgsql::backend::{self, oid};
 use quorumsql_wire::pgsql::frontend::{Bind, Format, Formats, FrontendMessage, Parse, Target};
 
-use super::message::{tag, write_columns, write_notices, write_row};
+use super::message::{write_columns, write_done, write_notices, write_row};
 use super::parameter::parameter;
 use crate::database::{Column, Description, Session, SqlError, StatementResult, Value};
 use crate::lexer::statements;
@@ -338,10 +338,7 @@ impl Portal {
                 }
                 self.sent += count;
             }
-            Some(StatementResult::Done(done)) => {
-                write_notices(out, &done.notices);
-                backend::command_complete(out, &tag(done, &self.sql));
-            }
+            Some(StatementResult::Done(done)) => write_done(out, done, &self.sql),
             None => {}
         }
         if let Some(StatementResult::Rows(rows)) = &mut self.answer

@@ -35,6 +35,17 @@ pub(super) fn write_notices(out: &mut Vec<u8>, notices: &[String]) {
     }
 }
 
+/// Ends a statement that has no rows.
+pub(super) fn write_done(out: &mut Vec<u8>, done: &Done, sql: &str) {
+    write_notices(out, &done.notices);
+    if let Some((message, detail)) = done.notice {
+        let mut notice = ErrorFields::notice("00000", message);
+        notice.detail = Some(detail.into());
+        notice.encode(out);
+    }
+    backend::command_complete(out, &tag(done, sql));
+}
+
 pub(super) fn write_columns(
     out: &mut Vec<u8>,
     columns: &[Column],
@@ -124,7 +135,7 @@ fn numeric(number: i64) -> Vec<u8> {
 }
 
 /// The command tag: the statement's own words, and rows where PostgreSQL counts them.
-pub(super) fn tag(done: &Done, sql: &str) -> String {
+fn tag(done: &Done, sql: &str) -> String {
     if !done.tag.is_empty() {
         return done.tag.clone();
     }

@@ -209,10 +209,7 @@ impl<S: Session> Connection<S> {
                 }
                 backend::command_complete(&mut self.out, &format!("SELECT {}", rows.rows.len()));
             }
-            StatementResult::Done(done) => {
-                write_notices(&mut self.out, &done.notices);
-                backend::command_complete(&mut self.out, &message::tag(done, sql));
-            }
+            StatementResult::Done(done) => message::write_done(&mut self.out, done, sql),
         }
         Ok(())
     }
