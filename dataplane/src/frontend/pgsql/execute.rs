@@ -385,6 +385,7 @@ impl PgsqlSession {
             server.pins.follow_rule(run.multiplex);
             server.separate_statements(config);
         }
+        self.judge_late(config, facts);
         Ok(())
     }
 }
