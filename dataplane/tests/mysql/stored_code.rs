@@ -189,6 +189,49 @@ async fn all(server: u16, waiting_ddl: &'static str) {
     ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await;
 }
 
+#[test]
+fn a_full_pool_names_the_cause_its_object_and_the_cure() {
+    let server = MariaDb::start(1, &[]);
+    let _made = server.root("CREATE USER app IDENTIFIED BY 'app'; GRANT ALL ON demo.* TO app");
+    let mut setup = Setup::sharing(server.port);
+    setup.users = vec![("app".into(), "app".into())];
+    setup.variables.connect_timeout_server_max = Duration::from_secs(2);
+    let proxy = setup.start();
+    block_on(async {
+        let mut owner = direct(server.port).await;
+        run(&mut owner, &[ANEW[4], REMEMBERS]).await;
+        let log_in = async |user| Conn::new(proxy.quiet_options(user)).await.unwrap();
+        let told = async |user| {
+            let error = log_in(user).await.query_drop("SELECT * FROM t").await;
+            error.unwrap_err().to_string()
+        };
+        for (sql, cause, object) in [
+            (
+                "INSERT INTO t (v) VALUES ('secret')",
+                "stored code",
+                "remembers",
+            ),
+            ("SET @cart = 'secret'", "user variable", "@cart"),
+        ] {
+            let mut holder = log_in("demo").await;
+            run(&mut holder, &[sql]).await;
+            let (own, foreign) = tokio::join!(told("demo"), told("app"));
+            for text in [&own, &foreign] {
+                assert!(text.contains(&format!("1 pinned by {cause}")), "{text}");
+                assert!(
+                    text.contains("multiplex=2") && !text.contains("secret"),
+                    "{text}"
+                );
+            }
+            assert!(
+                own.contains(object) && !foreign.contains(object),
+                "{own}\n{foreign}"
+            );
+            close(holder).await;
+        }
+    });
+}
+
 /// The catalog is not read again and again meanwhile.
 async fn ddl_that_waits_is_noticed_at_its_end(proxy: &Proxy, server: u16, ddl: &'static str) {
     let (mut admin, mut author) = (direct(server).await, direct(server).await);

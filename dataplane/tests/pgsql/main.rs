@@ -7,6 +7,7 @@ mod copy;
 mod crash;
 mod custom;
 mod digests;
+mod dynamic_sql;
 mod extended;
 mod fake;
 mod firewall;

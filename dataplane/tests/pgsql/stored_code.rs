@@ -254,15 +254,10 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
         .simple_query("SELECT 1")
         .await
         .unwrap_err();
-    assert!(
-        error
-            .as_db_error()
-            .unwrap()
-            .detail()
-            .unwrap()
-            .contains(&format!("2 pinned by {cause}")),
-        "{error:?}"
-    );
+    let error = error.as_db_error().unwrap();
+    let causes = format!("2 pinned by {cause}, trigger remembers on public.docs");
+    assert!(error.detail().unwrap().contains(&causes), "{error:?}");
+    assert!(error.hint().unwrap().contains("multiplex=2"), "{error:?}");
     let question = ExplainQuery {
         protocol: Protocol::Pgsql,
         sql: insert.into(),

@@ -4,15 +4,17 @@
 //! with the statement that caused it, for the process list, `stats_*_pins` and the error of a full
 //! pool.
 
+mod advice;
 pub mod mysql;
 pub mod pgsql;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use quorumsql_config::origin::Origin;
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_observe::stats::ProtocolCells;
 use quorumsql_observe::stats::recent::excerpt;
@@ -24,13 +26,13 @@ use crate::pool::AcquireError;
 pub const ROUTINE: &str = "routine that may leave state";
 /// The reason of a pin by code that runs implicitly, such as a trigger or view.
 pub(crate) const STORED_CODE: &str = "stored code of the database";
+/// The reason of a pin by a setting that dynamic SQL has changed, or may have.
+const DYNAMIC_SQL: &str = "dynamic SQL";
 /// The reason of a pin by the user's `sharing` attribute.
 pub const USER: &str = "sharing attribute of the user";
 
 /// The most pairs of reason and digest that are counted separately.
 const MAX_CAUSES: usize = 2000;
-/// The most causes that the error of a full pool names.
-const MAX_NAMED_CAUSES: usize = 3;
 
 type CauseKey = (Protocol, HostgroupId, &'static str, u64);
 
@@ -54,7 +56,11 @@ pub struct PinRow {
 
 /// The causes of all pins on a node.
 #[derive(Default)]
-pub struct PinCauses(Mutex<HashMap<CauseKey, Arc<Cause>>>);
+pub struct PinCauses {
+    causes: Mutex<HashMap<CauseKey, Arc<Cause>>>,
+    /// The tickets of all sessions. Those that have ended are dropped when the list is full.
+    tickets: Mutex<Vec<Weak<Ticket>>>,
+}
 
 #[derive(Debug)]
 struct Cause {
@@ -64,14 +70,34 @@ struct Cause {
     count: AtomicU64,
 }
 
-/// The causes of one connection's pins. A cause's reference count gives the number of sessions that
-/// it pins.
+/// One pin of one session. A cause's reference count gives the number of sessions that it pins.
+struct Ticket {
+    cause: Arc<Cause>,
+    protocol: Protocol,
+    hostgroup: HostgroupId,
+    origin: Arc<Origin>,
+    /// The trigger, routine or other stored object that caused the pin, and what it does.
+    object: Option<String>,
+}
+
+/// The causes of one connection's pins.
 #[derive(Clone, Default)]
-pub struct PinTickets(Vec<Arc<Cause>>);
+pub struct PinTickets(Vec<Arc<Ticket>>);
+
+/// A session, and the hostgroup of the connection that it keeps.
+#[derive(Clone, Copy)]
+pub struct PinnedSession<'a> {
+    /// The session's protocol.
+    pub protocol: Protocol,
+    /// The hostgroup of the pinned connection.
+    pub hostgroup: HostgroupId,
+    /// The session's user and database.
+    pub origin: &'a Arc<Origin>,
+}
 
 impl PinCauses {
     fn add(&self, mut key: CauseKey, facts: &StatementFacts) -> Arc<Cause> {
-        let mut all = self.0.lock();
+        let mut all = self.causes.lock();
         if all.len() >= MAX_CAUSES && !all.contains_key(&key) {
             key.3 = 0;
         }
@@ -104,7 +130,7 @@ impl PinCauses {
             count: cause.count.load(Ordering::Relaxed),
         };
         let mut rows: Vec<_> = self
-            .0
+            .causes
             .lock()
             .iter()
             .filter(|(key, _)| key.0 == protocol)
@@ -120,50 +146,74 @@ impl PinCauses {
         rows
     }
 
-    /// Adds the hostgroup's main pin causes to the message of a pool timeout. The message names
-    /// digests but no texts, because the statements belong to other clients.
-    pub fn explain(&self, protocol: Protocol, error: &mut AcquireError) {
+    fn register(&self, ticket: &Arc<Ticket>) {
+        let mut all = self.tickets.lock();
+        if all.len() == all.capacity() {
+            all.retain(|ticket| ticket.strong_count() > 0);
+            let live = all.len();
+            all.reserve(live);
+        }
+        all.push(Arc::downgrade(ticket));
+    }
+
+    fn tickets(&self, protocol: Protocol, hostgroup: HostgroupId) -> Vec<Arc<Ticket>> {
+        let all = self.tickets.lock();
+        (all.iter().filter_map(Weak::upgrade))
+            .filter(|ticket| (ticket.protocol, ticket.hostgroup) == (protocol, hostgroup))
+            .collect()
+    }
+
+    /// Adds the hostgroup's main pin causes to a pool timeout of `client`, and returns the cure for
+    /// the most common one.
+    pub fn explain(
+        &self,
+        protocol: Protocol,
+        client: &Origin,
+        error: &mut AcquireError,
+    ) -> Option<&'static str> {
         let AcquireError::Timeout {
             hostgroup, cause, ..
         } = error
         else {
-            return;
+            return None;
         };
-        let rows = self.rows(protocol);
-        let pinning = rows
-            .iter()
-            .filter(|row| row.hostgroup == *hostgroup && row.sessions > 0);
-        for PinRow {
-            sessions,
-            reason,
-            digest,
-            ..
-        } in pinning.take(MAX_NAMED_CAUSES)
-        {
-            cause.push_str(&format!(
-                "; {sessions} pinned by {reason}, digest 0x{digest:016X}"
-            ));
-        }
+        let advice = advice::advise(protocol, &self.tickets(protocol, *hostgroup), client)?;
+        *cause += &format!("; {}", advice.causes);
+        Some(advice.cure)
     }
 }
 
 impl PinTickets {
     /// Sets the reasons for which the connection is pinned. New reasons are attributed to the
-    /// statement in `facts`.
+    /// statement in `facts`. For a pin by stored code, `object_of` names the object.
     #[cold]
     pub fn update(
         &mut self,
         (causes, stats): (&PinCauses, &ProtocolCells),
-        (protocol, hostgroup): (Protocol, HostgroupId),
+        session: PinnedSession<'_>,
         reasons: impl Iterator<Item = &'static str> + Clone,
         facts: &StatementFacts,
+        object_of: impl Fn(&'static str) -> Option<String>,
     ) {
+        let PinnedSession {
+            protocol,
+            hostgroup,
+            origin,
+        } = session;
         self.retain(reasons.clone());
         for reason in reasons {
-            if self.0.iter().all(|cause| cause.reason != reason) {
+            if self.causes().all(|(known, _)| known != reason) {
                 stats.pins.add(1);
-                self.0
-                    .push(causes.add((protocol, hostgroup, reason, facts.digest), facts));
+                let is_stored = matches!(reason, ROUTINE | STORED_CODE);
+                let ticket = Arc::new(Ticket {
+                    cause: causes.add((protocol, hostgroup, reason, facts.digest), facts),
+                    protocol,
+                    hostgroup,
+                    origin: Arc::clone(origin),
+                    object: is_stored.then(|| object_of(reason)).flatten(),
+                });
+                causes.register(&ticket);
+                self.0.push(ticket);
             }
         }
     }
@@ -171,7 +221,7 @@ impl PinTickets {
     /// Drops all causes except those with these `reasons`.
     pub fn retain(&mut self, reasons: impl Iterator<Item = &'static str> + Clone) {
         self.0
-            .retain(|cause| reasons.clone().any(|reason| reason == cause.reason));
+            .retain(|ticket| reasons.clone().any(|reason| reason == ticket.cause.reason));
     }
 
     /// Whether no cause is recorded.
@@ -181,7 +231,9 @@ impl PinTickets {
 
     /// Each reason with its digest.
     pub fn causes(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        self.0.iter().map(|cause| (cause.reason, cause.digest))
+        self.0
+            .iter()
+            .map(|ticket| (ticket.cause.reason, ticket.cause.digest))
     }
 }
 

@@ -38,13 +38,18 @@ pub enum Pin {
     User,
     /// Settings must be read from the server when the transaction ends.
     Unread,
+    /// Dynamic SQL has changed a setting or the role, or has run on a connection that cannot be
+    /// reset under its client.
+    DynamicSql,
+    /// Dynamic SQL has run, and the connection must be checked before it is released.
+    Unchecked,
 }
 
 /// A set of [`Pin`]s.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PinSet(u16);
 
-const NAMES: [(Pin, &str); 12] = [
+const NAMES: [(Pin, &str); 13] = [
     (Pin::Set, "SET"),
     (Pin::Temporary, "temporary table"),
     (Pin::Lock, "advisory lock"),
@@ -57,7 +62,11 @@ const NAMES: [(Pin, &str); 12] = [
     (Pin::StoredCode, pins::STORED_CODE),
     (Pin::User, pins::USER),
     (Pin::Unread, "SET"),
+    (Pin::DynamicSql, pins::DYNAMIC_SQL),
 ];
+
+/// The pins that stand for no state which the client is known to need.
+const PASSING: u16 = Pin::Sequence.bit() | Pin::Unchecked.bit();
 
 /// The pins that a statement causes just by running. Pins for settings and sequences depend on its
 /// outcome.
@@ -79,7 +88,8 @@ const BY_EFFECT: [(Effects, Pin); 6] = [
 /// cause exists.
 ///
 /// Every temporary object depends on the temporary schema (2615 is `pg_namespace`). The server
-/// finds the objects for DISCARD TEMP in the same way.
+/// finds the objects for DISCARD TEMP in the same way. The functions are cheaper to plan than their
+/// views, such as `pg_locks`.
 const ASKED: [(Pin, &str); 5] = [
     (
         Pin::Temporary,
@@ -87,11 +97,11 @@ const ASKED: [(Pin, &str); 5] = [
     ),
     (
         Pin::Lock,
-        "pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()",
+        "pg_lock_status() WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()",
     ),
     (Pin::Listen, "pg_listening_channels()"),
-    (Pin::Prepare, "pg_prepared_statements WHERE from_sql"),
-    (Pin::Cursor, "pg_cursors WHERE is_holdable"),
+    (Pin::Prepare, "pg_prepared_statement() WHERE from_sql"),
+    (Pin::Cursor, "pg_cursor() WHERE is_holdable"),
 ];
 
 impl Pin {
@@ -104,8 +114,13 @@ impl Pin {
         }
     }
 
+    /// The pin's number in a server's answer.
+    pub(crate) const fn number(self) -> u16 {
+        self as u16
+    }
+
     const fn bit(self) -> u16 {
-        1 << self as u16
+        1 << self.number()
     }
 }
 
@@ -117,6 +132,25 @@ impl PinSet {
             .iter()
             .filter(|(effect, _)| effects.intersects(*effect));
         Self(made.fold(0, |all, (_, pin)| all | pin.bit()))
+    }
+
+    /// A list of SQL expressions, one for each pin that the server can be asked about: its number
+    /// if its cause exists, else NULL.
+    pub(crate) fn askable_numbers() -> String {
+        let of_pin = |(pin, rows): (Pin, &str)| {
+            format!("(SELECT {} FROM pg_catalog.{rows} LIMIT 1)", pin.number())
+        };
+        ASKED.map(of_pin).join(", ")
+    }
+
+    /// The pins whose numbers a server has listed; `None` if one is unknown.
+    pub(crate) fn from_numbers(list: &str) -> Option<Self> {
+        list.split_whitespace().try_fold(Self(0), |all, number| {
+            let (pin, _) = NAMES
+                .iter()
+                .find(|(pin, _)| number.parse() == Ok(pin.number()))?;
+            Some(Self(all.0 | pin.bit()))
+        })
     }
 
     /// Whether the set is empty.
@@ -138,7 +172,7 @@ impl PinSet {
     /// state.
     pub fn is_only_stored_code(self) -> bool {
         let unseen = Pin::StoredCode.bit() | Pin::User.bit();
-        self.0 & unseen != 0 && self.0 & !(unseen | Pin::Sequence.bit()) == 0
+        self.0 & unseen != 0 && self.0 & !(unseen | PASSING | Pin::DynamicSql.bit()) == 0
     }
 
     /// Adds a pin.
@@ -165,24 +199,23 @@ impl PinSet {
         }
     }
 
-    /// Removes the pins that DISCARD ALL ends: all except a rule's.
+    /// Removes the pins that DISCARD ALL ends: all except a rule's. A check is still due, because
+    /// DISCARD ALL leaves the random seed.
     pub fn discard(&mut self) {
-        self.0 &= Pin::Rule.bit();
+        self.0 &= Pin::Rule.bit() | Pin::Unchecked.bit();
     }
 
     /// Whether losing the connection would lose session state. A rule's pin counts, because it
     /// stands for state that the proxy cannot see.
     pub fn hold_state(self) -> bool {
-        self.0 & !Pin::Sequence.bit() != 0
+        self.0 & !PASSING != 0
     }
 
     /// A query that returns no rows if the causes of all pins, sequence state aside, are gone.
     /// `None` if there is nothing to ask, or if the server cannot answer for one of the pins.
     pub fn question(self) -> Option<String> {
         let asked: Vec<_> = ASKED.iter().filter(|(pin, _)| self.has(*pin)).collect();
-        let known = asked
-            .iter()
-            .fold(Pin::Sequence.bit(), |all, (pin, _)| all | pin.bit());
+        let known = asked.iter().fold(PASSING, |all, (pin, _)| all | pin.bit());
         let parts: Vec<_> = asked
             .iter()
             .map(|(_, rows)| format!("SELECT 1 FROM pg_catalog.{rows}"))
@@ -251,7 +284,7 @@ mod tests {
         pins.add(Pin::Listen);
         pins.add(Pin::Cursor);
         let question = "SELECT 1 FROM pg_catalog.pg_listening_channels() UNION ALL \
-             SELECT 1 FROM pg_catalog.pg_cursors WHERE is_holdable LIMIT 1";
+             SELECT 1 FROM pg_catalog.pg_cursor() WHERE is_holdable LIMIT 1";
         assert_eq!(pins.question().as_deref(), Some(question));
         pins.add(Pin::Set);
         assert_eq!(pins.question(), None);

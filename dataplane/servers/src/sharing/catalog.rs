@@ -101,6 +101,7 @@ pub struct Catalog {
     asks: Option<Runs>,
     /// A cached plan may contain the value of a setting.
     freezes_settings: bool,
+    hides_state: bool,
     /// A trigger or default reads the session's last generated id, as `lastval()` does.
     reads_numbers: bool,
     /// The catalog has been read, so `routines` has every routine that a client can call.
@@ -158,6 +159,7 @@ impl Catalog {
         let mut graph = CallGraph::new(objects);
         let mut catalog = Self {
             is_read: true,
+            hides_state: objects.iter().any(|object| object.code.hides_state),
             schemas,
             ..Self::default()
         };
@@ -263,6 +265,11 @@ impl Catalog {
     /// Whether the catalog was read from a server, and so knows all callable routines.
     pub fn is_read(&self) -> bool {
         self.is_read
+    }
+
+    /// Whether some routine leaves state that can be neither asked for nor reset.
+    pub fn may_hide_state(&self) -> bool {
+        self.hides_state
     }
 
     /// Whether a cached plan may contain the value of a setting.

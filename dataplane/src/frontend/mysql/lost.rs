@@ -121,7 +121,9 @@ impl MysqlSession {
             }
             NoConnection::Interrupted(_) => return Next::End,
         };
-        self.ctx.shared().pins.explain(Protocol::Mysql, &mut error);
+        let cure =
+            (self.ctx.shared().pins).explain(Protocol::Mysql, &self.state.origin, &mut error);
+        let cure = cure.map(|cure| format!(". {cure}")).unwrap_or_default();
         tracing::warn!(cause = error.cause(), client = %self.link.peer_addr(), "no server connection: {error}");
         // Only a retried read gets error 2013. For a write, that error would mean an unknown
         // outcome.
@@ -132,7 +134,7 @@ impl MysqlSession {
             AcquireError::Timeout { ref cause, .. } => client.send_error(
                 sequence,
                 error_code::CONNECT_TIMEOUT,
-                format!("{error} ({cause})"),
+                format!("{error} ({cause}){cure}"),
             ),
             AcquireError::Failed { ref cause, .. } => client.send_error(
                 sequence,

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use quorumsql_config::rules::Multiplex;
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
-use quorumsql_servers::pins;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
+use quorumsql_servers::pins::{self, PinnedSession};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::sharing::{Judgement, View, leaves_domain, may_add_code};
 use quorumsql_wire::mysql::scanner::ServerResponse;
@@ -251,15 +251,32 @@ impl MysqlSession {
                 "",
             );
         }
-        let affinity = &mut self.state.affinity;
+        let affinity = &self.state.affinity;
         if affinity.beyond_transaction() || !affinity.tickets.is_empty() {
-            let reasons = affinity.reasons();
-            affinity.tickets.update(
-                (&self.ctx.shared().pins, self.ctx.stats(Protocol::Mysql)),
-                (Protocol::Mysql, server.hostgroup()),
-                reasons.iter().copied(),
-                &request.facts,
-            );
+            self.note_pins(server.hostgroup(), request);
         }
+    }
+
+    /// Attributes new pins to the request's statement.
+    #[cold]
+    fn note_pins(&mut self, hostgroup: HostgroupId, request: &Request) {
+        let (protocol, reasons) = (Protocol::Mysql, self.state.affinity.reasons());
+        let mut tickets = std::mem::take(&mut self.state.affinity.tickets);
+        tickets.update(
+            (&self.ctx.shared().pins, self.ctx.stats(protocol)),
+            PinnedSession {
+                protocol,
+                hostgroup,
+                origin: &self.state.origin,
+            },
+            reasons.iter().copied(),
+            &request.facts,
+            |reason| {
+                let (view, schema) = (self.view(request)?, self.state.schema_of(request));
+                view.catalog()
+                    .cause(protocol, schema, &request.facts, reason)
+            },
+        );
+        self.state.affinity.tickets = tickets;
     }
 }

@@ -98,11 +98,19 @@ impl PgsqlSession {
                 return Err(End::Fatal(shutdown()));
             }
             Err(mut error) => {
-                if let NoConnection::Unavailable(error) = &mut error {
-                    self.ctx.shared().pins.explain(Protocol::Pgsql, error);
-                }
+                let cure = match &mut error {
+                    NoConnection::Unavailable(error) => (self.ctx.shared().pins).explain(
+                        Protocol::Pgsql,
+                        &self.identity.origin,
+                        error,
+                    ),
+                    NoConnection::Interrupted(_) => None,
+                };
                 self.ctx.stats(Protocol::Pgsql).acquire_failed.add(1);
-                self.fail_front(&acquire_error(&error));
+                self.fail_front(&ErrorFields {
+                    hint: cure.map(str::to_owned),
+                    ..acquire_error(&error)
+                });
             }
         }
         Ok(())
@@ -137,6 +145,7 @@ impl PgsqlSession {
             pins: PinSet::default(),
             tickets: Default::default(),
             unread: Default::default(),
+            dynamic: Default::default(),
             is_doubtful: false,
             has_mirrored: false,
             listens: None,

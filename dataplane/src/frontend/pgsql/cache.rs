@@ -207,7 +207,7 @@ impl PgsqlSession {
         // The judge step has removed this effect if the called functions cannot write.
         let may_write = request.effects.contains(Effects::CALLS_UNKNOWN);
         let has_effects =
-            may_write || request.verdict.pin.is_some() || request.verdict.may_read_last_id;
+            may_write || request.verdict.may_leave_state() || request.verdict.may_read_last_id;
         let Request {
             cache,
             route,

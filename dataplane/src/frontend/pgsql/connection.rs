@@ -13,7 +13,7 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 use quorumsql_wire::sql::exclusive_database;
 
-use super::deadline::CANCELLED;
+use super::deadline::{CANCELLED, Deadline};
 use super::messages::{LONGEST, MessageStep};
 use super::request::Request;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
@@ -54,7 +54,8 @@ impl PgsqlSession {
     }
 
     /// Releases the connection if the server is idle and no pin is left. First queries the server
-    /// if only the server knows whether a pin has ended, or what value a setting has.
+    /// if only the server knows whether a pin has ended, what value a setting has, or what dynamic
+    /// SQL has left.
     pub(super) fn keep_or_release(&mut self) {
         let (Some(server), None) = (&mut self.server, self.phase.waiting()) else {
             return;
@@ -74,6 +75,10 @@ impl PgsqlSession {
         }
         if !server.pins.is_empty() {
             server.tickets.retain(server.pins.names());
+            if server.needs_check() {
+                self.deadline = Deadline::New;
+                return server.send_check();
+            }
             // Only the server knows whether the pin has ended: a lock must be released as often as
             // it was taken, a dropped table may not be the temporary one, and a rollback undoes
             // what its transaction created.

@@ -167,6 +167,12 @@ impl PgsqlSession {
                 )));
             }
             Signal::Kill | Signal::Drain => return Err(End::Fatal(shutdown())),
+            // The client's statement is over.
+            Signal::KillQuery
+                if self
+                    .server
+                    .as_deref()
+                    .is_some_and(AttachedServer::is_checking) => {}
             Signal::KillQuery if self.phase.waiting().is_none() => {
                 self.cancel_statement(CANCELLED)?
             }

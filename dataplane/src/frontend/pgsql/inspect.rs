@@ -30,7 +30,7 @@ impl Inspect for PgsqlSession {
                 .filter(|server| server.conn.due.running().is_some())
                 .map(|server| server.request.admission.class()),
             in_transaction: self.status() != TransactionStatus::Idle,
-            is_pinned: server.is_some_and(|server| !server.pins.is_empty()),
+            is_pinned: server.is_some_and(|server| server.pins.names().next().is_some()),
             statements: self.state.statements.len() as u32,
         }
     }
@@ -72,7 +72,7 @@ impl Inspect for PgsqlSession {
             (pins.has(Pin::Prepare), 0x8),
             (pins.has(Pin::Temporary), 0x20),
             (pins.has(Pin::Lock), 0x40),
-            (!pins.is_empty(), 0x80),
+            (pins.names().next().is_some(), 0x80),
         ];
         HeldServer {
             connection: conn,

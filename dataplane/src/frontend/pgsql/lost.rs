@@ -83,6 +83,9 @@ impl PgsqlSession {
             return Ok(());
         };
         server.lose_unread();
+        if server.is_checking() {
+            self.abandon_check(&cause);
+        }
         let is_unsent = self.phase.waiting().is_some() && !server.is_kept();
         let (is_replaceable, may_commit) = (server.is_replaceable(), server.may_commit());
         if let Some(before) = server.transaction.before {

@@ -48,6 +48,8 @@ impl AttachedServer {
         let pins = [Pin::Temporary, Pin::Set, Pin::Unread];
         pins.into_iter().any(|pin| self.pins.has(pin))
             || self.pins.outlive_reset()
+            // A pinned session keeps the settings that dynamic SQL has made in earlier transactions.
+            || self.pins.has(Pin::Unchecked) && self.pins.hold_state()
             || !self.transaction.local.is_empty()
     }
 
@@ -166,7 +168,7 @@ impl PgsqlSession {
             &self.identity.account,
             original,
             copy,
-            judgement.pin.is_some(),
+            judgement.pin.is_some() || server.pins.has(Pin::Unchecked),
         );
     }
 }

@@ -18,6 +18,7 @@ mod begin;
 mod cache;
 mod connection;
 mod deadline;
+mod dynamic;
 mod execute;
 mod failover;
 mod inspect;
@@ -83,6 +84,7 @@ use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
 use deadline::Deadline;
+use dynamic::DynamicSql;
 use lost::LostTransaction;
 use messages::ClientInput;
 use repeat::Replay;
@@ -249,6 +251,7 @@ struct AttachedServer {
     /// The statements that have caused `pins`.
     tickets: PinTickets,
     unread: Unread,
+    dynamic: DynamicSql,
     /// A pin may have ended since the server was last asked about the pins.
     is_doubtful: bool,
     /// A statement on this connection was mirrored, so a response may have a capture.

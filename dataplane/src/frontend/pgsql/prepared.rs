@@ -154,7 +154,7 @@ impl PgsqlSession {
         let have = server.conn.state.settings.parse_parameters();
         let is_plain = statement.text.needs_no_description();
         // What was set out of sight could not be restored.
-        let is_unknown = [Pin::Set, Pin::Hidden, Pin::Unread]
+        let is_unknown = [Pin::Set, Pin::Hidden, Pin::Unread, Pin::DynamicSql]
             .into_iter()
             .any(|pin| server.pins.has(pin));
         // The server refuses the Parse, as it would have refused the client's message.

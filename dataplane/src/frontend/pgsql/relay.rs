@@ -217,6 +217,7 @@ impl PgsqlSession {
             {
                 server.on_setting_row(&self.ctx, &mut self.state, &self.identity, body)
             }
+            tag::DATA_ROW if server.is_checking() => server.on_check_row(body),
             tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => {
                 if describes_sequence(body) && self.on_refusal(Refusal::Statement) {
                     return Err(RunOnWriter.into());
@@ -283,7 +284,7 @@ impl PgsqlSession {
             server.note_fatal(&fields);
             return Err(fields.message.into());
         }
-        if self.on_reader_error(&fields, body) {
+        if !server.is_checking() && self.on_reader_error(&fields, body) {
             return match self.server {
                 Some(_) => Err(RunOnWriter.into()),
                 None => Ok(Some(Vec::new())),
@@ -427,6 +428,7 @@ impl PgsqlSession {
             OnSuccess::Begin if is_meant_to_fail => self.begin = None,
             OnSuccess::Begin if self.phase.waiting().is_some() => self.fail_front(&fields),
             OnSuccess::Unpin => {}
+            OnSuccess::Check(_) => self.on_check_error(&fields),
             // The messages sent after the failed command must not run without it.
             _ => {
                 return Err(format!(

@@ -52,6 +52,10 @@ impl PgsqlSession {
         server.awaits_write = request.writes;
         server.request = request;
         server.begin_exchange();
+        // Code can run before its statement is executed, while the server plans it.
+        if server.request.verdict.asks {
+            server.note_dynamic_sql(None);
+        }
         if server.request.may_notify() {
             server.note_notifier(&self.ctx.shared().notifiers, self.guard.id());
         }

@@ -125,6 +125,7 @@ impl AttachedServer {
                 | StatementClass::Empty
         );
         let uses_sequences = request.effects.intersects(LOOKS)
+            || request.verdict.asks
             || !is_read && !matches!(request.class, StatementClass::Transaction(_));
         match self.conn.status {
             TransactionStatus::Idle if uses_sequences || request.begins => {

@@ -17,12 +17,13 @@ use quorumsql_servers::backend::pgsql::pending::{
 use quorumsql_servers::backend::pgsql::prepared::{ParsedStatement, shape};
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
 use quorumsql_servers::notifiers::Notifier;
+use quorumsql_servers::pins::PinnedSession;
 use quorumsql_servers::pins::pgsql::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::{Judgement, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::sql::{Effects, SessionChange, SettingValue};
+use quorumsql_wire::sql::{DYNAMIC_SQL_CALL, Effects, SessionChange, SettingValue};
 
 use super::relay::Replacement;
 use super::{
@@ -59,6 +60,11 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return OnSuccess::Nothing;
         };
+        // A block's own text counts even if the user's attributes overrule the catalog.
+        let is_dynamic_block = || text.calls.iter().any(|name| &**name == DYNAMIC_SQL_CALL);
+        if judgement.asks || !is_declared_stateless && is_dynamic_block() {
+            server.note_dynamic_sql(Some(text));
+        }
         server.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
         let is_judged = server.request.verdict.is_verified && !is_declared_stateless;
         server.note_local_settings(text, is_judged.then_some(judgement));
@@ -146,9 +152,10 @@ impl PgsqlSession {
             | OnSuccess::Describe { .. }
             | OnSuccess::Compare { .. }
             | OnSuccess::Unpin => {}
+            OnSuccess::Check(findings) => self.on_checked(findings),
             OnSuccess::ReadSettings => {
                 server.end_reading();
-                server.note_pins(&self.ctx, &self.state, None);
+                server.note_pins(&self.ctx, &self.identity, &self.state, None);
             }
             OnSuccess::Define {
                 name,
@@ -178,7 +185,7 @@ impl PgsqlSession {
                     .changes()
                     .iter()
                     .for_each(|change| server.change(&mut self.state, &self.identity, change));
-                server.note_pins(&self.ctx, &self.state, Some(&effects.text));
+                server.note_pins(&self.ctx, &self.identity, &self.state, Some(&effects.text));
             }
         }
     }
@@ -263,7 +270,7 @@ impl PgsqlSession {
                 .iter_mut()
                 .for_each(Notifier::end);
         }
-        server.note_pins(&self.ctx, &self.state, None);
+        server.note_pins(&self.ctx, &self.identity, &self.state, None);
         if server.conn.status == TransactionStatus::Idle {
             let TransactionChanges {
                 redefines,
@@ -395,9 +402,10 @@ impl AttachedServer {
 
     /// Attributes new pins to `text`, or else to the request's last statement.
     #[inline]
-    fn note_pins(
+    pub(super) fn note_pins(
         &mut self,
         ctx: &Rc<WorkerContext>,
+        identity: &PgsqlIdentity,
         state: &SessionState,
         text: Option<&KnownStatement>,
     ) {
@@ -410,11 +418,20 @@ impl AttachedServer {
             .or(self.request.text.as_deref())
             .or_else(bound)
             .unwrap_or(&unknown);
+        let (protocol, hostgroup) = (Protocol::Pgsql, self.conn.hostgroup());
         self.tickets.update(
             (&ctx.shared().pins, ctx.stats(Protocol::Pgsql)),
-            (Protocol::Pgsql, self.conn.hostgroup()),
+            PinnedSession {
+                protocol,
+                hostgroup,
+                origin: &identity.origin,
+            },
             self.pins.names(),
             text,
+            |reason| {
+                let view = identity.view(ctx, &ctx.config(), hostgroup)?;
+                view.catalog().cause(protocol, "", text, reason)
+            },
         );
     }
 

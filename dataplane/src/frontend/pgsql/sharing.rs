@@ -30,6 +30,10 @@ pub(super) struct Verdict {
     is_reached: bool,
     /// Why stored code pins the session.
     pub(super) pin: Option<Pin>,
+    /// The request may run dynamic SQL.
+    pub(super) asks: bool,
+    /// The database has code whose state the check after dynamic SQL cannot see.
+    pub(super) may_hide_state: bool,
     /// The catalog of the request's database has been read.
     pub(super) is_verified: bool,
     /// Cached plans in the database may depend on the settings of the session that made them.
@@ -39,6 +43,11 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
+    /// Whether the session is pinned afterwards, or may turn out to be.
+    pub(super) fn may_leave_state(&self) -> bool {
+        self.pin.is_some() || self.asks
+    }
+
     /// The verdict for the deferred BEGIN that goes before this request.
     pub(super) fn for_begin(&self) -> Self {
         Self {
@@ -234,7 +243,7 @@ impl PgsqlSession {
         {
             self.change_domain(&config.pgsql, request);
         }
-        if request.verdict.pin.is_some() && self.server.is_none() {
+        if request.verdict.may_leave_state() && self.server.is_none() {
             pin_on_writer(
                 &config.pgsql,
                 &self.identity.default_hostgroup,
@@ -262,6 +271,7 @@ impl PgsqlSession {
             request.verdict.may_read_last_id,
         ) = (catalog.may_freeze_settings(), catalog.may_read_last_id());
         request.verdict.is_verified = catalog.is_read();
+        request.verdict.may_hide_state = catalog.may_hide_state();
         if is_declared_stateless {
             return;
         }
@@ -276,6 +286,7 @@ impl PgsqlSession {
         }
         let all = catalog.judge_any(calls);
         request.verdict.pin = all.pin.map(Pin::of_stored_code);
+        request.verdict.asks = all.asks;
         if all.names_settings {
             self.identity.account.login.names.add(UNKNOWN_NAMES);
         }

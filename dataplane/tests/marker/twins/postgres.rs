@@ -57,10 +57,16 @@ impl Twins for Postgresql {
         "RETURN 'plain'",
         "RETURN (SELECT tenant())",
         "RETURN extract(epoch FROM timestamptz '2024-01-01 12:00')",
+        "DECLARE t text; BEGIN EXECUTE 'SELECT ' || quote_ident('tenant') || '()' INTO t; RETURN t; END",
+        "EXECUTE 'CREATE TEMP TABLE ' || 'brief ()'; EXECUTE 'DROP TABLE ' || 'brief'; RETURN 'gone'",
     ];
     const STATEFUL: &[&str] = &[
         "RETURN set_config('app.n', concat(current_setting('app.n', true), 'x'), false)",
         "CREATE TEMP TABLE IF NOT EXISTS scratch (i int); INSERT INTO scratch VALUES (1); RETURN count(*) FROM scratch",
+        "EXECUTE 'CREATE TEMP TABLE IF NOT EXISTS ' || 'scratch (i int)'; INSERT INTO scratch VALUES (1); RETURN count(*) FROM scratch",
+        "EXECUTE format('SET app.n = %s', quote_literal(concat(current_setting('app.n', true), 'y'))); RETURN current_setting('app.n')",
+        // No literal shows the SET.
+        "EXECUTE chr(83) || 'ET geqo_threshold = ' || current_setting('geqo_threshold')::int + 1; RETURN current_setting('geqo_threshold')",
     ];
     const SETTINGS: &[&str] = &["SET app.t = 'ME'", "SET timezone = 'Asia/Tokyo'"];
     const STATEMENTS: &[&[&str]] = &[
@@ -79,6 +85,15 @@ impl Twins for Postgresql {
         &["SELECT * FROM notes WHERE who = 'ME'"],
         &["SELECT current_setting('app.t', true), current_setting('app.n', true)"],
         &["SELECT count(*) FROM scratch"],
+        &[
+            "SELECT current_setting('geqo_threshold'), current_setting('TimeZone'), ARRAY(SELECT pg_listening_channels())",
+        ],
+        &["DO $$ BEGIN EXECUTE 'UPDATE ' || 'notes' || ' SET fired = NULL WHERE false'; END $$"],
+        &[
+            "DO $$ BEGIN EXECUTE 'LISTEN ' || 'ME'; END $$",
+            "SELECT pg_listening_channels()",
+            "DO $$ BEGIN EXECUTE 'UNLISTEN ' || 'ME'; END $$",
+        ],
     ];
 
     const COUNTER: &[&str] =

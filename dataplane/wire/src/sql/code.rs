@@ -121,6 +121,14 @@ impl<'w, 'a> Cursor<'w, 'a> {
         self.get(offset).plain()
     }
 
+    /// PostgreSQL: whether a statement begins at this word.
+    pub(super) fn begins_statement(self) -> bool {
+        let follows_end = self.is(-1, b';')
+            || matches!(self.word(-1), "begin" | "then" | "else" | "loop" | "atomic");
+        let is_assigned = self.is(1, b':') || self.is(1, b'=') || self.is(1, b'.');
+        follows_end && !is_assigned
+    }
+
     pub(super) fn is(self, offset: isize, symbol: u8) -> bool {
         *self.get(offset) == Word::Symbol(symbol)
     }

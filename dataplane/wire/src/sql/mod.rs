@@ -47,8 +47,8 @@ pub use mysql::{
     read_mysql_code, scan_mysql, temporary_tables,
 };
 pub use pgsql::{
-    ConfigCall, RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, is_pgsql_builtin,
-    note_pgsql_call, read_pgsql_code, scan_pgsql,
+    ConfigCall, DYNAMIC_SQL_CALL, RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database,
+    is_pgsql_builtin, note_pgsql_call, read_pgsql_code, scan_pgsql,
 };
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
 pub use spooky::spooky_hash64;

@@ -6,6 +6,7 @@ use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{WireError, frame, frontend};
 
+use super::check::new_seed;
 use super::names::SettingNames;
 use super::pending::{Expects, OnSuccess, PendingResponse};
 use super::settings::{Settings, encode};
@@ -131,6 +132,10 @@ impl PgBackend {
         };
         for sql in [rollback, "DISCARD ALL", "RESET ROLE"] {
             self.query(sql).await?;
+        }
+        if std::mem::take(&mut self.state.has_doubtful_seed) {
+            self.query(&format!("SELECT pg_catalog.setseed({})", new_seed()))
+                .await?;
         }
         self.state.forget();
         self.state.settings = self.state.opened.clone();

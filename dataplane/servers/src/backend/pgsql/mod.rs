@@ -2,9 +2,10 @@
 //!
 //! A [`PgBackend`] is one connection. [`pending`] lists the responses that it owes, [`settings`]
 //! and [`names`] track its parameters, [`prepared`] tracks its prepared statements, and
-//! [`messages`] runs the proxy's internal commands.
+//! [`messages`] runs the proxy's internal commands. [`check`] asks what dynamic SQL has left.
 
 mod cancel;
+pub mod check;
 mod dialect;
 pub mod login;
 pub mod messages;
@@ -87,6 +88,8 @@ pub struct ConnectionState {
     pub planned_by: u32,
     /// Settings that affect literals have changed since the connection's plans were last discarded.
     pub has_other_literals: bool,
+    /// Dynamic SQL has run, and may have set the seed of `random()`.
+    pub has_doubtful_seed: bool,
     /// A login event trigger may have run on the connection.
     pub has_login_trigger: bool,
     /// The fingerprint of the state after the login, which a reset must restore.
@@ -177,8 +180,16 @@ impl ConnectionState {
     /// The changes that give the connection the settings `want`. Parameters that its hostgroup
     /// ignores are reset instead of set.
     pub fn steps_to<'s>(&'s self, want: &'s Settings) -> Vec<ParameterChange<'s>> {
+        self.steps_between(&self.settings, want)
+    }
+
+    fn steps_between<'s>(
+        &self,
+        have: &'s Settings,
+        want: &'s Settings,
+    ) -> Vec<ParameterChange<'s>> {
         let is_ignored = |name| self.setup.as_ref().is_some_and(|setup| setup.ignores(name));
-        want.align(&self.settings)
+        want.align(have)
             .into_iter()
             .map(|(name, value)| (name, value.filter(|_| !is_ignored(name))))
             .collect()
@@ -196,15 +207,19 @@ impl ConnectionState {
 
     /// Appends the messages that make these changes, in the form that the server's version needs.
     pub fn encode_steps(&self, out: &mut Vec<u8>, steps: &[ParameterChange<'_>]) {
-        // `application_name` is always the last step.
-        if let [others @ .., (APPLICATION_NAME, Some(name))] = steps
-            && name.contains('\\')
-            && self.major_version() < Some(16)
-        {
-            let name = name_before_16(name);
+        if let (Some(name), [others @ .., _]) = (self.name_for_version(steps), steps) {
             return encode(out, &[others, &[(APPLICATION_NAME, Some(&name))]].concat());
         }
         encode(out, steps);
+    }
+
+    /// The value for the step of `application_name`, which is always the last, if the server's
+    /// version needs another one.
+    fn name_for_version(&self, steps: &[ParameterChange<'_>]) -> Option<String> {
+        let [.., (APPLICATION_NAME, Some(name))] = steps else {
+            return None;
+        };
+        (name.contains('\\') && self.major_version() < Some(16)).then(|| name_before_16(name))
     }
 
     /// `init_connect`, if it does more than set parameters.

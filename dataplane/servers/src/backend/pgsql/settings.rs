@@ -403,16 +403,26 @@ pub const SET: &[u8] = b"SELECT pg_catalog.set_config($1, $2, false)";
 /// Appends the Bind and Execute for one change. `statement` names the prepared [`SET`] and also the
 /// portal.
 pub fn encode_step(out: &mut Vec<u8>, statement: &[u8], (name, value): ParameterChange<'_>) {
-    // No parameter formats (2), two values (2), each with its length (4), no result formats (2).
-    let mut rest = vec![0, 0, 0, 2];
-    for text in [Some(name), value] {
+    frontend::bind(
+        out,
+        statement,
+        statement,
+        &text_arguments(&[Some(name), value]),
+    );
+    frontend::execute(out, statement, 0);
+}
+
+/// The part of a Bind behind its names, for at most 255 values in text format.
+pub(super) fn text_arguments(values: &[Option<&str>]) -> Vec<u8> {
+    // No parameter formats (2), the count (2), each value with its length (4), no result formats (2).
+    let mut rest = vec![0, 0, 0, values.len() as u8];
+    for text in values {
         let length = text.map_or(-1, |text| i32::try_from(text.len()).unwrap_or(i32::MAX));
         rest.extend_from_slice(&length.to_be_bytes());
         rest.extend_from_slice(text.unwrap_or_default().as_bytes());
     }
     rest.extend_from_slice(&[0, 0]);
-    frontend::bind(out, statement, statement, &rest);
-    frontend::execute(out, statement, 0);
+    rest
 }
 
 /// Appends a batch that makes all of these changes or none.

@@ -1,7 +1,7 @@
 //! Bodies in SQL and PL/pgSQL.
 
-use super::functions;
 use super::lexer::Lexer;
+use super::{composed, functions};
 use crate::sql::Effects;
 use crate::sql::code::{Code, Cursor, Word};
 
@@ -33,12 +33,37 @@ const WRITES: &[&str] = &[
 ];
 
 const SETS: &str = "changes a setting";
+const USES_PROCESS: &str = "uses the state of the server process";
+
+/// The name that stands among a statement's calls for the dynamic SQL of its DO block.
+pub const DYNAMIC_SQL_CALL: &str = "execute dynamic sql";
+
+/// Where a text comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Body,
+    /// The body's literals, which an EXECUTE may run.
+    Literals,
+    /// Like `Literals`, in a body where a leading SET may belong to an UPDATE in another literal.
+    Clauses,
+}
+
+impl Source {
+    /// Notes state that the server can be asked for. In a literal, the EXECUTE is the only fault.
+    fn leaves(self, reason: &'static str, code: &mut Code) {
+        if self == Self::Body {
+            code.keep(reason);
+        } else {
+            code.is_dynamic = true;
+        }
+    }
+}
 
 /// Reads the body of a function, a procedure or a `DO` block.
 #[must_use]
 pub fn read_pgsql_code(body: &[u8]) -> Code {
     let mut code = Code::default();
-    read(body, false, &mut code);
+    read(body, Source::Body, &mut code);
     code.finished()
 }
 
@@ -60,8 +85,10 @@ pub fn note_pgsql_call(name: &str, code: &mut Code) {
         code.keep("takes an advisory lock");
     } else if effects.contains(Effects::CALLS_UNKNOWN) || name.starts_with("crosstab") {
         code.keep("runs SQL that it is given");
-    } else if effects.intersects(Effects::SEED | Effects::HIDDEN) {
-        code.keep("uses the state of the server process");
+    } else if effects.contains(Effects::SEED) || name == "pg_backend_pid" {
+        code.keep(USES_PROCESS);
+    } else if effects.contains(Effects::HIDDEN) {
+        code.hide(USES_PROCESS);
     }
 }
 
@@ -71,10 +98,13 @@ pub fn is_pgsql_builtin(name: &str) -> bool {
     functions::is_harmless(name.as_bytes()) || functions::lookup(name.as_bytes()).is_some()
 }
 
-/// `is_dynamic`: the text is the constant of an EXECUTE.
-fn read(body: &[u8], is_dynamic: bool, code: &mut Code) {
-    let mut lexer = Lexer::new(body, false);
-    let words = Word::all(|| lexer.next());
+fn read(body: &[u8], source: Source, code: &mut Code) {
+    let (mut lexer, mut spans) = (Lexer::new(body, false), Vec::new());
+    let words = Word::all(|| {
+        let (token, span) = lexer.next_with_span();
+        spans.push(span);
+        token
+    });
     if lexer.has_escaped_names() {
         code.keep("has a name with Unicode escapes");
     }
@@ -84,18 +114,31 @@ fn read(body: &[u8], is_dynamic: bool, code: &mut Code) {
             continue;
         };
         if name == "pg_temp" {
-            code.keep("uses a temporary object");
+            source.leaves("uses a temporary object", code);
         }
         if here.is(1, b'(') {
-            call(here, name, is_dynamic, code);
+            call(here, name, source, code);
+        } else if name == "set_config" && source != Source::Body {
+            code.keep(SETS);
         }
         if !here.is(-1, b'.') {
-            keyword(here, is_dynamic, code);
+            keyword(here, source, code);
         }
+    }
+    if source == Source::Body && code.is_dynamic {
+        (code.writes, code.sets_locally) = (true, true);
+        let texts = composed::texts(body, &words, &spans);
+        let has_clauses = texts.iter().any(|text| composed::lacks_set_clause(text));
+        let source = if has_clauses {
+            Source::Clauses
+        } else {
+            Source::Literals
+        };
+        texts.iter().for_each(|text| read(text, source, code));
     }
 }
 
-fn call(here: Cursor<'_, '_>, name: &str, is_dynamic: bool, code: &mut Code) {
+fn call(here: Cursor<'_, '_>, name: &str, source: Source, code: &mut Code) {
     let before = if here.is(-1, b'.') {
         "."
     } else {
@@ -105,8 +148,12 @@ fn call(here: Cursor<'_, '_>, name: &str, is_dynamic: bool, code: &mut Code) {
     if is_plain && functions::is_grammar(name.as_bytes(), before.as_bytes()) || before == "into" {
         return;
     }
-    if is_dynamic && here.is(-1, b'%') && !is_insert_target(here) {
-        code.keep("calls a function whose name it is given");
+    let is_literal = source != Source::Body;
+    let takes_lock = || {
+        functions::lookup(name.as_bytes()).is_some_and(|call| call.effects.contains(Effects::LOCK))
+    };
+    if is_literal && (here.is(-1, b'%') && !is_insert_target(here) || takes_lock()) {
+        code.is_dynamic = true;
     } else if name == "set_config" && is_local(here) {
         code.sets_locally = true;
         code.names_settings |= !matches!(here.get(2), Word::String(name) if !name.contains(&b'.'));
@@ -134,12 +181,15 @@ fn is_local(here: Cursor<'_, '_>) -> bool {
     false
 }
 
-fn keyword(here: Cursor<'_, '_>, is_dynamic: bool, code: &mut Code) {
+/// Whether the SET that begins a text may be the clause of an UPDATE or ALTER.
+fn may_be_clause(set: Cursor<'_, '_>) -> bool {
+    set.at == 0 && !set.is(2, b'.') && !matches!(set.word(1), "role" | "session")
+}
+
+fn keyword(here: Cursor<'_, '_>, source: Source, code: &mut Code) {
     let (before, word, next) = (here.word(-1), here.word(0), here.word(1));
-    let begins =
-        here.is(-1, b';') || matches!(before, "begin" | "then" | "else" | "loop" | "atomic");
-    let is_assigned = here.is(1, b':') || here.is(1, b'=') || here.is(1, b'.');
-    let begins = begins && !is_assigned;
+    let begins = here.begins_statement();
+    let has_argument = matches!(here.get(1), Word::String(_));
     code.writes |= begins && WRITES.contains(&word);
     match word {
         "insert" | "update" | "delete" | "merge" => code.writes = true,
@@ -150,25 +200,35 @@ fn keyword(here: Cursor<'_, '_>, is_dynamic: bool, code: &mut Code) {
             code.names_settings |= here.is(3, b'.');
         }
         "set" if matches!(next, "constraints" | "transaction") => {}
+        "set" if source == Source::Clauses && may_be_clause(here) => {}
         "set" | "reset" | "discard" if begins => code.keep(SETS),
-        "listen" if begins => code.keep("listens"),
-        "prepare" | "deallocate" if begins => code.keep("prepares a statement"),
-        "load" if begins && matches!(here.get(1), Word::String(_)) => code.keep("loads a library"),
-        "do" if begins && !matches!(next, "nothing" | "update") => code.keep("runs a block"),
-        "hold" if before == "with" => code.keep("opens a cursor WITH HOLD"),
+        "listen" if begins => source.leaves("listens", code),
+        "prepare" | "deallocate" if begins => source.leaves("prepares a statement", code),
+        "load"
+            if begins
+                && (has_argument
+                    || source != Source::Body && (here.is(1, b'%') || here.is(1, b'$'))) =>
+        {
+            code.hide("loads a library")
+        }
+        "do" if begins && (has_argument || next == "language") => code.keep("runs a block"),
+        "do" if begins && !matches!(next, "nothing" | "update") => {
+            source.leaves("runs a block", code)
+        }
+        "hold" if before == "with" => source.leaves("opens a cursor WITH HOLD", code),
         "temp" | "temporary"
             if matches!(before, "create" | "replace" | "local" | "global" | "into")
                 && (before != "into" || here.get(1).name().is_some_and(|next| next != "from"))
                 && !is_dropped_at_commit(here) =>
         {
-            code.keep("makes a temporary object");
+            source.leaves("makes a temporary object", code);
         }
         "pg_settings" if before == "update" || here.word(-3) == "update" => code.keep(SETS),
         "pg_settings" => code.reads_settings = true,
         "execute" if matches!(next, "function" | "procedure" | "on") => {}
-        "execute" => match constant_of_execute(here).filter(|_| !is_dynamic) {
-            Some(text) => read(&text, true, code),
-            None => code.keep("runs SQL that it puts together"),
+        "execute" => match constant_of_execute(here).filter(|_| source == Source::Body) {
+            Some(text) => read(&text, Source::Literals, code),
+            None => code.is_dynamic = true,
         },
         _ => {}
     }
@@ -179,7 +239,7 @@ fn keyword(here: Cursor<'_, '_>, is_dynamic: bool, code: &mut Code) {
                 at: here.at + 2,
                 ..here
             },
-            is_dynamic,
+            source,
             code,
         );
     }
@@ -245,12 +305,19 @@ mod tests {
             "BEGIN LISTEN news; END",
             "UPDATE pg_catalog.pg_settings SET setting = 'a'",
             "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
-            "BEGIN EXECUTE q; END",
-            "BEGIN EXECUTE 'SELECT ' || q; END",
             "BEGIN EXECUTE 'SET ROLE x'; END",
-            "BEGIN EXECUTE format('SELECT %s', q); END",
-            "BEGIN EXECUTE format('SELECT %I(1)', q); END",
-            "BEGIN EXECUTE format('SELECT %L', q) || r; END",
+            "BEGIN EXECUTE 'SET ' || name || ' = 1'; END",
+            "BEGIN EXECUTE 'SE' || 'T a.b = ' || v; END",
+            "BEGIN q := format('RESET %s', name); EXECUTE q; END",
+            "BEGIN EXECUTE 'SELECT ''' || f(v, '''') || '''; SET a.b = 1'; END",
+            "BEGIN EXECUTE E'SELECT 1;\\nSET a.b = ' || v; END",
+            "BEGIN EXECUTE 'SELECT set_config(''a.b'', ' || v || ', false)'; END",
+            "BEGIN EXECUTE format('SELECT %I($1, $2, false)', 'set_config'); END",
+            "BEGIN q := 'UPDATE ' || t; EXECUTE 'SET a.b = ' || v; END",
+            "BEGIN IF TG_OP = 'UPDATE' THEN EXECUTE 'SET ' || v; END IF; END",
+            "BEGIN EXECUTE 'SELECT setseed(' || v || ')'; END",
+            "BEGIN EXECUTE 'DO $x$ BEGIN ' || v || ' END $x$'; END",
+            "BEGIN EXECUTE q; LISTEN news; END",
             "SELECT * FROM crosstab(q)",
         ] {
             assert!(read_pgsql_code(body.as_bytes()).keeps.is_some(), "{body}");
@@ -270,8 +337,38 @@ mod tests {
             "SELECT pg_advisory_xact_lock(1)",
             "BEGIN EXECUTE format('INSERT INTO %I.%I (a) VALUES ($1)', s, t) USING new.a; END",
         ] {
-            assert_eq!(read_pgsql_code(body.as_bytes()).keeps, None, "{body}");
+            let code = read_pgsql_code(body.as_bytes());
+            assert_eq!((code.keeps, code.is_dynamic), (None, false), "{body}");
         }
+    }
+
+    #[test]
+    fn the_server_is_asked_if_an_execute_is_the_only_fault() {
+        for statements in [
+            "EXECUTE q",
+            "EXECUTE format('SELECT %s', q)",
+            "EXECUTE format('SELECT %I(1)', q)",
+            "EXECUTE format('SELECT %L', q) || r",
+            "EXECUTE 'CREATE TEMP TABLE t (i int)'",
+            "EXECUTE 'SELECT pg_advisory_lock(' || n || ')'",
+            "EXECUTE 'UPDATE ' || quote_ident(t) || ' SET ' || c || ' = 1'",
+            "EXECUTE format('UPDATE %I ' || 'SET a = $1', t)",
+            "EXECUTE 'UPDATE t '\n 'SET a = ' || v",
+            "q := 'UPDATE ' || t; q := q || ' SET a = 1'; EXECUTE q",
+            "c := 'SET a = 1'; EXECUTE concat('UPDATE ', t, c)",
+            "EXECUTE 'INSERT INTO ' || t || ' VALUES (1) ON CONFLICT (a) DO UPDATE SET a = 2'",
+            "EXECUTE 'ALTER ROLE ' || r || ' SET search_path = app'",
+            "EXECUTE 'SET LOCAL work_mem = ' || v",
+            "EXECUTE 'SELECT set_config(''a.b'', ' || v || ', true)'",
+            "EXECUTE q; RAISE NOTICE 'reset of % is done', t",
+            "IF action = 'load' THEN EXECUTE q; END IF",
+        ] {
+            let code = read_pgsql_code(format!("BEGIN {statements}; END").as_bytes());
+            assert_eq!((code.keeps, code.is_dynamic), (None, true), "{statements}");
+        }
+        let code = read_pgsql_code(b"BEGIN EXECUTE 'SELECT mine(' || v || ')'; END");
+        assert!(code.writes && code.calls.contains(&"mine".into()));
+        assert!(read_pgsql_code(b"BEGIN EXECUTE 'LOAD ' || quote_literal(v); END").hides_state);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod body;
 mod classify;
 mod code;
+mod composed;
 mod database;
 mod digest;
 mod functions;
@@ -15,7 +16,7 @@ mod set_config;
 mod similarity;
 
 pub use classify::RESERVED_PREFIX;
-pub use code::{is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
+pub use code::{DYNAMIC_SQL_CALL, is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
 pub use database::exclusive_database;
 pub(super) use lexer::Lexer;
 pub use session::{SessionChange, SettingValue};

@@ -21,6 +21,7 @@ use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::SessionChange;
 
+use super::check::Findings;
 use super::prepared::PreparedStatement;
 use super::settings::{Settings, changes_literals};
 use crate::pins::pgsql::PinSet;
@@ -141,6 +142,8 @@ pub enum OnSuccess {
     ReadSettings,
     /// If there are no rows, the state that pinned the session is gone.
     Unpin,
+    /// The connection has been checked after dynamic SQL. Holds the findings once they arrive.
+    Check(Option<Findings>),
 }
 
 /// The effects of a statement on its session.

@@ -57,6 +57,16 @@ impl HeldStatements {
         self.retired.extend(private.map(|(_, number)| number));
     }
 
+    /// Retires all statements if the server has fewer than are held: dynamic SQL has deallocated
+    /// some.
+    pub fn verify_count(&mut self, on_server: usize) {
+        // The statement with the key 0 was parsed for one use, which may be its DEALLOCATE.
+        if on_server < self.keys().filter(|key| *key != 0).count() {
+            self.retired
+                .extend(self.held.drain().map(|(_, number)| number));
+        }
+    }
+
     /// The key of the statement with `number`.
     pub fn key_of(&self, number: u64) -> Option<u64> {
         self.held

@@ -3,7 +3,7 @@
 use super::{FOREIGN_NAME, Lead, MAX_DEPTH, Statement};
 use crate::sql::code::lower;
 use crate::sql::keyword::Keyword;
-use crate::sql::pgsql::code::{is_pgsql_builtin, read_pgsql_code};
+use crate::sql::pgsql::code::{DYNAMIC_SQL_CALL, is_pgsql_builtin, read_pgsql_code};
 use crate::sql::pgsql::functions;
 use crate::sql::{Effects, StatementClass};
 
@@ -124,6 +124,13 @@ impl<'a> Statement<'a> {
         }
         for name in code.calls.iter().filter(|name| !is_pgsql_builtin(name)) {
             self.calls_unknown(name.as_bytes());
+        }
+        if code.is_dynamic {
+            self.calls_unknown(DYNAMIC_SQL_CALL.as_bytes());
+            // Among too many names, this one may be lost.
+            if self.calls.len() == CALLS {
+                self.effects |= Effects::HIDDEN;
+            }
         }
     }
 }

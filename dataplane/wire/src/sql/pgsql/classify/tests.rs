@@ -327,6 +327,7 @@ fn statements_with_effects() {
             Other,
             Effects::HIDDEN,
         ),
+        ("DO $$begin execute q; end$$", Other, Effects::CALLS_UNKNOWN),
         ("DO $$begin load 'x'; end$$", Other, Effects::HIDDEN),
         ("DO $$begin raise notice 'x'; end$$", Other, Effects::NONE),
         (

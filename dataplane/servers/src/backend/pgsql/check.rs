@@ -1,0 +1,125 @@
+//! The check after dynamic SQL: one batch that asks what the session has, and resets the connection
+//! if it has nothing.
+//!
+//! The reset must not run if there is state, so the server decides, in a DO block (`check.sql`).
+//! The block first looks for objects, locks and the like. Then it resets all settings and restores
+//! the tracked ones. If that changes a setting whose name is known, the dynamic SQL has set it, and
+//! the block undoes the reset. Only custom settings with unknown names change unnoticed.
+//!
+//! A DO block has neither parameters nor a result, so both pass through a transaction-local
+//! setting. The texts are then constant, and take three entries of `pg_stat_statements`.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use quorumsql_wire::pgsql::{backend, frontend};
+
+use super::ConnectionState;
+use super::settings::{ParameterChange, text_arguments};
+use crate::pins::pgsql::{Pin, PinSet};
+
+const PASS_STEPS: &[u8] =
+    b"SELECT WHERE pg_catalog.set_config('quorumsql.check', $1, true) IS NULL";
+const READ_FINDINGS: &[u8] = b"SELECT pg_catalog.current_setting('quorumsql.check'), \
+    pg_catalog.count(*) FROM pg_catalog.pg_prepared_statement() WHERE NOT from_sql";
+
+static BLOCK: LazyLock<String> = LazyLock::new(|| {
+    include_str!("check.sql")
+        .replace("{askable}", &PinSet::askable_numbers())
+        .replace("{settings}", &Pin::DynamicSql.number().to_string())
+});
+
+/// The server's answer to the check.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Findings {
+    /// The state that the session has. If there is none, the connection has been reset.
+    pub pins: PinSet,
+    /// The number of protocol-level statements on the connection.
+    pub statements: usize,
+}
+
+impl Findings {
+    /// Decodes the body of the check's only DataRow.
+    pub fn decode(row: &[u8]) -> Option<Self> {
+        let [Some(pins), Some(statements)] = backend::decode_data_row(row).ok()?[..] else {
+            return None;
+        };
+        Some(Self {
+            pins: PinSet::from_numbers(str::from_utf8(pins).ok()?)?,
+            statements: str::from_utf8(statements).ok()?.parse().ok()?,
+        })
+    }
+}
+
+impl ConnectionState {
+    /// Appends the check. It yields one row of [`Findings`] and one ReadyForQuery.
+    pub fn encode_check(&self, out: &mut Vec<u8>) {
+        let seed = new_seed();
+        // RESET ALL leaves these three as they are.
+        let mut steps = vec![
+            ("session_authorization", None),
+            ("role", None),
+            ("seed", Some(seed.as_str())),
+        ];
+        steps.extend(self.steps_between(&self.opened, &self.settings));
+        let name = self.name_for_version(&steps);
+        if let (Some(name), Some(last)) = (&name, steps.last_mut()) {
+            last.1 = Some(name);
+        }
+        for (sql, arguments) in [
+            (PASS_STEPS, text_arguments(&[Some(&array_of(&steps))])),
+            (BLOCK.as_bytes(), text_arguments(&[])),
+            (READ_FINDINGS, text_arguments(&[])),
+        ] {
+            frontend::parse(out, b"", sql, b"");
+            frontend::bind(out, b"", b"", &arguments);
+            frontend::execute(out, b"", 0);
+        }
+        frontend::sync(out);
+    }
+}
+
+/// The steps as the text of a two-dimensional array.
+fn array_of(steps: &[ParameterChange<'_>]) -> String {
+    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+    let rows: Vec<_> = steps
+        .iter()
+        .map(|(name, value)| {
+            format!(
+                "{{{},{}}}",
+                quoted(name),
+                value.map_or("NULL".into(), quoted)
+            )
+        })
+        .collect();
+    format!("{{{}}}", rows.join(","))
+}
+
+/// A new argument for `setseed()`. Seeds have only 52 bits, so random ones would repeat on a busy
+/// node, and the results of `random()` with them. An odd stride visits each seed once.
+pub(super) fn new_seed() -> String {
+    const SEEDS: u64 = 1 << 52;
+    const STRIDE: u64 = 0x9_E377_9B97_F4A7;
+    static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| RandomState::new().hash_one(0).into());
+    let seed = NEXT.fetch_add(STRIDE, Ordering::Relaxed) % SEEDS;
+    (seed as f64 / SEEDS as f64).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_stay_values_in_the_array() {
+        let steps = [
+            ("role", None),
+            ("a.b", Some("NULL")),
+            ("a.c", Some(r#"\"},{"#)),
+        ];
+        assert_eq!(
+            array_of(&steps),
+            r#"{{"role",NULL},{"a.b","NULL"},{"a.c","\\\"},{"}}"#
+        );
+    }
+}

@@ -1,0 +1,213 @@
+//! What a client is told when it times out at a pool that pinned sessions have filled.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorumsql_config::Protocol;
+use quorumsql_config::origin::Origin;
+
+use super::{DYNAMIC_SQL, ROUTINE, STORED_CODE, Ticket, USER};
+
+/// The most reasons that are named.
+const MAX_REASONS: usize = 3;
+/// The most characters of an object. MySQL's client library cuts an error after 511 bytes.
+const MAX_OBJECT: usize = 150;
+
+/// The explanation of a pool timeout.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Advice {
+    /// The most common reasons with their numbers of sessions, and the object of the first.
+    pub(super) causes: String,
+    /// What ends the most common reason.
+    pub(super) cure: &'static str,
+}
+
+/// Explains to `client` the pins of a hostgroup; `None` if there are none.
+pub(super) fn advise(
+    protocol: Protocol,
+    tickets: &[Arc<Ticket>],
+    client: &Origin,
+) -> Option<Advice> {
+    let reasons = by_frequency(tickets.iter().map(|ticket| &**ticket), |ticket| {
+        ticket.cause.reason
+    });
+    let cure = cure(protocol, reasons.first()?.first()?.cause.reason);
+    let mut causes = Vec::new();
+    for of_reason in reasons.iter().take(MAX_REASONS) {
+        // Many statements can run one trigger, so a statement counts only where there is no object.
+        let objects = by_frequency(of_reason.iter().copied(), |ticket| {
+            ticket.object.as_deref().ok_or(ticket.cause.digest)
+        });
+        let commonest = objects.first()?;
+        let visible = (commonest.iter()).find(|ticket| is_visible(protocol, ticket, client));
+        let cause = &visible.or(commonest.first())?.cause;
+        let mut text = format!(
+            "{} pinned by {}, digest 0x{:016X}",
+            of_reason.len(),
+            cause.reason,
+            cause.digest
+        );
+        if causes.is_empty() {
+            text += &match visible {
+                Some(ticket) => object_of(ticket),
+                None => format!(", of another user: see {}", table_of(protocol)),
+            };
+        }
+        causes.push(text);
+    }
+    Some(Advice {
+        causes: causes.join("; "),
+        cure,
+    })
+}
+
+/// Groups the tickets by `key`, the largest group first.
+fn by_frequency<'t, K: Ord>(
+    tickets: impl Iterator<Item = &'t Ticket>,
+    key: impl Fn(&'t Ticket) -> K,
+) -> Vec<Vec<&'t Ticket>> {
+    let mut groups: BTreeMap<K, Vec<_>> = BTreeMap::new();
+    tickets.for_each(|ticket| groups.entry(key(ticket)).or_default().push(ticket));
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
+    groups
+}
+
+/// Whether `client` may learn the ticket's object. A statement is shown only to its own user, but
+/// every user of a PostgreSQL database can list its stored code.
+fn is_visible(protocol: Protocol, ticket: &Ticket, client: &Origin) -> bool {
+    ticket.origin.user == client.user
+        || protocol == Protocol::Pgsql
+            && ticket.object.is_some()
+            && ticket.origin.schema == client.schema
+}
+
+fn object_of(ticket: &Ticket) -> String {
+    let (kind, text) = match &ticket.object {
+        Some(object) => ("", object.as_str()),
+        None if ticket.cause.reason == USER => ("user ", &*ticket.origin.user),
+        None => ("statement ", ticket.cause.digest_text.as_str()),
+    };
+    match text.char_indices().nth(MAX_OBJECT) {
+        _ if text.is_empty() => String::new(),
+        Some((end, _)) => format!(", {kind}{}...", &text[..end]),
+        None => format!(", {kind}{text}"),
+    }
+}
+
+fn table_of(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Mysql => "stats_mysql_pins",
+        Protocol::Pgsql => "stats_pgsql_pins",
+    }
+}
+
+/// What an application or an operator can do about pins for `reason`.
+fn cure(protocol: Protocol, reason: &str) -> &'static str {
+    match (protocol, reason) {
+        (_, ROUTINE | STORED_CODE) => {
+            "Change the code to leave no session state, add a query rule with multiplex=2 if it leaves none, or raise max_connections."
+        }
+        (_, DYNAMIC_SQL) => {
+            "Use SET LOCAL in dynamic SQL, let init_connect only set parameters, or raise max_connections."
+        }
+        (_, USER) => "Remove the user's attribute sharing=never, or raise max_connections.",
+        (_, "rule") => "Remove multiplex=0 from the query rule, or raise max_connections.",
+        (Protocol::Pgsql, "temporary table") => {
+            "Drop temporary objects after use or create them ON COMMIT DROP, or raise max_connections."
+        }
+        (Protocol::Pgsql, "advisory lock") => {
+            "Release the locks or use pg_advisory_xact_lock(), or raise max_connections."
+        }
+        (Protocol::Pgsql, "LISTEN") => {
+            "UNLISTEN when done or listen in fewer sessions, or raise max_connections."
+        }
+        (Protocol::Pgsql, "SET") => "Use SET LOCAL, or raise max_connections.",
+        (Protocol::Pgsql, "sequence state") => {
+            "Use RETURNING instead of currval() and lastval(), or raise max_connections."
+        }
+        (_, "PREPARE") => {
+            "Use the driver's prepared statements instead of SQL PREPARE, or raise max_connections."
+        }
+        (_, "WITH HOLD cursor" | "cursor") => "Close cursors after use, or raise max_connections.",
+        (_, "temporary table") => "Run DROP TEMPORARY TABLE after use, or raise max_connections.",
+        (_, "GET_LOCK") => "Run RELEASE_LOCK() sooner, or raise max_connections.",
+        (_, "LOCK TABLES") => "Run UNLOCK TABLES sooner, or raise max_connections.",
+        (_, "user variable" | "sequence state") => {
+            "Reset the session after use, add a query rule with multiplex=2 if no later statement needs the value, or raise max_connections."
+        }
+        _ => "Avoid the statement, reset or close the session after it, or raise max_connections.",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_config::HostgroupId;
+    use quorumsql_observe::stats::ProtocolCells;
+    use quorumsql_wire::sql::StatementFacts;
+
+    use super::super::{PinCauses, PinTickets, PinnedSession};
+    use super::*;
+
+    fn origin(user: &str, database: &str) -> Arc<Origin> {
+        Arc::new(Origin {
+            user: user.into(),
+            schema: database.into(),
+            ..Origin::default()
+        })
+    }
+
+    #[test]
+    fn the_commonest_object_is_named_to_those_who_may_see_it() {
+        let (causes, stats) = (PinCauses::default(), ProtocolCells::default());
+        let (protocol, hostgroup, ann) = (Protocol::Pgsql, HostgroupId(1), origin("ann", "shop"));
+        let pin = |reason, digest, object: Option<&str>| {
+            let facts = StatementFacts {
+                digest,
+                digest_text: b"LISTEN news".into(),
+                ..StatementFacts::default()
+            };
+            let session = PinnedSession {
+                protocol,
+                hostgroup,
+                origin: &ann,
+            };
+            let mut tickets = PinTickets::default();
+            let object = |_| object.map(str::to_owned);
+            tickets.update(
+                (&causes, &stats),
+                session,
+                [reason].into_iter(),
+                &facts,
+                object,
+            );
+            tickets
+        };
+        let told = |user, database| {
+            let tickets = causes.tickets(protocol, hostgroup);
+            advise(protocol, &tickets, &origin(user, database)).map(|advice| advice.causes)
+        };
+        let listeners = [pin("LISTEN", 1, None), pin("LISTEN", 1, None)];
+        let writers = [(2, "trigger a"), (3, "trigger b"), (4, "trigger b")]
+            .map(|(digest, object)| pin(STORED_CODE, digest, Some(object)));
+        let of_code = "3 pinned by stored code of the database, digest 0x0000000000000003";
+        let of_listen = "2 pinned by LISTEN, digest 0x0000000000000001";
+        let hidden = "of another user: see stats_pgsql_pins";
+        assert_eq!(
+            told("bob", "shop"),
+            Some(format!("{of_code}, trigger b; {of_listen}"))
+        );
+        assert_eq!(
+            told("bob", "blog"),
+            Some(format!("{of_code}, {hidden}; {of_listen}"))
+        );
+        drop(writers);
+        assert_eq!(
+            told("ann", "shop"),
+            Some(format!("{of_listen}, statement LISTEN news"))
+        );
+        assert_eq!(told("bob", "shop"), Some(format!("{of_listen}, {hidden}")));
+        drop(listeners);
+        assert_eq!(told("ann", "shop"), None);
+    }
+}
