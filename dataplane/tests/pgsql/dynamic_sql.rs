@@ -163,6 +163,8 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
     let (server, plane) = start(1);
     let (client, other) = (with_settings(plane.port).await, log_in(plane.port).await);
     run(&client, "SET ROLE other").await;
+    // Only clients that know the same custom settings share a connection.
+    run(&other, "RESET app.own").await;
     let (own, untouched) = (one(&client, STATE).await, one(&other, STATE).await);
     let prepared = other.prepare("SELECT 7").await.unwrap();
     let seeded = one(
