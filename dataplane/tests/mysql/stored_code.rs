@@ -219,7 +219,7 @@ fn a_full_pool_names_the_cause_its_object_and_the_cure() {
             for text in [&own, &foreign] {
                 assert!(text.contains(&format!("1 pinned by {cause}")), "{text}");
                 assert!(
-                    text.contains("multiplex=2") && !text.contains("secret"),
+                    text.contains("raise max_connections") && !text.contains("secret"),
                     "{text}"
                 );
             }

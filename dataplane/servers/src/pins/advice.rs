@@ -1,5 +1,6 @@
 //! What a client is told when it times out at a pool that pinned sessions have filled.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -28,9 +29,11 @@ pub(super) fn advise(
     tickets: &[Arc<Ticket>],
     client: &Origin,
 ) -> Option<Advice> {
-    let reasons = by_frequency(tickets.iter().map(|ticket| &**ticket), |ticket| {
+    let mut reasons = by_frequency(tickets.iter().map(|ticket| &**ticket), |ticket| {
         ticket.cause.reason
     });
+    // MySQL's `SET @v` has two reasons, of which the other one says more.
+    reasons.sort_by_key(|group| (Reverse(group.len()), group[0].cause.reason == "SET"));
     let cure = cure(protocol, reasons.first()?.first()?.cause.reason);
     let mut causes = Vec::new();
     for of_reason in reasons.iter().take(MAX_REASONS) {
@@ -69,7 +72,7 @@ fn by_frequency<'t, K: Ord>(
     let mut groups: BTreeMap<K, Vec<_>> = BTreeMap::new();
     tickets.for_each(|ticket| groups.entry(key(ticket)).or_default().push(ticket));
     let mut groups: Vec<_> = groups.into_values().collect();
-    groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
+    groups.sort_by_key(|group| Reverse(group.len()));
     groups
 }
 
@@ -133,8 +136,11 @@ fn cure(protocol: Protocol, reason: &str) -> &'static str {
         (_, "temporary table") => "Run DROP TEMPORARY TABLE after use, or raise max_connections.",
         (_, "GET_LOCK") => "Run RELEASE_LOCK() sooner, or raise max_connections.",
         (_, "LOCK TABLES") => "Run UNLOCK TABLES sooner, or raise max_connections.",
-        (_, "user variable" | "sequence state") => {
-            "Reset the session after use, add a query rule with multiplex=2 if no later statement needs the value, or raise max_connections."
+        (_, "user variable") => {
+            "Pass the value as a parameter instead, reset the session after use, or raise max_connections."
+        }
+        (_, "sequence state") => {
+            "Add a query rule with multiplex=2 if nothing reads LASTVAL(), or raise max_connections."
         }
         _ => "Avoid the statement, reset or close the session after it, or raise max_connections.",
     }
