@@ -64,6 +64,7 @@ impl Source {
 pub fn read_pgsql_code(body: &[u8]) -> Code {
     let mut code = Code::default();
     read(body, Source::Body, &mut code);
+    code.names = super::names::of_body(body, code.is_dynamic);
     code.finished()
 }
 
