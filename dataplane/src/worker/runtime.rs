@@ -82,7 +82,7 @@ pub(crate) struct SharedState {
     pub(crate) vector_index: OnceLock<Arc<dyn VectorIndex>>,
     pub(crate) notifiers: Arc<Notifiers>,
     pub(crate) databases: Arc<Databases>,
-    pub(crate) pins: PinCauses,
+    pub(crate) pins: Arc<PinCauses>,
     pub(super) ignored_hints: Mutex<IgnoredKeys>,
 }
 
@@ -192,7 +192,7 @@ impl SharedState {
             vector_index: OnceLock::new(),
             notifiers: Arc::default(),
             databases: Arc::default(),
-            pins: PinCauses::default(),
+            pins: Arc::default(),
             ignored_hints: Mutex::default(),
         };
         (Arc::new(shared), inboxes)

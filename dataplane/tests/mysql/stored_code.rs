@@ -166,26 +166,28 @@ async fn all(server: u16, waiting_ddl: &'static str) {
         let proxy = start();
         let (seen, clients) = play(proxy.port, objects, steps).await;
         assert_eq!(seen, wanted);
+        // The definition of a routine with a variable pins its author, who has left by then.
+        let (rows, limit) = (
+            || proxy.plane.pins(Protocol::Mysql),
+            Instant::now() + PATIENCE,
+        );
+        let pinned = || rows().iter().map(|row| row.sessions).sum::<u64>();
+        while (row(&proxy).verdict, pinned()) != (*verdict, *pins) {
+            assert!(Instant::now() < limit, "{steps:?}: {:?}", rows());
+            tokio::task::yield_now().await;
+        }
         let row = row(&proxy);
         assert_eq!(
             (row.verdict, row.objects.is_empty()),
             (*verdict, *verdict == "shared"),
             "{row:?}"
         );
-        // The definition of a routine with a variable pins its author, who has left by then.
-        let (rows, limit) = (
-            || proxy.plane.pins(Protocol::Mysql),
-            Instant::now() + PATIENCE,
-        );
-        while rows().iter().map(|row| row.sessions).sum::<u64>() != *pins {
-            assert!(Instant::now() < limit, "{steps:?}: {:?}", rows());
-            tokio::task::yield_now().await;
-        }
         for client in clients {
             close(client).await;
         }
     }
     only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await;
+    users_share_four_catalog_connections(server).await;
     ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await;
 }
 
@@ -223,6 +225,37 @@ async fn ddl_that_waits_is_noticed_at_its_end(proxy: &Proxy, server: u16, ddl: &
         client.query_drop("DO SLEEP(0.05)").await.unwrap();
     }
     close(client).await;
+    close(admin).await;
+}
+
+/// Without a monitor, each user has its own catalog.
+async fn users_share_four_catalog_connections(server: u16) {
+    let mut admin = direct(server).await;
+    run(&mut admin, &ANEW).await;
+    let names = ["u0", "u1", "u2", "u3", "u4", "u5", "u6"];
+    for name in names {
+        let create = format!("CREATE USER {name}@'%' IDENTIFIED BY 'secret'");
+        let grant = format!("GRANT ALL ON demo.* TO {name}@'%'");
+        run(&mut admin, &[&create, &grant]).await;
+    }
+    let setup = Setup {
+        connections: 8,
+        users: names.map(|name| (name.into(), "secret".into())).into(),
+        ..Setup::sharing(server)
+    };
+    let (proxy, mut clients) = (setup.start(), Vec::new());
+    for name in names {
+        let login = proxy.login_options(name, "secret");
+        let mut client = Conn::new(login).await.unwrap();
+        run(&mut client, &["BEGIN", "SELECT * FROM t"]).await;
+        clients.push(client);
+    }
+    let open = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER LIKE 'u_'";
+    let open: usize = text(&mut admin, open).await.parse().unwrap();
+    assert!(open <= names.len() + 4, "{open}");
+    for client in clients {
+        close(client).await;
+    }
     close(admin).await;
 }
 

@@ -177,6 +177,7 @@ async fn clients_see_what_they_see_directly() {
         let plane = Setup::writer(&server, 4).user("app", "app").start();
         let (seen, _clients) = play(plane.port, objects, steps).await;
         assert_eq!(seen, wanted);
+        until(verdict, || row(&plane).verdict == *verdict).await;
         let row = row(&plane);
         assert_eq!(
             (row.verdict, row.objects.is_empty()),

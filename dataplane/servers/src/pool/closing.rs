@@ -50,6 +50,14 @@ pub fn close_and_wait<T: 'static>(
     });
 }
 
+/// Waits, for at most two seconds, until the server closes a connection that has said goodbye.
+pub(crate) async fn await_close(link: &mut Link) {
+    tokio::select! {
+        () = discard_input(link) => {}
+        () = driver::sleep(GOODBYE_LIMIT) => {}
+    }
+}
+
 async fn discard_input(link: &mut Link) {
     let mut discarded = 0;
     while discarded < MAX_DISCARDED {

@@ -52,6 +52,8 @@ pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(super) has_written: bool,
     /// The server is the writer, yet has rejected the transaction as read-only.
     pub(super) is_refused: bool,
+    /// No other session may get the connection, because stored code may have left state on it.
+    pub(super) is_withheld: bool,
     /// `None` if the server has no host name.
     pub(super) address: Option<AddressWatch>,
     pub(super) dialect: PhantomData<fn() -> D>,
@@ -88,6 +90,7 @@ impl<D: Dialect, B> ServerConnection<D, B> {
             is_writing: self.is_writing,
             has_written: self.has_written,
             is_refused: self.is_refused,
+            is_withheld: self.is_withheld,
             address: self.address,
             dialect: PhantomData,
         })
@@ -164,7 +167,7 @@ pub struct PooledConnection<D: Dialect> {
     pub(super) connection: Option<Box<ServerConnection<D>>>,
     pub(super) pool: Rc<Pool<D>>,
     /// See [`super::ConnectionRequest::holder`].
-    holder: Rc<Cell<u64>>,
+    pub(super) holder: Rc<Cell<u64>>,
 }
 
 impl<D: Dialect> PooledConnection<D> {
@@ -279,7 +282,8 @@ impl<D: Dialect> PooledConnection<D> {
     /// Returns `false` if this connection is not clean, or if none of the few most recent ones
     /// matches.
     pub fn prefer(&mut self, wanted: impl Fn(&D::Backend) -> bool) -> bool {
-        if self.inner().is_reserved || D::evidence(self).judge().is_err() {
+        let is_own = self.inner().is_reserved || self.inner().is_withheld;
+        if is_own || D::evidence(self).judge().is_err() {
             return false;
         }
         let Self {
@@ -315,6 +319,8 @@ impl<D: Dialect> PooledConnection<D> {
     pub fn release(mut self) {
         let verdict = if self.link().unsent() > 0 {
             Err("bytes wait to be sent")
+        } else if self.inner().is_withheld {
+            Err("stored code may have left state on it")
         } else {
             D::evidence(&mut self).judge()
         };

@@ -61,6 +61,7 @@ mod tests;
 mod throttle;
 mod upkeep;
 mod wait;
+mod withheld;
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -76,6 +77,7 @@ use idle::IdleLists;
 use key::HashedParts;
 
 pub use acquire::ConnectionRequest;
+pub(crate) use closing::await_close;
 pub use closing::close_and_wait;
 pub use connection::PooledConnection;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};

@@ -89,6 +89,7 @@ impl<D: Dialect> Pool<D> {
                     is_writing: false,
                     has_written: false,
                     is_refused: false,
+                    is_withheld: false,
                     address,
                     dialect: PhantomData,
                 }))

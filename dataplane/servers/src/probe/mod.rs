@@ -35,7 +35,9 @@ use crate::backend::mysql::{Mysql, Product, ServerLogin};
 use crate::backend::pgsql::Pgsql;
 use crate::dialer::Dialer;
 use crate::dns::AddressWatch;
-use crate::pool::{ConnectError, DatabaseUse, Dialect as _, WorkerResources, close_and_wait};
+use crate::pool::{
+    ConnectError, DatabaseUse, Dialect as _, WorkerResources, await_close, close_and_wait,
+};
 
 pub use dump::{Dump, DumpStart};
 pub use identity::{Identity, Replication};
@@ -297,6 +299,22 @@ impl ProbeConnection {
         rows
     }
 
+    /// Says goodbye, and waits for a limited time until the server has closed its side.
+    pub(crate) async fn close(mut self) {
+        if let Some(mut link) = self.say_goodbye() {
+            await_close(&mut link).await;
+        }
+    }
+
+    fn say_goodbye(&mut self) -> Option<Link> {
+        let mut link = self.link.take()?;
+        link.send_bytes(match self.protocol {
+            Protocol::Mysql => Mysql::quit_message(),
+            Protocol::Pgsql => Pgsql::quit_message(),
+        });
+        Some(link)
+    }
+
     fn take_link(&mut self) -> Result<Link, ConnectError> {
         let ended = || ConnectError::Protocol("the connection has ended".into());
         self.link.take().ok_or_else(ended)
@@ -311,13 +329,9 @@ impl ProbeConnection {
 impl Drop for ProbeConnection {
     /// Says goodbye, because servers count and log connections that end without it.
     fn drop(&mut self) {
-        let Some(mut link) = self.link.take() else {
+        let Some(link) = self.say_goodbye() else {
             return;
         };
-        link.send_bytes(match self.protocol {
-            Protocol::Mysql => Mysql::quit_message(),
-            Protocol::Pgsql => Pgsql::quit_message(),
-        });
         if self.protocol == Protocol::Pgsql && !self.uses.is_empty() {
             close_and_wait(
                 (link, std::mem::take(&mut self.uses)),

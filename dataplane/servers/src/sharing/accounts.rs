@@ -1,14 +1,14 @@
-//! A catalog reader's two connections to a server: as the monitor's account, and as a client's.
+//! A catalog reader's one connection to a server: as the monitor's account, or as a client's.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use quorumsql_config::{ProbeAccount, Protocol, Server};
+use quorumsql_config::{ProbeAccount, Protocol};
 
 use super::Catalogs;
 use super::database::Database;
 use crate::backend::mysql::ServerLogin;
-use crate::pool::{ConnectError, DatabaseUse, Fault, PoolKey};
+use crate::pool::{ConnectError, Fault, PoolKey};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 
 /// The most bytes of a response.
@@ -64,43 +64,45 @@ pub(super) enum Failure {
     /// The server refuses the account's login or query.
     Refused(String),
     Unreachable(String),
+    /// The server has no room for the connection.
+    Full(String),
 }
 
 /// Rows in the server's text format, with NULL as the empty string.
 pub(super) type Rows = Vec<Vec<String>>;
 
+/// What is known of an account from earlier connections.
 #[derive(Default)]
-struct Account {
+pub(super) struct Account {
     user: String,
-    connection: Option<ProbeConnection>,
     /// MySQL: the last result of SHOW GRANTS.
     grants: Vec<String>,
     /// The last refusal: the login (`None` for a client's), the time and the message.
     refused: Option<(Option<ProbeAccount>, Instant, String)>,
 }
 
-/// The monitor's and a client's connection to one server.
+/// The monitor's and a client's account on one server. Only one is logged in at a time.
 pub(super) struct Accounts<'a> {
     pub(super) catalogs: &'a Catalogs,
     database: &'a Database,
-    used: &'a DatabaseUse,
-    pub(super) server: ProbedServer,
-    both: [Account; 2],
+    pub(super) server: &'a ProbedServer,
+    both: &'a mut [Account; 2],
+    open: Option<(AccountKind, ProbeConnection)>,
 }
 
 impl<'a> Accounts<'a> {
     pub(super) fn new(
         catalogs: &'a Catalogs,
         database: &'a Database,
-        used: &'a DatabaseUse,
-        server: &Server,
+        server: &'a ProbedServer,
+        both: &'a mut [Account; 2],
     ) -> Self {
         Self {
             catalogs,
             database,
-            used,
-            server: ProbedServer::of(database.key.protocol, server),
-            both: Default::default(),
+            server,
+            both,
+            open: None,
         }
     }
 
@@ -114,11 +116,18 @@ impl<'a> Accounts<'a> {
     }
 
     pub(super) fn is_connected(&self) -> bool {
-        self.both.iter().any(|account| account.connection.is_some())
+        self.open.is_some()
     }
 
     pub(super) fn close(&mut self, who: AccountKind) {
-        self.both[who as usize].connection = None;
+        self.open.take_if(|(open, _)| *open == who);
+    }
+
+    /// Closes the connection, and waits until the server has freed its place.
+    pub(super) async fn disconnect(&mut self) {
+        if let Some((_, connection)) = self.open.take() {
+            connection.close().await;
+        }
     }
 
     /// MySQL: reads the account's privileges. Closes the connection if they have changed, because
@@ -136,8 +145,8 @@ impl<'a> Accounts<'a> {
     pub(super) async fn query(&mut self, who: AccountKind, sql: &str) -> Result<Rows, Failure> {
         let mut is_new = false;
         loop {
-            let mut connection = match self.both[who as usize].connection.take() {
-                Some(connection) => connection,
+            let mut connection = match self.open.take_if(|(open, _)| *open == who) {
+                Some((_, connection)) => connection,
                 None => {
                     is_new = true;
                     self.connect(who).await?
@@ -153,7 +162,7 @@ impl<'a> Accounts<'a> {
                 Err(error) if is_new => return Err(Failure::Unreachable(error.to_string())),
                 Err(_) => continue,
             };
-            self.both[who as usize].connection = Some(connection);
+            self.open = Some((who, connection));
             let texts =
                 |row: Vec<Option<String>>| row.into_iter().map(Option::unwrap_or_default).collect();
             return Ok(answer?.into_iter().map(texts).collect());
@@ -191,8 +200,9 @@ impl<'a> Accounts<'a> {
             return Err(known.last_refusal());
         }
         known.user.clone_from(&login.user);
+        self.disconnect().await;
         let connector = ProbeConnector::of_worker(&self.catalogs.worker);
-        let attempt = pin!(connector.connect_with(&self.server, &login, proof.as_ref()));
+        let attempt = pin!(connector.connect_with(self.server, &login, proof.as_ref()));
         let outcome = self
             .catalogs
             .worker
@@ -200,12 +210,11 @@ impl<'a> Accounts<'a> {
             .guard(side.variables.connect_timeout_server, attempt)
             .await;
         match outcome.unwrap_or(Err(ConnectError::Timeout)) {
-            Ok(mut connection) => {
-                connection.uses.push(self.used.clone());
-                Ok(set_up(key.protocol, connection).await)
-            }
+            Ok(connection) => Ok(set_up(key.protocol, connection).await),
+            Err(error) if error.fault() == Fault::Full => Err(Failure::Full(error.to_string())),
             Err(error) if error.fault() == Fault::Client => {
                 let text = format!("{} cannot log in: {error}", login.user);
+                let known = &mut self.both[who as usize];
                 known.refused = Some((
                     (who == AccountKind::Monitor).then(|| login.clone()),
                     Instant::now(),
@@ -252,6 +261,8 @@ async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeCon
         Protocol::Pgsql => &[
             "SET search_path = pg_catalog; SET statement_timeout = 0",
             "SET jit = off",
+            // Ends the server's process if the reader abandons a query that waits for a lock.
+            "SET client_connection_check_interval = 500",
         ],
     };
     for sql in statements {

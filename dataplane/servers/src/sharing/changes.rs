@@ -15,7 +15,7 @@ use super::grants::Grants;
 const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
     'Com_create_view', 'Com_drop_view', 'Com_create_function', 'Com_drop_function', 'Com_create_procedure', \
     'Com_drop_procedure', 'Com_create_package_body', 'Com_create_db', 'Com_drop_db', 'Com_rename_table', \
-    'Com_drop_table', 'Com_grant', 'Com_revoke', 'Com_revoke_all' /*M! , 'Com_alter_table', 'Com_create_table' */)";
+    'Com_drop_table', 'Com_grant', 'Com_revoke', 'Com_revoke_all', 'Com_alter_table' /*M! , 'Com_create_table' */)";
 
 /// Lists all running statements. Their texts cannot rule out DDL, because of comments and
 /// procedures.
@@ -90,7 +90,9 @@ impl ChangeDetector {
             (Unfinished::Unseen(since), _) if now - since < MAX_READ_INTERVAL => {
                 (Unfinished::Unseen(since), true)
             }
-            (Unfinished::Unseen(_) | Unfinished::None, _) => (Unfinished::None, false),
+            // The previous poll may be long ago, so the end of that time needs a read too.
+            (Unfinished::Unseen(_), _) => (Unfinished::None, true),
+            (Unfinished::None, _) => (Unfinished::None, false),
         };
         self.unfinished = unfinished;
         self.read
@@ -177,8 +179,9 @@ mod tests {
             (4, 2, None, true),
             (6, 2, None, true),
             (603, 2, None, true),
-            (605, 2, None, false),
-            (1203, 2, None, true),
+            (605, 2, None, true),
+            (607, 2, None, false),
+            (1205, 2, None, true),
         ]);
     }
 }

@@ -3,25 +3,36 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 use tokio::sync::{Notify, Semaphore, watch};
 
-use super::SharingRow;
 use super::accounts::ClientLogin;
 use super::catalog::{Catalog, Schema};
+use super::quota::{Quota, Snapshot};
+use super::reader::Memory;
+use super::requests::Requests;
+use super::{Ddl, SharingRow};
 use crate::hashing::Hashing;
+use crate::pool::DatabaseUse;
 
-/// The longest that statements wait for a catalog reader. After that they use the last catalog.
-const MAX_WAIT: Duration = Duration::from_secs(3);
 /// The most databases that have a catalog reader at the same time.
-pub(super) const MAX_READERS: usize = 1024;
+pub(super) const MAX_READERS: usize = 4096;
 /// The most databases whose last catalog is kept.
 const MAX_DATABASES: usize = 4 * MAX_READERS;
+/// The age of a verdict at which a statement causes a poll, if the reader has no turn.
+const POLL_AGE: Duration = Duration::from_millis(2500);
+/// The age of a verdict at which statements wait for a new one, if the reader has no turn.
+const MAX_AGE: Duration = Duration::from_millis(4500);
+/// A reader ends after this time without a statement.
+pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(60);
+
+/// The source of epochs. They are unique, because a view may change from one database to another.
+static EPOCHS: AtomicU64 = AtomicU64::new(1);
 
 /// Identifies a catalog.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -42,13 +53,16 @@ pub struct Databases {
     /// users.
     common: Mutex<HashMap<HostgroupId, Arc<Database>>>,
     pub(super) readers: Arc<Semaphore>,
+    quotas: Mutex<HashMap<(Protocol, ServerAddress), Arc<Quota>>>,
+    /// Entries have been dropped, so a new entry's database may have been in use before.
+    has_forgotten: AtomicBool,
     /// The thread that judges catalogs, one at a time, so that workers are not held up.
     pub(super) judging: Hashing,
 }
 
 pub(super) struct Database {
     pub(super) key: Key,
-    /// Incremented at each change of `state` that statements must see at once.
+    /// Changes when the verdict changes, comes into doubt or is cleared.
     pub(super) epoch: AtomicU64,
     pub(super) state: Mutex<State>,
     /// Wakes the reader before its next poll is due.
@@ -60,12 +74,27 @@ pub(super) struct Database {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) catalog: Arc<Catalog>,
-    /// The number of requests for a fresh catalog. `done` counts those that preceded the last
-    /// finished attempt.
-    pub(super) wanted: u64,
-    pub(super) done: u64,
-    pub(super) waits_until: Option<Instant>,
+    pub(super) requests: Requests,
+    /// MySQL: the next attempt must read the catalog, whatever the server's counters say.
+    pub(super) must_read: bool,
+    /// A statement has found the verdict older than [`POLL_AGE`].
+    pub(super) is_poll_due: bool,
     pub(super) has_reader: bool,
+    /// The reader keeps a turn, and so polls without being asked.
+    pub(super) is_polled: bool,
+    /// What the last reader knew of the server.
+    pub(super) memory: Option<Box<Memory>>,
+    /// The names by which clients know the database, and which PAUSE refers to.
+    pub(super) names: Vec<Box<str>>,
+    /// Makes a PAUSE of any of these names wait for the reader's end.
+    pub(super) uses: Vec<DatabaseUse>,
+    /// The time from which the verdict's age counts.
+    pub(super) verified: Option<Instant>,
+    pub(super) snapshot: Option<Snapshot>,
+    /// The server has refused the last attempt because it has too many connections.
+    pub(super) is_server_full: bool,
+    /// The last [`Requests::outdated`] that statements have stopped waiting for.
+    pub(super) overdue: u64,
     /// The reader must close its connections and end.
     pub(super) must_stop: bool,
     pub(super) used: Option<Instant>,
@@ -84,24 +113,39 @@ pub(super) struct State {
     pub(super) oldest_connection: u64,
 }
 
-impl State {
-    /// How much longer statements wait for the reader; `None` if they do not wait.
-    pub(super) fn wait(&self) -> Option<Duration> {
-        let until = self.waits_until.filter(|_| self.wanted > self.done)?;
-        until.checked_duration_since(Instant::now())
-    }
-}
-
 impl Database {
-    /// Requests a fresh catalog. Statements wait for an attempt that begins after this call.
-    pub(super) fn request_read(&self, state: &mut State) {
-        // Further requests do not extend the wait, so a hanging reader delays statements only once.
-        if state.wanted == state.done {
-            state.waits_until = Some(Instant::now() + MAX_WAIT);
-        }
-        state.wanted += 1;
-        self.epoch.fetch_add(1, Ordering::Release);
+    /// Makes all views look at the state again.
+    pub(super) fn advance_epoch(&self) {
+        let epoch = EPOCHS.fetch_add(1, Ordering::Relaxed);
+        self.epoch.store(epoch, Ordering::Release);
+    }
+
+    /// Requests a read of the catalog, and returns its ticket.
+    pub(super) fn request_read(&self, state: &mut State) -> u64 {
+        state.must_read = true;
         self.wake.notify_one();
+        state.requests.issue(Instant::now())
+    }
+
+    /// Records that statements use the verdict, and requests a new one if it is too old. So a
+    /// database without a turn is polled only while it has statements.
+    pub(super) fn note_use(&self, state: &mut State) {
+        let now = Instant::now();
+        state.used = Some(now);
+        if state.is_polled || state.requests.outdated > state.requests.cleared {
+            return;
+        }
+        let unchanged = state.snapshot.as_ref().and_then(Snapshot::unchanged_until);
+        state.verified = state.verified.max(unchanged);
+        let age = state.verified.map_or(Duration::MAX, |since| now - since);
+        if age >= MAX_AGE {
+            state.must_read |= age >= IDLE_LIMIT;
+            state.requests.note_outdated(now);
+            self.advance_epoch();
+            self.wake.notify_one();
+        } else if age >= POLL_AGE {
+            state.is_poll_due = true;
+        }
     }
 
     fn rows(&self) -> Vec<SharingRow> {
@@ -138,6 +182,8 @@ impl Default for Databases {
             all: Mutex::default(),
             common: Mutex::default(),
             readers: Arc::new(Semaphore::new(MAX_READERS)),
+            quotas: Mutex::default(),
+            has_forgotten: AtomicBool::new(false),
             judging: Hashing::default(),
         }
     }
@@ -157,17 +203,30 @@ impl Databases {
             let mut all = self.all.lock();
             if all.len() >= MAX_DATABASES {
                 all.retain(|_, database| database.state.lock().has_reader);
+                self.has_forgotten.store(true, Ordering::Relaxed);
             }
             Arc::clone(all.entry(key.clone()).or_insert_with(|| {
                 Arc::new(Database {
                     key: key.clone(),
-                    epoch: AtomicU64::new(1),
-                    state: Mutex::default(),
+                    epoch: AtomicU64::new(EPOCHS.fetch_add(1, Ordering::Relaxed)),
+                    state: Mutex::new(State {
+                        has_gone_without: self.has_forgotten.load(Ordering::Relaxed),
+                        ..State::default()
+                    }),
                     wake: Notify::new(),
                     attempts: watch::Sender::new(()),
                 })
             }))
         })
+    }
+
+    /// The turns at the catalog connections to a server.
+    pub(super) fn quota(&self, protocol: Protocol, address: &ServerAddress) -> Arc<Quota> {
+        let (mut quotas, key) = (self.quotas.lock(), (protocol, address.clone()));
+        if !quotas.contains_key(&key) {
+            quotas.retain(|_, quota| Arc::strong_count(quota) > 1);
+        }
+        Arc::clone(quotas.entry(key).or_default())
     }
 
     /// The newest catalog for `key`, however old. Does not query the server.
@@ -191,23 +250,20 @@ impl Databases {
     }
 
     /// Records that DDL has finished in the database `name` of the writer `hostgroup`; for MySQL,
-    /// in any of its schemas. The next statements there wait until the catalog is read again.
+    /// in any of its schemas. The verdict is in doubt until the catalog is read again.
     #[cold]
-    pub fn note_ddl(&self, protocol: Protocol, hostgroup: HostgroupId, name: &str) {
+    pub fn note_ddl(&self, protocol: Protocol, hostgroup: HostgroupId, name: &str, ddl: Ddl) {
         let is_hit = |key: &Key| {
             (key.protocol, key.hostgroup) == (protocol, hostgroup)
                 && (protocol == Protocol::Mysql || *key.scope == *name)
         };
-        for database in self
-            .all
-            .lock()
-            .values()
-            .filter(|database| is_hit(&database.key))
-        {
+        let all = self.all.lock();
+        for database in all.values().filter(|database| is_hit(&database.key)) {
             let mut state = database.state.lock();
-            if state.has_reader {
-                database.request_read(&mut state);
-            }
+            state.requests.note_ddl(ddl, Instant::now());
+            state.must_read = true;
+            database.advance_epoch();
+            database.wake.notify_one();
         }
     }
 

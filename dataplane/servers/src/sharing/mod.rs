@@ -1,28 +1,34 @@
 //! Decides whether a database's stored code allows sessions to share connections.
 //!
 //! Triggers, policies, views, defaults and routines can leave session state that a statement's text
-//! does not show. So each database in use has a catalog reader, a task that polls the writer every
-//! two seconds over its own connections.
+//! does not show. So each database in use has a catalog reader, a task that polls the writer. The
+//! readers of one server take turns at a few connections (`quota`).
 //!
 //! ```text
 //! session ─► Lookup ─► View (per worker) ─► Database (per node) ◄─ reader ─► mysql, pgsql
-//!                       └─ Catalog::judge: whether a statement pins its session
+//!    │                  └─ Catalog::judge: whether a statement pins its session
+//!    └─► Hold: connections that wait for a newer verdict
 //! ```
 //! A session judges each statement before it takes a connection, and sends a statement that will
-//! pin to the writer. The statement waits for the reader only if the catalog may be outdated:
-//! before the first read, after DDL through this node, and when it calls a routine that the catalog
-//! lacks.
+//! pin to the writer. The statement waits for the reader only if there is no recent verdict, after
+//! its own session's DDL, and when it calls a routine that the catalog lacks. After another
+//! session's DDL it runs at once, and its connection stays in the session's [`Hold`].
 
 mod accounts;
 mod catalog;
 mod changes;
 mod database;
+mod ddl;
 mod grants;
+mod hold;
 mod mysql;
 mod pgsql;
+mod quota;
 mod reader;
+mod requests;
 #[cfg(test)]
 mod tests;
+mod verdicts;
 mod view;
 
 use std::time::Duration;
@@ -33,7 +39,9 @@ use quorumsql_wire::sql::StatementClass;
 pub use accounts::ClientLogin;
 pub use catalog::Judgement;
 pub use database::{Databases, Key, may_add_code};
-pub use view::{Catalogs, Lookup, View};
+pub use ddl::Ddl;
+pub use hold::{Hold, PinnedConnection};
+pub use view::{Basis, CatalogWait, Catalogs, Lookup, View};
 
 /// A row of `stats_*_sharing`.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,27 +1,40 @@
-//! The catalog reader: a task that keeps one database's catalog current for as long as statements
-//! need it.
+//! The catalog reader: a task that keeps one database's catalog current.
+//!
+//! A reader that has a turn at the server's [`Quota`] polls every two seconds. When another reader
+//! needs the turn, the reader ends, and the next statement that finds an old verdict starts a new
+//! one.
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use quorumsql_config::{Protocol, Server, ServerStatus};
+use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_io::driver;
+use tokio::sync::SemaphorePermit;
 
-use super::accounts::{Accounts, Failure};
+use super::accounts::{Account, AccountKind, Accounts, Failure};
 use super::catalog::Catalog;
 use super::changes::ChangeDetector;
-use super::database::{Database, Key, MAX_READERS, State};
+use super::database::{Database, IDLE_LIMIT, MAX_READERS, State};
+use super::quota::{Quota, Snapshot};
+use super::verdicts::{Attempt, publish};
 use super::{Catalogs, mysql, pgsql};
 use crate::pool::DatabaseUse;
+use crate::probe::ProbedServer;
 
 /// Ticks between two polls (two seconds).
 const POLL_TICKS: u64 = 20;
-/// A reader ends after this time without a statement.
-const IDLE_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit of one read attempt.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(300);
+/// The time after which an attempt needs one of [`Quota::slow`].
+const SLOW_ATTEMPT: Duration = Duration::from_secs(1);
+/// The most names of one database whose PAUSE waits for its reader.
+const MAX_NAMES: usize = 64;
+
+/// The text of a [`Snapshot`]: it changes with each commit, reload and expired role. A standby does
+/// not list its running transactions, so it returns no row.
+const SNAPSHOT: &str = "SELECT concat_ws(' ', txid_current_snapshot(), extract(epoch FROM pg_conf_load_time()), \
+    (SELECT count(*) FROM pg_roles WHERE rolvaliduntil < now())) WHERE NOT pg_is_in_recovery()";
 
 /// The result of a read attempt.
 #[derive(Default)]
@@ -44,270 +57,281 @@ pub(super) struct PollState {
     pub(super) changes: ChangeDetector,
 }
 
-/// Starts the reader of `database` on this worker. Statements wait for its first result.
-///
-/// A PAUSE of `client_name` ends the reader. A client that uses another name for the database then
-/// starts a new one.
-pub(super) fn start(
-    catalogs: &Rc<Catalogs>,
-    database: &Arc<Database>,
-    state: &mut State,
-    client_name: &str,
-) {
-    let used = catalogs
-        .worker
-        .rows
-        .gate(database.key.protocol)
-        .enter(client_name);
-    if is_drained(catalogs, &used) {
-        state.done = state.wanted;
-        state.has_gone_without = true;
+/// What one reader of a database leaves for the next. It is valid for one server.
+pub(super) struct Memory {
+    server: ProbedServer,
+    poll_state: PollState,
+    accounts: [Account; 2],
+    /// The last attempt was slow, and had to give way.
+    is_slow: bool,
+}
+
+/// Records that clients use the database under `name`, so that a PAUSE of it ends the reader.
+pub(super) fn note_name(catalogs: &Catalogs, database: &Database, state: &mut State, name: &str) {
+    if state.names.iter().any(|known| **known == *name) || state.names.len() >= MAX_NAMES {
         return;
     }
-    let Ok(place) = Arc::clone(&catalogs.databases.readers).try_acquire_owned() else {
-        state.problem = Some(format!("more than {MAX_READERS} databases are in use"));
-        (state.done, state.has_gone_without) = (state.wanted, true);
+    state.names.push(name.into());
+    if state.has_reader {
+        let gate = catalogs.worker.rows.gate(database.key.protocol);
+        state.uses.push(gate.enter(name));
+    }
+}
+
+/// Starts a reader of `database` on this worker, if there is work and no reader.
+pub(super) fn ensure(catalogs: &Rc<Catalogs>, database: &Arc<Database>, state: &mut State) {
+    let has_work = state.requests.is_pending() || state.requests.is_in_doubt() || state.is_poll_due;
+    if state.has_reader || !has_work {
+        return;
+    }
+    let gate = catalogs.worker.rows.gate(database.key.protocol);
+    let uses = state.names.iter().map(|name| gate.enter(name));
+    let uses: Vec<_> = uses.filter(|used| !is_drained(catalogs, used)).collect();
+    state.names = uses.iter().map(|used| used.database().into()).collect();
+    let place = Arc::clone(&catalogs.databases.readers).try_acquire_owned();
+    if place.is_err() {
+        state.problem = Some(format!("more than {MAX_READERS} databases wait for a read"));
+    }
+    let Some(place) = place.ok().filter(|_| !uses.is_empty()) else {
+        state.requests.attempted = state.requests.issued;
         return;
     };
-    (state.has_reader, state.done) = (true, state.wanted);
-    database.request_read(state);
+    (state.has_reader, state.must_stop, state.uses) = (true, false, uses);
     let (catalogs, database) = (Rc::clone(catalogs), Arc::clone(database));
     driver::spawn(async move {
-        Box::pin(read_while_needed(&catalogs, &database, &used)).await;
+        let reader = Reader {
+            catalogs: &catalogs,
+            database: &database,
+        };
+        Box::pin(reader.run()).await;
         drop(place);
     });
 }
 
 /// Whether the database is paused, and no transaction is left that could need its catalog.
 fn is_drained(catalogs: &Catalogs, used: &DatabaseUse) -> bool {
-    used.is_paused()
-        && catalogs
-            .worker
-            .rows
-            .ledger(Protocol::Pgsql)
-            .count(Some(used.database()))
-            == 0
+    let ledger = catalogs.worker.rows.ledger(Protocol::Pgsql);
+    used.is_paused() && ledger.count(Some(used.database())) == 0
 }
 
-async fn read_while_needed(catalogs: &Catalogs, database: &Arc<Database>, used: &DatabaseUse) {
-    let mut reading: Option<(Accounts<'_>, PollState)> = None;
-    loop {
-        let (wanted, is_asked) = {
-            let state = database.state.lock();
-            (state.wanted, state.wanted > state.done)
-        };
-        let began = Instant::now();
-        let outcome = match server_of(catalogs, &database.key) {
-            Some(server) => {
-                reading.take_if(|(accounts, _)| {
-                    accounts.server.address != server.address || accounts.server.tls != server.tls
+struct Reader<'a> {
+    catalogs: &'a Rc<Catalogs>,
+    database: &'a Arc<Database>,
+}
+
+impl Reader<'_> {
+    async fn run(&self) {
+        let mut memory = self.database.state.lock().memory.take();
+        loop {
+            if let Some(server) = self.server() {
+                memory.take_if(|memory| memory.server != server);
+                let memory = memory.get_or_insert_with(|| {
+                    Box::new(Memory {
+                        server,
+                        poll_state: PollState::default(),
+                        accounts: Default::default(),
+                        is_slow: false,
+                    })
                 });
-                let (accounts, poll_state) = reading.get_or_insert_with(|| {
-                    (
-                        Accounts::new(catalogs, database, used, &server),
-                        PollState::default(),
-                    )
-                });
-                attempt(&database.key, accounts, poll_state, is_asked).await
+                self.take_turn(memory).await;
+            } else {
+                let attempt = Attempt::begin(&mut self.database.state.lock());
+                let failure = Failure::Unreachable("no server of the hostgroup is ONLINE".into());
+                publish(self.catalogs, self.database, attempt, Err(failure));
             }
-            None => Err(Failure::Unreachable(
-                "no server of the hostgroup is ONLINE".into(),
-            )),
-        };
-        publish(catalogs, database, wanted, outcome);
-        let is_connected = reading
-            .as_ref()
-            .is_some_and(|(accounts, _)| accounts.is_connected());
-        let is_needed =
-            |last: Instant| last.elapsed() < IDLE_LIMIT && (is_connected || last > began);
-        if !pause(catalogs, database, used, is_needed).await {
-            return;
+            // A doubt that an attempt has left is retried, but not at once.
+            let is_in_doubt = self.database.state.lock().requests.is_in_doubt();
+            if !self.next_attempt(|| is_in_doubt).await {
+                break;
+            }
+        }
+        let state = &mut *self.database.state.lock();
+        (state.has_reader, state.memory, state.is_poll_due) = (false, memory, false);
+        let _uses = std::mem::take(&mut state.uses);
+        // A request may have come meanwhile, or by a name that is not paused.
+        if state.requests.is_pending() {
+            ensure(self.catalogs, self.database, state);
+            self.database.attempts.send_replace(());
         }
     }
-}
 
-/// Waits for the next attempt; returns `false` if the reader must end. `is_needed` gets the time of
-/// the catalog's last use.
-async fn pause(
-    catalogs: &Catalogs,
-    database: &Database,
-    used: &DatabaseUse,
-    is_needed: impl Fn(Instant) -> bool,
-) -> bool {
-    let until = catalogs.worker.ticker().now() + POLL_TICKS;
-    loop {
-        {
-            let mut state = database.state.lock();
-            let is_due = catalogs.worker.ticker().now() >= until;
-            if state.wanted > state.done {
-                return true;
-            }
-            if std::mem::take(&mut state.must_stop)
-                || is_drained(catalogs, used)
-                || is_due && !state.used.is_some_and(&is_needed)
-            {
-                state.has_reader = false;
-                database.epoch.fetch_add(1, Ordering::Release);
-                return false;
-            }
-            if is_due {
-                return true;
+    /// Waits for a turn, and polls until the turn is needed elsewhere or no longer here.
+    async fn take_turn(&self, memory: &mut Memory) {
+        let server = &memory.server;
+        let quota = (self.catalogs.databases).quota(server.protocol, &server.address);
+        let turn = async {
+            let slow = if memory.is_slow {
+                quota.slow.acquire().await.ok()
+            } else {
+                None
+            };
+            (slow, quota.turn(self.urgent()).await)
+        };
+        let (mut slow, _turn) = tokio::select! {
+            biased;
+            permits = turn => permits,
+            () = self.interrupted(server, || false) => return,
+        };
+        let mut accounts =
+            Accounts::new(self.catalogs, self.database, server, &mut memory.accounts);
+        loop {
+            let mut attempt = Attempt::begin(&mut self.database.state.lock());
+            let read = read(&mut accounts, &mut memory.poll_state, &quota, &mut attempt);
+            let outcome = self.limit(read, server, &quota, slow.take()).await;
+            memory.is_slow = outcome.is_none();
+            let Some(outcome) = outcome else {
+                self.database.state.lock().must_read |= attempt.must_read;
+                break;
+            };
+            let is_read = matches!(&outcome, Ok(result) if result.refusal.is_none());
+            let goes_on = is_read || accounts.is_connected();
+            publish(self.catalogs, self.database, attempt, outcome);
+            self.database.state.lock().is_polled = goes_on;
+            let keeps_turn = || !quota.has_waiters() && self.server().as_ref() == Some(server);
+            let asked_for_turn = async {
+                while !quota.has_waiters() {
+                    quota.wanted.notified().await;
+                }
+            };
+            let polls_again = goes_on
+                && tokio::select! {
+                    biased;
+                    () = asked_for_turn => false,
+                    is_due = self.next_attempt(keeps_turn) => is_due && keeps_turn(),
+                };
+            if !polls_again {
+                break;
             }
         }
-        let paused = async {
-            catalogs
-                .worker
-                .rows
-                .gate(database.key.protocol)
-                .pause_begun(used.database())
-                .await;
-            catalogs.worker.ticker().next_tick().await;
+        self.database.state.lock().is_polled = false;
+        accounts.disconnect().await;
+    }
+
+    /// Runs an attempt within its limits. Returns `None` if it was slow and had to give way.
+    async fn limit<'q>(
+        &self,
+        read: impl Future<Output = Result<ReadResult, Failure>>,
+        server: &ProbedServer,
+        quota: &'q Quota,
+        mut slow: Option<SemaphorePermit<'q>>,
+    ) -> Option<Result<ReadResult, Failure>> {
+        let (began, mut gives_way) = (Instant::now(), false);
+        let is_over = || {
+            if slow.is_none() && began.elapsed() >= SLOW_ATTEMPT {
+                slow = quota.slow.try_acquire().ok();
+                gives_way = slow.is_none() && quota.has_waiters();
+            }
+            gives_way || began.elapsed() >= ATTEMPT_LIMIT
         };
         tokio::select! {
-            () = paused => {}
-            () = database.wake.notified() => {}
-            () = catalogs.worker.ticker().reaches(until) => {}
+            biased;
+            outcome = read => return Some(outcome),
+            () = self.interrupted(server, is_over) => {}
         }
+        let text = format!("{} has not answered", server.address);
+        (!gives_way).then_some(Err(Failure::Unreachable(text)))
+    }
+
+    /// Completes when `is_over`, at a PAUSE, or when another server becomes the one to read from,
+    /// because this `server` may be frozen.
+    async fn interrupted(&self, server: &ProbedServer, mut is_over: impl FnMut() -> bool) {
+        while !is_over()
+            && !self.is_paused(&self.database.state.lock())
+            && self.server().as_ref() == Some(server)
+        {
+            self.catalogs.worker.ticker().next_tick().await;
+        }
+    }
+
+    /// Completes when a statement or a connection waits for the verdict.
+    async fn urgent(&self) {
+        let is_urgent = |state: &State| state.requests.is_pending() || state.requests.is_in_doubt();
+        while !is_urgent(&self.database.state.lock()) {
+            self.database.wake.notified().await;
+        }
+    }
+
+    /// Waits for a request or, as long as `polls` is true, for the next poll. Returns `false` if
+    /// there is no reason for another attempt.
+    async fn next_attempt(&self, polls: impl Fn() -> bool) -> bool {
+        let ticker = self.catalogs.worker.ticker();
+        let due = ticker.now() + POLL_TICKS;
+        loop {
+            {
+                let state = self.database.state.lock();
+                if self.is_paused(&state) {
+                    return false;
+                }
+                if state.requests.is_pending() {
+                    return true;
+                }
+                let is_used = state.used.is_some_and(|last| last.elapsed() < IDLE_LIMIT);
+                if state.must_stop || !is_used || !polls() {
+                    return false;
+                }
+                if ticker.now() >= due {
+                    return true;
+                }
+            }
+            tokio::select! {
+                () = self.database.wake.notified() => {}
+                () = ticker.next_tick() => {}
+            }
+        }
+    }
+
+    fn is_paused(&self, state: &State) -> bool {
+        (state.uses.iter()).any(|used| is_drained(self.catalogs, used))
+    }
+
+    /// The server to read from: the writer or, while there is none, one of its replicas.
+    fn server(&self) -> Option<ProbedServer> {
+        let (worker, key) = (&self.catalogs.worker, &self.database.key);
+        let (config, candidates) = (worker.config(), worker.candidates());
+        let pairs = &config.side(key.protocol).pairs;
+        let readers = pairs
+            .iter()
+            .filter(|pair| pair.writer == key.hostgroup)
+            .map(|pair| pair.reader);
+        std::iter::once(key.hostgroup)
+            .chain(readers)
+            .flat_map(|hostgroup| candidates.of(key.protocol, hostgroup))
+            .find(|candidate| candidate.open && candidate.server.status == ServerStatus::Online)
+            .map(|candidate| ProbedServer::of(key.protocol, &candidate.server))
     }
 }
 
-/// The server to read from: the writer or, while there is none, one of its replicas.
-fn server_of(catalogs: &Catalogs, key: &Key) -> Option<Arc<Server>> {
-    let (config, candidates) = (catalogs.worker.config(), catalogs.worker.candidates());
-    let pairs = &config.side(key.protocol).pairs;
-    let readers = pairs
-        .iter()
-        .filter(|pair| pair.writer == key.hostgroup)
-        .map(|pair| pair.reader);
-    std::iter::once(key.hostgroup)
-        .chain(readers)
-        .flat_map(|hostgroup| candidates.of(key.protocol, hostgroup))
-        .find(|candidate| candidate.open && candidate.server.status == ServerStatus::Online)
-        .map(|candidate| Arc::clone(&candidate.server))
-}
-
-/// Makes one read attempt. Gives up when another server becomes the one to read from, because this
-/// server may be frozen.
-async fn attempt(
-    key: &Key,
+async fn read(
     accounts: &mut Accounts<'_>,
     poll_state: &mut PollState,
-    is_asked: bool,
+    quota: &Arc<Quota>,
+    attempt: &mut Attempt,
 ) -> Result<ReadResult, Failure> {
-    let (catalogs, address, began) = (
-        accounts.catalogs,
-        accounts.server.address.clone(),
-        Instant::now(),
-    );
-    let given_up = async {
-        while began.elapsed() < ATTEMPT_LIMIT
-            && server_of(catalogs, key).is_some_and(|server| server.address == address)
-        {
-            catalogs.worker.ticker().next_tick().await;
-        }
-    };
-    let answer = async {
-        match key.protocol {
-            Protocol::Mysql => mysql::read(accounts, poll_state, is_asked).await,
-            Protocol::Pgsql => pgsql::read(accounts, poll_state).await,
-        }
-    };
-    tokio::select! {
-        biased;
-        answer = answer => answer,
-        () = given_up => Err(Failure::Unreachable(format!("{address} has not answered"))),
+    if accounts.server.protocol == Protocol::Mysql {
+        return mysql::read(accounts, poll_state, attempt.must_read).await;
     }
+    if quota.is_crowded() {
+        attempt.snapshot = snapshot(accounts, quota).await?;
+    }
+    pgsql::read(accounts, poll_state).await
 }
 
-/// Publishes an attempt's outcome to all workers. Without a new catalog, the last one stays.
-fn publish(
-    catalogs: &Catalogs,
-    database: &Arc<Database>,
-    wanted: u64,
-    outcome: Result<ReadResult, Failure>,
-) {
-    let renew = || {
-        catalogs
-            .worker
-            .dialer
-            .new_defaults
-            .fetch_add(1, Ordering::Relaxed)
-            + 1
-    };
-    let answer = outcome.or_else(|failure| match failure {
-        Failure::Refused(text) => Ok(ReadResult {
-            refusal: Some(text),
-            ..ReadResult::default()
-        }),
-        Failure::Unreachable(text) => Err(text),
-    });
-    let mut state = database.state.lock();
-    match answer {
-        Err(text) => state.problem = Some(text),
-        Ok(ReadResult {
-            catalog,
-            accounts,
-            refusal,
-        }) => {
-            if refusal.is_some()
-                && state.catalog.is_read
-                && database.key.protocol == Protocol::Pgsql
-            {
-                state.catalog = Arc::new(state.catalog.without_proofs());
-            }
-            state.has_gone_without |= refusal.is_some() && !state.catalog.is_read;
-            (state.problem, state.answered) = (refusal, Some(Instant::now()));
-            if let Some(accounts) = accounts
-                && state
-                    .accounts
-                    .replace(accounts.clone())
-                    .is_some_and(|before| before != accounts)
-            {
-                renew();
-            }
-            if let Some(catalog) = catalog {
-                if catalog.is_stricter_than(&state.catalog) {
-                    log_verdicts(&database.key, &state.catalog, &catalog);
-                    if state.catalog.is_read || state.has_gone_without {
-                        state.oldest_connection = renew();
-                    }
-                }
-                state.catalog = Arc::new(catalog);
+/// Takes a snapshot, which spares the other databases of an unchanged server their logins.
+async fn snapshot(
+    accounts: &mut Accounts<'_>,
+    quota: &Arc<Quota>,
+) -> Result<Option<Snapshot>, Failure> {
+    for who in [AccountKind::Monitor, AccountKind::Client] {
+        let asked = Instant::now();
+        match accounts.query(who, SNAPSHOT).await {
+            Err(Failure::Refused(_)) => {}
+            rows => {
+                let text = rows?.concat().pop();
+                return Ok(text.map(|text| Snapshot::new(quota, asked, text)));
             }
         }
     }
-    state.done = wanted;
-    let is_for_everybody = state.catalog.is_for_everybody && state.problem.is_none();
-    database.epoch.fetch_add(1, Ordering::Release);
-    drop(state);
-    if database.key.protocol == Protocol::Mysql {
-        catalogs.databases.note_common(database, is_for_everybody);
-    }
-    database.attempts.send_replace(());
-}
-
-fn log_verdicts(key: &Key, before: &Catalog, now: &Catalog) {
-    for (name, schema) in &now.schemas {
-        let verdict = now.verdict(name);
-        if let Some(cause) = schema
-            .objects
-            .first()
-            .filter(|_| verdict != before.verdict(name))
-        {
-            let database = if key.protocol == Protocol::Mysql {
-                &*schema.name
-            } else {
-                &key.scope
-            };
-            tracing::warn!(
-                hostgroup = key.hostgroup.0,
-                database,
-                verdict,
-                cause,
-                "stored code limits connection sharing; the table stats_*_sharing lists it"
-            );
-        }
-    }
+    Ok(None)
 }
 
 /// Runs `judge` on another thread, because a large catalog would hold up this worker's clients.

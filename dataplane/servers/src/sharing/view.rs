@@ -2,7 +2,7 @@
 //! statement one atomic load.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,12 +10,14 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
-use quorumsql_wire::sql::StatementFacts;
+use quorumsql_wire::sql::{Effects, StatementFacts};
 
 use super::accounts::ClientLogin;
 use super::catalog::{Catalog, Judgement, routine_key};
-use super::database::{Database, Databases, Key};
+use super::database::{Database, Databases, Key, State};
 use super::reader;
+use super::requests::Requests;
+use super::verdicts::renew_connections;
 use crate::pool::WorkerResources;
 
 /// The most views per worker, and the most missed names per view. At the limit, all are dropped.
@@ -52,13 +54,50 @@ impl Catalogs {
 /// One worker's cached reference to a database's catalog.
 pub struct View {
     key: Key,
-    database: RefCell<Arc<Database>>,
-    catalog: RefCell<Arc<Catalog>>,
+    pub(super) database: RefCell<Arc<Database>>,
+    pub(super) catalog: RefCell<Arc<Catalog>>,
     /// The tick and the database's epoch at which `catalog` was last found current.
     checked: Cell<(u64, u64)>,
     oldest_connection: Cell<u64>,
-    /// Routine names that the catalog lacked, and for which it was read again.
-    missed: RefCell<HashSet<Box<str>>>,
+    requests: Cell<Requests>,
+    /// Routine names that the catalog lacked, each with the ticket of the read that it has caused.
+    missed: RefCell<HashMap<Box<str>, u64>>,
+}
+
+/// Identifies the verdict by which a statement was judged. The default stands for none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Basis(u64);
+
+impl Basis {
+    /// A verdict that was in doubt already.
+    const PROVISIONAL: Self = Self(u64::MAX);
+
+    /// Whether the verdict was in doubt when the statement was judged.
+    pub fn is_provisional(self) -> bool {
+        self == Self::PROVISIONAL
+    }
+}
+
+/// A statement's wait for a read of the catalog.
+#[derive(Clone, Debug)]
+pub struct CatalogWait {
+    /// The view of that catalog.
+    pub view: Rc<View>,
+    ticket: u64,
+}
+
+impl CatalogWait {
+    /// Waits, for a limited time, until the read has finished.
+    pub async fn finish(&self, catalogs: &Catalogs) {
+        let database = Arc::clone(&self.view.database.borrow());
+        let mut attempts = database.attempts.subscribe();
+        let wait = || (database.state.lock().requests).wait(self.ticket, Instant::now());
+        while let Some(limit) = wait() {
+            let ticker = catalogs.worker.ticker();
+            let _is_late = ticker.guard(limit, pin!(attempts.changed())).await;
+        }
+        self.view.adopt_for(catalogs, self.ticket);
+    }
 }
 
 impl std::fmt::Debug for View {
@@ -107,6 +146,15 @@ impl Lookup {
         last.clone()
     }
 
+    /// The view that was used last, if a statement that it has judged on `basis` must be judged
+    /// again.
+    #[inline]
+    pub fn outdated_view(&self, basis: Basis) -> Option<Rc<View>> {
+        let last = self.last.borrow();
+        let view = last.as_ref().filter(|_| basis != Basis::default())?;
+        (Basis(view.epoch()) != basis).then(|| Rc::clone(view))
+    }
+
     /// Whether only explicitly called routines can leave state in the database that was viewed
     /// last.
     #[inline]
@@ -131,12 +179,13 @@ impl View {
                 catalog: RefCell::default(),
                 checked: Cell::default(),
                 oldest_connection: Cell::default(),
+                requests: Cell::default(),
                 missed: RefCell::default(),
             })
         }))
     }
 
-    /// The catalog as of the last [`Self::is_ready`] or [`Self::ready`].
+    /// The catalog as of the last [`Self::refresh`] or wait.
     pub fn catalog(&self) -> Ref<'_, Catalog> {
         Ref::map(self.catalog.borrow(), |catalog| &**catalog)
     }
@@ -146,97 +195,168 @@ impl View {
         self.oldest_connection.get()
     }
 
-    /// Whether a statement can be judged without waiting. `client` supplies the session's login,
-    /// which the reader may need.
+    /// Identifies [`Self::catalog`], for [`Lookup::outdated_view`].
     #[inline]
-    pub fn is_ready(&self, catalogs: &Rc<Catalogs>, client: impl FnOnce() -> ClientLogin) -> bool {
-        self.is_checked(catalogs) || self.check(catalogs, client())
+    pub fn basis(&self) -> Basis {
+        if self.requests.get().is_in_doubt() {
+            Basis::PROVISIONAL
+        } else {
+            Basis(self.checked.get().1)
+        }
+    }
+
+    /// Whether DDL has defined code that [`Self::catalog`] does not know yet.
+    #[inline]
+    pub fn has_unread_code(&self) -> bool {
+        self.requests.get().has_unread_code()
+    }
+
+    #[inline]
+    fn epoch(&self) -> u64 {
+        self.database.borrow().epoch.load(Ordering::Acquire)
+    }
+
+    /// Brings the view up to date. `client` supplies the session's login, which the reader may
+    /// need.
+    #[inline]
+    pub fn refresh(&self, catalogs: &Rc<Catalogs>, client: impl FnOnce() -> ClientLogin) {
+        if !self.is_checked(catalogs) {
+            self.check(catalogs, client());
+        }
     }
 
     /// Whether the catalog has been found current in this tick.
     #[inline]
     pub fn is_checked(&self, catalogs: &Catalogs) -> bool {
-        let epoch = self.database.borrow().epoch.load(Ordering::Acquire);
-        self.checked.get() == (catalogs.worker.ticker().now(), epoch)
+        self.checked.get() == (catalogs.worker.ticker().now(), self.epoch())
     }
 
-    /// Runs once per tick: marks the catalog as in use, and starts its reader if there is none.
+    /// Runs once per tick: marks the catalog as in use, and has it read if that is due.
     #[cold]
-    fn check(&self, catalogs: &Rc<Catalogs>, client: ClientLogin) -> bool {
+    fn check(&self, catalogs: &Rc<Catalogs>, client: ClientLogin) {
         let database = catalogs.databases.find(&self.key);
-        {
-            let mut state = database.state.lock();
-            state.used = Some(Instant::now());
-            if !state.has_reader {
-                reader::start(catalogs, &database, &mut state, client.database());
-            }
-            state.client.get_or_insert(client);
+        let before = self.database.replace(Arc::clone(&database));
+        if !Arc::ptr_eq(&before, &database) {
+            self.missed.borrow_mut().clear();
         }
-        self.database.replace(database);
-        self.adopt_catalog(catalogs)
+        let state = &mut *database.state.lock();
+        database.note_use(state);
+        reader::note_name(catalogs, &database, state, client.database());
+        state.client.get_or_insert(client);
+        reader::ensure(catalogs, &database, state);
+        self.adopt(state);
+        (self.checked).set((catalogs.worker.ticker().now(), self.epoch()));
     }
 
-    /// Adopts the newest catalog. Returns `false` if statements must wait for a newer one.
-    fn adopt_catalog(&self, catalogs: &Catalogs) -> bool {
-        let database = self.database.borrow();
-        let mut state = database.state.lock();
+    fn adopt(&self, state: &State) {
         self.catalog.replace(Arc::clone(&state.catalog));
+        self.requests.set(state.requests);
         self.oldest_connection
             .set(state.oldest_connection.max(self.oldest_connection.get()));
-        let is_ready = state.wait().is_none();
-        state.has_gone_without |= is_ready && !state.catalog.is_read && state.wanted > state.done;
-        let epoch = if is_ready {
-            database.epoch.load(Ordering::Acquire)
-        } else {
-            0
-        };
-        self.checked.set((catalogs.worker.ticker().now(), epoch));
-        is_ready
+        self.checked.set((self.checked.get().0, self.epoch()));
     }
 
-    /// Waits, for a limited time, until the reads that were requested so far have finished.
-    pub async fn ready(&self, catalogs: &Catalogs) {
-        let database = Arc::clone(&self.database.borrow());
-        let (mut attempts, wanted) = (database.attempts.subscribe(), database.state.lock().wanted);
-        let wait = || {
-            let state = database.state.lock();
-            state.wait().filter(|_| state.done < wanted)
-        };
-        while let Some(limit) = wait() {
-            let _is_late = catalogs
-                .worker
-                .ticker()
-                .guard(limit, pin!(attempts.changed()))
-                .await;
+    /// The wait that must precede a statement's judgement: for a verdict that is recent enough, and
+    /// for the read with this `ticket`, unless that is 0.
+    #[inline]
+    pub fn wait(self: &Rc<Self>, catalogs: &Catalogs, ticket: u64) -> Option<CatalogWait> {
+        let requests = self.requests.get();
+        let ticket = ticket.max(requests.outdated);
+        if ticket <= requests.cleared {
+            return None;
         }
-        self.adopt_catalog(catalogs);
+        self.wait_for(catalogs, ticket)
+    }
+
+    #[cold]
+    fn wait_for(self: &Rc<Self>, catalogs: &Catalogs, ticket: u64) -> Option<CatalogWait> {
+        let requests = self.database.borrow().state.lock().requests;
+        if requests.wait(ticket, Instant::now()).is_none() {
+            self.adopt_for(catalogs, ticket);
+            return None;
+        }
+        let view = Rc::clone(self);
+        Some(CatalogWait { view, ticket })
+    }
+
+    /// Adopts the newest catalog for a statement that waits no longer. If the read for `ticket` is
+    /// still missing, the verdict is in doubt.
+    fn adopt_for(&self, catalogs: &Catalogs, ticket: u64) {
+        let database = self.database.borrow();
+        let state = &mut *database.state.lock();
+        let requests = &mut state.requests;
+        let ticket = ticket.min(requests.issued);
+        if ticket > requests.cleared.max(requests.doubted) {
+            requests.doubted = ticket;
+            database.advance_epoch();
+        }
+        let is_overdue =
+            (requests.cleared.max(state.overdue) + 1..=ticket).contains(&requests.outdated);
+        if is_overdue && state.catalog.is_read {
+            // Unnoticed code may have left state on the idle connections since the last read.
+            state.overdue = requests.outdated;
+            state.oldest_connection = renew_connections(catalogs);
+            database.advance_epoch();
+        }
+        self.adopt(state);
     }
 
     /// Requests a new read if the catalog lacks a routine that the statement calls, because the
     /// routine may be new. Each name causes one read, unless the server could not be reached.
-    pub fn ask_for_calls(&self, schema: &str, facts: &StatementFacts) {
+    /// Returns the ticket for [`Self::wait`].
+    pub fn ask_for_calls(
+        &self,
+        catalogs: &Rc<Catalogs>,
+        schema: &str,
+        facts: &StatementFacts,
+    ) -> u64 {
         let (catalog, mut missed) = (self.catalog(), self.missed.borrow_mut());
         let database = self.database.borrow();
-        let mut must_ask = !catalog.is_read && database.state.lock().answered.is_none();
+        let ask = || {
+            let state = &mut *database.state.lock();
+            let ticket = database.request_read(state);
+            reader::ensure(catalogs, &database, state);
+            ticket
+        };
+        let is_unanswered = !catalog.is_read && database.state.lock().answered.is_none();
+        let mut ticket = if is_unanswered { ask() } else { 0 };
         if missed.len() >= LIMIT {
             missed.clear();
         }
         for name in &facts.calls {
             let key = routine_key(self.key.protocol, schema, name);
-            must_ask |= catalog.lacks(&key) && missed.insert(key);
+            if catalog.lacks(&key) {
+                ticket = ticket.max(*missed.entry(key).or_insert_with(ask));
+            }
         }
-        if must_ask {
-            let mut state = database.state.lock();
-            // If there is no reader, the next check starts one.
-            database.request_read(&mut state);
-        }
+        ticket
+    }
+
+    /// Judges all stored code that a statement in `schema` runs, by `catalog`.
+    pub(super) fn judge_by(
+        &self,
+        catalog: &Catalog,
+        schema: &str,
+        facts: &StatementFacts,
+    ) -> Judgement {
+        let calls = if facts.effects.contains(Effects::CALLS_UNKNOWN) {
+            let missed = self.missed.borrow();
+            catalog.judge_calls(self.key.protocol, schema, facts, |key| {
+                missed.contains_key(key)
+            })
+        } else {
+            Judgement::default()
+        };
+        catalog.judge(schema, facts, calls)
     }
 
     /// Judges the routines that a statement in `schema` calls.
     pub fn judge_calls(&self, schema: &str, facts: &StatementFacts) -> Judgement {
         let missed = self.missed.borrow();
         self.catalog()
-            .judge_calls(self.key.protocol, schema, facts, |key| missed.contains(key))
+            .judge_calls(self.key.protocol, schema, facts, |key| {
+                missed.contains_key(key)
+            })
     }
 
     /// Whether the catalog proves that none of the names that a statement calls is a stored

@@ -96,7 +96,8 @@ impl MysqlSession {
                     .account
                     .any_in(&self.session, request.route.hostgroup())
             };
-            self.account.pool.acquire_now(&request.config, &wanted)
+            (self.hold.take(&wanted))
+                .or_else(|| self.account.pool.acquire_now(&request.config, &wanted))
         } else {
             None
         };
@@ -135,6 +136,7 @@ impl MysqlSession {
                 let _ = self.fail(request, error_code::SERVER_LOST, LOST);
                 return Next::End;
             }
+            at_hand = self.take_from_hold(&request);
         }
         let is_setting = matches!(
             request.facts.command.as_deref(),
@@ -169,7 +171,7 @@ impl MysqlSession {
             // The request may have given up its slot while it waited.
             let entry = self.enter(&mut request);
             if !matches!(entry, Entry::Run) {
-                server.release();
+                self.release_or_hold(server);
                 return match self.on_entry(request, entry) {
                     Continue(request) => self.resume(request),
                     Break(next) => next,

@@ -48,6 +48,9 @@ impl MysqlSession {
 
     pub(super) fn begin_command(&mut self, packet: CommandPacket, config: Rc<Snapshot>) -> Next {
         self.session.forget_kill_query();
+        if self.hold.is_active() {
+            self.follow_verdict();
+        }
         if self.held.as_ref().is_some_and(PooledConnection::is_cut) && self.lose_held() == Next::End
         {
             return Next::End;

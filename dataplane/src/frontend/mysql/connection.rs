@@ -48,7 +48,7 @@ impl MysqlSession {
         if server.state.traces != Leftovers::Nothing {
             return self.begin(Task::GiveBack(server));
         }
-        server.release();
+        self.release_or_hold(server);
         Next::Wait
     }
 
@@ -65,7 +65,7 @@ impl MysqlSession {
             return self.keep_or_release(server);
         }
         if self.take_traces(&mut server).await {
-            server.release();
+            self.release_or_hold(server);
         } else if self.state.affinity.has_unreported_insert_id {
             return Next::End;
         }
@@ -149,6 +149,7 @@ impl MysqlSession {
     /// The session's connection goes back clean, or is closed.
     pub(super) async fn give_up_connection(&mut self) {
         self.sharing.close_parked();
+        let mut hold = std::mem::take(&mut self.hold);
         let Some(mut held) = self.held.take().filter(|held| held.is_current()) else {
             return;
         };
@@ -160,7 +161,8 @@ impl MysqlSession {
             held.state.traces == Leftovers::Nothing || self.take_traces(&mut held).await
         };
         if is_clean {
-            held.release();
+            let born = held.state.born;
+            hold.release(held, born, |_| false);
         } else if self.is_fast_forward() {
             held.link.send_bytes(Mysql::quit_message());
         }

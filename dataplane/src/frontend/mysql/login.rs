@@ -10,6 +10,7 @@ use quorumsql_observe::logs::AuditEvent;
 use quorumsql_servers::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{KeyParts, Pool, PoolKey};
+use quorumsql_servers::sharing::Hold;
 use quorumsql_wire::mysql::handshake::{
     CACHING_SHA2, Greeting, HandshakeResponse, NATIVE, Scramble, SslRequest, new_scramble,
 };
@@ -272,6 +273,7 @@ impl PendingLogin<MysqlWorker> {
             default_hostgroup: DefaultHostgroup::new(&identity.user),
             own_writes: OwnWrites::default(),
             sharing: Sharing::new(identity.user.sharing),
+            hold: Hold::default(),
             transaction_slot: TransactionSlot::default(),
             identity,
             capabilities,

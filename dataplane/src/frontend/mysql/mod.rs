@@ -23,6 +23,7 @@ mod execute;
 mod failover;
 mod fast_forward;
 mod greeting;
+mod hold;
 mod ids;
 mod inspect;
 mod internal;
@@ -66,7 +67,7 @@ use quorumsql_policy::workload::Ticket;
 use quorumsql_servers::backend::mysql::prepared::StatementText;
 use quorumsql_servers::backend::mysql::{Mysql, SessionChanges};
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::View;
+use quorumsql_servers::sharing::{CatalogWait, Hold};
 use quorumsql_wire::mysql::upload::UploadScanner;
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, error_code};
 
@@ -132,6 +133,7 @@ struct MysqlSession {
     /// it.
     kept_until: u64,
     sharing: Sharing<sharing::Parked>,
+    hold: Hold<Mysql>,
     transaction_slot: TransactionSlot,
     phase: Phase,
 }
@@ -162,7 +164,7 @@ enum Task {
     /// Waits for the end of a request's delay.
     Delay(Request),
     /// Waits for the catalog of stored code that a request is checked against.
-    AwaitCatalog(Request, Rc<View>),
+    AwaitCatalog(Request, CatalogWait),
     /// Waits for the result of another session's equal statement.
     AwaitResult(Request),
     /// Waits until the workload limits have room for a command.
@@ -264,7 +266,7 @@ impl Session for MysqlSession {
                 Box::pin(self.run_unless_killed(request, &server)).await
             }
             Task::Delay(request) => self.await_delay(request).await,
-            Task::AwaitCatalog(request, view) => self.await_catalog(request, view).await,
+            Task::AwaitCatalog(request, wait) => self.await_catalog(request, wait).await,
             Task::AwaitResult(request) => self.await_result(request).await,
             Task::AwaitTurn(request) => self.await_turn(request).await,
             Task::QuerySessionState(running, changed) => {

@@ -9,6 +9,7 @@ use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText};
 use quorumsql_servers::pins::mysql::StatementTraits;
 use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::Basis;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass};
 
@@ -32,6 +33,9 @@ pub(super) struct Request {
     /// the statistics.
     pub(super) started: Option<u64>,
     pub(super) is_judged: bool,
+    pub(super) basis: Basis,
+    /// A verdict that has not come yet may pin the session.
+    pub(super) may_pin: bool,
     /// Why stored code pins the session after this request.
     pub(super) pin: Option<&'static str>,
     pub(super) route: Route,
@@ -96,7 +100,7 @@ impl Request {
     /// Whether code that is not visible in the text could read the `ROW_COUNT()` or `FOUND_ROWS()`
     /// that another client left on the connection.
     pub(super) fn may_read_counts_of_others(&self) -> bool {
-        !self.on_held && self.pin.is_some()
+        !self.on_held && (self.pin.is_some() || self.may_pin)
             || self.has_lost(Effects::PREPARE_TEXT)
             || self.has_lost(Effects::EXECUTE_TEXT)
     }

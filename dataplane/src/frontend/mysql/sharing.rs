@@ -10,7 +10,7 @@ use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::{Judgement, View, leaves_domain, may_add_code};
+use quorumsql_servers::sharing::{CatalogWait, Judgement, View, leaves_domain};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
@@ -32,7 +32,7 @@ pub(super) struct Parked {
 
 impl SessionState {
     /// The schema in which the request's unqualified names are resolved.
-    fn schema_of<'a>(&'a self, request: &Request) -> &'a str {
+    pub(super) fn schema_of<'a>(&'a self, request: &Request) -> &'a str {
         let prepared = request.command.statement(self);
         prepared.map_or(&self.settings.schema, |bound| &bound.text.schema)
     }
@@ -45,10 +45,10 @@ impl MysqlSession {
             .view(self.scope(), side, request.route.hostgroup(), user)
     }
 
-    /// Checks a request against the catalog of stored code. Breaks with the catalog if the request
-    /// must wait for it to load.
+    /// Checks a request against the catalog of stored code. Breaks if the request must first wait
+    /// for the catalog.
     #[inline]
-    pub(super) fn judge(&mut self, request: &mut Request) -> ControlFlow<Rc<View>> {
+    pub(super) fn judge(&mut self, request: &mut Request) -> ControlFlow<CatalogWait> {
         if request.is_judged {
             return Continue(());
         }
@@ -66,11 +66,8 @@ impl MysqlSession {
         {
             match self.view(request) {
                 Some(view) => {
-                    if request.traits.is_opaque() {
-                        view.ask_for_calls(self.state.schema_of(request), &request.facts);
-                    }
-                    if !view.is_ready(&self.ctx.catalogs, || self.account.catalog_login()) {
-                        return Break(view);
+                    if let Some(wait) = self.catalog_wait(&view, request) {
+                        return Break(wait);
                     }
                     self.judge_by(request, &view);
                 }
@@ -83,8 +80,27 @@ impl MysqlSession {
         Continue(())
     }
 
+    /// The wait for the catalog that must precede the request's judgement.
+    #[inline]
+    fn catalog_wait(&self, view: &Rc<View>, request: &Request) -> Option<CatalogWait> {
+        let catalogs = &self.ctx.catalogs;
+        view.refresh(catalogs, || self.account.catalog_login());
+        let is_ddl = request.traits.class == StatementClass::Ddl;
+        let mut ticket = self.hold.awaited(view, is_ddl);
+        if request.traits.is_opaque() {
+            let schema = self.state.schema_of(request);
+            ticket = ticket.max(view.ask_for_calls(catalogs, schema, &request.facts));
+        }
+        view.wait(catalogs, ticket)
+    }
+
     #[inline]
     pub(super) fn judge_by(&mut self, request: &mut Request, view: &View) {
+        request.basis = view.basis();
+        request.may_pin = view.has_unread_code() || self.hold.has_pinned();
+        if request.may_pin {
+            request.cache.leave();
+        }
         self.account.login.born = self.account.login.born.max(view.oldest_connection());
         let schema = self.state.schema_of(request);
         let calls = if request.traits.is_opaque() {
@@ -107,7 +123,10 @@ impl MysqlSession {
         if !request.on_held && (self.state.affinity.hidden.is_some() || self.sharing.has_parked()) {
             self.change_domain(request);
         }
-        if request.pin.is_some()
+        // A statement that asks for a reader's warnings must stay on its connection.
+        let may_pin =
+            request.may_pin && !(request.on_held && self.state.affinity.concerns(&request.traits));
+        if (request.pin.is_some() || may_pin)
             && !self.state.affinity.hard()
             && pin_on_writer(
                 &request.config.mysql,
@@ -158,7 +177,7 @@ impl MysqlSession {
                 self.sharing
                     .park(server.hostgroup(), Parked { server, affinity });
             } else {
-                server.release();
+                self.release_or_hold(server);
             }
         }
         if let Some(Parked { server, affinity }) = own {
@@ -244,13 +263,7 @@ impl MysqlSession {
                 self.state.affinity.hidden.get_or_insert(reason);
             }
         }
-        if may_add_code(Protocol::Mysql, &request.facts) {
-            self.ctx.shared().databases.note_ddl(
-                Protocol::Mysql,
-                request.config.mysql.writer_of(request.route.hostgroup()),
-                "",
-            );
-        }
+        self.settle_hold(server, request);
         let affinity = &mut self.state.affinity;
         if affinity.beyond_transaction() || !affinity.tickets.is_empty() {
             let reasons = affinity.reasons();

@@ -22,6 +22,7 @@ use quorumsql_policy::pipeline::scan::scan;
 use quorumsql_policy::pipeline::{self, Action, Plan, SessionFacts, Text};
 use quorumsql_servers::pins::mysql::StatementTraits;
 use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::Basis;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{
@@ -173,6 +174,8 @@ impl MysqlSession {
             on_held: run.destination.on_held,
             started,
             is_judged: false,
+            basis: Basis::default(),
+            may_pin: false,
             pin: None,
             route: Route::planned(&run),
             attempts: Attempts::planned(&mut run, variables, command.runs()),
@@ -310,6 +313,8 @@ impl MysqlSession {
             on_held,
             started: None,
             is_judged: false,
+            basis: Basis::default(),
+            may_pin: false,
             pin: None,
             route: Route::to(hostgroup),
             attempts: Attempts::default(),

@@ -2,11 +2,10 @@
 //! [`MysqlSession::resume`].
 
 use std::pin::pin;
-use std::rc::Rc;
 
 use quorumsql_io::driver;
 use quorumsql_observe::logs;
-use quorumsql_servers::sharing::View;
+use quorumsql_servers::sharing::CatalogWait;
 use quorumsql_wire::mysql::error_code;
 
 use super::MysqlSession;
@@ -22,13 +21,13 @@ impl MysqlSession {
         self.after_wait(request, waited)
     }
 
-    pub(super) async fn await_catalog(&mut self, mut request: Request, view: Rc<View>) -> Next {
+    pub(super) async fn await_catalog(&mut self, mut request: Request, wait: CatalogWait) -> Next {
         let waited = self
             .session
-            .watch(&mut self.link, pin!(view.ready(&self.ctx.catalogs)))
+            .watch(&mut self.link, pin!(wait.finish(&self.ctx.catalogs)))
             .await;
         if waited.is_ok() {
-            self.judge_by(&mut request, &view);
+            self.judge_by(&mut request, &wait.view);
             self.place(&mut request);
         }
         self.after_wait(request, waited)

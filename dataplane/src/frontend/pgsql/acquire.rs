@@ -42,9 +42,9 @@ impl PgsqlSession {
             (&self.identity.account, &request.route, &request.attempts);
         if self.server.is_none()
             && may_take_idle(route, attempts)
-            && let Some(conn) = account
-                .pool
-                .acquire_now(config, &account.wanted(&self.guard, route, attempts))
+            && let wanted = account.wanted(&self.guard, route, attempts)
+            && let Some(conn) = (self.identity.hold.take(&wanted))
+                .or_else(|| account.pool.acquire_now(config, &wanted))
         {
             self.attach(conn, request.effects);
         }
@@ -108,7 +108,7 @@ impl PgsqlSession {
         Ok(())
     }
 
-    fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
+    pub(super) fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
         if let Phase::Waiting(request) = &mut self.phase {
             request.route.follow_connection(conn.hostgroup());
         }

@@ -88,7 +88,7 @@ impl PgsqlSession {
             conn, rest: None, ..
         }) = self.server.take().map(|server| *server)
         {
-            conn.release();
+            self.identity.release(&self.ctx, conn);
         }
     }
 
@@ -120,13 +120,17 @@ impl PgsqlSession {
         if pins.outlive_reset() {
             return;
         }
+        let mut hold = std::mem::take(&mut self.identity.hold);
         driver::spawn(async move {
             match ctx
                 .ticker()
                 .guard(RESET_LIMIT, Box::pin(conn.reset()))
                 .await
             {
-                Ok(Ok(())) => conn.release(),
+                Ok(Ok(())) => {
+                    let born = conn.state.born;
+                    hold.release(conn, born, |_| false);
+                }
                 failed => tracing::debug!(?failed, "connection is closed: it cannot be reset"),
             }
         });

@@ -16,6 +16,7 @@ use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
 use quorumsql_servers::backend::pgsql::{Login, nonce};
 use quorumsql_servers::pool::KeyParts;
 use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::Hold;
 use quorumsql_types::Counter;
 use quorumsql_wire::pgsql::auth::{MESSAGE_CAP, ServerAuth, ServerStep, password_failed};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
@@ -255,6 +256,7 @@ async fn dialogue(
         is_welcome_guessed: false,
         tunnel,
         sharing: Sharing::new(user.sharing),
+        hold: Hold::default(),
         _places: places,
     };
     if tunnel.is_some() {
@@ -267,9 +269,11 @@ async fn dialogue(
     // The reader of the catalog also notices what has changed of the account.
     if let Some(view) = identity.view(ctx, &ctx.config(), hostgroup)
         && !identity.is_paused(ctx)
-        && !identity.has_catalog(ctx, &view)
     {
-        view.ready(&ctx.catalogs).await;
+        identity.refresh(ctx, &view);
+        if let Some(wait) = view.wait(&ctx.catalogs, 0) {
+            wait.finish(&ctx.catalogs).await;
+        }
     }
     identity.account.login.born = ctx.dialer.new_defaults.load(Ordering::Relaxed);
     backend::authentication_ok(&mut out);

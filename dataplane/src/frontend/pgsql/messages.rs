@@ -215,6 +215,9 @@ impl PgsqlSession {
     /// Handles a message about a statement. All decisions about the message use one configuration,
     /// however long it waits for a connection.
     fn on_statement_message(&mut self, header: Header, input: &[u8]) -> Handled {
+        if self.identity.hold.is_active() {
+            self.follow_verdict();
+        }
         let config = &self.config_of(self.phase.waiting());
         let limit = config.variables(Protocol::Pgsql).max_allowed_packet as usize;
         if header.body > limit && matches!(header.tag, b'Q' | b'P' | b'F') {

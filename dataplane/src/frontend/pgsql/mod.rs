@@ -20,6 +20,7 @@ mod connection;
 mod deadline;
 mod execute;
 mod failover;
+mod hold;
 mod inspect;
 mod kill;
 mod log;
@@ -68,6 +69,7 @@ use quorumsql_servers::notifiers::ListenStart;
 use quorumsql_servers::pins::PinTickets;
 use quorumsql_servers::pins::pgsql::PinSet;
 use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::sharing::{Ddl, Hold};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
@@ -175,6 +177,7 @@ struct PgsqlIdentity {
     /// Set if the client gets a tunnel in place of a session.
     tunnel: Option<tunnel::TunnelKind>,
     sharing: Sharing<Box<AttachedServer>>,
+    hold: Hold<Pgsql>,
     _places: (Permit, Permit),
 }
 
@@ -313,8 +316,10 @@ struct TransactionChanges {
     has_local_settings: bool,
     /// The transaction has created or changed functions, which no other connection sees yet.
     has_new_functions: bool,
-    /// The transaction may have changed stored code.
+    /// The transaction may have changed the schema.
     has_ddl: bool,
+    /// The transaction's DDL that needs a new verdict on stored code.
+    ddl: Option<Ddl>,
     /// The transaction has changed the defaults of new sessions.
     redefines: bool,
     slot: TransactionSlot,

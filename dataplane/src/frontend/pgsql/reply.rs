@@ -175,6 +175,7 @@ impl PgsqlSession {
                 // the session may hold anything.
                 let needs_server = self.state.settings != self.identity.start
                     || self.identity.sharing.has_parked()
+                    || self.identity.hold.is_active()
                     || self.identity.account.pool.has_reserved(self.guard.holder());
                 (!needs_server).then_some(LocalResult::DiscardAll)
             }

@@ -19,7 +19,7 @@ use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, 
 use quorumsql_servers::notifiers::Notifier;
 use quorumsql_servers::pins::pgsql::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{Judgement, may_add_code};
+use quorumsql_servers::sharing::{Ddl, Judgement, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue};
@@ -59,7 +59,14 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return OnSuccess::Nothing;
         };
-        server.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
+        if may_add_code(Protocol::Pgsql, text) {
+            let transaction = &mut server.transaction;
+            transaction.has_ddl = true;
+            transaction.ddl = transaction.ddl.max(Ddl::of(Protocol::Pgsql, text));
+        }
+        if judgement.pin.is_none() && !is_declared_stateless {
+            self.identity.record_if_outdated(&self.ctx, server, text);
+        }
         let is_judged = server.request.verdict.is_verified && !is_declared_stateless;
         server.note_local_settings(text, is_judged.then_some(judgement));
         if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
@@ -264,10 +271,12 @@ impl PgsqlSession {
                 .for_each(Notifier::end);
         }
         server.note_pins(&self.ctx, &self.state, None);
-        if server.conn.status == TransactionStatus::Idle {
+        let is_idle = server.conn.status == TransactionStatus::Idle;
+        let ddl = server.transaction.ddl.filter(|_| is_idle);
+        self.settle_hold(ddl);
+        if is_idle && let Some(server) = &mut self.server {
             let TransactionChanges {
                 redefines,
-                has_ddl,
                 sets_date_style,
                 spoiled,
                 ..
@@ -275,14 +284,6 @@ impl PgsqlSession {
             spoiled
                 .into_iter()
                 .for_each(|key| server.conn.state.prepared.retire(key));
-            if has_ddl {
-                let writer = self.ctx.config().pgsql.writer_of(server.conn.hostgroup());
-                self.ctx.shared().databases.note_ddl(
-                    Protocol::Pgsql,
-                    writer,
-                    &self.identity.account.key.parts().database,
-                );
-            }
             if redefines {
                 self.ctx.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
             }
@@ -511,6 +512,7 @@ impl AttachedServer {
                 self.end_reading();
                 self.pins.discard();
                 identity.sharing.close_parked();
+                identity.hold.discard();
                 self.conn.claim();
                 self.conn.state.forget();
                 self.conn.state.settings = identity.start.discarded();
@@ -534,7 +536,7 @@ impl AttachedServer {
             {
                 self.transaction.has_new_functions = true;
             }
-            b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
+            b"ALTER ROLE\0" | b"DROP ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
                 self.transaction.redefines = true
             }
             b"SAVEPOINT\0" => self.doubt_transaction(&state.settings),

@@ -9,7 +9,7 @@ use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, Use
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::pgsql::Pin;
-use quorumsql_servers::sharing::{Judgement, View, leaves_domain};
+use quorumsql_servers::sharing::{Basis, CatalogWait, Judgement, View, leaves_domain};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
@@ -25,8 +25,9 @@ const SEVERAL: u32 = u32::MAX;
 /// The result of checking a request against its database's catalog of stored code.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
-    /// The catalog that the request waits for, or has waited for.
-    pub(super) catalog: Option<Rc<View>>,
+    /// The request's wait for the catalog, also once it is over.
+    pub(super) catalog: Option<CatalogWait>,
+    pub(super) basis: Basis,
     is_reached: bool,
     /// Why stored code pins the session.
     pub(super) pin: Option<Pin>,
@@ -65,8 +66,8 @@ impl PgsqlIdentity {
     }
 
     #[inline]
-    pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
-        view.is_ready(&ctx.catalogs, || self.account.catalog_login())
+    pub(super) fn refresh(&self, ctx: &Rc<WorkerContext>, view: &View) {
+        view.refresh(&ctx.catalogs, || self.account.catalog_login());
     }
 
     /// Whether an operator has paused the client's database.
@@ -194,6 +195,8 @@ impl PgsqlSession {
                 .names
                 .add_those_of(&text.changes);
         }
+        // A verdict that has not come yet may pin the session.
+        let mut may_pin = false;
         match self
             .identity
             .view(&self.ctx, config, request.route.hostgroup())
@@ -207,17 +210,14 @@ impl PgsqlSession {
                         return Break(MessageStep::Dialogue);
                     }
                 } else if needs_check {
-                    let calls = request
-                        .texts
-                        .iter()
-                        .filter(|text| !is_declared_stateless && !text.calls.is_empty());
-                    calls.for_each(|text| view.ask_for_calls("", text));
-                    if !self.identity.has_catalog(&self.ctx, &view) {
-                        request.verdict.catalog = Some(view);
+                    request.verdict.catalog = self.catalog_wait(&view, request);
+                    if request.verdict.catalog.is_some() {
                         return Break(MessageStep::Dialogue);
                     }
                 }
                 self.judge_by(&view, request, is_declared_stateless);
+                may_pin = !is_declared_stateless
+                    && (view.has_unread_code() || self.identity.hold.has_pinned());
             }
             None if self.identity.sharing.mode() == UserSharing::Never
                 && !is_declared_stateless =>
@@ -235,7 +235,10 @@ impl PgsqlSession {
         {
             self.change_domain(&config.pgsql, request);
         }
-        if request.verdict.pin.is_some() && self.server.is_none() {
+        if may_pin {
+            request.cache.leave();
+        }
+        if (may_pin || request.verdict.pin.is_some()) && self.server.is_none() {
             pin_on_writer(
                 &config.pgsql,
                 &self.identity.default_hostgroup,
@@ -243,6 +246,21 @@ impl PgsqlSession {
             );
         }
         Continue(())
+    }
+
+    /// The wait for the catalog that must precede the request's judgement.
+    #[inline]
+    fn catalog_wait(&self, view: &Rc<View>, request: &Request) -> Option<CatalogWait> {
+        let catalogs = &self.ctx.catalogs;
+        self.identity.refresh(&self.ctx, view);
+        let is_ddl = request.class == StatementClass::Ddl;
+        let mut ticket = self.identity.hold.awaited(view, is_ddl);
+        if request.multiplex != Some(Multiplex::AssumeStateless) {
+            for text in request.texts.iter().filter(|text| !text.calls.is_empty()) {
+                ticket = ticket.max(view.ask_for_calls(catalogs, "", text));
+            }
+        }
+        view.wait(catalogs, ticket)
     }
 
     /// Whether a pause keeps the session from getting a connection, and so a new catalog, until
@@ -266,13 +284,15 @@ impl PgsqlSession {
         if is_declared_stateless {
             return;
         }
+        request.verdict.basis = view.basis();
         let calls = request
             .texts
             .iter()
             .fold(Judgement::default(), |all, text| {
                 all.with(self.judge_calls(view, text))
             });
-        if !calls.calls_write && !request.texts.is_empty() {
+        // A function that has just been replaced may write.
+        if !calls.calls_write && !request.texts.is_empty() && !view.has_unread_code() {
             request.effects = request.effects.without(Effects::CALLS_UNKNOWN);
         }
         let all = catalog.judge_any(calls);

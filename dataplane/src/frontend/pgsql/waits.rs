@@ -28,9 +28,9 @@ impl PgsqlSession {
             if std::mem::take(&mut request.awaits_resume) {
                 return Box::pin(self.await_resume()).await;
             }
-            if let Some(view) = request.verdict.catalog.clone() {
+            if let Some(wait) = request.verdict.catalog.clone() {
                 return self
-                    .wait_for(view.ready(&Rc::clone(&self.ctx.catalogs)))
+                    .wait_for(wait.finish(&Rc::clone(&self.ctx.catalogs)))
                     .await;
             }
             if let Some(wait) = request.cache.wait(self.identity.scope(&self.ctx)) {

@@ -77,4 +77,4 @@ pub(crate) use mirror::Mirror;
 pub(crate) use reader::{OwnWrites, Route};
 pub(crate) use rules::Attempts;
 pub(crate) use scope::Scope;
-pub(crate) use sharing::{Sharing, is_guarded, pin_on_writer};
+pub(crate) use sharing::{Sharing, is_guarded, may_pin_on, pin_on_writer};

@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, UserSharing};
-use quorumsql_servers::sharing::{Lookup, View};
+use quorumsql_servers::sharing::{Basis, Lookup, View};
 
 use super::reader::Route;
 use super::scope::Scope;
@@ -53,6 +53,13 @@ impl<P> Sharing<P> {
         (self.lookup).view(&scope.ctx.catalogs, (scope.protocol, side), hostgroup, name)
     }
 
+    /// The last catalog, if its verdict has changed or was in doubt since it judged a request on
+    /// `basis`.
+    #[inline]
+    pub(crate) fn outdated_view(&self, basis: Basis) -> Option<Rc<View>> {
+        self.lookup.outdated_view(basis)
+    }
+
     /// Whether the last catalog shows that only routines named in a statement's text can leave
     /// state.
     #[inline]
@@ -94,6 +101,15 @@ impl<P> Sharing<P> {
 /// Whether the routing guard keeps the session from being pinned to a reader.
 pub(crate) fn is_guarded(side: &ProtocolConfig, user: &DefaultHostgroup) -> bool {
     side.variables.routing_guard != GuardMode::Off && !user.is_fixed()
+}
+
+/// Whether stored code may pin the session to a server of `hostgroup`.
+pub(crate) fn may_pin_on(
+    side: &ProtocolConfig,
+    user: &DefaultHostgroup,
+    hostgroup: HostgroupId,
+) -> bool {
+    side.writer_of(hostgroup) == hostgroup || !is_guarded(side, user)
 }
 
 /// Moves a request to the writer because it will pin its session. Does nothing and returns `false`

@@ -134,7 +134,7 @@ pub struct BackendState {
     /// has learned its id, or it keeps statement texts.
     pub is_dedicated: bool,
     /// The value of `Dialer::new_defaults` when the connection was opened.
-    pub(crate) born: u64,
+    pub born: u64,
     /// The statements prepared on the connection.
     pub prepared: PreparedStatements,
 }

@@ -76,7 +76,7 @@ pub struct ConnectionState {
     /// The connection's current settings.
     pub settings: Settings,
     /// The value of `Dialer::new_defaults` when the connection was opened.
-    pub(crate) born: u64,
+    pub born: u64,
     /// The stamp of the last session that used sequences on the connection; 0 if none has.
     pub sequences: u64,
     /// The role or database is read-only by default, although the server accepts writes.

@@ -1,0 +1,411 @@
+//! Keeps a session's connections from other clients while the verdict on stored code is in doubt.
+//!
+//! Statements that run meanwhile are recorded. When the session would release their connection, it
+//! is *set aside* instead: the session is routed as if it had no connection, but gets this one
+//! again. The new verdict judges the recorded statements, and the connection then pins the session,
+//! is closed, or returns to the pool. A task waits for that, so the session may be idle or gone.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use quorumsql_io::driver;
+use quorumsql_observe::statement::KnownStatement;
+
+use super::catalog::Catalog;
+use super::database::Database;
+use super::{Catalogs, Ddl, View, reader};
+use crate::pins::{PinCauses, PinTickets};
+use crate::pool::{ConnectionRequest, Dialect, PooledConnection};
+
+/// The most different statements that are recorded for a connection. With more, it is closed.
+const MAX_STATEMENTS: usize = 256;
+/// The most connections that a session has set aside. One more closes the oldest.
+const MAX_ASIDE: usize = 4;
+
+/// A session's connections that wait for a verdict. Empty, and one branch, while there is no doubt.
+pub struct Hold<D: Dialect>(Option<Rc<RefCell<Held<D>>>>);
+
+/// A connection that must stay with its session, because the new verdict says so.
+pub struct PinnedConnection<D: Dialect> {
+    /// The connection.
+    pub connection: PooledConnection<D>,
+    /// The reason of the pin, as in a [`Judgement`](super::Judgement).
+    pub reason: &'static str,
+    /// The statement that has caused the pin.
+    pub tickets: PinTickets,
+}
+
+struct Held<D: Dialect> {
+    catalogs: Rc<Catalogs>,
+    causes: Arc<PinCauses>,
+    /// The record of the connection that the session is using.
+    in_use: Option<Record>,
+    aside: Vec<Aside<D>>,
+    /// The catalog and the ticket of the session's own last DDL.
+    own_ddl: Option<(Arc<Database>, u64)>,
+    has_task: bool,
+}
+
+struct Aside<D: Dialect> {
+    connection: PooledConnection<D>,
+    /// The value of `Dialer::new_defaults` when the connection was opened.
+    born: u64,
+    /// False for a reader's connection: a session that is pinned there could not write.
+    may_pin: bool,
+    record: Record,
+}
+
+/// The statements that have run on one connection under a doubtful verdict.
+struct Record {
+    view: Rc<View>,
+    database: Arc<Database>,
+    /// The catalog by which the statements were judged last.
+    catalog: Arc<Catalog>,
+    /// The tickets of the reads that the first and the last statement need.
+    first_ticket: u64,
+    ticket: u64,
+    /// Each with its MySQL schema.
+    statements: Vec<(Box<str>, Rc<KnownStatement>)>,
+    must_close: bool,
+    pin: Option<(&'static str, PinTickets)>,
+}
+
+/// What becomes of a connection that is set aside.
+#[derive(PartialEq, Eq)]
+enum Fate {
+    Stay,
+    Release,
+    Close,
+}
+
+impl<D: Dialect> Default for Hold<D> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<D: Dialect> Hold<D> {
+    /// Whether the session may have a connection that waits for a verdict.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Records that `connection` is used under an outdated verdict of `view`, for `statements` that
+    /// have not pinned the session.
+    #[cold]
+    pub fn record<'s>(
+        &mut self,
+        (catalogs, causes): (&Rc<Catalogs>, &Arc<PinCauses>),
+        view: Rc<View>,
+        connection: &mut PooledConnection<D>,
+        schema: &str,
+        statements: impl IntoIterator<Item = &'s Rc<KnownStatement>>,
+    ) {
+        if connection.is_reserved() {
+            return;
+        }
+        connection.set_withheld(true);
+        let held = self.0.get_or_insert_with(|| {
+            Rc::new(RefCell::new(Held {
+                catalogs: Rc::clone(catalogs),
+                causes: Arc::clone(causes),
+                in_use: None,
+                aside: Vec::new(),
+                own_ddl: None,
+                has_task: false,
+            }))
+        });
+        let database = Arc::clone(&view.database.borrow());
+        let ticket = database.state.lock().requests.doubted;
+        let held = &mut *held.borrow_mut();
+        let record = held.in_use.get_or_insert_with(|| Record {
+            view: Rc::clone(&view),
+            database: Arc::clone(&database),
+            catalog: Arc::clone(&view.catalog.borrow()),
+            first_ticket: ticket,
+            ticket,
+            statements: Vec::new(),
+            must_close: false,
+            pin: None,
+        });
+        (record.view, record.database, record.ticket) = (view, database, ticket);
+        for statement in statements {
+            record.add(schema, statement);
+        }
+    }
+
+    /// Notes that the use which was recorded last has been DDL.
+    pub fn note_own_ddl(&mut self) {
+        if let Some(held) = &self.0 {
+            let held = &mut *held.borrow_mut();
+            let record = held.in_use.as_ref();
+            held.own_ddl = record.map(|record| (Arc::clone(&record.database), record.ticket));
+        }
+    }
+
+    /// The ticket that the session's next statement waits for ([`View::wait`]), or 0.
+    ///
+    /// A session waits for the verdict on its own DDL, except between the plain DDL of a migration.
+    /// It also waits if its connection has outlasted one verdict and others need it, or an endless
+    /// series of DDL would keep them from the pool.
+    #[inline]
+    pub fn awaited(&self, view: &View, is_ddl: bool) -> u64 {
+        (self.0.as_ref()).map_or(0, |held| held.borrow().awaited(view, is_ddl))
+    }
+
+    /// Whether a connection that is set aside pins the session.
+    #[inline]
+    pub fn has_pinned(&self) -> bool {
+        self.0.as_ref().is_some_and(|held| {
+            let held = &mut *held.borrow_mut();
+            held.resolve();
+            held.aside.iter().any(|aside| aside.record.pin.is_some())
+        })
+    }
+
+    /// Takes out a connection that pins the session of `holder`. Call this between statements, while
+    /// the session has no connection.
+    #[cold]
+    pub fn take_pinned(&mut self, holder: &Rc<Cell<u64>>) -> Option<PinnedConnection<D>> {
+        let mut held = self.0.as_ref()?.borrow_mut();
+        held.resolve();
+        held.in_use = None;
+        let Some(at) = (held.aside.iter()).rposition(|aside| aside.record.pin.is_some()) else {
+            held.own_ddl
+                .take_if(|(database, ticket)| database.state.lock().requests.cleared >= *ticket);
+            if held.aside.is_empty() && held.own_ddl.is_none() {
+                drop(held);
+                self.0 = None;
+            }
+            return None;
+        };
+        let mut aside = held.aside.remove(at);
+        let (reason, tickets) = aside.record.pin?;
+        aside.connection.attach(holder);
+        Some(PinnedConnection {
+            connection: aside.connection,
+            reason,
+            tickets,
+        })
+    }
+
+    /// Takes out a connection that was set aside and can serve `request`.
+    #[inline]
+    pub fn take(&mut self, request: &ConnectionRequest<'_, D>) -> Option<PooledConnection<D>> {
+        self.0.as_ref()?.borrow_mut().take(request)
+    }
+
+    /// Releases the session's connection, or sets it aside if it has a record. `born` is the value
+    /// of `Dialer::new_defaults` when it was opened.
+    #[inline]
+    pub fn release(
+        &mut self,
+        connection: PooledConnection<D>,
+        born: u64,
+        may_pin: impl FnOnce(&PooledConnection<D>) -> bool,
+    ) {
+        match &self.0 {
+            None => connection.release(),
+            Some(held) => {
+                let may_pin = may_pin(&connection);
+                set_aside(held, connection, born, may_pin);
+            }
+        }
+    }
+
+    /// Forgets what the session has run, because it has discarded its state. No connection with a
+    /// record comes back to the session or pins it.
+    #[cold]
+    pub fn discard(&mut self) {
+        if let Some(held) = self.0.take() {
+            held.borrow_mut().in_use = None;
+        }
+    }
+}
+
+#[cold]
+fn set_aside<D: Dialect>(
+    shared: &Rc<RefCell<Held<D>>>,
+    mut connection: PooledConnection<D>,
+    born: u64,
+    may_pin: bool,
+) {
+    let held = &mut *shared.borrow_mut();
+    let record = held.in_use.take();
+    let Some(record) = record.filter(|_| D::evidence(&mut connection).judge().is_ok()) else {
+        return connection.release();
+    };
+    connection.detach();
+    if held.aside.len() >= MAX_ASIDE {
+        let oldest = (held.aside.iter()).position(|aside| aside.record.pin.is_none());
+        held.aside.remove(oldest.unwrap_or(0)).connection.close();
+    }
+    held.aside.push(Aside {
+        connection,
+        born,
+        may_pin,
+        record,
+    });
+    held.resolve();
+    if !std::mem::replace(&mut held.has_task, true) {
+        driver::spawn(await_verdicts(Rc::clone(shared)));
+    }
+}
+
+/// Resolves the connections that are set aside, until none waits for a verdict.
+async fn await_verdicts<D: Dialect>(shared: Rc<RefCell<Held<D>>>) {
+    let catalogs = Rc::clone(&shared.borrow().catalogs);
+    let awaited = |held: &Held<D>| {
+        let open = held.aside.iter().find(|aside| aside.record.pin.is_none());
+        open.map(|aside| Arc::clone(&aside.record.database))
+    };
+    loop {
+        let Some(database) = awaited(&shared.borrow()) else {
+            break;
+        };
+        let mut attempts = database.attempts.subscribe();
+        shared.borrow_mut().resolve();
+        if awaited(&shared.borrow()).is_none() {
+            break;
+        }
+        {
+            let state = &mut *database.state.lock();
+            state.used = Some(Instant::now());
+            reader::ensure(&catalogs, &database, state);
+        }
+        tokio::select! {
+            _ = attempts.changed() => {}
+            () = catalogs.worker.ticker().next_tick() => {}
+        }
+    }
+    shared.borrow_mut().has_task = false;
+}
+
+impl<D: Dialect> Held<D> {
+    #[cold]
+    fn awaited(&self, view: &View, is_ddl: bool) -> u64 {
+        let database = view.database.borrow();
+        let cleared = database.state.lock().requests.cleared;
+        let own = (self.own_ddl.iter())
+            .filter(|(of, _)| Arc::ptr_eq(of, &database) && (!is_ddl || view.has_unread_code()))
+            .map(|(_, ticket)| *ticket);
+        let must_yield = |aside: &&Aside<D>| {
+            let record = &aside.record;
+            Arc::ptr_eq(&record.database, &database)
+                && record.first_ticket <= cleared
+                && aside.connection.is_wanted()
+        };
+        let others = self.aside.iter().filter(must_yield);
+        let tickets = own.chain(others.map(|aside| aside.record.ticket));
+        tickets.max().unwrap_or(0)
+    }
+
+    #[cold]
+    fn take(&mut self, request: &ConnectionRequest<'_, D>) -> Option<PooledConnection<D>> {
+        self.resolve();
+        let at = (self.aside.iter()).rposition(|aside| aside.connection.serves(request))?;
+        let mut aside = self.aside.remove(at);
+        if !aside.connection.is_alive() {
+            return None;
+        }
+        aside.connection.attach(request.holder);
+        self.in_use = Some(aside.record);
+        Some(aside.connection)
+    }
+
+    /// Releases or closes the connections whose verdict has come.
+    #[cold]
+    fn resolve(&mut self) {
+        for mut aside in std::mem::take(&mut self.aside) {
+            match aside.fate(&self.catalogs, &self.causes) {
+                Fate::Stay => self.aside.push(aside),
+                Fate::Close => aside.connection.close(),
+                Fate::Release => {
+                    aside.connection.set_withheld(false);
+                    aside.connection.release();
+                }
+            }
+        }
+    }
+}
+
+impl<D: Dialect> Aside<D> {
+    fn fate(&mut self, catalogs: &Catalogs, causes: &PinCauses) -> Fate {
+        let (record, connection) = (&mut self.record, &self.connection);
+        if record.pin.is_some() {
+            return Fate::Stay;
+        }
+        let state = record.database.state.lock();
+        let (catalog, requests) = (Arc::clone(&state.catalog), state.requests);
+        let (is_too_old, is_full) = (self.born < state.oldest_connection, state.is_server_full);
+        drop(state);
+        let is_cleared = requests.cleared >= record.ticket;
+        if (is_cleared || !Arc::ptr_eq(&catalog, &record.catalog))
+            && let Some((reason, statement)) = record.judge_again(catalog)
+        {
+            if !self.may_pin {
+                return Fate::Close;
+            }
+            let mut tickets = PinTickets::default();
+            tickets.update(
+                (causes, catalogs.worker.stats(D::PROTOCOL)),
+                (D::PROTOCOL, connection.hostgroup()),
+                std::iter::once(reason),
+                &statement,
+            );
+            record.pin = Some((reason, tickets));
+            return Fate::Stay;
+        }
+        if is_cleared {
+            // A stricter verdict may concern a statement from before the record began.
+            let is_clean = !record.must_close && !is_too_old;
+            return if is_clean { Fate::Release } else { Fate::Close };
+        }
+        // Closing is the only safe way to free the connection's place without a verdict.
+        let is_in_the_way = connection.is_wanted()
+            || is_full
+            || connection.is_retired()
+            || !connection.is_current();
+        if connection.is_cut() || is_in_the_way && requests.is_late(Instant::now()) {
+            Fate::Close
+        } else {
+            Fate::Stay
+        }
+    }
+}
+
+impl Record {
+    fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {
+        // DDL names the code that it defines without running it, and must not pin its author.
+        let is_ddl = Ddl::of(self.database.key.protocol, statement).is_some();
+        let is_same = |(known_schema, known): &(Box<str>, Rc<KnownStatement>)| {
+            **known_schema == *schema
+                && known.digest_text == statement.digest_text
+                && known.calls == statement.calls
+                && known.qualifiers == statement.qualifiers
+        };
+        if is_ddl || self.statements.iter().any(is_same) {
+            return;
+        }
+        if self.statements.len() < MAX_STATEMENTS {
+            self.statements.push((schema.into(), Rc::clone(statement)));
+        } else {
+            self.must_close = true;
+        }
+    }
+
+    /// Judges the statements by a newer `catalog`, and returns the first that pins, with the reason.
+    fn judge_again(&mut self, catalog: Arc<Catalog>) -> Option<(&'static str, Rc<KnownStatement>)> {
+        let older = std::mem::replace(&mut self.catalog, catalog);
+        self.statements.iter().find_map(|(schema, statement)| {
+            let judgement = self.view.judge_by(&self.catalog, schema, statement);
+            // The session has not followed effects that the older catalog did not show.
+            let before = self.view.judge_by(&older, schema, statement);
+            self.must_close |= before.with(judgement) != before;
+            Some((judgement.pin?, Rc::clone(statement)))
+        })
+    }
+}

@@ -1,0 +1,156 @@
+//! The few connections that a node's catalog readers may have to one server, however many databases
+//! or users there are.
+//!
+//! A reader needs a *turn* to connect, and keeps it between polls until another reader waits.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+
+/// The most catalog connections of a node to one server.
+const CONNECTIONS: usize = 4;
+/// The most turns for routine polls, and the most for slow reads. Neither can take all turns from
+/// the reads that statements wait for.
+const SHARE: usize = CONNECTIONS / 2;
+/// How long a server counts as crowded after a reader had to wait for a turn.
+const CROWDED_FOR: Duration = Duration::from_secs(60);
+
+/// The turns of one server.
+pub(super) struct Quota {
+    turns: Semaphore,
+    routine: Semaphore,
+    /// The permits for attempts that take long. An attempt without one gives way to waiting readers.
+    pub(super) slow: Semaphore,
+    waiting: AtomicUsize,
+    /// Asks a reader that is between two polls for its turn.
+    pub(super) wanted: Notify,
+    last_wait: Mutex<Option<Instant>>,
+    /// The server's newest [`Snapshot::text`], and when it was asked for.
+    snapshot: Mutex<Option<(Instant, String)>>,
+}
+
+/// PostgreSQL's list of finished transactions, as it was before a catalog was read. While any
+/// reader finds the same list on the server, no catalog there has changed.
+pub(super) struct Snapshot {
+    quota: Arc<Quota>,
+    text: String,
+}
+
+/// Counts a reader as waiting until it is dropped.
+struct Waiting<'q>(&'q AtomicUsize);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl Default for Quota {
+    fn default() -> Self {
+        Self {
+            turns: Semaphore::new(CONNECTIONS),
+            routine: Semaphore::new(SHARE),
+            slow: Semaphore::new(SHARE),
+            waiting: AtomicUsize::new(0),
+            wanted: Notify::new(),
+            last_wait: Mutex::default(),
+            snapshot: Mutex::default(),
+        }
+    }
+}
+
+impl Quota {
+    /// Waits for a turn, in order of arrival. Until `urgent` completes, the reader counts as a
+    /// routine poll, and those enter the queue only a few at a time.
+    pub(super) async fn turn(
+        &self,
+        urgent: impl Future<Output = ()>,
+    ) -> Option<SemaphorePermit<'_>> {
+        let _routine = tokio::select! {
+            biased;
+            () = urgent => None,
+            permit = self.routine.acquire() => permit.ok(),
+        };
+        if let Ok(turn) = self.turns.try_acquire() {
+            return Some(turn);
+        }
+        self.waiting.fetch_add(1, Ordering::SeqCst);
+        let _waiting = Waiting(&self.waiting);
+        *self.last_wait.lock() = Some(Instant::now());
+        self.wanted.notify_one();
+        self.turns.acquire().await.ok()
+    }
+
+    /// Whether a reader waits for a turn.
+    pub(super) fn has_waiters(&self) -> bool {
+        self.waiting.load(Ordering::SeqCst) > 0
+    }
+
+    /// Whether the server has more catalogs in use than turns.
+    pub(super) fn is_crowded(&self) -> bool {
+        (self.last_wait.lock()).is_some_and(|last| last.elapsed() < CROWDED_FOR)
+    }
+}
+
+impl Snapshot {
+    /// Records the answer `text` to a query that was sent at `asked`.
+    pub(super) fn new(quota: &Arc<Quota>, asked: Instant, text: String) -> Self {
+        let mut newest = quota.snapshot.lock();
+        if newest.as_ref().is_none_or(|(known, _)| *known < asked) {
+            *newest = Some((asked, text.clone()));
+        }
+        Self {
+            quota: Arc::clone(quota),
+            text,
+        }
+    }
+
+    /// The latest time up to which the server is known to have committed nothing.
+    pub(super) fn unchanged_until(&self) -> Option<Instant> {
+        let newest = self.quota.snapshot.lock();
+        let (asked, text) = newest.as_ref()?;
+        (*text == self.text).then_some(*asked)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn an_urgent_reader_passes_the_queue_of_routine_polls() {
+        let quota = Quota::default();
+        let mut turns: Vec<_> = (0..CONNECTIONS)
+            .map(|_| quota.turn(pending()).now_or_never().unwrap())
+            .collect();
+        assert!(!quota.is_crowded());
+        let mut polls: Vec<_> = (0..100).map(|_| Box::pin(quota.turn(pending()))).collect();
+        assert!(polls.iter_mut().all(|poll| poll.now_or_never().is_none()));
+        let mut urgent = Box::pin(quota.turn(ready(())));
+        assert!((&mut urgent).now_or_never().is_none());
+        assert!(quota.has_waiters() && quota.is_crowded());
+        turns.truncate(CONNECTIONS - SHARE - 1);
+        assert!(urgent.now_or_never().is_some());
+        drop(polls);
+        assert!(!quota.has_waiters());
+    }
+
+    #[test]
+    fn a_snapshot_vouches_for_a_catalog_until_something_commits() {
+        let (quota, start) = (Arc::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mine = Snapshot::new(&quota, at(0), "7:7:".into());
+        Snapshot::new(&quota, at(2), "7:7:".into());
+        assert_eq!(mine.unchanged_until(), Some(at(2)));
+        Snapshot::new(&quota, at(4), "8:8:".into());
+        Snapshot::new(&quota, at(3), "7:7:".into());
+        assert_eq!(mine.unchanged_until(), None);
+    }
+}

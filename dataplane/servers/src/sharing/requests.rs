@@ -1,0 +1,127 @@
+//! The requests for a read of one catalog, and what statements do until each is served.
+//!
+//! Each request gets the next *ticket*. An attempt serves all tickets that were issued before it
+//! began.
+
+use std::time::{Duration, Instant};
+
+use super::Ddl;
+
+/// The longest that statements wait for a catalog reader that makes no progress.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+
+/// The tickets of one catalog.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Requests {
+    /// The newest ticket.
+    pub(super) issued: u64,
+    /// The newest ticket whose attempt has ended, perhaps in failure. Waits end with it.
+    pub(super) attempted: u64,
+    /// The newest ticket that has a verdict.
+    pub(super) cleared: u64,
+    /// The ticket for a missing or outdated verdict, which all statements wait for.
+    pub(super) outdated: u64,
+    /// The ticket that must be cleared before a connection passes to another client.
+    pub(super) doubted: u64,
+    /// The ticket of the last DDL.
+    ddl: u64,
+    /// The ticket of the last [`Ddl::Code`].
+    code: u64,
+    waits_until: Option<Instant>,
+}
+
+impl Requests {
+    /// Issues a ticket.
+    pub(super) fn issue(&mut self, now: Instant) -> u64 {
+        // Further requests do not extend the wait, so a hanging reader delays statements only once.
+        if !self.is_pending() {
+            self.waits_until = Some(now + MAX_WAIT);
+        }
+        self.issued += 1;
+        self.issued
+    }
+
+    pub(super) fn note_outdated(&mut self, now: Instant) {
+        self.outdated = self.issue(now);
+        self.doubted = self.outdated;
+    }
+
+    pub(super) fn note_ddl(&mut self, ddl: Ddl, now: Instant) {
+        self.ddl = self.issue(now);
+        self.doubted = self.ddl;
+        if ddl == Ddl::Code {
+            self.code = self.ddl;
+        }
+    }
+
+    /// Records the end of the attempt for `ticket`, which has brought a verdict if `is_cleared`.
+    pub(super) fn note_attempt(&mut self, ticket: u64, is_cleared: bool, now: Instant) {
+        self.attempted = ticket;
+        if is_cleared {
+            self.cleared = ticket;
+            self.waits_until = Some(now + MAX_WAIT);
+        }
+    }
+
+    /// Whether a ticket has had no attempt yet.
+    pub(super) fn is_pending(&self) -> bool {
+        self.issued > self.attempted
+    }
+
+    /// Whether the last verdict may be too lenient.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.doubted > self.cleared
+    }
+
+    /// Whether no verdict has come since the last DDL.
+    pub(super) fn has_unread_ddl(&self) -> bool {
+        self.ddl > self.cleared
+    }
+
+    /// Whether no verdict has come since the last [`Ddl::Code`].
+    pub(super) fn has_unread_code(&self) -> bool {
+        self.code > self.cleared
+    }
+
+    /// Whether the reader has brought no verdict in the time that statements wait.
+    pub(super) fn is_late(&self, now: Instant) -> bool {
+        self.waits_until.is_none_or(|until| until <= now)
+    }
+
+    /// How much longer a statement waits for `ticket`; `None` if it does not wait.
+    pub(super) fn wait(&self, ticket: u64, now: Instant) -> Option<Duration> {
+        let is_open = ticket.min(self.issued) > self.attempted;
+        (self.waits_until.filter(|_| is_open))?.checked_duration_since(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_verdict_from_after_the_ddl_ends_the_doubt() {
+        let (mut requests, now) = (Requests::default(), Instant::now());
+        let earlier = requests.issue(now);
+        assert!(!requests.is_in_doubt());
+        requests.note_ddl(Ddl::Code, now);
+        requests.note_attempt(earlier, true, now);
+        requests.note_attempt(requests.issued, false, now);
+        assert!(requests.is_in_doubt() && requests.has_unread_code());
+        assert_eq!(requests.wait(requests.issued, now), None);
+        requests.note_attempt(requests.issued, true, now);
+        assert!(!requests.is_in_doubt() && !requests.has_unread_code());
+    }
+
+    #[test]
+    fn a_hanging_reader_delays_statements_once() {
+        let (mut requests, now) = (Requests::default(), Instant::now());
+        let first = requests.issue(now);
+        assert_eq!(requests.wait(first, now), Some(MAX_WAIT));
+        let later = now + 2 * MAX_WAIT;
+        let second = requests.issue(later);
+        assert!(requests.wait(second, later).is_none() && requests.is_late(later));
+        requests.note_attempt(first, true, later);
+        assert_eq!(requests.wait(second, later), Some(MAX_WAIT));
+    }
+}

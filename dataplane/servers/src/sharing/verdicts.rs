@@ -1,0 +1,145 @@
+//! Publishes the outcome of a catalog reader's attempt to all workers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use quorumsql_config::Protocol;
+
+use super::Catalogs;
+use super::accounts::Failure;
+use super::catalog::Catalog;
+use super::database::{Database, Key, State};
+use super::quota::Snapshot;
+use super::reader::ReadResult;
+
+/// The facts about an attempt, apart from its outcome.
+pub(super) struct Attempt {
+    /// The newest ticket that the attempt serves.
+    ticket: u64,
+    began: Instant,
+    /// See [`State::must_read`].
+    pub(super) must_read: bool,
+    pub(super) snapshot: Option<Snapshot>,
+}
+
+impl Attempt {
+    /// Begins an attempt that serves all requests so far.
+    pub(super) fn begin(state: &mut State) -> Self {
+        Self {
+            ticket: state.requests.issued,
+            began: Instant::now(),
+            must_read: std::mem::take(&mut state.must_read),
+            snapshot: None,
+        }
+    }
+}
+
+/// Makes the existing server connections unfit for sessions that require the returned value.
+pub(super) fn renew_connections(catalogs: &Catalogs) -> u64 {
+    let defaults = &catalogs.worker.dialer.new_defaults;
+    defaults.fetch_add(1, Ordering::Relaxed) + 1
+}
+
+/// Publishes an attempt's outcome. Without a new catalog, the last one stays.
+pub(super) fn publish(
+    catalogs: &Catalogs,
+    database: &Arc<Database>,
+    attempt: Attempt,
+    outcome: Result<ReadResult, Failure>,
+) {
+    let mut state = database.state.lock();
+    let (catalog, was_in_doubt) = (Arc::clone(&state.catalog), state.requests.is_in_doubt());
+    state.is_server_full = matches!(outcome, Err(Failure::Full(_)));
+    let outcome = outcome.or_else(|failure| match failure {
+        Failure::Refused(text) => Ok(ReadResult {
+            refusal: Some(text),
+            ..ReadResult::default()
+        }),
+        Failure::Unreachable(text) | Failure::Full(text) => Err(text),
+    });
+    let is_cleared = match outcome {
+        Ok(result) => {
+            adopt(catalogs, &database.key, &mut state, result);
+            (state.verified, state.snapshot) = (Some(attempt.began), attempt.snapshot);
+            true
+        }
+        Err(text) => {
+            state.problem = Some(text);
+            state.must_read |= attempt.must_read;
+            // The last verdict holds during an outage. A full server still runs DDL, though.
+            let may_be_wrong = state.is_server_full || state.requests.has_unread_ddl();
+            let holds = !state.catalog.is_read || !may_be_wrong;
+            state.has_gone_without |= !state.catalog.is_read;
+            if holds {
+                state.verified = Some(Instant::now());
+            }
+            holds
+        }
+    };
+    state.is_poll_due = false;
+    (state.requests).note_attempt(attempt.ticket, is_cleared, Instant::now());
+    if was_in_doubt || !Arc::ptr_eq(&catalog, &state.catalog) {
+        database.advance_epoch();
+    }
+    let is_for_everybody = state.catalog.is_for_everybody && state.problem.is_none();
+    drop(state);
+    if database.key.protocol == Protocol::Mysql {
+        catalogs.databases.note_common(database, is_for_everybody);
+    }
+    database.attempts.send_replace(());
+}
+
+fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) {
+    let ReadResult {
+        catalog,
+        accounts,
+        refusal,
+    } = result;
+    if refusal.is_some() && state.catalog.is_read && key.protocol == Protocol::Pgsql {
+        state.catalog = Arc::new(state.catalog.without_proofs());
+    }
+    state.has_gone_without |= refusal.is_some() && !state.catalog.is_read;
+    (state.problem, state.answered) = (refusal, Some(Instant::now()));
+    if let Some(accounts) = accounts
+        && state
+            .accounts
+            .replace(accounts.clone())
+            .is_some_and(|before| before != accounts)
+    {
+        renew_connections(catalogs);
+    }
+    if let Some(catalog) = catalog {
+        if catalog.is_stricter_than(&state.catalog) {
+            log_verdicts(key, &state.catalog, &catalog);
+            if state.catalog.is_read || state.has_gone_without {
+                state.oldest_connection = renew_connections(catalogs);
+            }
+        }
+        state.catalog = Arc::new(catalog);
+    }
+}
+
+fn log_verdicts(key: &Key, before: &Catalog, now: &Catalog) {
+    for (name, schema) in &now.schemas {
+        let verdict = now.verdict(name);
+        if let Some(cause) = schema
+            .objects
+            .first()
+            .filter(|_| verdict != before.verdict(name))
+        {
+            let database = if key.protocol == Protocol::Mysql {
+                &*schema.name
+            } else {
+                &key.scope
+            };
+            tracing::warn!(
+                hostgroup = key.hostgroup.0,
+                database,
+                verdict,
+                cause,
+                "stored code limits connection sharing; the table stats_*_sharing lists it"
+            );
+        }
+    }
+}

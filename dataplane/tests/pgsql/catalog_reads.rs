@@ -1,0 +1,169 @@
+//! When catalogs are read, on how many connections, and what clients do meanwhile.
+
+use futures::future::join_all;
+use quorumsql_config::Protocol;
+use quorumsql_harness::depth;
+use quorumsql_harness::servers::Postgres;
+use tokio_postgres::Client;
+
+use crate::support::{Plane, READER, Setup, config_at, connect, directly, one, run, until};
+
+const TABLES: &str = "CREATE TABLE docs (tenant text); CREATE TABLE visits (v int);
+    CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS $$
+    BEGIN PERFORM set_config('app.last', new.tenant, false); RETURN new; END $$";
+const TRIGGER: &str =
+    "CREATE TRIGGER remembers BEFORE INSERT ON docs FOR EACH ROW EXECUTE FUNCTION remember()";
+const LAST: &str = "SELECT current_setting('app.last', true)";
+const READERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'monitor'";
+
+fn start() -> Postgres {
+    let server = Postgres::start(&[]);
+    directly(&server, "ALTER ROLE demo SUPERUSER");
+    directly(&server, TABLES);
+    server
+}
+
+async fn client_of(port: u16, database: &str) -> Client {
+    connect(config_at(port).dbname(database)).await.unwrap()
+}
+
+/// Makes the reads of a database's catalog hang, until the returned client is dropped.
+async fn block_reads(server: &Postgres, database: &str) -> Client {
+    let blocker = client_of(server.port, database).await;
+    run(&blocker, "BEGIN; LOCK pg_catalog.pg_policy").await;
+    blocker
+}
+
+fn pinned(plane: &Plane) -> u64 {
+    let pins = plane.plane.pins(Protocol::Pgsql);
+    pins.iter().map(|row| row.sessions).sum()
+}
+
+#[tokio::test]
+async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
+    let server = start();
+    let plane = Setup::writer(&server, 4).reader(&server, 4).start();
+    let (author, a, b) = tokio::join!(plane.client(), plane.client(), plane.client());
+    let blocker = block_reads(&server, "demo").await;
+
+    for sql in [
+        "CREATE TEMP TABLE t (a int); CREATE INDEX ON t (a)",
+        "DROP TABLE t",
+    ] {
+        run(&author, sql).await;
+    }
+    run(&a, "SELECT 1").await;
+    until("temporary objects hold nothing", || plane.used() == 0).await;
+
+    run(&author, TRIGGER).await;
+    run(&a, "INSERT INTO docs VALUES ('a')").await;
+    let on_reader = format!("/* hostgroup={} */ {LAST}", READER.0);
+    assert_eq!(one(&b, LAST).await, "NULL");
+    assert_eq!(one(&a, &on_reader).await, "a");
+    assert_eq!((plane.used(), pinned(&plane)), (3, 0));
+
+    // All three clients are idle when the verdict comes.
+    drop(blocker);
+    until("only the writer is pinned", || {
+        (plane.used(), pinned(&plane)) == (1, 1)
+    })
+    .await;
+    assert_eq!(one(&b, LAST).await, "NULL");
+    assert_eq!(one(&a, &on_reader).await, "a");
+    drop(a);
+
+    // A harmless verdict returns the connections to the pool, also that of a client that has left.
+    until("the pin ends", || plane.used() == 0).await;
+    let blocker = block_reads(&server, "demo").await;
+    run(&b, "CREATE TABLE more (id serial)").await;
+    run(&author, "SELECT 1").await;
+    drop(author);
+    let opened = plane.opened();
+    assert_eq!(plane.used(), 2);
+    drop(blocker);
+    until("both are released", || plane.used() == 0).await;
+    let other = plane.client().await;
+    for client in [&b, &other] {
+        run(client, "BEGIN; SELECT 1").await;
+    }
+    assert_eq!(plane.opened(), opened);
+}
+
+#[tokio::test]
+async fn a_small_pool_serves_all_clients_during_endless_ddl_and_a_hanging_read() {
+    let server = start();
+    let plane = Setup::writer(&server, 2).start();
+    let author = plane.client().await;
+    let clients = join_all((0..5).map(|_| plane.client())).await;
+    let endless = async {
+        loop {
+            run(&author, "CREATE TABLE brief (a int); DROP TABLE brief").await;
+        }
+    };
+    let busy = async {
+        loop {
+            run(&clients[0], "INSERT INTO visits VALUES (0)").await;
+        }
+    };
+    let visit = async |client| {
+        for _ in 0..5 {
+            run(client, "INSERT INTO visits VALUES (1)").await;
+        }
+    };
+    tokio::select! {
+        _ = join_all(clients[1..].iter().map(visit)) => {}
+        () = endless => {}
+        () = busy => {}
+    }
+
+    run(&author, "SELECT 1").await;
+    until("all is cleared", || plane.used() == 0).await;
+    let _blocker = block_reads(&server, "demo").await;
+    run(&author, TRIGGER).await;
+    for client in &clients[1..] {
+        assert_eq!(one(client, LAST).await, "NULL");
+        run(client, "INSERT INTO docs VALUES ('mine')").await;
+    }
+}
+
+#[tokio::test]
+async fn many_databases_share_four_catalog_connections() {
+    let server = start();
+    let names: Vec<_> = (0..depth(8, 1000)).map(|at| format!("t{at}")).collect();
+    let root = client_of(server.port, "postgres").await;
+    for name in &names {
+        let sql = format!("CREATE DATABASE {name} TEMPLATE demo STRATEGY FILE_COPY");
+        run(&root, &sql).await;
+    }
+    let plane = Setup::writer(&server, 10).start_on(2);
+    let (tenant, others) = names.split_first().unwrap();
+    let (a, b) = tokio::join!(client_of(plane.port, tenant), client_of(plane.port, tenant));
+    run(&a, "SELECT 1").await;
+    for name in others {
+        run(&client_of(plane.port, name).await, "SELECT 1").await;
+        assert!(one(&root, READERS).await.parse::<u32>().unwrap() <= 4);
+    }
+    let rows = plane.plane.sharing(Protocol::Pgsql);
+    assert_eq!(rows.len(), names.len());
+    assert!(rows.iter().all(|row| row.verdict == "shared"), "{rows:?}");
+
+    // More databases hang than there are connections.
+    let mut blockers = Vec::new();
+    for name in &others[..5] {
+        blockers.push(block_reads(&server, name).await);
+        let author = client_of(plane.port, name).await;
+        run(&author, "CREATE TABLE more (a int)").await;
+    }
+
+    // The first tenant has lost its turn, and is not polled while it has no statements. What its
+    // client leaves before the node can know of the trigger reaches nobody later.
+    run(&client_of(server.port, tenant).await, TRIGGER).await;
+    run(&a, "INSERT INTO docs VALUES ('a')").await;
+    let row = || plane.plane.sharing(Protocol::Pgsql).remove(0);
+    until("the verdict is old or new", || {
+        row().age.is_some_and(|age| age.as_secs() >= 5) || !row().objects.is_empty()
+    })
+    .await;
+    assert_eq!(one(&b, LAST).await, "NULL");
+    until("the trigger is seen", || !row().objects.is_empty()).await;
+}
