@@ -90,6 +90,52 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
     ),
     (
         &[
+            REMEMBERS,
+            "CREATE TABLE visits (v INT)",
+            "CREATE VIEW seen AS SELECT v FROM visits",
+            "CREATE VIEW through AS SELECT v FROM t",
+            "CREATE PROCEDURE visit() INSERT INTO seen VALUES (1)",
+        ],
+        "kept after a write",
+        &[
+            "A INSERT INTO through VALUES ('a')",
+            "B INSERT INTO visits VALUES (LENGTH('t'))",
+            "B CALL visit()",
+            "B SELECT v FROM through",
+            "A INSERT INTO `through` VALUES ('again')",
+            "B SELECT v FROM t",
+        ],
+        1,
+    ),
+    (
+        &[
+            "CREATE TABLE `2nd` (v TEXT)",
+            "CREATE TRIGGER counts BEFORE INSERT ON `2nd` FOR EACH ROW SET NEW.v = (@n := IFNULL(@n, 0) + 1)",
+        ],
+        "kept after a write",
+        &[
+            "A INSERT INTO demo.2nd VALUES ('')",
+            "B INSERT INTO 2nd VALUES ('')",
+            "A SELECT v FROM 2nd",
+        ],
+        2,
+    ),
+    (
+        &[
+            "CREATE TABLE notes (parent INT)",
+            "CREATE TRIGGER parents BEFORE INSERT ON notes FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()",
+        ],
+        "kept after a write",
+        &[
+            "B INSERT INTO t (v) VALUES ('b')",
+            "A INSERT INTO t (v) VALUES ('a')",
+            "B INSERT INTO notes VALUES (0)",
+            "A SELECT * FROM notes",
+        ],
+        2,
+    ),
+    (
+        &[
             "CREATE DATABASE other",
             "CREATE TABLE other.notes (parent INT)",
             "CREATE TRIGGER other.parents BEFORE INSERT ON other.notes FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()",
@@ -228,7 +274,7 @@ async fn ddl_that_waits_is_noticed_at_its_end(proxy: &Proxy, server: u16, ddl: &
     close(admin).await;
 }
 
-/// Without a monitor, each user has its own catalog.
+/// The monitor does not see everything, so each user has its own catalog.
 async fn users_share_four_catalog_connections(server: u16) {
     let mut admin = direct(server).await;
     run(&mut admin, &ANEW).await;
@@ -250,9 +296,13 @@ async fn users_share_four_catalog_connections(server: u16) {
         run(&mut client, &["BEGIN", "SELECT * FROM t"]).await;
         clients.push(client);
     }
-    let open = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER LIKE 'u_'";
-    let open: usize = text(&mut admin, open).await.parse().unwrap();
-    assert!(open <= names.len() + 4, "{open}");
+    let sql = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER LIKE 'u_' OR USER = 'monitor'";
+    // The connections of earlier data planes may still be closing.
+    let limit = Instant::now() + PATIENCE;
+    while text(&mut admin, sql).await.parse::<usize>().unwrap() > names.len() + 4 {
+        assert!(Instant::now() < limit, "too many connections");
+        admin.query_drop("DO SLEEP(0.05)").await.unwrap();
+    }
     for client in clients {
         close(client).await;
     }

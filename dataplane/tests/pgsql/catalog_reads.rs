@@ -160,10 +160,9 @@ async fn many_databases_share_four_catalog_connections() {
     run(&client_of(server.port, tenant).await, TRIGGER).await;
     run(&a, "INSERT INTO docs VALUES ('a')").await;
     let row = || plane.plane.sharing(Protocol::Pgsql).remove(0);
-    until("the verdict is old or new", || {
-        row().age.is_some_and(|age| age.as_secs() >= 5) || !row().objects.is_empty()
-    })
-    .await;
+    while row().objects.is_empty() && row().age.unwrap().as_secs() < 5 {
+        run(&root, "SELECT pg_sleep(0.1)").await;
+    }
     assert_eq!(one(&b, LAST).await, "NULL");
     until("the trigger is seen", || !row().objects.is_empty()).await;
 }

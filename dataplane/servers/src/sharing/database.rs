@@ -274,6 +274,7 @@ impl Databases {
         for database in all.values().filter(|database| is_hit(&database.key)) {
             let mut state = database.state.lock();
             state.must_stop = state.has_reader;
+            (state.verified, state.snapshot) = (None, None);
             database.wake.notify_one();
         }
     }

@@ -384,6 +384,7 @@ impl Record {
         let is_same = |(known_schema, known): &(Box<str>, Rc<KnownStatement>)| {
             **known_schema == *schema
                 && known.digest_text == statement.digest_text
+                && known.names == statement.names
                 && known.calls == statement.calls
                 && known.qualifiers == statement.qualifiers
         };

@@ -20,10 +20,14 @@ mod changes;
 mod database;
 mod ddl;
 mod grants;
+mod graph;
 mod hold;
 mod mysql;
+mod object;
 mod pgsql;
+mod progress;
 mod quota;
+mod reach;
 mod reader;
 mod requests;
 #[cfg(test)]

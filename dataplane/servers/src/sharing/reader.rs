@@ -16,6 +16,7 @@ use super::accounts::{Account, AccountKind, Accounts, Failure};
 use super::catalog::Catalog;
 use super::changes::ChangeDetector;
 use super::database::{Database, IDLE_LIMIT, MAX_READERS, State};
+use super::progress::Progress;
 use super::quota::{Quota, Snapshot};
 use super::verdicts::{Attempt, publish};
 use super::{Catalogs, mysql, pgsql};
@@ -50,8 +51,7 @@ pub(super) struct ReadResult {
 /// The state that lets a reader see cheaply that nothing has changed on its server.
 #[derive(Default)]
 pub(super) struct PollState {
-    /// PostgreSQL: the row counts and xmin sums of the catalog tables.
-    pub(super) fingerprint: String,
+    pub(super) pgsql: Progress,
     /// MySQL: a hash of the last full read.
     pub(super) hash: u64,
     pub(super) changes: ChangeDetector,
@@ -147,6 +147,10 @@ impl Reader<'_> {
         }
         let state = &mut *self.database.state.lock();
         (state.has_reader, state.memory, state.is_poll_due) = (false, memory, false);
+        // After a PAUSE or a DROP DATABASE, the name may stand for another database.
+        if state.must_stop || self.is_paused(state) {
+            (state.verified, state.snapshot) = (None, None);
+        }
         let _uses = std::mem::take(&mut state.uses);
         // A request may have come meanwhile, or by a name that is not paused.
         if state.requests.is_pending() {
@@ -170,7 +174,7 @@ impl Reader<'_> {
         let (mut slow, _turn) = tokio::select! {
             biased;
             permits = turn => permits,
-            () = self.interrupted(server, || false) => return,
+            () = self.interrupted(server, || self.is_paused(&self.database.state.lock())) => return,
         };
         let mut accounts =
             Accounts::new(self.catalogs, self.database, server, &mut memory.accounts);
@@ -232,13 +236,10 @@ impl Reader<'_> {
         (!gives_way).then_some(Err(Failure::Unreachable(text)))
     }
 
-    /// Completes when `is_over`, at a PAUSE, or when another server becomes the one to read from,
-    /// because this `server` may be frozen.
+    /// Completes when `is_over`, or when another server becomes the one to read from, because this
+    /// `server` may be frozen.
     async fn interrupted(&self, server: &ProbedServer, mut is_over: impl FnMut() -> bool) {
-        while !is_over()
-            && !self.is_paused(&self.database.state.lock())
-            && self.server().as_ref() == Some(server)
-        {
+        while !is_over() && self.server().as_ref() == Some(server) {
             self.catalogs.worker.ticker().next_tick().await;
         }
     }

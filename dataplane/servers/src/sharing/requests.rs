@@ -78,9 +78,9 @@ impl Requests {
         self.ddl > self.cleared
     }
 
-    /// Whether no verdict has come since the last [`Ddl::Code`].
+    /// Whether the read after the last [`Ddl::Code`] is still under way.
     pub(super) fn has_unread_code(&self) -> bool {
-        self.code > self.cleared
+        self.code > self.attempted
     }
 
     /// Whether the reader has brought no verdict in the time that statements wait.
@@ -106,11 +106,12 @@ mod tests {
         assert!(!requests.is_in_doubt());
         requests.note_ddl(Ddl::Code, now);
         requests.note_attempt(earlier, true, now);
-        requests.note_attempt(requests.issued, false, now);
         assert!(requests.is_in_doubt() && requests.has_unread_code());
+        requests.note_attempt(requests.issued, false, now);
+        assert!(requests.is_in_doubt() && !requests.has_unread_code());
         assert_eq!(requests.wait(requests.issued, now), None);
         requests.note_attempt(requests.issued, true, now);
-        assert!(!requests.is_in_doubt() && !requests.has_unread_code());
+        assert!(!requests.is_in_doubt());
     }
 
     #[test]

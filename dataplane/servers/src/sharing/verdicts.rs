@@ -36,9 +36,21 @@ impl Attempt {
 }
 
 /// Makes the existing server connections unfit for sessions that require the returned value.
-pub(super) fn renew_connections(catalogs: &Catalogs) -> u64 {
+fn renew_connections(catalogs: &Catalogs) -> u64 {
     let defaults = &catalogs.worker.dialer.new_defaults;
     defaults.fetch_add(1, Ordering::Relaxed) + 1
+}
+
+/// Retires the connections of a database whose statements go on although its verdict is outdated:
+/// unnoticed code may have left state on them since the last read. Returns `false` if that is not
+/// needed, or has been done.
+pub(super) fn retire_unchecked(catalogs: &Catalogs, state: &mut State) -> bool {
+    let outdated = state.requests.outdated;
+    let is_due = state.catalog.is_read && outdated > state.requests.cleared.max(state.overdue);
+    if is_due {
+        (state.overdue, state.oldest_connection) = (outdated, renew_connections(catalogs));
+    }
+    is_due
 }
 
 /// Publishes an attempt's outcome. Without a new catalog, the last one stays.
@@ -72,6 +84,7 @@ pub(super) fn publish(
             let holds = !state.catalog.is_read || !may_be_wrong;
             state.has_gone_without |= !state.catalog.is_read;
             if holds {
+                retire_unchecked(catalogs, &mut state);
                 state.verified = Some(Instant::now());
             }
             holds

@@ -13,11 +13,12 @@ use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_wire::sql::{Effects, StatementFacts};
 
 use super::accounts::ClientLogin;
-use super::catalog::{Catalog, Judgement, routine_key};
+use super::catalog::{Catalog, Judgement};
 use super::database::{Database, Databases, Key, State};
+use super::object::routine_key;
 use super::reader;
 use super::requests::Requests;
-use super::verdicts::renew_connections;
+use super::verdicts::retire_unchecked;
 use crate::pool::WorkerResources;
 
 /// The most views per worker, and the most missed names per view. At the limit, all are dropped.
@@ -290,12 +291,7 @@ impl View {
             requests.doubted = ticket;
             database.advance_epoch();
         }
-        let is_overdue =
-            (requests.cleared.max(state.overdue) + 1..=ticket).contains(&requests.outdated);
-        if is_overdue && state.catalog.is_read {
-            // Unnoticed code may have left state on the idle connections since the last read.
-            state.overdue = requests.outdated;
-            state.oldest_connection = renew_connections(catalogs);
+        if ticket >= requests.outdated && retire_unchecked(catalogs, state) {
             database.advance_epoch();
         }
         self.adopt(state);

@@ -109,6 +109,9 @@ impl MysqlSession {
             Judgement::default()
         };
         request.pin = view.catalog().judge(schema, &request.facts, calls).pin;
+        if view.catalog().reads_may_pin(schema) && self.opens_transaction(request) {
+            self.move_to_writer(request);
+        }
         // Vector functions only read, and the catalog has shown that these leave no session state.
         if request.facts.calls_only_vectors && request.pin.is_none() {
             request.traits.effects = request.traits.effects.without(Effects::CALLS_UNKNOWN);
@@ -124,10 +127,21 @@ impl MysqlSession {
             self.change_domain(request);
         }
         // A statement that asks for a reader's warnings must stay on its connection.
-        let may_pin =
-            request.may_pin && !(request.on_held && self.state.affinity.concerns(&request.traits));
-        if (request.pin.is_some() || may_pin)
-            && !self.state.affinity.hard()
+        let must_stay = || request.on_held && self.state.affinity.concerns(&request.traits);
+        if request.pin.is_some() || request.may_pin && !must_stay() {
+            self.move_to_writer(request);
+        }
+    }
+
+    /// Whether the request's connection stays with the session for later statements.
+    fn opens_transaction(&self, request: &Request) -> bool {
+        request.facts.begins() || self.state.begin.is_some() || !self.state.settings.autocommit
+    }
+
+    /// Sends a request to the writer, unless the session cannot leave its connection.
+    #[inline(never)]
+    fn move_to_writer(&self, request: &mut Request) {
+        if !self.state.affinity.hard()
             && pin_on_writer(
                 &request.config.mysql,
                 &self.default_hostgroup,
