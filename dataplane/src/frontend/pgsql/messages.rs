@@ -6,6 +6,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use quorumsql_config::Protocol;
 use quorumsql_io::Chunk;
 use quorumsql_observe::logs::EventKind;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::pool::Dialect as _;
@@ -215,6 +216,9 @@ impl PgsqlSession {
     /// Handles a message about a statement. All decisions about the message use one configuration,
     /// however long it waits for a connection.
     fn on_statement_message(&mut self, header: Header, input: &[u8]) -> Handled {
+        if self.identity.hold.is_active() {
+            self.follow_verdict();
+        }
         let config = &self.config_of(self.phase.waiting());
         let limit = config.variables(Protocol::Pgsql).max_allowed_packet as usize;
         if header.body > limit && matches!(header.tag, b'Q' | b'P' | b'F') {
@@ -359,6 +363,7 @@ impl PgsqlSession {
         if has_failed && fields.routine == Routine::ReadOnly {
             return self.refuse(&ErrorFields::failed_transaction(), header);
         }
+        (self.log()).note_client_error(Sender::Node, &fields.code, &fields.message);
         let kind = (header.tag == b'P').then_some(EventKind::Prepare);
         self.guard
             .log

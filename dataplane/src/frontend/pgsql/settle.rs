@@ -20,7 +20,7 @@ use quorumsql_servers::notifiers::Notifier;
 use quorumsql_servers::pins::PinnedSession;
 use quorumsql_servers::pins::pgsql::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{Judgement, may_add_code};
+use quorumsql_servers::sharing::{Ddl, Judgement, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{DYNAMIC_SQL_CALL, Effects, SessionChange, SettingValue};
@@ -65,7 +65,14 @@ impl PgsqlSession {
         if judgement.asks || !is_declared_stateless && is_dynamic_block() {
             server.note_dynamic_sql(Some(text));
         }
-        server.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
+        if may_add_code(Protocol::Pgsql, text) {
+            let transaction = &mut server.transaction;
+            transaction.has_ddl = true;
+            transaction.ddl = transaction.ddl.max(Ddl::of(Protocol::Pgsql, text));
+        }
+        if judgement.pin.is_none() && !is_declared_stateless {
+            self.identity.record_if_outdated(&self.ctx, server, text);
+        }
         let is_judged = server.request.verdict.is_verified && !is_declared_stateless;
         server.note_local_settings(text, is_judged.then_some(judgement));
         if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
@@ -271,10 +278,12 @@ impl PgsqlSession {
                 .for_each(Notifier::end);
         }
         server.note_pins(&self.ctx, &self.identity, &self.state, None);
-        if server.conn.status == TransactionStatus::Idle {
+        let is_idle = server.conn.status == TransactionStatus::Idle;
+        let ddl = server.transaction.ddl.filter(|_| is_idle);
+        self.settle_hold(ddl);
+        if is_idle && let Some(server) = &mut self.server {
             let TransactionChanges {
                 redefines,
-                has_ddl,
                 sets_date_style,
                 spoiled,
                 ..
@@ -282,14 +291,6 @@ impl PgsqlSession {
             spoiled
                 .into_iter()
                 .for_each(|key| server.conn.state.prepared.retire(key));
-            if has_ddl {
-                let writer = self.ctx.config().pgsql.writer_of(server.conn.hostgroup());
-                self.ctx.shared().databases.note_ddl(
-                    Protocol::Pgsql,
-                    writer,
-                    &self.identity.account.key.parts().database,
-                );
-            }
             if redefines {
                 self.ctx.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
             }
@@ -528,6 +529,7 @@ impl AttachedServer {
                 self.end_reading();
                 self.pins.discard();
                 identity.sharing.close_parked();
+                identity.hold.discard();
                 self.conn.claim();
                 self.conn.state.forget();
                 self.conn.state.settings = identity.start.discarded();
@@ -551,7 +553,7 @@ impl AttachedServer {
             {
                 self.transaction.has_new_functions = true;
             }
-            b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
+            b"ALTER ROLE\0" | b"DROP ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
                 self.transaction.redefines = true
             }
             b"SAVEPOINT\0" => self.doubt_transaction(&state.settings),
