@@ -212,27 +212,72 @@ async fn all(server: u16, waiting_ddl: &'static str) {
         let proxy = start();
         let (seen, clients) = play(proxy.port, objects, steps).await;
         assert_eq!(seen, wanted);
+        // The definition of a routine with a variable pins its author, who has left by then.
+        let (rows, limit) = (
+            || proxy.plane.pins(Protocol::Mysql),
+            Instant::now() + PATIENCE,
+        );
+        let pinned = || rows().iter().map(|row| row.sessions).sum::<u64>();
+        while (row(&proxy).verdict, pinned()) != (*verdict, *pins) {
+            assert!(Instant::now() < limit, "{steps:?}: {:?}", rows());
+            tokio::task::yield_now().await;
+        }
         let row = row(&proxy);
         assert_eq!(
             (row.verdict, row.objects.is_empty()),
             (*verdict, *verdict == "shared"),
             "{row:?}"
         );
-        // The definition of a routine with a variable pins its author, who has left by then.
-        let (rows, limit) = (
-            || proxy.plane.pins(Protocol::Mysql),
-            Instant::now() + PATIENCE,
-        );
-        while rows().iter().map(|row| row.sessions).sum::<u64>() != *pins {
-            assert!(Instant::now() < limit, "{steps:?}: {:?}", rows());
-            tokio::task::yield_now().await;
-        }
         for client in clients {
             close(client).await;
         }
     }
     only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await;
+    users_share_four_catalog_connections(server).await;
     ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await;
+}
+
+#[test]
+fn a_full_pool_names_the_cause_its_object_and_the_cure() {
+    let server = MariaDb::start(1, &[]);
+    let _made = server.root("CREATE USER app IDENTIFIED BY 'app'; GRANT ALL ON demo.* TO app");
+    let mut setup = Setup::sharing(server.port);
+    setup.users = vec![("app".into(), "app".into())];
+    setup.variables.connect_timeout_server_max = Duration::from_secs(2);
+    let proxy = setup.start();
+    block_on(async {
+        let mut owner = direct(server.port).await;
+        run(&mut owner, &[ANEW[4], REMEMBERS]).await;
+        let log_in = async |user| Conn::new(proxy.quiet_options(user)).await.unwrap();
+        let told = async |user| {
+            let error = log_in(user).await.query_drop("SELECT * FROM t").await;
+            error.unwrap_err().to_string()
+        };
+        for (sql, cause, object) in [
+            (
+                "INSERT INTO t (v) VALUES ('secret')",
+                "stored code",
+                "remembers",
+            ),
+            ("SET @cart = 'secret'", "user variable", "@cart"),
+        ] {
+            let mut holder = log_in("demo").await;
+            run(&mut holder, &[sql]).await;
+            let (own, foreign) = tokio::join!(told("demo"), told("app"));
+            for text in [&own, &foreign] {
+                assert!(text.contains(&format!("1 pinned by {cause}")), "{text}");
+                assert!(
+                    text.contains("raise max_connections") && !text.contains("secret"),
+                    "{text}"
+                );
+            }
+            assert!(
+                own.contains(object) && !foreign.contains(object),
+                "{own}\n{foreign}"
+            );
+            close(holder).await;
+        }
+    });
 }
 
 /// The catalog is not read again and again meanwhile.
@@ -269,6 +314,41 @@ async fn ddl_that_waits_is_noticed_at_its_end(proxy: &Proxy, server: u16, ddl: &
         client.query_drop("DO SLEEP(0.05)").await.unwrap();
     }
     close(client).await;
+    close(admin).await;
+}
+
+/// The monitor does not see everything, so each user has its own catalog.
+async fn users_share_four_catalog_connections(server: u16) {
+    let mut admin = direct(server).await;
+    run(&mut admin, &ANEW).await;
+    let names = ["u0", "u1", "u2", "u3", "u4", "u5", "u6"];
+    for name in names {
+        let create = format!("CREATE USER {name}@'%' IDENTIFIED BY 'secret'");
+        let grant = format!("GRANT ALL ON demo.* TO {name}@'%'");
+        run(&mut admin, &[&create, &grant]).await;
+    }
+    let setup = Setup {
+        connections: 8,
+        users: names.map(|name| (name.into(), "secret".into())).into(),
+        ..Setup::sharing(server)
+    };
+    let (proxy, mut clients) = (setup.start(), Vec::new());
+    for name in names {
+        let login = proxy.login_options(name, "secret");
+        let mut client = Conn::new(login).await.unwrap();
+        run(&mut client, &["BEGIN", "SELECT * FROM t"]).await;
+        clients.push(client);
+    }
+    let sql = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER LIKE 'u_' OR USER = 'monitor'";
+    // The connections of earlier data planes may still be closing.
+    let limit = Instant::now() + PATIENCE;
+    while text(&mut admin, sql).await.parse::<usize>().unwrap() > names.len() + 4 {
+        assert!(Instant::now() < limit, "too many connections");
+        admin.query_drop("DO SLEEP(0.05)").await.unwrap();
+    }
+    for client in clients {
+        close(client).await;
+    }
     close(admin).await;
 }
 

@@ -177,6 +177,7 @@ async fn clients_see_what_they_see_directly() {
         let plane = Setup::writer(&server, 4).user("app", "app").start();
         let (seen, _clients) = play(plane.port, objects, steps).await;
         assert_eq!(seen, wanted);
+        until(verdict, || row(&plane).verdict == *verdict).await;
         let row = row(&plane);
         assert_eq!(
             (row.verdict, row.objects.is_empty()),
@@ -254,15 +255,10 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
         .simple_query("SELECT 1")
         .await
         .unwrap_err();
-    assert!(
-        error
-            .as_db_error()
-            .unwrap()
-            .detail()
-            .unwrap()
-            .contains(&format!("2 pinned by {cause}")),
-        "{error:?}"
-    );
+    let error = error.as_db_error().unwrap();
+    let causes = format!("2 pinned by {cause}, trigger remembers on public.docs");
+    assert!(error.detail().unwrap().contains(&causes), "{error:?}");
+    assert!(error.hint().unwrap().contains("multiplex=2"), "{error:?}");
     let question = ExplainQuery {
         protocol: Protocol::Pgsql,
         sql: insert.into(),

@@ -6,6 +6,7 @@
 use std::ops::ControlFlow::Break;
 
 use quorumsql_config::Protocol;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_servers::backend::pgsql::pending::Unfinished;
 use quorumsql_servers::fence::UNSEEN_WRITES;
 use quorumsql_servers::pool::snapshot::Snapshot;
@@ -83,6 +84,9 @@ impl PgsqlSession {
             return Ok(());
         };
         server.lose_unread();
+        if server.is_checking() {
+            self.abandon_check(&cause);
+        }
         let is_unsent = self.phase.waiting().is_some() && !server.is_kept();
         let (is_replaceable, may_commit) = (server.is_replaceable(), server.may_commit());
         if let Some(before) = server.transaction.before {
@@ -160,6 +164,7 @@ impl PgsqlSession {
             }
             Some(unfinished) => {
                 let is_open = unfinished == Unfinished::OpenBatch;
+                (self.log()).note_client_error(Sender::Node, &fields.code, &fields.message);
                 self.write_error(&fields, !is_open);
                 self.phase = if is_open {
                     Phase::SkipToSync

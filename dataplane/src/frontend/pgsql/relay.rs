@@ -4,6 +4,7 @@
 use std::error::Error;
 
 use quorumsql_io::Chunk;
+use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_servers::backend::pgsql::ends_connection;
 use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
 use quorumsql_servers::backend::pgsql::prepared::renamed;
@@ -217,6 +218,7 @@ impl PgsqlSession {
             {
                 server.on_setting_row(&self.ctx, &mut self.state, &self.identity, body)
             }
+            tag::DATA_ROW if server.is_checking() => server.on_check_row(body),
             tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => {
                 if describes_sequence(body) && self.on_refusal(Refusal::Statement) {
                     return Err(RunOnWriter.into());
@@ -283,7 +285,7 @@ impl PgsqlSession {
             server.note_fatal(&fields);
             return Err(fields.message.into());
         }
-        if self.on_reader_error(&fields, body) {
+        if !server.is_checking() && self.on_reader_error(&fields, body) {
             return match self.server {
                 Some(_) => Err(RunOnWriter.into()),
                 None => Ok(Some(Vec::new())),
@@ -328,8 +330,12 @@ impl PgsqlSession {
         {
             self.phase = Phase::SkipToSync;
         }
+        let log = Log::new(self.identity.scope(&self.ctx), &self.guard);
+        // The session's own refusal was counted when it was made.
+        if !matches!(failed.audience, Audience::ClientRefused(_)) {
+            log.note_client_error(Sender::Server, &fields.code, &fields.message);
+        }
         if let (Some(timer), Audience::Client) = (&failed.timer, &failed.audience) {
-            let log = Log::new(self.identity.scope(&self.ctx), &self.guard);
             log.count_failure(timer.workload, server.conn.hostgroup());
         }
         server.request.cache.on_error(&fields);
@@ -427,6 +433,7 @@ impl PgsqlSession {
             OnSuccess::Begin if is_meant_to_fail => self.begin = None,
             OnSuccess::Begin if self.phase.waiting().is_some() => self.fail_front(&fields),
             OnSuccess::Unpin => {}
+            OnSuccess::Check(_) => self.on_check_error(&fields),
             // The messages sent after the failed command must not run without it.
             _ => {
                 return Err(format!(
