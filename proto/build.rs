@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "admin.proto",
             "config.proto",
             "traffic.proto",
+            "setup.proto",
             "binlog.proto",
             "ai.proto",
             "feed.proto",
@@ -30,7 +31,15 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         )
         .compile_fds(all)?;
     // Reflection shows people the admin package only; log and peers are internal.
-    let admin = protox::compile(["admin.proto", "config.proto", "traffic.proto"], ["proto"])?;
+    let admin = protox::compile(
+        [
+            "admin.proto",
+            "config.proto",
+            "traffic.proto",
+            "setup.proto",
+        ],
+        ["proto"],
+    )?;
     fs::write(out.join("admin_descriptor.bin"), admin.encode_to_vec())?;
     Ok(())
 }

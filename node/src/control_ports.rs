@@ -15,6 +15,7 @@ use quorumsql_host::programs::Programs;
 use quorumsql_monitor::Monitor;
 use quorumsql_runtime::Runtime;
 use quorumsql_runtime::tls::Certificates;
+use quorumsql_setup::Checker;
 use quorumsql_sql::{Face, ServeOptions};
 use quorumsql_stats::Statistics;
 use tokio::net::TcpListener;
@@ -73,7 +74,14 @@ pub(crate) fn serve_grpc(
 ) -> anyhow::Result<Services> {
     let runtime = operator.runtime.clone();
     let credentials = Credentials::new(move |name| variable(&runtime, name));
-    let services = Services::new(operator, &admin, retrieval, credentials);
+    let checker = Checker::start(
+        operator.consensus.clone(),
+        operator.runtime.clone(),
+        operator.dataplane.clone(),
+        config.listen.clone(),
+        admin.statistics(),
+    );
+    let services = Services::new(operator, &admin, retrieval, checker, credentials);
     if config.listen.grpc.is_empty() {
         return Ok(services);
     }

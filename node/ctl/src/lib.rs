@@ -10,6 +10,7 @@ mod members;
 pub mod output;
 mod pxc_handler;
 mod rag;
+mod setup;
 mod tail;
 mod top;
 
@@ -65,6 +66,8 @@ pub async fn ctl(args: &CtlArgs, format: Format, build: &str) -> anyhow::Result<
     match &args.verb {
         CtlVerb::Status => format.print(&status(connection).await?, table),
         CtlVerb::Version => version(connection, format, build).await,
+        CtlVerb::Setup(args) => setup::setup(connection, args, format).await,
+        CtlVerb::Doctor => setup::doctor(connection, format).await,
         CtlVerb::Top(args) => top::run(connection, args, format).await,
         CtlVerb::Tail(args) => tail::run(connection, args, format).await,
         CtlVerb::Member(verb) => members::run(connection, verb, format).await,

@@ -18,6 +18,7 @@
 mod board;
 mod check;
 mod connection;
+mod examine;
 mod galera;
 mod group;
 mod history;
@@ -52,6 +53,7 @@ use self::rounds::Rounds;
 use self::task::AbortOnDrop;
 
 pub use self::board::ProbeNotice;
+pub use self::examine::{Examination, examine};
 pub use self::stats::MonitorStats;
 
 /// Between the first probes of two servers: one thread cannot do a thousand TLS logins at once within their timeouts.

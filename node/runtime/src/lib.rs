@@ -53,7 +53,8 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorumsql_config::rules::{CompileOptions, FastRoutes, RuleRow, RuleSet};
-use quorumsql_config::{Placement, Protocol, RuntimeConfig, RuntimeState};
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_raft::Consensus;
 use quorumsql_store::command::Applied;
@@ -94,6 +95,11 @@ pub struct Effective {
 }
 
 impl Effective {
+    /// The TLS settings that `server` has, or would have, with `use_ssl = 1`.
+    pub fn tls_of(&self, protocol: Protocol, server: &ServerAddress) -> ServerTls {
+        self.server_tls[protocol.index()].of(server)
+    }
+
     /// Index of the failover state by which statements are routed; 0 where an operator has overruled it.
     pub fn obeyed_index(&self) -> u64 {
         if self.overrides.is_empty() {

@@ -72,7 +72,9 @@ pub struct Statistics {
     /// Makes what the web console shows of this node.
     views: std::sync::OnceLock<views::ViewSource>,
     /// Answers what PgBouncer's console asks through other members.
-    pub pgbouncer: std::sync::OnceLock<members::PgbouncerHandler>,
+    pub pgbouncer: std::sync::OnceLock<members::PrefixHandler>,
+    /// Makes the checks that `ctl setup` and `ctl doctor` ask for through other members.
+    pub setup: std::sync::OnceLock<members::PrefixHandler>,
 }
 
 impl Statistics {
@@ -103,6 +105,7 @@ impl Statistics {
             rag: rag::RagStats::default(),
             views: Default::default(),
             pgbouncer: std::sync::OnceLock::new(),
+            setup: std::sync::OnceLock::new(),
         });
         statistics.answer_members();
         statistics

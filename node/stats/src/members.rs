@@ -1,6 +1,6 @@
 //! What nodes ask each other for an operator: process lists, totals, the audit, KILL, and to empty their pools. It needs neither a leader nor a quorum.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -26,9 +26,11 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 pub const MAX_BYTES: usize = 7 << 20;
 /// Begins the requests of PgBouncer's console, which the admin interface answers.
 pub const PGBOUNCER_PREFIX: &str = "pgbouncer ";
+/// Begins the requests of `ctl setup` and `ctl doctor`, which `node/setup` answers.
+pub const SETUP_PREFIX: &str = "setup ";
 
 /// Answers such a request, without its prefix. It may block.
-pub type PgbouncerHandler = Box<dyn Fn(&str) -> Result<String, String> + Send + Sync>;
+pub type PrefixHandler = Box<dyn Fn(&str) -> Result<String, String> + Send + Sync>;
 
 /// What KILL ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -104,7 +106,10 @@ impl Statistics {
             Box::pin(async move {
                 let statistics = statistics.ok_or_else(|| Status::unavailable("it is stopping"))?;
                 if let Some(request) = request.strip_prefix(PGBOUNCER_PREFIX) {
-                    return statistics.answer_pgbouncer(request.to_owned()).await;
+                    return statistics.delegate(|all| &all.pgbouncer, request).await;
+                }
+                if let Some(request) = request.strip_prefix(SETUP_PREFIX) {
+                    return statistics.delegate(|all| &all.setup, request).await;
                 }
                 let request = serde_json::from_str(&request)
                     .map_err(|error| Status::unimplemented(error.to_string()))?;
@@ -122,9 +127,14 @@ impl Statistics {
         }));
     }
 
-    async fn answer_pgbouncer(self: Arc<Self>, request: String) -> Result<String, Status> {
+    async fn delegate(
+        self: Arc<Self>,
+        handler: fn(&Self) -> &OnceLock<PrefixHandler>,
+        request: &str,
+    ) -> Result<String, Status> {
+        let request = request.to_owned();
         let answer = self.control.clone().spawn_blocking(move || {
-            let handler = self.pgbouncer.get().ok_or("it is starting")?;
+            let handler = handler(&self).get().ok_or("it is starting")?;
             handler(&request)
         });
         let answer = answer.await.unwrap_or_else(|error| Err(error.to_string()));

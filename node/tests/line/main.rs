@@ -29,6 +29,7 @@ mod proxy_protocol;
 mod random_admin;
 mod replicated_rule;
 mod restart;
+mod setup;
 mod statistics;
 mod storage;
 mod support;

@@ -51,6 +51,8 @@ pub(crate) const ROUTES: &[(Method, &str, Target)] = &[
     (Get,    "/config/watch",                     Rpc("Config/Watch")),
     (Post,   "/config/apply",                     Rpc("Config/Apply")),
     (Post,   "/config/rollback",                  Rpc("Config/Rollback")),
+    (Post,   "/setup",                            Rpc("Setup/Run")),
+    (Post,   "/setup/check",                      Rpc("Setup/Check")),
     (Get,    "/failover",                         Rpc("Failover/GetStatus")),
     (Get,    "/failover/verdicts",                Rpc("Failover/ListVerdicts")),
     (Get,    "/failover/locks",                   Rpc("Failover/ListLocks")),

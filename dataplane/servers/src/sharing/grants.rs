@@ -3,7 +3,7 @@
 
 /// The global and schema-level lines of SHOW GRANTS.
 #[derive(Debug, Default)]
-pub(super) struct Grants(Vec<Line>);
+pub struct Grants(Vec<Line>);
 
 #[derive(Debug)]
 struct Line {
@@ -14,12 +14,13 @@ struct Line {
 }
 
 impl Grants {
-    pub(super) fn parse<'l>(lines: impl IntoIterator<Item = &'l str>) -> Self {
+    /// Skips the lines about tables, routines and roles.
+    pub fn parse<'l>(lines: impl IntoIterator<Item = &'l str>) -> Self {
         Self(lines.into_iter().filter_map(Line::parse).collect())
     }
 
     /// Whether the account has `privilege` in `schema`, or in every schema if that is `None`.
-    pub(super) fn allow(&self, privilege: &str, schema: Option<&str>) -> bool {
+    pub fn allow(&self, privilege: &str, schema: Option<&str>) -> bool {
         let lines = self.0.iter().filter(|line| {
             line.privileges
                 .iter()

@@ -33,6 +33,7 @@ use quorumsql_wire::sql::StatementClass;
 pub use accounts::ClientLogin;
 pub use catalog::Judgement;
 pub use database::{Databases, Key, may_add_code};
+pub use grants::Grants;
 pub use view::{Catalogs, Lookup, View};
 
 /// A row of `stats_*_sharing`.

@@ -1,4 +1,4 @@
-//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Failover, Retrieval, Traffic, health, reflection.
+//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Setup, Failover, Retrieval, Traffic, health, reflection.
 //!
 //! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
 //! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
@@ -14,6 +14,7 @@ mod health;
 mod reflection;
 mod retrieval;
 mod sessions;
+mod setup;
 mod sql;
 mod traffic;
 
@@ -28,11 +29,13 @@ use quorumsql_proto::admin::cluster_admin_server::ClusterAdminServer;
 use quorumsql_proto::admin::config_server::ConfigServer;
 use quorumsql_proto::admin::failover_server::FailoverServer;
 use quorumsql_proto::admin::retrieval_server::{Retrieval, RetrievalServer};
+use quorumsql_proto::admin::setup_server::SetupServer;
 use quorumsql_proto::admin::sql_server::SqlServer;
 use quorumsql_proto::admin::traffic_server::TrafficServer;
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 use quorumsql_raft::{Consensus, StreamLimits};
 use quorumsql_runtime::tls::Certificates;
+use quorumsql_setup::Checker;
 use quorumsql_stats::audit::Audit;
 use quorumsql_store::command::Channel;
 use tokio::net::TcpListener;
@@ -95,6 +98,7 @@ impl Services {
         operator: Operator,
         admin: &AdminServer,
         retrieval: Arc<dyn Retrieval>,
+        checker: Arc<Checker>,
         credentials: Credentials,
     ) -> Self {
         let consensus = operator.consensus.clone();
@@ -128,6 +132,10 @@ impl Services {
             config.max_decoding_message_size(MAX_DOCUMENT_BYTES),
             sessions(Right::Change),
         );
+        let setup = SetupServer::new(setup::SetupService {
+            checker,
+            sessions: sessions(Right::Change),
+        });
         let sql = SqlServer::new(SqlService(sessions(Right::Read)));
         let sql = InterceptedService::new(
             sql.max_decoding_message_size(MAX_SQL_BYTES),
@@ -137,6 +145,7 @@ impl Services {
             .add_service(failover.max_decoding_message_size(MAX_MESSAGE_BYTES))
             .add_service(retrieval.max_decoding_message_size(MAX_QUERY_BYTES))
             .add_service(traffic.max_decoding_message_size(MAX_MESSAGE_BYTES))
+            .add_service(setup.max_decoding_message_size(MAX_MESSAGE_BYTES))
             .add_service(config)
             .add_service(sql);
         Self {

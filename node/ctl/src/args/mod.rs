@@ -4,6 +4,7 @@ pub(crate) mod config;
 pub(crate) mod failover;
 pub(crate) mod members;
 pub(crate) mod rag;
+pub(crate) mod setup;
 pub(crate) mod traffic;
 
 use std::net::SocketAddr;
@@ -66,6 +67,10 @@ pub struct CtlArgs {
 pub enum CtlVerb {
     /// The cluster as the asked node sees it.
     Status,
+    /// Checks database servers from every node, and configures them with a user (docs/configure/setup.md).
+    Setup(Box<setup::SetupArgs>),
+    /// Checks logins, grants, pg_hba.conf and replication from every node; exits with 8 if a check fails (docs/configure/setup.md#ctl-doctor).
+    Doctor,
     /// The build of this program, and that of the asked node.
     Version,
     /// The statements that take the most time now, on all nodes (docs/operate/console.md#ctl-top-and-ctl-tail).

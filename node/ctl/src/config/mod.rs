@@ -2,7 +2,7 @@
 
 mod import;
 mod sql;
-mod text;
+pub(crate) mod text;
 
 use std::io;
 use std::path::Path;

@@ -19,7 +19,7 @@ pub(super) fn commit(done: &CommitResponse) -> String {
     )
 }
 
-pub(super) fn changes(changes: Option<&Changes>) -> String {
+pub(crate) fn changes(changes: Option<&Changes>) -> String {
     let text: String = changes
         .iter()
         .flat_map(|changes| &changes.tables)

@@ -91,7 +91,7 @@ pub(super) fn commit(report: &CommitReport, warnings: Vec<String>) -> CommitResp
     }
 }
 
-pub(super) fn changes(rows: &[RowDiff]) -> Changes {
+pub(in crate::grpc) fn changes(rows: &[RowDiff]) -> Changes {
     let mut tables: Vec<TableChanges> = Vec::new();
     for row in rows {
         let at = tables

@@ -1,6 +1,6 @@
 //! `quorumsql.admin.v1.Config`.
 
-mod messages;
+pub(super) mod messages;
 mod watch;
 
 use futures::stream::BoxStream;

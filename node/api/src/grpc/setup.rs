@@ -1,0 +1,94 @@
+//! `quorumsql.admin.v1.Setup`: reads the configuration for `node/setup`, and commits its plan.
+
+use std::sync::Arc;
+
+use quorumsql_admin::{AdminSession, ChangeSet, StagedEdits};
+use quorumsql_documents::plan::Goal;
+use quorumsql_documents::{Document, stored};
+use quorumsql_proto::admin::setup_server::Setup;
+use quorumsql_proto::admin::{CheckRequest, CheckResponse, SetupRequest, SetupResponse};
+use quorumsql_setup::{Checker, SetupError};
+use quorumsql_store::command::{Layer, ReadLevel};
+use quorumsql_store::revisions;
+use quorumsql_store::tables::Schema;
+use tonic::{Request, Response, Status};
+
+use super::config::messages;
+use super::errors::IntoStatus;
+use super::sessions::Sessions;
+
+pub(super) struct SetupService {
+    pub(super) checker: Arc<Checker>,
+    pub(super) sessions: Sessions,
+}
+
+#[tonic::async_trait]
+impl Setup for SetupService {
+    #[tracing::instrument(name = "grpc.setup", skip_all)]
+    async fn run(&self, request: Request<SetupRequest>) -> Result<Response<SetupResponse>, Status> {
+        let mut session = self.sessions.open(&request)?;
+        let request = request.into_inner();
+        let (in_force, revision) = read(&mut session, ReadLevel::Linearizable).await?;
+        let planning = self.checker.plan(&request, in_force);
+        let (mut response, plan) = planning.await.map_err(IntoStatus::into_status)?;
+        response.revision = revision;
+        if let Some(document) = plan {
+            let options = ChangeSet {
+                dry_run: request.dry_run || response.blocked,
+                // The plan has whole tables, so it would undo a change made during the checks.
+                if_revision: Some(request.expected_revision.unwrap_or(revision)),
+                text: "SETUP".into(),
+                comment: format!("{} user {}", request.protocol, request.user),
+                ..ChangeSet::default()
+            };
+            let commit =
+                session.commit_document(document, Goal::Apply, StagedEdits::Refuse, options);
+            match commit.await {
+                Ok(report) => {
+                    response.changes = Some(messages::changes(&report.changes));
+                    (response.committed, response.revision) = (report.committed, report.revision);
+                }
+                // The findings matter more than a plan that would not be applied anyway.
+                Err(error) if response.blocked => response.warnings.push(error.to_string()),
+                Err(error) => return Err(error.into_status()),
+            }
+        }
+        response.warnings.extend(session.take_warnings());
+        Ok(Response::new(response))
+    }
+
+    async fn check(
+        &self,
+        request: Request<CheckRequest>,
+    ) -> Result<Response<CheckResponse>, Status> {
+        let mut session = self.sessions.open(&request)?;
+        let (in_force, _) = read(&mut session, ReadLevel::Auto).await?;
+        let checked = self.checker.check(in_force).await;
+        Ok(Response::new(CheckResponse {
+            warnings: session.take_warnings(),
+            ..checked.map_err(IntoStatus::into_status)?
+        }))
+    }
+}
+
+/// RUNTIME with its secrets, and its revision.
+async fn read(session: &mut AdminSession, level: ReadLevel) -> Result<(Document, u64), Status> {
+    let reading = session.read_config(level, |connection| {
+        let schema = Schema::of(connection)?;
+        let modules: Vec<_> = schema.modules.iter().collect();
+        let document = Document::read(schema, &modules, |table| {
+            stored::rows(connection, table, Layer::Runtime)
+        })?;
+        Ok((document, revisions::current(connection)?))
+    });
+    reading.await.map_err(IntoStatus::into_status)
+}
+
+impl IntoStatus for SetupError {
+    fn into_status(self) -> Status {
+        match self {
+            Self::Invalid(message) => Status::invalid_argument(message),
+            Self::Busy => Status::resource_exhausted(self.to_string()),
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! `ctl setup` and `ctl doctor`. The nodes check and plan; this module gets passwords and prints.
+
+mod prompt;
+mod text;
+
+use std::path::Path;
+
+use quorumsql_host::admin_password;
+use quorumsql_proto::admin::setup_client::SetupClient;
+use quorumsql_proto::admin::{CheckRequest, SetupRequest, SetupResponse};
+use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use tonic::{Code, Status};
+
+use crate::args::GrpcArgs;
+use crate::args::setup::SetupArgs;
+use crate::exit::ExitError;
+use crate::output::{Format, write};
+use crate::{Connection, connect_for, warn};
+
+const APP_PASSWORD: &str = "QUORUMSQL_APP_PASSWORD";
+const MONITOR_PASSWORD: &str = "QUORUMSQL_MONITOR_PASSWORD";
+/// The exit code for wrong arguments.
+const USAGE: u8 = 2;
+
+type Client = SetupClient<Connection>;
+
+async fn client(connection: &GrpcArgs) -> anyhow::Result<Client> {
+    let connection = connect_for(connection, CALL_TIME).await?;
+    Ok(SetupClient::new(connection).max_decoding_message_size(MAX_DOCUMENT_BYTES))
+}
+
+pub(super) async fn doctor(connection: &GrpcArgs, format: Format) -> anyhow::Result<()> {
+    let report = client(connection).await?.check(CheckRequest {}).await;
+    let report = report.map_err(failure)?.into_inner();
+    warn(&report.warnings);
+    format.print(&report, text::doctor)?;
+    anyhow::ensure!(
+        text::errors(&report.findings) == 0,
+        ExitError::differences("a check has failed")
+    );
+    Ok(())
+}
+
+pub(super) async fn setup(
+    connection: &GrpcArgs,
+    args: &SetupArgs,
+    format: Format,
+) -> anyhow::Result<()> {
+    let must_confirm =
+        format == Format::Text && !args.yes && !args.dry_run && prompt::has_terminal();
+    let mut request = request(args)?;
+    request.dry_run |= must_confirm;
+    let mut client = client(connection).await?;
+    let mut response = run(&mut client, &request).await?;
+    if response.needs_password {
+        request.password = Some(ask_password(&request)?);
+        response = run(&mut client, &request).await?;
+    }
+    if format == Format::Text {
+        write(&text::checks_and_plan(&response))?;
+    }
+    if must_confirm && !response.blocked && text::has_changes(&response) {
+        anyhow::ensure!(prompt::confirm("Apply this plan?")?, "nothing was changed");
+        (request.dry_run, request.expected_revision) = (false, Some(response.revision));
+        response = run(&mut client, &request).await?;
+        if response.blocked {
+            write(&text::checks_and_plan(&response))?;
+        }
+    }
+    warn(&response.warnings);
+    format.print(&response, |response| text::outcome(response, args.dry_run))?;
+    if response.blocked {
+        let force = if response.changes.is_some() {
+            ", or add --force to apply the plan anyway"
+        } else {
+            ""
+        };
+        let message = format!(
+            "nothing was changed: mend the errors above and run the same command again{force}"
+        );
+        return Err(ExitError::differences(&message).into());
+    }
+    Ok(())
+}
+
+fn request(args: &SetupArgs) -> anyhow::Result<SetupRequest> {
+    let (protocol, servers) = if args.mysql.is_empty() {
+        ("pgsql", &args.pgsql)
+    } else {
+        ("mysql", &args.mysql)
+    };
+    Ok(SetupRequest {
+        protocol: protocol.into(),
+        servers: servers.clone(),
+        user: args.app_user.clone(),
+        password: password(args.app_password_file.as_deref(), APP_PASSWORD)?,
+        database: args.database.clone().unwrap_or_default(),
+        split: args.split,
+        monitor_user: args.monitor_user.clone().unwrap_or_default(),
+        monitor_password: password(args.monitor_password_file.as_deref(), MONITOR_PASSWORD)?,
+        dry_run: args.dry_run,
+        force: args.force,
+        expected_revision: None,
+    })
+}
+
+fn password(file: Option<&Path>, variable: &str) -> anyhow::Result<Option<String>> {
+    let of_environment = || std::env::var(variable).ok().filter(|it| !it.is_empty());
+    Ok(file
+        .map(admin_password::read)
+        .transpose()?
+        .or_else(of_environment))
+}
+
+/// The password of a user that the cluster does not have.
+fn ask_password(request: &SetupRequest) -> anyhow::Result<String> {
+    let (user, usual) = (
+        &request.user,
+        if request.protocol == "pgsql" {
+            "PGPASSWORD"
+        } else {
+            "MYSQL_PWD"
+        },
+    );
+    if let Some(password) = password(None, usual)? {
+        eprintln!("The password of {user} is taken from {usual}.");
+        return Ok(password);
+    }
+    let missing = format!(
+        "the password of {user} on the database servers is needed, and there is no terminal to \
+         ask on: set {APP_PASSWORD}, or add --password-file FILE"
+    );
+    anyhow::ensure!(prompt::has_terminal(), ExitError::new(USAGE, &missing));
+    prompt::password(&format!("Password of {user} on the database servers: "))
+}
+
+async fn run(client: &mut Client, request: &SetupRequest) -> Result<SetupResponse, ExitError> {
+    let response = client
+        .run(request.clone())
+        .await
+        .map_err(|status| match status.code() {
+            Code::Unauthenticated => failure(Status::unauthenticated(format!(
+                "the cluster refuses the admin account ({}): set QUORUMSQL_ADMIN_PASSWORD, or add \
+             --admin-password-file FILE; --user and --password-file name the application here",
+                status.message()
+            ))),
+            Code::InvalidArgument => ExitError::new(USAGE, status.message()),
+            _ => failure(status),
+        });
+    Ok(response?.into_inner())
+}
+
+fn failure(status: Status) -> ExitError {
+    if status.code() == Code::Unimplemented {
+        return ExitError::new(1, "the node runs an older build, which has no such checks");
+    }
+    status.into()
+}

@@ -1,0 +1,132 @@
+//! The reports of `ctl setup` and `ctl doctor` for people. SQL and configuration are not indented,
+//! so that they can be copied.
+
+use quorumsql_proto::admin::{CheckResponse, Finding, SetupResponse, Topology};
+
+use crate::config::text::changes;
+use crate::line;
+
+pub(super) fn errors(findings: &[Finding]) -> usize {
+    findings.iter().filter(|it| it.severity == "error").count()
+}
+
+pub(super) fn has_changes(response: &SetupResponse) -> bool {
+    response
+        .changes
+        .as_ref()
+        .is_some_and(|it| !it.tables.is_empty())
+}
+
+fn lines(text: &str) -> String {
+    text.lines().map(line).collect()
+}
+
+pub(super) fn doctor(report: &CheckResponse) -> String {
+    checks(&report.nodes, &report.topologies, &report.findings)
+        + &remedies(&report.sql, &report.pg_hba)
+}
+
+pub(super) fn checks_and_plan(response: &SetupResponse) -> String {
+    let mut text = checks(&response.nodes, &response.topologies, &response.findings);
+    text += &remedies(&response.sql, &response.pg_hba);
+    if has_changes(response) {
+        text += &format!("\nPlan:\n{}", changes(response.changes.as_ref()));
+    }
+    text
+}
+
+fn checks(nodes: &[String], topologies: &[Topology], findings: &[Finding]) -> String {
+    let mut text: String = topologies.iter().map(topology).collect();
+    let nodes = nodes.join(", ");
+    let count = |number, what| format!("{number} {what}{}", if number == 1 { "" } else { "s" });
+    let result = match (errors(findings), findings.len()) {
+        (_, 0) => "all checks passed".into(),
+        (0, all) => format!("passed, with {}", count(all, "warning")),
+        (errors, all) => format!(
+            "{}, {}",
+            count(errors, "error"),
+            count(all - errors, "warning")
+        ),
+    };
+    text += &line(&format!(
+        "Checked logins, grants and replication from {nodes}: {result}."
+    ));
+    text + &findings.iter().map(finding).collect::<String>()
+}
+
+fn topology(topology: &Topology) -> String {
+    let product = if topology.protocol == "pgsql" {
+        "PostgreSQL"
+    } else {
+        "MySQL"
+    };
+    let kind = match topology.kind.as_str() {
+        "single" => "a single server",
+        "replication" => "asynchronous replication",
+        "galera" => "a Galera cluster",
+        "group_replication" => "Group Replication",
+        "hostgroup" => "servers outside any failover domain",
+        _ => "the topology is not known yet",
+    };
+    let kind = if topology.protocol == "pgsql" && topology.kind == "replication" {
+        "streaming replication"
+    } else {
+        kind
+    };
+    let mut text = format!("{product} hostgroup {}: {kind}\n", topology.hostgroup);
+    for server in &topology.servers {
+        let tls = if server.tls { " (TLS)" } else { "" };
+        text += &line(&format!("  {:<8} {}{tls}", server.role, server.address));
+    }
+    text + "\n"
+}
+
+fn finding(finding: &Finding) -> String {
+    let place = match (finding.server.as_str(), finding.nodes.join(", ")) {
+        ("", _) => String::new(),
+        (server, nodes) if nodes.is_empty() => format!("{server}: "),
+        (server, nodes) => format!("{server}, from {nodes}: "),
+    };
+    let mut text = format!(
+        "\n{}",
+        line(&format!("{}: {place}{}", finding.severity, finding.message))
+    );
+    if !finding.action.is_empty() {
+        text += &line(&format!("  {}", finding.action));
+    }
+    text
+}
+
+fn remedies(sql: &str, pg_hba: &str) -> String {
+    let sections = [sql, pg_hba].into_iter().filter(|text| !text.is_empty());
+    sections.map(|text| format!("\n{}", lines(text))).collect()
+}
+
+/// What has become of the plan, and how to connect. HAProxy's file comes last, to be cut out easily.
+pub(super) fn outcome(response: &SetupResponse, is_dry_run: bool) -> String {
+    let revision = response.revision;
+    let result = if response.blocked {
+        return String::new();
+    } else if response.committed {
+        format!("Applied as revision {revision}.")
+    } else if has_changes(response) && is_dry_run {
+        format!(
+            "Dry run: nothing was changed. The cluster is at revision {revision}; after the plan:"
+        )
+    } else {
+        format!("Nothing to change; the cluster stays at revision {revision}.")
+    };
+    let console = match response.console.as_str() {
+        "" => "off; see admin-web_enabled and [listen] web".into(),
+        url => format!("{url} (log in with the admin account)"),
+    };
+    let mut text = format!("\n{result}\n\n{}\n", lines(&response.reads));
+    for (label, value) in [
+        ("Connection string:", &response.connection),
+        ("Try it:", &response.client),
+        ("Web console:", &console),
+    ] {
+        text += &line(&format!("{label:<18} {value}"));
+    }
+    text + "\nFor HAProxy, in front of the nodes:\n\n" + &lines(&response.haproxy)
+}

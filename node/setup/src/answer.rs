@@ -1,0 +1,129 @@
+//! What one member has found. Answers travel between members as JSON, and hold no secret.
+
+use std::net::IpAddr;
+
+use quorumsql_topology::ServerFacts;
+use serde::{Deserialize, Serialize};
+
+use crate::group::Kind;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Answer {
+    pub(crate) listeners: Listeners,
+    /// By group and server; `None` = the time ran out.
+    pub(crate) visits: Vec<Vec<Option<Visit>>>,
+}
+
+/// A member's addresses, as its bootstrap file spells them.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Listeners {
+    /// By protocol. Several addresses are separated by `;`.
+    pub(crate) clients: [String; 2],
+    pub(crate) http: String,
+    pub(crate) web: String,
+    pub(crate) web_has_tls: bool,
+}
+
+/// One member's logins to one server.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Visit {
+    pub(crate) monitor: Login,
+    /// In the order of the group's users; `None` = no login was tried.
+    pub(crate) users: Vec<Option<Login>>,
+    /// `None` = no account could log in.
+    pub(crate) state: Option<State>,
+}
+
+pub(crate) type Login = Result<Access, Refusal>;
+
+/// A login that has worked.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Access {
+    /// MySQL: the host part of the account that the server chose.
+    pub(crate) host: String,
+    /// Empty = none was selected.
+    pub(crate) database: String,
+    pub(crate) defects: Vec<Defect>,
+}
+
+/// What is wrong with the privileges of an account.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Defect {
+    /// The monitor lacks `pg_monitor`, or may not read MySQL's replica status.
+    ReplicaStatus,
+    /// The monitor may not read the tables of Group Replication.
+    GroupTables,
+    /// The monitor lacks `PROCESS`.
+    Process,
+    /// Neither the user nor the monitor sees the triggers and views of these schemas.
+    HiddenSchemas(Vec<String>),
+    /// The monitor cannot connect to the user's database.
+    CatalogLogin(Refusal),
+    /// The user sees no schema.
+    NoSchema,
+    /// The user can write on a server with `read_only = 1`.
+    BypassesReadOnly,
+}
+
+/// A login that has failed.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Refusal {
+    pub(crate) cause: Cause,
+    /// The words of the server, or of the system.
+    pub(crate) text: String,
+    /// The database that was asked for; empty if it was only a guess.
+    pub(crate) database: String,
+    /// Whether the server has the account; `None` = unknown.
+    pub(crate) account_exists: Option<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    Unreachable,
+    /// No line of `pg_hba.conf` admits this address of the node.
+    Hba(Option<IpAddr>),
+    /// The server takes only encrypted connections.
+    NeedsTls,
+    /// The password is wrong, or the account is missing.
+    Password,
+    /// The role has `NOLOGIN`.
+    NoLogin,
+    NoDatabase,
+    DatabaseDenied,
+    Other,
+}
+
+/// What a server says of itself.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct State {
+    pub(crate) kind: Kind,
+    pub(crate) is_mariadb: bool,
+    /// The monitor's account has read the state, and not a user's.
+    pub(crate) is_from_monitor: bool,
+    pub(crate) facts: Result<ServerFacts, String>,
+    /// Equal only for the same server.
+    pub(crate) machine: Option<String>,
+    /// In seconds.
+    pub(crate) lag: Option<u64>,
+    /// The port on which the server listens, which a forwarded one may differ from.
+    pub(crate) port: Option<u16>,
+    /// The replicas that are connected to it; `None` = unknown.
+    pub(crate) replicas: Option<u32>,
+}
+
+impl Visit {
+    pub(crate) fn logins(&self) -> impl Iterator<Item = &Login> {
+        std::iter::once(&self.monitor).chain(self.users.iter().flatten())
+    }
+
+    /// Grows with how far the logins have come, so that two ways to connect can be compared.
+    pub(crate) fn progress(&self) -> u32 {
+        let of_login = |login: &Login| match login.as_ref().map_err(|refusal| refusal.cause) {
+            Ok(_) => 3,
+            Err(Cause::NoLogin | Cause::NoDatabase | Cause::DatabaseDenied) => 2,
+            Err(Cause::Password) => 1,
+            Err(Cause::Unreachable | Cause::Hba(_) | Cause::NeedsTls | Cause::Other) => 0,
+        };
+        self.logins().map(of_login).sum()
+    }
+}

@@ -1,0 +1,297 @@
+//! How to reach the cluster: the connection string, the console and a configuration for HAProxy.
+
+use std::fmt::Write as _;
+use std::net::{IpAddr, SocketAddr};
+
+use quorumsql_config::Protocol;
+use quorumsql_documents::Document;
+use quorumsql_host::config::is_loopback;
+use quorumsql_proto::admin::SetupResponse;
+
+use crate::findings::{Check, Finding, Findings};
+use crate::plan::WEB_ENABLED;
+use crate::request::Wish;
+use crate::survey::{Member, Survey};
+use crate::tables::{Tables, prefix};
+
+/// The default of `admin-web_port`, which leaves the port to the bootstrap file.
+const DEFAULT_WEB_PORT: u16 = 6080;
+
+const HAPROXY_DEFAULTS: &str = "\
+# haproxy.cfg
+defaults
+    mode tcp
+    balance leastconn
+    option redispatch
+    default-server inter 500ms fall 2 rise 1 init-addr last,libc,none
+    retries 3
+    timeout connect 2s
+    timeout check 2s
+    timeout client 8h
+    timeout server 8h
+";
+
+/// Where others reach a listener.
+struct Endpoint {
+    /// An IPv6 address has its brackets.
+    host: String,
+    port: u16,
+    is_loopback: bool,
+}
+
+impl Endpoint {
+    /// The first TCP address of `listeners` that other hosts can reach, else the first of all.
+    fn of(member: &Member, listeners: &str) -> Option<Self> {
+        let endpoint = |text: &str| {
+            let (host, port) = text.trim().rsplit_once(':')?;
+            let ip = |host: &str| host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+            let host = if ip(host).is_some_and(|ip| ip.is_unspecified()) {
+                &member.host
+            } else {
+                host
+            };
+            Some(Self {
+                host: host.into(),
+                port: port.parse().ok()?,
+                is_loopback: host == "localhost" || ip(host).is_some_and(is_loopback),
+            })
+        };
+        listeners
+            .split(';')
+            .filter_map(endpoint)
+            .min_by_key(|it| it.is_loopback)
+    }
+
+    fn for_clients(member: &Member, protocol: Protocol) -> Option<Self> {
+        Self::of(member, &member.answer.listeners.clients[protocol.index()])
+    }
+}
+
+/// Fills in the fields of `response` that say how to connect. `tables` is the planned configuration.
+pub(crate) fn describe(
+    response: &mut SetupResponse,
+    tables: Tables<'_>,
+    wish: &Wish,
+    survey: &Survey,
+    findings: &mut Findings,
+) {
+    let mut members: Vec<_> = survey.members.iter().collect();
+    let is_served = |protocol: &Protocol| {
+        !Tables::new(tables.document, *protocol)
+            .rows("servers")
+            .is_empty()
+    };
+    let protocols: Vec<_> = [Protocol::Mysql, Protocol::Pgsql]
+        .into_iter()
+        .filter(is_served)
+        .collect();
+    response.haproxy = haproxy(&members, &protocols, findings);
+    for (name, _) in &survey.silent {
+        let _ = writeln!(
+            response.haproxy,
+            "# Add the node {}, which did not answer.",
+            word(name)
+        );
+    }
+    members.sort_by_key(|member| !member.is_asked);
+    response.console = (members.first())
+        .and_then(|member| console(member, tables.document))
+        .unwrap_or_default();
+
+    let visits = (0..survey.groups[0].servers.len()).flat_map(|server| survey.at(0, server));
+    let mut databases =
+        visits.filter_map(|visit| Some(&visit.users.first()?.as_ref()?.as_ref().ok()?.database));
+    let database = databases
+        .next()
+        .unwrap_or(&survey.groups[0].users[0].database);
+    let endpoints: Vec<_> = (members.iter())
+        .filter_map(|member| Endpoint::for_clients(member, wish.protocol))
+        .collect();
+    let name = prefix(wish.protocol);
+    match connection(wish.protocol, &endpoints, &wish.user, database) {
+        Some(found) => (response.connection, response.client) = found,
+        None => findings.add(
+            Finding::error(
+                Check::Configuration,
+                format!("no node has a TCP port for {name} clients"),
+            )
+            .action(format!("Set [listen] {name} in the bootstrap files.")),
+        ),
+    }
+}
+
+/// A URI and a client's command line.
+fn connection(
+    protocol: Protocol,
+    endpoints: &[Endpoint],
+    user: &str,
+    database: &str,
+) -> Option<(String, String)> {
+    let Endpoint { host, port, .. } = endpoints.first()?;
+    let (account, path) = (percent_encoded(user), percent_encoded(database));
+    Some(match protocol {
+        // libpq and pgjdbc try the hosts in turn.
+        Protocol::Pgsql => {
+            let hosts: Vec<_> = endpoints
+                .iter()
+                .map(|it| format!("{}:{}", it.host, it.port))
+                .collect();
+            let uri = format!("postgresql://{account}@{}/{path}", hosts.join(","));
+            let client = format!("psql {}", shell_word(&uri));
+            (uri, client)
+        }
+        Protocol::Mysql => {
+            let (bare, user) = (shell_word(host.trim_matches(['[', ']'])), shell_word(user));
+            let mut client = format!("mysql -h {bare} -P {port} -u {user} -p");
+            if !database.is_empty() {
+                client += &format!(" -D {}", shell_word(database));
+            }
+            (format!("mysql://{account}@{host}:{port}/{path}"), client)
+        }
+    })
+}
+
+fn percent_encoded(text: &str) -> String {
+    let encode = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    text.bytes().map(encode).collect()
+}
+
+fn shell_word(text: &str) -> String {
+    if text
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-._:/@,%".contains(&byte))
+    {
+        text.into()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+/// A node's name, in the characters that HAProxy allows.
+fn word(name: &str) -> String {
+    name.replace(
+        |it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it),
+        "_",
+    )
+}
+
+fn console(member: &Member, planned: &Document) -> Option<String> {
+    let variable = |name| planned.variables.get(name).map(String::as_str);
+    let listeners = &member.answer.listeners;
+    listeners.web.parse::<SocketAddr>().ok()?;
+    let Endpoint { host, port, .. } = Endpoint::of(member, &listeners.web)?;
+    let chosen = variable("admin-web_port").and_then(|port| port.parse().ok());
+    let port = chosen
+        .filter(|port| *port != DEFAULT_WEB_PORT)
+        .unwrap_or(port);
+    let scheme = if listeners.web_has_tls {
+        "https"
+    } else {
+        "http"
+    };
+    matches!(variable(WEB_ENABLED), Some("true" | "1"))
+        .then(|| format!("{scheme}://{host}:{port}/"))
+}
+
+fn haproxy(members: &[&Member], protocols: &[Protocol], findings: &mut Findings) -> String {
+    let mut text = HAPROXY_DEFAULTS.to_owned();
+    for protocol in protocols {
+        let node = |member: &&Member| {
+            let clients = Endpoint::for_clients(member, *protocol)?;
+            let health = Endpoint::of(member, &member.answer.listeners.http);
+            let health = health.filter(|health| clients.is_loopback || !health.is_loopback);
+            Some((word(&member.name), clients, health))
+        };
+        let nodes: Vec<_> = members.iter().filter_map(node).collect();
+        let port = if *protocol == Protocol::Mysql {
+            3306
+        } else {
+            5432
+        };
+        let _ = write!(text, "\nlisten {}\n    bind :{port}\n", prefix(*protocol));
+        // A check that cannot reach `/readyz` would take a healthy node out for good.
+        let checks_readiness = nodes.iter().all(|(.., health)| health.is_some());
+        if checks_readiness {
+            text.push_str("    option httpchk GET /readyz\n");
+        } else {
+            let message = "HAProxy on another host cannot reach /readyz, so it checks only TCP, and \
+                notices late that a node drains";
+            findings.add(Finding::warning(Check::Configuration, message).action(
+                "Set [listen] http = \"0.0.0.0:6070\" in each bootstrap file, restart the nodes, and \
+                 run ctl setup again.",
+            ));
+        }
+        for (name, Endpoint { host, port, .. }, health) in &nodes {
+            let _ = write!(text, "    server {name} {host}:{port} check");
+            if let Some(health) = health.as_ref().filter(|_| checks_readiness) {
+                if health.host != *host {
+                    let _ = write!(text, " addr {}", health.host);
+                }
+                let _ = write!(text, " port {}", health.port);
+            }
+            text.push('\n');
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::answer::{Answer, Listeners};
+
+    fn member(http: &str) -> Member {
+        let listeners = Listeners {
+            clients: [
+                "/run/mysql.sock;0.0.0.0:6033".into(),
+                "127.0.0.1:1;[::]:6133".into(),
+            ],
+            http: http.into(),
+            ..Listeners::default()
+        };
+        Member {
+            name: "node 1".into(),
+            host: "n1".into(),
+            is_asked: true,
+            answer: Answer {
+                listeners,
+                visits: Vec::new(),
+            },
+        }
+    }
+
+    #[test]
+    fn haproxy_checks_readiness_only_where_it_can_reach_it() {
+        for (http, end) in [
+            (
+                "0.0.0.0:6070",
+                "GET /readyz\n    server node_1 n1:6133 check port 6070\n",
+            ),
+            (
+                "10.0.0.1:7",
+                "GET /readyz\n    server node_1 n1:6133 check addr 10.0.0.1 port 7\n",
+            ),
+            ("127.0.0.1:6070", ":5432\n    server node_1 n1:6133 check\n"),
+            ("", ":5432\n    server node_1 n1:6133 check\n"),
+        ] {
+            let mut findings = Findings::default();
+            let text = haproxy(&[&member(http)], &[Protocol::Pgsql], &mut findings);
+            assert!(text.ends_with(end), "{text}");
+            assert_eq!(findings.0.is_empty(), end.contains("readyz"));
+        }
+    }
+
+    #[test]
+    fn names_stay_names_in_a_connection_string() {
+        let endpoints = [Endpoint::for_clients(&member(""), Protocol::Mysql).unwrap()];
+        let (uri, client) = connection(Protocol::Mysql, &endpoints, "a@b'", "$(c)").unwrap();
+        assert_eq!(uri, "mysql://a%40b%27@n1:6033/%24%28c%29");
+        assert_eq!(client, r"mysql -h n1 -P 6033 -u 'a@b'\''' -p -D '$(c)'");
+    }
+}

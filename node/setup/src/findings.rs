@@ -1,0 +1,204 @@
+//! The list of what the checks have found.
+
+use quorumsql_config::Protocol;
+use quorumsql_host::escape::one_line;
+use quorumsql_proto::admin;
+
+use crate::tables::prefix;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Severity {
+    /// Stops `ctl setup`, and makes `ctl doctor` fail.
+    Error,
+    Warning,
+}
+
+/// The check that a finding comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Check {
+    Node,
+    Connection,
+    Login,
+    Hba,
+    Grant,
+    Replication,
+    Configuration,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Finding {
+    pub(crate) severity: Severity,
+    check: Check,
+    protocol: Option<Protocol>,
+    pub(crate) server: String,
+    pub(crate) nodes: Vec<String>,
+    pub(crate) message: String,
+    /// The server's own words. They name the node, so they do not count when findings are merged.
+    pub(crate) detail: String,
+    action: String,
+    pub(crate) sql: Vec<String>,
+    /// Empty = the writer, which is unknown.
+    pub(crate) sql_server: String,
+    pub(crate) pg_hba: Vec<String>,
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Findings(pub(crate) Vec<Finding>);
+
+impl Finding {
+    pub(crate) fn new(severity: Severity, check: Check, message: impl Into<String>) -> Self {
+        Self {
+            severity,
+            check,
+            protocol: None,
+            server: String::new(),
+            nodes: Vec::new(),
+            message: message.into(),
+            detail: String::new(),
+            action: String::new(),
+            sql: Vec::new(),
+            sql_server: String::new(),
+            pg_hba: Vec::new(),
+        }
+    }
+
+    pub(crate) fn error(check: Check, message: impl Into<String>) -> Self {
+        Self::new(Severity::Error, check, message)
+    }
+
+    pub(crate) fn warning(check: Check, message: impl Into<String>) -> Self {
+        Self::new(Severity::Warning, check, message)
+    }
+
+    pub(crate) fn of(mut self, protocol: Protocol) -> Self {
+        self.protocol = Some(protocol);
+        self
+    }
+
+    pub(crate) fn at(mut self, server: &impl ToString) -> Self {
+        self.server = server.to_string();
+        self
+    }
+
+    pub(crate) fn action(mut self, action: impl Into<String>) -> Self {
+        self.action = action.into();
+        self
+    }
+
+    /// The action is a `statement` for the admin interface, and a LOAD of the module `prefix module`.
+    pub(crate) fn admin_action(self, prefix: &str, module: &str, statement: &str) -> Self {
+        let module = format!("{prefix} {module}").to_uppercase();
+        self.action(format!(
+            "In quorumsql ctl sql: {statement}; LOAD {module} TO RUNTIME"
+        ))
+    }
+
+    pub(crate) fn sql(mut self, statements: impl IntoIterator<Item = String>) -> Self {
+        self.sql.extend(statements);
+        self
+    }
+
+    fn into_message(self) -> admin::Finding {
+        let severity = match self.severity {
+            Severity::Error => "error",
+            Severity::Warning => "warning",
+        };
+        let check = match self.check {
+            Check::Node => "node",
+            Check::Connection => "connection",
+            Check::Login => "login",
+            Check::Hba => "pg_hba",
+            Check::Grant => "grant",
+            Check::Replication => "replication",
+            Check::Configuration => "configuration",
+        };
+        admin::Finding {
+            severity: severity.into(),
+            check: check.into(),
+            protocol: self.protocol.map_or("", prefix).into(),
+            server: self.server,
+            nodes: self.nodes,
+            message: if self.detail.is_empty() {
+                self.message
+            } else {
+                format!("{} ({})", self.message, self.detail)
+            },
+            action: self.action,
+            sql: self.sql,
+            sql_server: self.sql_server,
+            pg_hba: self.pg_hba,
+        }
+    }
+}
+
+fn extend_unique(known: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
+    for one in more {
+        if !known.contains(&one) {
+            known.push(one);
+        }
+    }
+}
+
+impl Findings {
+    /// Adds `finding`, or merges it into the same finding of another node.
+    pub(crate) fn add(&mut self, finding: Finding) {
+        let same = self.0.iter_mut().find(|known| {
+            (known.protocol, &known.server, &known.message)
+                == (finding.protocol, &finding.server, &finding.message)
+        });
+        let Some(same) = same else {
+            return self.0.push(finding);
+        };
+        extend_unique(&mut same.nodes, finding.nodes);
+        extend_unique(&mut same.sql, finding.sql);
+        extend_unique(&mut same.pg_hba, finding.pg_hba);
+    }
+
+    pub(crate) fn has_errors(&self) -> bool {
+        self.0.iter().any(|it| it.severity == Severity::Error)
+    }
+
+    /// All statements, each once, under comments that say where to run them.
+    pub(crate) fn sql(&self) -> String {
+        self.sections(|finding| {
+            let product = match finding.protocol {
+                Some(Protocol::Pgsql) => "PostgreSQL",
+                _ => "MySQL or MariaDB",
+            };
+            let heading = match finding.sql_server.as_str() {
+                "" => format!("-- On the {product} primary, as an administrator"),
+                server => format!("-- On {server}, as an administrator"),
+            };
+            (heading, &finding.sql)
+        })
+    }
+
+    /// All lines for `pg_hba.conf`, each once, under comments that name their server.
+    pub(crate) fn pg_hba(&self) -> String {
+        self.sections(|finding| {
+            (
+                format!("# pg_hba.conf of {}", finding.server),
+                &finding.pg_hba,
+            )
+        })
+    }
+
+    fn sections(&self, lines_of: impl Fn(&Finding) -> (String, &Vec<String>)) -> String {
+        let mut sections: Vec<Vec<String>> = Vec::new();
+        for (heading, lines) in self.0.iter().map(lines_of).filter(|it| !it.1.is_empty()) {
+            let index = sections.iter().position(|section| section[0] == heading);
+            let index = index.unwrap_or_else(|| {
+                sections.push(vec![heading]);
+                sections.len() - 1
+            });
+            extend_unique(&mut sections[index], lines.iter().cloned());
+        }
+        let lines = sections.iter().flatten();
+        lines.map(|line| format!("{}\n", one_line(line))).collect()
+    }
+
+    pub(crate) fn into_messages(mut self) -> Vec<admin::Finding> {
+        self.0.sort_by_key(|finding| finding.severity);
+        self.0.into_iter().map(Finding::into_message).collect()
+    }
+}

@@ -1,0 +1,278 @@
+//! What is to be checked: servers that belong together, and the accounts that log in to them.
+//! Groups travel to the other members, over mutual TLS.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_documents::Row;
+use quorumsql_runtime::Effective;
+use quorumsql_topology::{Domain, DomainKind};
+use quorumsql_wire::{mysql, pgsql};
+use serde::{Deserialize, Serialize};
+
+use crate::findings::{Check, Finding, Findings};
+use crate::tables::{self, Tables, number, text};
+
+/// Servers in one survey.
+const MAX_SERVERS: usize = 128;
+/// Users of one group.
+const MAX_USERS: usize = 50;
+/// The default of `*-monitor_password`.
+pub(crate) const DEFAULT_MONITOR_PASSWORD: &str = "monitor";
+/// Begins the comment of a PostgreSQL user whose database was named. `pgsql_users` has no column
+/// for it, and `ctl doctor` must check the same database.
+pub(crate) const DATABASE_COMMENT: &str = "ctl setup, database ";
+
+/// A failover domain, or a hostgroup outside the domains.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Group {
+    #[serde(with = "ProtocolName")]
+    pub(crate) protocol: Protocol,
+    pub(crate) kind: Kind,
+    /// In the order writer, backup, reader, offline; a replication domain has only writer and reader.
+    pub(crate) hostgroups: Vec<u32>,
+    /// Of a replication domain.
+    pub(crate) check_type: String,
+    /// The domain has `writers = many`.
+    pub(crate) has_many_writers: bool,
+    /// The server that the cluster has made the writer.
+    pub(crate) decided_writer: Option<String>,
+    pub(crate) servers: Vec<Server>,
+    pub(crate) monitor: Account,
+    pub(crate) users: Vec<Account>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Protocol")]
+enum ProtocolName {
+    Mysql,
+    Pgsql,
+}
+
+/// How the servers of a group replicate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    /// The domain is not configured yet.
+    Unknown,
+    Replication,
+    Galera,
+    GroupReplication,
+    /// The servers are in no domain, and need not be related.
+    Hostgroup,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Server {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) use_ssl: bool,
+    /// The server has no row in the group's hostgroups yet.
+    pub(crate) is_new: bool,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Account {
+    pub(crate) name: String,
+    pub(crate) password: String,
+    /// Empty = any database of the user.
+    pub(crate) database: String,
+    pub(crate) origin: Origin,
+}
+
+/// Where a password comes from, which decides what printed SQL may show of it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Origin {
+    /// From the caller. SQL shows its hash.
+    Given,
+    /// From the configuration, whose secrets the API does not show.
+    Stored,
+    /// SQL shows the password itself.
+    Generated,
+}
+
+impl Server {
+    pub(crate) fn address(&self) -> ServerAddress {
+        ServerAddress {
+            host: self.host.as_str().into(),
+            port: self.port,
+        }
+    }
+
+    pub(crate) fn is_row(&self, row: &Row) -> bool {
+        text(row, "hostname").eq_ignore_ascii_case(&self.host)
+            && number(row, "port") == Some(self.port.into())
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.address().fmt(f)
+    }
+}
+
+impl Account {
+    /// The account with which the statements of `user`, a row of `*_users`, run on the servers.
+    pub(crate) fn of_user(tables: Tables<'_>, user: &Row) -> Self {
+        let attributes = tables::attributes(user);
+        let mapped = attributes.get("backend_user").and_then(|it| it.as_str());
+        let name = mapped.unwrap_or(text(user, "username"));
+        let rows = tables.rows("users").iter();
+        let row = rows
+            .filter(|row| text(row, "username") == name)
+            .max_by_key(|row| text(row, "backend") != "0");
+        let database = match tables.protocol {
+            Protocol::Mysql => text(user, "default_schema"),
+            Protocol::Pgsql => (text(user, "comment").strip_prefix(DATABASE_COMMENT)).unwrap_or(""),
+        };
+        Self {
+            name: name.into(),
+            password: text(row.unwrap_or(user), "password").into(),
+            database: database.into(),
+            origin: Origin::Stored,
+        }
+    }
+
+    /// Whether the password is a hash, with which a node can log in only after a client has.
+    pub(crate) fn is_hashed(&self, protocol: Protocol) -> bool {
+        use mysql::auth::StoredPassword as Mysql;
+        use pgsql::password::StoredPassword as Pgsql;
+        match protocol {
+            Protocol::Mysql => matches!(
+                Mysql::parse(self.password.as_bytes()),
+                Mysql::Native(_) | Mysql::Sha2(_)
+            ),
+            Protocol::Pgsql => matches!(
+                Pgsql::parse(&self.password),
+                Pgsql::Md5(_) | Pgsql::Scram(_)
+            ),
+        }
+    }
+}
+
+impl Group {
+    pub(crate) fn new(
+        protocol: Protocol,
+        kind: Kind,
+        hostgroups: Vec<u32>,
+        monitor: &Account,
+    ) -> Self {
+        Self {
+            protocol,
+            kind,
+            hostgroups,
+            check_type: String::new(),
+            has_many_writers: false,
+            decided_writer: None,
+            servers: Vec::new(),
+            monitor: monitor.clone(),
+            users: Vec::new(),
+        }
+    }
+
+    /// The configured groups of one protocol, without users.
+    pub(crate) fn all(tables: Tables<'_>, effective: &Effective, monitor: &Account) -> Vec<Self> {
+        let (protocol, rows) = (tables.protocol, tables.rows("servers"));
+        let domains = effective.committed.domains.iter();
+        let mut groups: Vec<_> = domains
+            .filter(|domain| domain.id.protocol == protocol)
+            .map(|domain| Self::of_domain(domain, effective, monitor))
+            .collect();
+        let hostgroups = rows.iter().filter_map(|row| number(row, "hostgroup_id"));
+        for id in hostgroups.collect::<BTreeSet<_>>() {
+            if !groups.iter().any(|group| group.hostgroups.contains(&id)) {
+                groups.push(Self::new(protocol, Kind::Hostgroup, vec![id], monitor));
+            }
+        }
+        for group in &mut groups {
+            // The operator has taken offline servers out, and may have stopped them.
+            let in_service = rows
+                .iter()
+                .filter(|row| !text(row, "status").starts_with("OFFLINE"));
+            for row in in_service {
+                if group.has(row, "hostgroup_id") {
+                    group.add_server(row);
+                }
+            }
+        }
+        groups
+    }
+
+    fn of_domain(domain: &Domain, effective: &Effective, monitor: &Account) -> Self {
+        let (kind, check_type) = match domain.kind {
+            DomainKind::Pair(check_type) => (Kind::Replication, check_type.as_str()),
+            DomainKind::Galera(_) => (Kind::Galera, ""),
+            DomainKind::GroupReplication(_) => (Kind::GroupReplication, ""),
+        };
+        let hostgroups = domain.hostgroups().iter().map(|id| id.0).collect();
+        let writer = effective.states.of(domain).writers().next();
+        Self {
+            check_type: check_type.into(),
+            has_many_writers: domain.has_independent_writers(),
+            decided_writer: writer.map(ToString::to_string),
+            ..Self::new(domain.id.protocol, kind, hostgroups, monitor)
+        }
+    }
+
+    fn add_server(&mut self, row: &Row) {
+        let use_ssl = text(row, "use_ssl") == "1";
+        match self.servers.iter_mut().find(|server| server.is_row(row)) {
+            Some(server) => server.use_ssl |= use_ssl,
+            None => self.servers.push(Server {
+                host: text(row, "hostname").into(),
+                port: text(row, "port").parse().unwrap_or(0),
+                use_ssl,
+                is_new: false,
+            }),
+        }
+    }
+
+    /// Whether `column` of `row` names one of the group's hostgroups.
+    pub(crate) fn has(&self, row: &Row, column: &str) -> bool {
+        number(row, column).is_some_and(|id| self.hostgroups.contains(&id))
+    }
+
+    /// Adds the users whose default hostgroup belongs to the group.
+    pub(crate) fn add_users(&mut self, tables: Tables<'_>, findings: &mut Findings) {
+        let rows = tables
+            .active_users()
+            .filter(|row| self.has(row, "default_hostgroup"));
+        self.users = rows.map(|row| Account::of_user(tables, row)).collect();
+        if self.users.len() > MAX_USERS {
+            let message = format!(
+                "only {MAX_USERS} of the {} users of hostgroup {} were checked",
+                self.users.len(),
+                self.hostgroups[0]
+            );
+            findings.add(Finding::warning(Check::Login, message).of(self.protocol));
+            self.users.truncate(MAX_USERS);
+        }
+    }
+
+    /// The same servers, to check only that `monitor` can work there.
+    pub(crate) fn for_monitor(self, monitor: &Account) -> Self {
+        Self {
+            kind: Kind::Hostgroup,
+            monitor: monitor.clone(),
+            ..self
+        }
+    }
+}
+
+/// Leaves out the servers beyond [`MAX_SERVERS`], and says so.
+pub(crate) fn cap_servers(groups: &mut [Group], findings: &mut Findings) {
+    let total: usize = groups.iter().map(|group| group.servers.len()).sum();
+    if total > MAX_SERVERS {
+        let message = format!("only {MAX_SERVERS} of {total} servers were checked");
+        findings.add(Finding::warning(Check::Connection, message));
+    }
+    let mut left = MAX_SERVERS;
+    for group in groups {
+        if group.servers.len() > left {
+            group.servers.truncate(left);
+            // A part of a domain would seem to lack its writer.
+            group.kind = Kind::Hostgroup;
+        }
+        left -= group.servers.len();
+    }
+}

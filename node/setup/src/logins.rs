@@ -1,0 +1,330 @@
+//! Turns the members' logins into findings, each with the SQL or the line of `pg_hba.conf` that
+//! mends it.
+
+use std::cell::OnceCell;
+
+use quorumsql_config::Protocol;
+
+use crate::answer::{Access, Cause, Defect, Refusal, Visit};
+use crate::findings::{Check, Finding, Findings, Severity};
+use crate::group::{Account, Group, Kind, Origin};
+use crate::replication::Layout;
+use crate::statements::{CATALOG_PRIVILEGES, Product, backticks, pg_hba_line};
+use crate::survey::{TIME, Visits};
+
+const RUN_THE_SQL: &str = "Run the SQL below.";
+const ADD_THE_LINE: &str = "Add the line below to pg_hba.conf, above any line that rejects the \
+    node, and reload the server: SELECT pg_reload_conf().";
+
+/// An account, as the findings about it need it.
+struct Subject<'a> {
+    account: &'a Account,
+    is_monitor: bool,
+    product: Product,
+    /// Made once, because its hash has a random salt and all findings must agree.
+    create: OnceCell<String>,
+}
+
+/// `visits` is by server.
+pub(crate) fn judge(
+    group: &Group,
+    layout: &Layout,
+    visits: &[Visits<'_>],
+    findings: &mut Findings,
+) {
+    let mut finished = visits.iter().flatten().filter_map(|(_, visit)| *visit);
+    let is_mariadb = finished.find_map(|visit| Some(visit.state.as_ref()?.is_mariadb));
+    let subject = |account, is_monitor| Subject {
+        account,
+        is_monitor,
+        product: Product::of(group.protocol, is_mariadb),
+        create: OnceCell::new(),
+    };
+    let monitor = subject(&group.monitor, true);
+    let users: Vec<_> = group
+        .users
+        .iter()
+        .map(|user| subject(user, false))
+        .collect();
+    let mut own = Findings::default();
+    for (server, visits) in group.servers.iter().zip(visits) {
+        for (node, visit) in visits {
+            let found = visit.map_or_else(
+                || vec![unfinished()],
+                |visit| of_visit(group, visit, &monitor, &users),
+            );
+            for mut finding in found {
+                finding.nodes.push((*node).into());
+                own.add(finding.of(group.protocol).at(server));
+            }
+        }
+    }
+    place_sql(group, layout, &mut own.0);
+    own.0.into_iter().for_each(|finding| findings.add(finding));
+    for user in group
+        .users
+        .iter()
+        .filter(|user| user.is_hashed(group.protocol))
+    {
+        let message = format!(
+            "the login of {} was not checked: the cluster has only the hash of its password",
+            user.name
+        );
+        findings.add(Finding::warning(Check::Login, message).of(group.protocol));
+    }
+}
+
+fn unfinished() -> Finding {
+    let message = format!("the checks did not end within {} s", TIME.as_secs());
+    Finding::error(Check::Connection, message)
+        .action("See whether the server is overloaded or hangs.")
+}
+
+fn of_visit(
+    group: &Group,
+    visit: &Visit,
+    monitor: &Subject<'_>,
+    users: &[Subject<'_>],
+) -> Vec<Finding> {
+    let monitor_host = visit.monitor.as_ref().map_or("%", |access| &access.host);
+    let monitor_account = monitor.product.account(&monitor.account.name, monitor_host);
+    let tried =
+        (visit.users.iter().zip(users)).filter_map(|(login, user)| Some((login.as_ref()?, user)));
+    let mut found = Vec::new();
+    for (login, subject) in [(&visit.monitor, monitor)].into_iter().chain(tried) {
+        match login {
+            Err(refusal) => found.push(subject.refused(refusal)),
+            Ok(Access { defects, .. }) => {
+                let of_defect = |defect| subject.defect(defect, group, monitor, &monitor_account);
+                found.extend(defects.iter().filter_map(of_defect));
+            }
+        }
+    }
+    found
+}
+
+/// Says where each finding's SQL must run. Accounts replicate, so that is the writer, unless only a
+/// replica lacks something.
+fn place_sql(group: &Group, layout: &Layout, findings: &mut [Finding]) {
+    let writer = layout.writer.map(|index| group.servers[index].to_string());
+    let writer = writer.or_else(|| match &group.servers[..] {
+        [only] => Some(only.to_string()),
+        _ => None,
+    });
+    let of_writer = findings
+        .iter()
+        .filter(|it| Some(&it.server) == writer.as_ref());
+    let of_writer: Vec<_> = of_writer.flat_map(|it| it.sql.clone()).collect();
+    for finding in findings.iter_mut().filter(|it| !it.sql.is_empty()) {
+        let is_own = layout.kind == Kind::Replication
+            && group.protocol == Protocol::Mysql
+            && writer.is_some()
+            && !finding
+                .sql
+                .iter()
+                .all(|statement| of_writer.contains(statement));
+        if is_own {
+            // A transaction in a replica's binary log would get in the way of a later failover.
+            finding.sql.insert(0, "SET SESSION sql_log_bin = 0;".into());
+        }
+        finding.sql_server = if is_own || layout.kind == Kind::Hostgroup || group.has_many_writers {
+            finding.server.clone()
+        } else {
+            writer.clone().unwrap_or_default()
+        };
+    }
+}
+
+impl Subject<'_> {
+    /// As in a sentence.
+    fn name(&self) -> String {
+        let what = if self.is_monitor {
+            "the monitor's account"
+        } else {
+            "the user"
+        };
+        format!("{what} {}", self.account.name)
+    }
+
+    fn creation(&self) -> Vec<String> {
+        let Account { name, database, .. } = self.account;
+        let create = self
+            .create
+            .get_or_init(|| self.product.create(self.account));
+        let mut statements = vec![create.clone()];
+        if self.is_monitor {
+            statements.extend(self.product.grant_monitor(name));
+        } else if self.product != Product::Postgresql && !database.is_empty() {
+            statements.push(self.product.grant_database(database, name));
+        }
+        statements
+    }
+
+    fn refused(&self, refusal: &Refusal) -> Finding {
+        let (who, name, database) = (self.name(), &self.account.name, &refusal.database);
+        let login = |message: String| Finding::error(Check::Login, message);
+        let mut finding = match refusal.cause {
+            Cause::Unreachable => Finding::error(Check::Connection, "no connection").action(
+                "Check the host, the port and the protocol, that the server runs and listens on \
+                 an address that the nodes reach (listen_addresses, bind-address), and firewalls.",
+            ),
+            Cause::Hba(address) => {
+                // The monitor reads the catalog of each database that clients use.
+                let database = if self.is_monitor { "" } else { database };
+                let mut finding =
+                    Finding::error(Check::Hba, format!("pg_hba.conf does not admit {who}"));
+                finding.pg_hba.push(pg_hba_line(database, name, address));
+                if refusal.account_exists == Some(false) {
+                    finding.sql = self.creation();
+                }
+                let hint = if database.is_empty() && !self.is_monitor {
+                    " If a line admits it to one database, name that with ctl setup --database."
+                } else {
+                    ""
+                };
+                finding.action(format!("{ADD_THE_LINE}{hint}"))
+            }
+            Cause::Password => self.wrong_password(refusal.account_exists),
+            Cause::NeedsTls => login("the server demands TLS".into())
+                .action("Set use_ssl = 1 in its row (docs/configure/tls.md)."),
+            Cause::NoLogin => login(format!("{who} may not log in"))
+                .action(RUN_THE_SQL)
+                .sql([format!(
+                    "ALTER ROLE {} LOGIN;",
+                    self.product.identifier(name)
+                )]),
+            Cause::NoDatabase | Cause::DatabaseDenied if database.is_empty() => {
+                login(format!("no database was found that {who} can connect to"))
+                    .action("Name one with ctl setup --database.")
+            }
+            Cause::NoDatabase if self.is_monitor => login(format!(
+                "the monitor's database {database} does not exist"
+            ))
+            .admin_action("pgsql", "variables", "SET pgsql-monitor_dbname = 'NAME'"),
+            Cause::NoDatabase => login(format!("the database {database} does not exist"))
+                .action("Correct --database, or run the SQL below.")
+                .sql([self.product.create_database(database, name)]),
+            Cause::DatabaseDenied => Finding::error(
+                Check::Grant,
+                format!("{who} may not use the database {database}"),
+            )
+            .action(RUN_THE_SQL)
+            .sql([self.product.grant_database(database, name)]),
+            Cause::Other => login(format!("{who} cannot log in")),
+        };
+        finding.detail.clone_from(&refusal.text);
+        finding
+    }
+
+    /// Never advises to change the password of an existing account: an application may be using it.
+    fn wrong_password(&self, account_exists: Option<bool>) -> Finding {
+        let who = self.name();
+        let give = if self.is_monitor {
+            "give ctl setup its password with --monitor-password-file FILE or \
+             QUORUMSQL_MONITOR_PASSWORD, or name another account with --monitor-user"
+        } else {
+            "give ctl setup its password with --password-file FILE or QUORUMSQL_APP_PASSWORD"
+        };
+        let create = match self.account.origin {
+            Origin::Given => "the SQL below, which has the hash of the given password",
+            Origin::Stored => "the SQL below and the password that the cluster has for it",
+            Origin::Generated => "the SQL below; ctl setup knows its generated password",
+        };
+        let (message, action) = match account_exists {
+            Some(true) => {
+                let message = format!("the password of {who} is wrong or has expired");
+                return Finding::error(Check::Login, message)
+                    .action(format!("The role exists: {give}."));
+            }
+            Some(false) => (
+                format!("{who} does not exist"),
+                format!("Create it with {create}."),
+            ),
+            None => (
+                format!("{who} does not exist, or has another password"),
+                format!("If it exists, {give}. Otherwise create it with {create}."),
+            ),
+        };
+        Finding::error(Check::Login, message)
+            .action(action)
+            .sql(self.creation())
+    }
+
+    /// `monitor_account` is the monitor as GRANT names it.
+    fn defect(
+        &self,
+        defect: &Defect,
+        group: &Group,
+        monitor: &Self,
+        monitor_account: &str,
+    ) -> Option<Finding> {
+        let (who, has_replicas) = (
+            self.name(),
+            group.servers.len() > 1 && group.kind != Kind::Hostgroup,
+        );
+        let grant = |severity, message: String, statements: Vec<String>| {
+            Finding::new(severity, Check::Grant, message)
+                .action(RUN_THE_SQL)
+                .sql(statements)
+        };
+        let to_monitor = |what: &str| format!("GRANT {what} TO {monitor_account};");
+        Some(match defect {
+            Defect::ReplicaStatus => grant(
+                if has_replicas {
+                    Severity::Error
+                } else {
+                    Severity::Warning
+                },
+                format!("{who} may not see the state of replication"),
+                vec![self.product.grant_replica_status(monitor_account)],
+            ),
+            Defect::GroupTables => grant(
+                Severity::Error,
+                format!("{who} may not see the state of the replication group"),
+                vec![to_monitor("SELECT ON performance_schema.*")],
+            ),
+            Defect::Process => grant(
+                Severity::Warning,
+                format!("{who} lacks PROCESS, so new triggers and routines may be noticed late"),
+                vec![to_monitor("PROCESS ON *.*")],
+            ),
+            Defect::HiddenSchemas(schemas) => {
+                let of_schema = |name: &String| {
+                    to_monitor(&format!("{CATALOG_PRIVILEGES} ON {}.*", backticks(name)))
+                };
+                let message = format!(
+                    "no account sees the triggers and views of {}, so session state that they \
+                     leave could reach another client of {who}",
+                    schemas.join(", ")
+                );
+                grant(
+                    Severity::Warning,
+                    message,
+                    schemas.iter().map(of_schema).collect(),
+                )
+            }
+            Defect::CatalogLogin(refusal) => {
+                let mut finding = monitor.refused(refusal);
+                finding.severity = Severity::Warning;
+                finding.message = format!(
+                    "{} cannot connect to the database {}, so nodes read its catalog as a client's user",
+                    monitor.name(),
+                    refusal.database
+                );
+                finding
+            }
+            Defect::NoSchema => {
+                Finding::warning(Check::Grant, format!("{who} has privileges in no schema"))
+                    .action("Name its schema with ctl setup --database to get the GRANT.")
+            }
+            Defect::BypassesReadOnly if has_replicas => Finding::warning(
+                Check::Grant,
+                format!(
+                    "{who} can write despite read_only, so a former writer would take its writes"
+                ),
+            )
+            .action("Revoke SUPER and READ_ONLY ADMIN from it."),
+            Defect::BypassesReadOnly => return None,
+        })
+    }
+}

@@ -1,0 +1,279 @@
+//! The configuration that `ctl setup` wants. The plan adds rows, and changes only passwords that
+//! were given and settings that still have their defaults.
+
+use quorumsql_config::Protocol;
+use quorumsql_documents::{Document, Row};
+
+use crate::findings::{Check, Finding, Findings};
+use crate::group::{Account, DATABASE_COMMENT, Group, Kind};
+use crate::replication::Layout;
+use crate::request::Wish;
+use crate::split;
+use crate::tables::{self, Tables, number, prefix, text};
+
+/// Marks the rows that the plan adds.
+const COMMENT: &str = "ctl setup";
+/// Above the ids that people choose, so that their rules with `apply = 1` come first.
+const FIRST_RULE_ID: u32 = 10_000;
+pub(crate) const WEB_ENABLED: &str = "admin-web_enabled";
+
+struct Planner<'a> {
+    before: Tables<'a>,
+    after: Document,
+    wish: &'a Wish,
+    group: &'a Group,
+}
+
+fn row<const N: usize>(cells: [(&str, &dyn ToString); N]) -> Row {
+    cells
+        .into_iter()
+        .map(|(name, value)| (name.into(), Some(value.to_string())))
+        .collect()
+}
+
+/// The whole configuration as it should be; `None` if a new domain has no writer.
+pub(crate) fn plan(
+    before: Tables<'_>,
+    wish: &Wish,
+    group: &Group,
+    layout: &Layout,
+    findings: &mut Findings,
+) -> Option<Document> {
+    let mut planner = Planner {
+        before,
+        after: before.document.clone(),
+        wish,
+        group,
+    };
+    if group.kind == Kind::Unknown {
+        layout.writer?;
+        planner.add_domain(layout);
+    }
+    planner.add_servers(layout);
+    planner.set("monitor_username", &group.monitor.name);
+    planner.set("monitor_password", &group.monitor.password);
+    let is_ours = match before.user(&wish.user) {
+        Some(user) => planner.update_user(user, findings),
+        None => planner.add_user(),
+    };
+    if wish.split && is_ours && split::rule(before, &wish.user).is_none() {
+        planner.add_split(layout);
+    }
+    Some(planner.after)
+}
+
+/// The tables and variables of `after` that differ. Staged edits of the other modules then do not
+/// stand in the way of the commit.
+pub(crate) fn difference(before: &Document, mut after: Document) -> Document {
+    after
+        .tables
+        .retain(|name, rows| before.tables.get(name) != Some(rows));
+    after
+        .variables
+        .retain(|name, value| before.variables.get(name) != Some(value));
+    after
+}
+
+impl Planner<'_> {
+    fn table(&mut self, name: &str) -> &mut Vec<Row> {
+        let name = format!("{}_{name}", prefix(self.wish.protocol));
+        self.after.tables.entry(name).or_default()
+    }
+
+    fn set(&mut self, variable: &str, value: &str) {
+        let name = format!("{}-{variable}", prefix(self.wish.protocol));
+        self.after.variables.insert(name, value.into());
+    }
+
+    fn reader(&self) -> u32 {
+        match self.group.hostgroups[..] {
+            [_, _, reader, _] | [.., reader] => reader,
+            [] => 0,
+        }
+    }
+
+    fn add_domain(&mut self, layout: &Layout) {
+        let hostgroups = &self.group.hostgroups;
+        let mut domain = row([
+            ("writer_hostgroup", &hostgroups[0]),
+            ("reader_hostgroup", &self.reader()),
+            ("comment", &COMMENT),
+        ]);
+        let (table, writer_is_also_reader) = match layout.kind {
+            // With 2, the members that stand by serve the reads.
+            Kind::Galera => ("galera_hostgroups", Some(2)),
+            // A group has no 2, and one with several primaries has no read-only members.
+            Kind::GroupReplication => (
+                "group_replication_hostgroups",
+                Some(u8::from(layout.is_multi_primary)),
+            ),
+            _ => ("replication_hostgroups", None),
+        };
+        if let Some(readers) = writer_is_also_reader {
+            domain.extend(row([
+                ("backup_writer_hostgroup", &hostgroups[1]),
+                ("offline_hostgroup", &hostgroups[3]),
+                ("writer_is_also_reader", &readers),
+            ]));
+        }
+        // Only the first setup turns the console on, so that it stays off once it was turned off.
+        let mut rows = self.after.tables.values().flatten();
+        if !rows.any(|row| text(row, "comment") == COMMENT) {
+            self.after
+                .variables
+                .insert(WEB_ENABLED.into(), "true".into());
+        }
+        self.table(table).push(domain);
+    }
+
+    fn add_servers(&mut self, layout: &Layout) {
+        let group = self.group;
+        for (index, server) in group.servers.iter().enumerate().filter(|(_, it)| it.is_new) {
+            let is_writer = layout.writer == Some(index);
+            let hostgroup = match layout.kind {
+                _ if is_writer => group.hostgroups[0],
+                Kind::Galera => group.hostgroups[1],
+                _ => self.reader(),
+            };
+            // Where all members are writable, the highest weight gets the writer's role.
+            let is_preferred =
+                is_writer && (layout.kind == Kind::Galera || layout.is_multi_primary);
+            self.table("servers").push(row([
+                ("hostgroup_id", &hostgroup),
+                ("hostname", &server.host),
+                ("port", &server.port),
+                ("weight", &(1 + u8::from(is_preferred))),
+                ("use_ssl", &u8::from(server.use_ssl)),
+                ("comment", &COMMENT),
+            ]));
+        }
+    }
+
+    /// The column and the value that keep `--database`.
+    fn database_cell(&self) -> Option<(&'static str, String)> {
+        let database = Some(&self.wish.database).filter(|name| !name.is_empty())?;
+        Some(match self.wish.protocol {
+            Protocol::Mysql => ("default_schema", database.clone()),
+            Protocol::Pgsql => ("comment", format!("{DATABASE_COMMENT}{database}")),
+        })
+    }
+
+    fn add_user(&mut self) -> bool {
+        let Account { name, password, .. } = &self.group.users[0];
+        let mut user = row([
+            ("username", name),
+            ("password", password),
+            ("default_hostgroup", &self.group.hostgroups[0]),
+        ]);
+        user.extend(
+            self.database_cell()
+                .map(|(column, value)| (column.into(), Some(value))),
+        );
+        self.table("users").push(user);
+        true
+    }
+
+    /// Returns whether the user's statements go to this domain.
+    fn update_user(&mut self, user: &Row, findings: &mut Findings) -> bool {
+        let (protocol, name) = (self.wish.protocol, &self.wish.user);
+        let (table, literal) = (prefix(protocol), name.replace('\'', "''"));
+        let mut report = |finding: Finding, change: String| {
+            let statement =
+                format!("UPDATE {table}_users SET {change} WHERE username = '{literal}'");
+            findings.add(
+                finding
+                    .of(protocol)
+                    .admin_action(table, "users", &statement),
+            );
+        };
+        let error = |message: String| Finding::error(Check::Configuration, message);
+        let is_ours = self.group.has(user, "default_hostgroup");
+        if !is_ours {
+            let (old, new) = (text(user, "default_hostgroup"), self.group.hostgroups[0]);
+            let message = format!(
+                "{name} has default_hostgroup {old}, but these servers have hostgroup {new}; name \
+                 another user, or move this one after ctl setup --force"
+            );
+            report(error(message), format!("default_hostgroup = {new}"));
+        }
+        if text(user, "active") == "0" || !tables::is_frontend(user) {
+            let message = format!("the row of {name} admits no client");
+            report(error(message), "active = 1, frontend = 1".into());
+        }
+        let stored = Account::of_user(self.before, user);
+        // A hash stays a hash, and a mapped user's password is not the one that was checked.
+        let is_replaceable = stored.name == *name && !stored.is_hashed(protocol);
+        let password = self.wish.password.clone().filter(|_| is_replaceable);
+        let database = self
+            .database_cell()
+            .filter(|(column, _)| text(user, column).is_empty());
+        for row in self
+            .table("users")
+            .iter_mut()
+            .filter(|row| text(row, "username") == name)
+        {
+            row.extend(
+                password
+                    .clone()
+                    .map(|password| ("password".into(), Some(password))),
+            );
+            row.extend(
+                database
+                    .clone()
+                    .map(|(column, value)| (column.into(), Some(value))),
+            );
+        }
+        is_ours
+    }
+
+    fn add_split(&mut self, layout: &Layout) {
+        let (before, name) = (self.before, &self.wish.user);
+        let rules = before.rows("query_rules");
+        let last = rules
+            .iter()
+            .filter_map(|rule| number(rule, "rule_id"))
+            .max();
+        let id = FIRST_RULE_ID.max(last.unwrap_or(0).saturating_add(1));
+        // Without `apply`, later rules and fast routing still have their say.
+        let rule = row([
+            ("rule_id", &id),
+            ("active", &1),
+            ("username", name),
+            ("match_digest", &split::READS),
+            ("destination_hostgroup", &self.reader()),
+            ("comment", &split::RULE_COMMENT),
+        ]);
+        self.table("query_rules").push(rule);
+        for user in self
+            .table("users")
+            .iter_mut()
+            .filter(|row| text(row, "username") == name)
+        {
+            let mut attributes = tables::attributes(user);
+            if !attributes.contains_key(split::CONSISTENCY) {
+                attributes.insert(split::CONSISTENCY.into(), "strong".into());
+                let attributes = serde_json::Value::Object(attributes).to_string();
+                user.insert("attributes".into(), Some(attributes));
+            }
+        }
+        // A writer among the readers is always current, so it would take the reads that must wait.
+        // The variable holds for all domains: it stays if it may be in use or may have been chosen.
+        let is_other_reader = |id| {
+            let mut pairs = before.rows("replication_hostgroups").iter();
+            id != self.reader() && pairs.any(|pair| number(pair, "reader_hostgroup") == Some(id))
+        };
+        let of_rules = rules
+            .iter()
+            .filter_map(|rule| number(rule, "destination_hostgroup"));
+        let of_users = before
+            .active_users()
+            .filter_map(|user| number(user, "default_hostgroup"));
+        let is_in_use = of_rules.chain(of_users).any(is_other_reader)
+            || rules
+                .iter()
+                .any(|rule| text(rule, "comment") == split::RULE_COMMENT);
+        if layout.kind == Kind::Replication && !is_in_use {
+            self.set(split::WRITER_READS, "false");
+        }
+    }
+}

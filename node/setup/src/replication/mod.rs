@@ -1,0 +1,413 @@
+//! Finds the kind of topology and the writer in what the servers say of themselves, and checks that
+//! the others follow that writer.
+
+use quorumsql_config::Protocol;
+use quorumsql_proto::admin::{Topology, TopologyServer};
+use quorumsql_topology::{MemberState, ReplicationSource, ServerFacts};
+
+use crate::answer::State;
+use crate::findings::{Check, Finding, Findings, Severity};
+use crate::group::{Group, Kind, Server};
+
+/// Seconds of lag that are worth a warning.
+const MAX_LAG: u64 = 10;
+/// `wsrep_local_state`.
+const GALERA_DONOR: u8 = 2;
+const GALERA_SYNCED: u8 = 4;
+
+/// The topology of a group.
+pub(crate) struct Layout {
+    pub(crate) kind: Kind,
+    /// An index into the group's servers; `None` = none was found, or several.
+    pub(crate) writer: Option<usize>,
+    /// By server: a `role` of the API.
+    roles: Vec<&'static str>,
+    /// A replication group has no single primary.
+    pub(crate) is_multi_primary: bool,
+}
+
+/// A server whose state is known.
+#[derive(Clone, Copy)]
+struct Seen<'a> {
+    index: usize,
+    server: &'a Server,
+    state: &'a State,
+    facts: &'a ServerFacts,
+}
+
+struct Judge<'a> {
+    group: &'a Group,
+    seen: Vec<Seen<'a>>,
+    /// The state of every server is known, so the absence of a writer or a source means something.
+    is_complete: bool,
+    found: Vec<Finding>,
+}
+
+/// `states` is by server.
+pub(crate) fn judge(group: &Group, states: &[Option<&State>], findings: &mut Findings) -> Layout {
+    let mut layout = Layout {
+        kind: states
+            .iter()
+            .flatten()
+            .next()
+            .map_or(group.kind, |state| state.kind),
+        writer: None,
+        roles: vec!["unknown"; states.len()],
+        is_multi_primary: false,
+    };
+    if layout.kind == Kind::Hostgroup {
+        layout.roles.fill("member");
+        return layout;
+    }
+    let mut judge = Judge::new(group, states);
+    if states
+        .iter()
+        .flatten()
+        .any(|state| state.kind != layout.kind)
+    {
+        let message = "the servers do not replicate in the same way: only some are members of a \
+            Galera cluster or replication group";
+        judge
+            .found
+            .push(Finding::error(Check::Replication, message).action(NAME_ONE_TOPOLOGY));
+        layout.kind = Kind::Unknown;
+    } else if layout.kind == Kind::Replication {
+        layout.writer = judge.primary_and_replicas();
+    } else {
+        layout.writer = judge.members();
+    }
+    for Seen { index, facts, .. } in &judge.seen {
+        layout.is_multi_primary |= matches!(facts, ServerFacts::Group(it) if !it.single_primary);
+        layout.roles[*index] = match layout.kind {
+            _ if layout.writer == Some(*index) => "writer",
+            Kind::Replication if facts.read_only() == Some(true) => "replica",
+            Kind::Replication if group.has_many_writers => "writer",
+            Kind::Galera | Kind::GroupReplication => "member",
+            _ => "unknown",
+        };
+    }
+    (judge.found.into_iter()).for_each(|finding| findings.add(finding.of(group.protocol)));
+    layout
+}
+
+const NAME_ONE_TOPOLOGY: &str = "Name only the servers of one primary or cluster. Unrelated \
+    servers need a ctl setup and a user of their own.";
+
+fn sources<'a>(seen: &Seen<'a>) -> &'a [ReplicationSource] {
+    seen.facts.sources().unwrap_or_default()
+}
+
+fn list(servers: &[Seen<'_>]) -> String {
+    let names: Vec<_> = servers.iter().map(|seen| seen.server.to_string()).collect();
+    names.join(" and ")
+}
+
+impl<'a> Judge<'a> {
+    fn new(group: &'a Group, states: &[Option<&'a State>]) -> Self {
+        let mut judge = Self {
+            group,
+            seen: Vec::new(),
+            is_complete: states
+                .iter()
+                .all(|it| it.is_some_and(|it| it.facts.is_ok())),
+            found: Vec::new(),
+        };
+        for (index, (server, state)) in group.servers.iter().zip(states).enumerate() {
+            let Some(state) = state else { continue };
+            let same = (judge.seen.iter())
+                .find(|it| state.machine.is_some() && it.state.machine == state.machine);
+            match (&state.facts, same) {
+                (Err(why), _) if state.is_from_monitor => {
+                    let message = format!("the monitor cannot read its role: {why}");
+                    judge
+                        .found
+                        .push(Finding::error(Check::Replication, message).at(server));
+                }
+                (Err(_), _) => {}
+                // Managed services point two names at one machine for a while.
+                (Ok(_), Some(same)) => {
+                    let severity = if server.is_new {
+                        Severity::Error
+                    } else {
+                        Severity::Warning
+                    };
+                    let message = format!("this is the same server as {}", same.server);
+                    let finding = Finding::new(severity, Check::Replication, message);
+                    judge
+                        .found
+                        .push(finding.at(server).action("Use one name for each server."));
+                }
+                (Ok(facts), None) => judge.seen.push(Seen {
+                    index,
+                    server,
+                    state,
+                    facts,
+                }),
+            }
+        }
+        judge
+    }
+
+    fn error(&mut self, seen: &Seen<'_>, message: impl Into<String>, action: impl Into<String>) {
+        self.found.push(
+            Finding::error(Check::Replication, message)
+                .at(seen.server)
+                .action(action),
+        );
+    }
+
+    fn warn(&mut self, seen: &Seen<'_>, message: impl Into<String>, action: &str) {
+        self.found.push(
+            Finding::warning(Check::Replication, message)
+                .at(seen.server)
+                .action(action),
+        );
+    }
+
+    fn no_writer(&mut self) {
+        if self.is_complete {
+            let message = format!(
+                "no server of hostgroup {} is writable",
+                self.group.hostgroups[0]
+            );
+            self.found.push(Finding::error(Check::Replication, message).action(
+                "Name the primary too, and see that its row is ONLINE. If it is lost, promote a replica.",
+            ));
+        }
+    }
+
+    /// Asynchronous replication. Returns the writer.
+    fn primary_and_replicas(&mut self) -> Option<usize> {
+        let (writable, read_only): (Vec<_>, Vec<_>) =
+            (self.seen.iter().copied()).partition(|seen| seen.facts.read_only() == Some(false));
+        let (primaries, followers): (Vec<_>, Vec<_>) =
+            (writable.iter().copied()).partition(|seen| sources(seen).is_empty());
+        let writer = match (&writable[..], &primaries[..]) {
+            ([], _) => {
+                self.no_writer();
+                None
+            }
+            ([only], _) => Some(*only),
+            ([first, ..], _) if self.group.has_many_writers => Some(*first),
+            (_, [primary]) => {
+                for replica in &followers {
+                    let action = "On it, run SET GLOBAL read_only = 1, and put read_only = 1 into its \
+                        configuration file.";
+                    self.error(
+                        replica,
+                        "the replica is writable, and would count as a second writer",
+                        action,
+                    );
+                    self.replica(replica, Some(primary));
+                }
+                Some(*primary)
+            }
+            _ => {
+                let message = format!(
+                    "two writers: {} are writable, and only one may be",
+                    list(&writable)
+                );
+                let action = format!(
+                    "If one is a former primary, it may have writes that the other lacks: compare \
+                     them, then rebuild it as a read-only replica. {NAME_ONE_TOPOLOGY}"
+                );
+                self.found
+                    .push(Finding::error(Check::Replication, message).action(action));
+                None
+            }
+        };
+        // A lone read-only server has been reported as a lack of a writer.
+        for replica in &read_only {
+            self.replica(replica, writer.as_ref());
+        }
+        writer.map(|writer| writer.index)
+    }
+
+    fn replica(&mut self, replica: &Seen<'_>, writer: Option<&Seen<'_>>) {
+        let is_pgsql = self.group.protocol == Protocol::Pgsql;
+        let ours = writer.and_then(|writer| writer.facts.cluster_identity());
+        if let (Some(ours), Some(theirs)) = (ours, replica.facts.cluster_identity())
+            && ours != theirs
+        {
+            let message = format!(
+                "the standby follows another source: its system identifier is {theirs}, the writer's is {ours}"
+            );
+            return self.error(replica, message, NAME_ONE_TOPOLOGY);
+        }
+        // Without the privilege, which is a finding of its own, nothing more can be said. Replicas
+        // that share the writer's storage have no source.
+        let shares_storage = self.group.check_type.contains("innodb");
+        let Some(sources) = replica.facts.sources().filter(|_| !shares_storage) else {
+            return;
+        };
+        let start = if is_pgsql {
+            "See its log and primary_conninfo. If replay is paused: SELECT pg_wal_replay_resume()."
+        } else {
+            "See Last_IO_Error and Last_SQL_Error in SHOW REPLICA STATUS, then START REPLICA."
+        };
+        if sources.is_empty() && is_pgsql {
+            return self.error(
+                replica,
+                "replication is stopped: the standby receives no WAL",
+                start,
+            );
+        } else if sources.is_empty() {
+            let message = "the server is read-only, and replicates from no source";
+            return self.error(
+                replica,
+                message,
+                "Make it a replica of the writer, or leave it out.",
+            );
+        }
+        if let Some(stopped) = sources
+            .iter()
+            .find(|source| !source.receiving || !source.applying)
+        {
+            let what = if stopped.receiving {
+                "applies"
+            } else {
+                "receives"
+            };
+            self.error(
+                replica,
+                format!("replication is stopped: the replica {what} no changes"),
+                start,
+            );
+        } else if let Some(lag) = replica.state.lag.filter(|lag| *lag > MAX_LAG) {
+            let action = "Reads with strong consistency avoid it until it has caught up.";
+            self.warn(replica, format!("the replica lags by {lag} s"), action);
+        }
+        let Some(writer) = writer.filter(|_| self.is_complete) else {
+            return;
+        };
+        let running = sources.iter().filter(|source| source.receiving);
+        let others = || {
+            self.seen
+                .iter()
+                .filter(|other| other.index != replica.index)
+        };
+        let matches =
+            running.map(|source| (others().map(|other| likeness(source, other)).max(), source));
+        let Some((likeness, source)) = matches.max_by_key(|(likeness, _)| *likeness) else {
+            return;
+        };
+        let (source, writer) = (format!("{}:{}", source.host, source.port), writer.server);
+        match likeness {
+            Some(Likeness::Same) => {}
+            Some(Likeness::Possible) => self.warn(
+                replica,
+                format!("the replica follows {source}, which may be another source than the writer {writer}"),
+                "Ignore this if that address leads to the writer or one of its replicas.",
+            ),
+            Some(Likeness::Other) | None => self.error(
+                replica,
+                format!("the replica follows another source, {source}, and not the writer {writer}"),
+                "Point it at the writer or leave it out. If that source is a replica of the writer, name it too.",
+            ),
+        }
+    }
+
+    /// Galera and Group Replication. Returns the writer.
+    fn members(&mut self) -> Option<usize> {
+        let (mut candidates, seen) = (Vec::new(), self.seen.clone());
+        let cluster = seen.iter().find(|it| it.facts.cluster_identity().is_some());
+        for member in &seen {
+            let (is_in_service, may_write, size) = match member.facts {
+                ServerFacts::Galera(facts) => (
+                    facts.primary
+                        && facts.ready
+                        && [GALERA_DONOR, GALERA_SYNCED].contains(&facts.local_state),
+                    !facts.read_only,
+                    facts.cluster_size as usize,
+                ),
+                ServerFacts::Group(facts) => (
+                    facts.state == MemberState::Online,
+                    facts.primary && !facts.read_only,
+                    facts.members.len(),
+                ),
+                _ => continue,
+            };
+            let other =
+                cluster.filter(|it| it.facts.cluster_identity() != member.facts.cluster_identity());
+            if !is_in_service {
+                let message =
+                    "the member is not synced with a primary component, or not ONLINE in its group";
+                self.error(member, message, "See its error log, and let it rejoin.");
+            } else if let Some(other) = other {
+                let message = format!("it belongs to another cluster than {}", other.server);
+                self.error(member, message, NAME_ONE_TOPOLOGY);
+            } else {
+                candidates.extend(may_write.then_some(*member));
+                let known = self.group.servers.len();
+                if size > known {
+                    let message = format!(
+                        "the cluster has {size} members, but only {known} are in service here"
+                    );
+                    let action = "Name them all in ctl setup: any of them may become the writer.";
+                    self.found
+                        .push(Finding::warning(Check::Replication, message).action(action));
+                }
+            }
+        }
+        if candidates.is_empty() {
+            self.no_writer();
+        }
+        let is_decided = |it: &&Seen<'_>| Some(it.server.to_string()) == self.group.decided_writer;
+        let writer = candidates.iter().find(is_decided).or(candidates.first());
+        writer.map(|writer| writer.index)
+    }
+}
+
+/// Whether a replica's source is a certain server.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Likeness {
+    Other,
+    Possible,
+    Same,
+}
+
+/// Servers often know each other by other names than the nodes do, and unrelated servers often have
+/// the same `server_id`. So the id, the port and the server's own count of replicas all count.
+fn likeness(source: &ReplicationSource, other: &Seen<'_>) -> Likeness {
+    let has_other_id =
+        matches!(other.facts, ServerFacts::Mysql(facts) if facts.server_id != source.server_id);
+    if has_other_id || other.state.replicas == Some(0) {
+        Likeness::Other
+    } else if source.port == other.server.port || Some(source.port) == other.state.port {
+        Likeness::Same
+    } else {
+        Likeness::Possible
+    }
+}
+
+impl Layout {
+    /// Whether any server but the writer can take reads.
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.roles.len() > 1
+    }
+
+    pub(crate) fn message(&self, group: &Group) -> Topology {
+        let kind = match self.kind {
+            Kind::Unknown => "unknown",
+            Kind::Replication if self.has_replicas() => "replication",
+            Kind::Replication => "single",
+            Kind::Galera => "galera",
+            Kind::GroupReplication => "group_replication",
+            Kind::Hostgroup => "hostgroup",
+        };
+        let server = |(server, role): (&Server, &&str)| TopologyServer {
+            address: server.to_string(),
+            role: (*role).into(),
+            tls: server.use_ssl,
+        };
+        Topology {
+            protocol: crate::tables::prefix(group.protocol).into(),
+            hostgroup: group.hostgroups[0],
+            kind: kind.into(),
+            servers: group.servers.iter().zip(&self.roles).map(server).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

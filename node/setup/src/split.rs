@@ -1,0 +1,158 @@
+//! The read/write split that `--split` sets up: its rule, what could defeat it, and what it costs.
+
+use quorumsql_documents::Row;
+use quorumsql_topology::ServerFacts;
+
+use crate::answer::State;
+use crate::findings::{Check, Finding, Findings};
+use crate::group::Group;
+use crate::replication::Layout;
+use crate::tables::{self, Tables, number, prefix, text};
+
+/// Marks the rule, so that a second run knows it whatever the operator has changed in it.
+pub(crate) const RULE_COMMENT: &str = "ctl setup --split";
+/// The routing guard keeps locking reads and a WITH that writes on the writer.
+pub(crate) const READS: &str = "^[( ]*(SELECT|WITH)";
+pub(crate) const CONSISTENCY: &str = "read_consistency";
+pub(crate) const WRITER_READS: &str = "monitor_writer_is_also_reader";
+
+/// The rule that `--split` has made for `user`.
+pub(crate) fn rule<'a>(tables: Tables<'a>, user: &str) -> Option<&'a Row> {
+    let mut rules = tables.rows("query_rules").iter();
+    rules.find(|rule| text(rule, "comment") == RULE_COMMENT && text(rule, "username") == user)
+}
+
+/// The consistency of the reads that `rule` routes.
+fn consistency(tables: Tables<'_>, rule: &Row) -> String {
+    let of_row = |row| {
+        Some(
+            tables::attributes(row)
+                .get(CONSISTENCY)?
+                .as_str()?
+                .to_owned(),
+        )
+    };
+    let own = of_row(rule).or_else(|| of_row(tables.user(text(rule, "username"))?));
+    own.unwrap_or_else(|| tables.variable(CONSISTENCY).into())
+}
+
+pub(crate) fn check(tables: Tables<'_>, group: &Group, findings: &mut Findings) {
+    for user in tables
+        .active_users()
+        .filter(|user| group.has(user, "default_hostgroup"))
+    {
+        check_user(tables, group, text(user, "username"), findings);
+    }
+}
+
+/// Reports the operator's settings that defeat the split of `user`, if it has one.
+pub(crate) fn check_user(tables: Tables<'_>, group: &Group, user: &str, findings: &mut Findings) {
+    let Some(rule) = rule(tables, user) else {
+        return;
+    };
+    let (name, id) = (prefix(tables.protocol), text(rule, "rule_id"));
+    let mut add = |finding: Finding| findings.add(finding.of(tables.protocol));
+    let warning = |message: String| Finding::warning(Check::Configuration, message);
+    if text(rule, "active") != "1" {
+        let statement = format!("UPDATE {name}_query_rules SET active = 1 WHERE rule_id = {id}");
+        let finding = warning(format!(
+            "rule {id}, which splits the reads of {user}, is not active"
+        ));
+        return add(finding.admin_action(name, "query rules", &statement));
+    }
+    let guard = tables.variable("routing_guard");
+    if guard != "redirect" {
+        let message = format!(
+            "{name}-routing_guard is {guard}, so the split would not keep locking reads on the writer"
+        );
+        let statement = format!("SET {name}-routing_guard = 'redirect'");
+        add(Finding::error(Check::Configuration, message).admin_action(
+            name,
+            "variables",
+            &statement,
+        ));
+    }
+    let level = consistency(tables, rule);
+    if level != "strong" {
+        let message = format!(
+            "{user} has {CONSISTENCY} {level}, so a connection pool may not see its own writes"
+        );
+        add(warning(message).action(
+            "Set it to strong in the user's attributes (docs/configure/read-write-split.md).",
+        ));
+    }
+    let mut pairs = tables.rows("replication_hostgroups").iter();
+    if tables.is_on(WRITER_READS) && pairs.any(|pair| group.has(pair, "writer_hostgroup")) {
+        let message = format!("{name}-{WRITER_READS} is true, so the writer takes most reads");
+        add(warning(message).admin_action(
+            name,
+            "variables",
+            &format!("SET {name}-{WRITER_READS} = false"),
+        ));
+    }
+    for other in tables.rows("query_rules") {
+        let is_overridden = text(other, "active") == "1"
+            && text(other, "apply") != "1"
+            && ["", user].contains(&text(other, "username"))
+            && number(other, "rule_id") < number(rule, "rule_id")
+            && number(other, "destination_hostgroup")
+                .is_some_and(|id| Some(id) != number(rule, "destination_hostgroup"));
+        if is_overridden {
+            let other = text(other, "rule_id");
+            let message =
+                format!("rule {id} overrides the hostgroup of rule {other} for reads of {user}");
+            let statement =
+                format!("UPDATE {name}_query_rules SET apply = 1 WHERE rule_id = {other}");
+            add(warning(message).admin_action(name, "query rules", &statement));
+        }
+    }
+}
+
+/// Reports a writer without a position, which no replica can be shown to have reached.
+pub(crate) fn check_positions(
+    group: &Group,
+    layout: &Layout,
+    states: &[Option<&State>],
+    findings: &mut Findings,
+) {
+    let Some(writer) = layout.writer.filter(|_| layout.has_replicas()) else {
+        return;
+    };
+    let lacks_gtids = states[writer].is_some_and(|state| {
+        !state.is_mariadb
+            && matches!(&state.facts, Ok(ServerFacts::Mysql(it)) if it.position.is_none())
+    });
+    if lacks_gtids {
+        findings.add(
+            Finding::warning(
+                Check::Replication,
+                "the writer has no GTIDs, so strong reads all run on it",
+            )
+            .of(group.protocol)
+            .at(&group.servers[writer])
+            .action("Set gtid_mode = ON on all servers."),
+        );
+    }
+}
+
+/// Where the reads of `user` run, what they see, and what that costs.
+pub(crate) fn describe(tables: Tables<'_>, user: &str, layout: &Layout) -> String {
+    let Some(rule) = rule(tables, user).filter(|rule| text(rule, "active") == "1") else {
+        return format!("No split was set up for {user}: --split sends its reads to the replicas.");
+    };
+    let place = if layout.has_replicas() {
+        format!("Reads of {user} outside transactions go to the replicas")
+    } else {
+        format!("There is no replica yet. Reads of {user} will go to those that you add")
+    };
+    match consistency(tables, rule).as_str() {
+        "strong" => format!(
+            "{place}, with {CONSISTENCY} strong: a read sees every acknowledged write, through any \
+             connection of a pool and any node.\nCost: each read first waits for the node to compare \
+             the writer's position with a replica's. That adds about two round trips to the \
+             servers, and up to 0.2 s while the replica catches up. While all replicas lag by more \
+             than 50 ms, reads run on the writer."
+        ),
+        level => format!("{place}, with {CONSISTENCY} {level}, as you have set it."),
+    }
+}

@@ -1,0 +1,298 @@
+//! Has every member visit the servers of some groups, and collects the answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use quorumsql_config::Protocol;
+use quorumsql_config::tls::ServerTls;
+use quorumsql_dataplane::DataPlane;
+use quorumsql_host::config::ListenSection;
+use quorumsql_raft::{Consensus, MemberStatus};
+use quorumsql_runtime::{Effective, MonitorSettings, Runtime};
+use quorumsql_servers::probe::{ProbeConnector, ProbedServer};
+use quorumsql_stats::members::SETUP_PREFIX;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::answer::{Answer, Cause, Listeners, Refusal, State, Visit};
+use crate::group::Group;
+use crate::tables::prefix;
+use crate::visit::Visitor;
+
+/// For all visits of one member.
+pub(crate) const TIME: Duration = Duration::from_secs(20);
+/// What a member may take beyond that to answer.
+const GRACE: Duration = Duration::from_secs(5);
+/// Servers that a member visits at once.
+const PARALLEL_VISITS: usize = 32;
+
+/// This node's means to ask and to answer.
+pub(crate) struct Surveyor {
+    pub(crate) consensus: Consensus,
+    pub(crate) runtime: Arc<Runtime>,
+    pub(crate) dataplane: DataPlane,
+    pub(crate) listen: ListenSection,
+}
+
+pub(crate) struct Survey {
+    pub(crate) groups: Vec<Group>,
+    /// In the order of their names.
+    pub(crate) members: Vec<Member>,
+    /// The names of the members that gave no answer, and why.
+    pub(crate) silent: Vec<(String, String)>,
+}
+
+pub(crate) struct Member {
+    pub(crate) name: String,
+    /// The host of its peer address.
+    pub(crate) host: String,
+    /// The member is the one that was asked for the survey.
+    pub(crate) is_asked: bool,
+    pub(crate) answer: Answer,
+}
+
+/// Each member's name and its visit to one server; `None` = its time ran out.
+pub(crate) type Visits<'a> = Vec<(&'a str, Option<&'a Visit>)>;
+
+impl Surveyor {
+    pub(crate) async fn ask_all(self: &Arc<Self>, groups: Vec<Group>) -> Survey {
+        let mut all = self.consensus.status().members;
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        let question = serde_json::json!(groups).to_string();
+        let answers = join_all(all.iter().map(|member| self.ask(member, &question))).await;
+        let (mut members, mut silent) = (Vec::new(), Vec::new());
+        for (member, answer) in all.into_iter().zip(answers) {
+            match answer {
+                Ok(answer) => members.push(Member {
+                    is_asked: member.node_id == self.consensus.identity().node_id,
+                    host: (member.raft_addr.rsplit_once(':').map_or("", |it| it.0)).into(),
+                    name: member.name,
+                    answer,
+                }),
+                Err(why) => silent.push((member.name, why)),
+            }
+        }
+        Survey {
+            groups,
+            members,
+            silent,
+        }
+    }
+
+    /// As [`Self::ask_all`], but the new servers of the first group get TLS if logins come further
+    /// with it, as under `hostssl` or `REQUIRE SSL`.
+    pub(crate) async fn ask_with_tls_if_needed(self: &Arc<Self>, groups: Vec<Group>) -> Survey {
+        let mut plain = self.ask_all(groups.clone()).await;
+        let mut trial = groups;
+        trial.truncate(1);
+        // MySQL answers an account with `REQUIRE SSL` as it answers a wrong password.
+        let is_mysql = trial[0].protocol == Protocol::Mysql;
+        let may_help = |refusal: &Refusal| match refusal.cause {
+            Cause::Hba(_) | Cause::NeedsTls => true,
+            Cause::Password => is_mysql,
+            _ => false,
+        };
+        let mut candidates = Vec::new();
+        for (index, server) in trial[0].servers.iter().enumerate() {
+            let mut logins = plain.at(0, index).flat_map(Visit::logins);
+            let is_refused = logins.any(|login| login.as_ref().is_err_and(may_help));
+            if server.is_new && !server.use_ssl && is_refused {
+                candidates.push((index, server.clone()));
+            }
+        }
+        if candidates.is_empty() {
+            return plain;
+        }
+        candidates
+            .iter_mut()
+            .for_each(|(_, server)| server.use_ssl = true);
+        trial[0].servers = candidates
+            .iter()
+            .map(|(_, server)| server.clone())
+            .collect();
+        let encrypted = self.ask_all(trial).await;
+        if encrypted.names() != plain.names() {
+            return plain;
+        }
+        let progress =
+            |survey: &Survey, index| survey.at(0, index).map(Visit::progress).sum::<u32>();
+        for (tried, (index, server)) in candidates.into_iter().enumerate() {
+            if progress(&encrypted, tried) > progress(&plain, index) {
+                plain.groups[0].servers[index] = server;
+                for (member, better) in plain.members.iter_mut().zip(&encrypted.members) {
+                    member.answer.visits[0][index].clone_from(&better.answer.visits[0][tried]);
+                }
+            }
+        }
+        plain
+    }
+
+    async fn ask(
+        self: &Arc<Self>,
+        member: &MemberStatus,
+        question: &str,
+    ) -> Result<Answer, String> {
+        let answer = if member.node_id == self.consensus.identity().node_id {
+            let (own, question) = (Arc::clone(self), question.to_owned());
+            let answer = tokio::task::spawn_blocking(move || own.answer(&question));
+            answer.await.map_err(|error| error.to_string())??
+        } else if member.role == "unreachable" {
+            return Err("it does not answer".into());
+        } else {
+            let question = format!("{SETUP_PREFIX}{question}");
+            let answer = self
+                .consensus
+                .stats_of(member, question, TIME + GRACE)
+                .await;
+            answer.map_err(|status| match status.code() {
+                tonic::Code::Unimplemented => "it runs an older build".into(),
+                _ => format!("it does not answer ({})", status.message()),
+            })?
+        };
+        serde_json::from_str(&answer).map_err(|error| error.to_string())
+    }
+
+    /// Visits the servers of the groups in `question`, on a thread of their own. Blocks.
+    pub(crate) fn answer(&self, question: &str) -> Result<String, String> {
+        // serde's error could quote a password.
+        let groups: Vec<Group> =
+            serde_json::from_str(question).map_err(|_| "it runs another build")?;
+        let effective = self.runtime.effective();
+        let listeners = self.listeners(&effective);
+        let prober = self
+            .dataplane
+            .start_prober()
+            .map_err(|error| error.to_string())?;
+        let (sender, receiver) = oneshot::channel();
+        prober.spawn(move |connector| async move {
+            let _ = sender.send(visit_all(&connector, &groups, &effective).await);
+        });
+        let visits = receiver
+            .blocking_recv()
+            .map_err(|_| "its checks have failed")?;
+        serde_json::to_string(&Answer { listeners, visits }).map_err(|error| error.to_string())
+    }
+
+    fn listeners(&self, effective: &Effective) -> Listeners {
+        let clients = |protocol, configured: &String| {
+            let name = format!("{}-interfaces", prefix(protocol));
+            let mut overrides = effective.committed.overrides.iter();
+            let set = overrides.find(|(variable, _)| *variable == name);
+            set.map_or(configured, |(_, value)| value).clone()
+        };
+        Listeners {
+            clients: [
+                clients(Protocol::Mysql, &self.listen.mysql),
+                clients(Protocol::Pgsql, &self.listen.pgsql),
+            ],
+            http: self.listen.http.clone(),
+            web: self.listen.web.clone(),
+            web_has_tls: self.listen.demands_tls(&self.listen.web),
+        }
+    }
+}
+
+async fn visit_all(
+    connector: &ProbeConnector,
+    groups: &[Group],
+    effective: &Effective,
+) -> Vec<Vec<Option<Visit>>> {
+    let deadline = Instant::now() + TIME;
+    let channels = effective
+        .committed
+        .variables
+        .get("mysql-monitor_replication_channels");
+    let settings = &MonitorSettings::with(&[("replication_channels", channels.unwrap_or(""))]);
+    let servers = groups
+        .iter()
+        .flat_map(|group| group.servers.iter().map(move |it| (group, it)));
+    let visits = stream::iter(servers).map(|(group, server)| {
+        let address = server.address();
+        let tls = if server.use_ssl {
+            effective.tls_of(group.protocol, &address)
+        } else {
+            ServerTls::DISABLE
+        };
+        let server = ProbedServer {
+            protocol: group.protocol,
+            address,
+            tls,
+        };
+        let visitor = Visitor {
+            connector,
+            server,
+            group,
+            settings,
+            deadline,
+        };
+        async move { timeout_at(deadline, visitor.visit()).await.ok() }
+    });
+    let mut visits = visits
+        .buffered(PARALLEL_VISITS)
+        .collect::<Vec<_>>()
+        .await
+        .into_iter();
+    let of_group = |group: &Group| visits.by_ref().take(group.servers.len()).collect();
+    groups.iter().map(of_group).collect()
+}
+
+impl Member {
+    fn visit(&self, group: usize, server: usize) -> Option<&Visit> {
+        self.answer.visits.get(group)?.get(server)?.as_ref()
+    }
+}
+
+impl Survey {
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.members
+            .iter()
+            .map(|member| member.name.clone())
+            .collect()
+    }
+
+    /// The finished visits to one server.
+    pub(crate) fn at(&self, group: usize, server: usize) -> impl Iterator<Item = &Visit> {
+        (self.members.iter()).filter_map(move |member| member.visit(group, server))
+    }
+
+    /// By server.
+    pub(crate) fn visits(&self, group: usize) -> Vec<Visits<'_>> {
+        let of_server = |server| {
+            let members = self.members.iter();
+            members
+                .map(|member| (member.name.as_str(), member.visit(group, server)))
+                .collect()
+        };
+        (0..self.groups[group].servers.len())
+            .map(of_server)
+            .collect()
+    }
+
+    /// By server: the most complete state that a member has read.
+    pub(crate) fn states(&self, group: usize) -> Vec<Option<&State>> {
+        let of_server = |server| {
+            let states = self
+                .at(group, server)
+                .filter_map(|visit| visit.state.as_ref());
+            states.max_by_key(|state| (state.facts.is_ok(), state.is_from_monitor))
+        };
+        (0..self.groups[group].servers.len())
+            .map(of_server)
+            .collect()
+    }
+
+    /// Whether the first group's monitor has logged in nowhere, for lack of an account or password.
+    pub(crate) fn lacks_monitor(&self) -> bool {
+        let servers = 0..self.groups[0].servers.len();
+        let mut logins = servers
+            .flat_map(|server| self.at(0, server))
+            .map(|visit| &visit.monitor);
+        let is_missing = |refusal: &Refusal| {
+            refusal.cause == Cause::Password || refusal.account_exists == Some(false)
+        };
+        let refusals: Option<Vec<_>> = logins.by_ref().map(|login| login.as_ref().err()).collect();
+        refusals.is_some_and(|refusals| refusals.into_iter().any(is_missing))
+    }
+}

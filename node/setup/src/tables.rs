@@ -1,0 +1,140 @@
+//! One protocol's rows and variables in a configuration document.
+
+use quorumsql_config::Protocol;
+use quorumsql_documents::{Document, Row};
+use serde_json::{Map, Value};
+
+use crate::findings::{Check, Finding, Findings};
+
+/// Tables that give hostgroups a meaning, without the protocol's prefix.
+const HOSTGROUP_TABLES: [&str; 6] = [
+    "servers",
+    "hostgroup_attributes",
+    "replication_hostgroups",
+    "galera_hostgroups",
+    "group_replication_hostgroups",
+    "aws_aurora_hostgroups",
+];
+
+#[derive(Clone, Copy)]
+pub(crate) struct Tables<'a> {
+    pub(crate) document: &'a Document,
+    pub(crate) protocol: Protocol,
+}
+
+/// Begins the names of the protocol's tables and variables.
+pub(crate) const fn prefix(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Mysql => "mysql",
+        Protocol::Pgsql => "pgsql",
+    }
+}
+
+/// A column's value; empty for NULL, and for a default in a planned row.
+pub(crate) fn text<'r>(row: &'r Row, column: &str) -> &'r str {
+    row.get(column).and_then(Option::as_deref).unwrap_or("")
+}
+
+pub(crate) fn number(row: &Row, column: &str) -> Option<u32> {
+    text(row, column).parse().ok()
+}
+
+pub(crate) fn attributes(row: &Row) -> Map<String, Value> {
+    serde_json::from_str(text(row, "attributes")).unwrap_or_default()
+}
+
+/// Whether clients can log in with this row of `*_users`, once it is active.
+pub(crate) fn is_frontend(row: &Row) -> bool {
+    text(row, "frontend") != "0"
+}
+
+impl<'a> Tables<'a> {
+    pub(crate) fn new(document: &'a Document, protocol: Protocol) -> Self {
+        Self { document, protocol }
+    }
+
+    /// The rows of the table `PREFIX_name`.
+    pub(crate) fn rows(self, name: &str) -> &'a [Row] {
+        let name = format!("{}_{name}", prefix(self.protocol));
+        self.document.tables.get(&name).map_or(&[], Vec::as_slice)
+    }
+
+    /// The value of the variable `PREFIX-name`; empty if the cluster lacks it.
+    pub(crate) fn variable(self, name: &str) -> &'a str {
+        let name = format!("{}-{name}", prefix(self.protocol));
+        self.document
+            .variables
+            .get(&name)
+            .map_or("", String::as_str)
+    }
+
+    pub(crate) fn is_on(self, variable: &str) -> bool {
+        matches!(self.variable(variable), "true" | "1")
+    }
+
+    /// The row with a user's settings. A name can have a second row, for the servers only.
+    pub(crate) fn user(self, name: &str) -> Option<&'a Row> {
+        let rows = self.rows("users").iter();
+        rows.filter(|row| text(row, "username") == name)
+            .max_by_key(|row| is_frontend(row))
+    }
+
+    /// The users that clients can log in as. `*` stands for users whose passwords are unknown.
+    pub(crate) fn active_users(self) -> impl Iterator<Item = &'a Row> {
+        self.rows("users").iter().filter(|row| {
+            is_frontend(row) && text(row, "active") != "0" && text(row, "username") != "*"
+        })
+    }
+
+    /// The first of the writer hostgroups 10, 30, 50 … whose twenty numbers are all unused.
+    pub(crate) fn free_hostgroup(self) -> u32 {
+        let rows = HOSTGROUP_TABLES.iter().flat_map(|table| self.rows(table));
+        let used: Vec<u32> = rows
+            .flat_map(|row| {
+                let columns = row
+                    .keys()
+                    .filter(|column| column.ends_with("_hostgroup") || *column == "hostgroup_id");
+                columns.filter_map(|column| number(row, column))
+            })
+            .collect();
+        let mut first = 10;
+        while used.iter().any(|id| (first..first + 20).contains(id)) {
+            first += 20;
+        }
+        first
+    }
+
+    /// Reports settings that keep clients from being served.
+    pub(crate) fn check(self, findings: &mut Findings) {
+        let (servers, name) = (self.rows("servers"), prefix(self.protocol));
+        if servers.is_empty() {
+            return;
+        }
+        self.check_monitor(findings);
+        if self.rows("users").is_empty() {
+            let message = format!("{name}_users is empty, so no client can log in");
+            findings.add(
+                Finding::error(Check::Configuration, message)
+                    .of(self.protocol)
+                    .action("Add a user with quorumsql ctl setup."),
+            );
+        }
+    }
+
+    pub(crate) fn check_monitor(self, findings: &mut Findings) {
+        if !self.is_on("monitor_enabled") {
+            let name = prefix(self.protocol);
+            let message = "the monitor is off: no failover is followed, and strong reads stay \
+                on the writer";
+            findings.add(
+                Finding::warning(Check::Configuration, message)
+                    .of(self.protocol)
+                    .admin_action(
+                        name,
+                        "variables",
+                        &format!("SET {name}-monitor_enabled = true"),
+                    ),
+            );
+        }
+    }
+}

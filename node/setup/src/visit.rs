@@ -1,0 +1,399 @@
+//! Logs in to one server with each account of its group, as the monitor and the pools will, and
+//! reads the server's state and the accounts' privileges.
+
+use std::time::Duration;
+
+use quorumsql_config::{ProbeAccount, Protocol};
+use quorumsql_runtime::{MonitorSettings, RoleCheck};
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
+use quorumsql_servers::sharing::Grants;
+use quorumsql_topology::CheckType;
+use tokio::time::{Instant, timeout};
+
+use crate::answer::{Access, Cause, Defect, Login, Refusal, State, Visit};
+use crate::group::{Account, Group, Kind};
+use crate::statements::backticks;
+
+const LOGIN_TIME: Duration = Duration::from_secs(5);
+/// Characters of a server's error that are kept.
+const MAX_TEXT: usize = 400;
+/// Schemas that a finding names.
+const MAX_SCHEMAS: usize = 20;
+
+const MYSQL_VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \
+    ('port', 'wsrep_on', 'wsrep_provider', 'group_replication_group_name')";
+const MYSQL_REPLICAS: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'Slaves_connected'";
+const MYSQL_SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME \
+    NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys') ORDER BY 1 LIMIT 1000";
+const PGSQL_VALUES: &str = "SELECT 'port', current_setting('port') UNION ALL \
+    SELECT 'Slaves_connected', count(*)::text FROM pg_catalog.pg_stat_replication";
+const PGSQL_IS_MONITOR: &str = "SELECT pg_has_role('pg_read_all_stats', 'USAGE')";
+const PGSQL_HAS_ROLE: &str = "SELECT count(*) > 0 FROM pg_catalog.pg_roles WHERE rolname = $1";
+/// The databases that a role probably uses: those that it owns or is named after, else up to four
+/// that it may connect to.
+const PGSQL_DATABASES: &str = "WITH d AS (SELECT datname, datname = rolname OR datdba = r.oid AS is_own \
+    FROM pg_catalog.pg_database d, pg_catalog.pg_roles r WHERE rolname = $1 AND datallowconn \
+    AND NOT datistemplate AND has_database_privilege(r.oid, d.oid, 'CONNECT')) \
+    SELECT to_json(array(SELECT datname FROM d WHERE is_own = (SELECT bool_or(is_own) FROM d) \
+    ORDER BY datname <> $1, datname = 'postgres', datname LIMIT 4))";
+
+pub(crate) struct Visitor<'a> {
+    pub(crate) connector: &'a ProbeConnector,
+    pub(crate) server: ProbedServer,
+    pub(crate) group: &'a Group,
+    pub(crate) settings: &'a MonitorSettings,
+    pub(crate) deadline: Instant,
+}
+
+/// An open connection, and what its account may do.
+struct Session {
+    connection: ProbeConnection,
+    access: Access,
+    /// MySQL only.
+    grants: Grants,
+}
+
+impl Visitor<'_> {
+    pub(crate) async fn visit(self) -> Visit {
+        let account = &self.group.monitor;
+        let mut visit = Visit {
+            monitor: Ok(Access::default()),
+            users: Vec::new(),
+            state: None,
+        };
+        // The first session that opens also answers the questions about the other accounts.
+        let mut first = None;
+        match self.log_in(account, &account.database).await {
+            Ok(mut session) => {
+                let state = self.state(&mut session.connection, true).await;
+                session.access.defects = self.monitor_defects(&mut session, &state).await;
+                (visit.monitor, visit.state) = (Ok(session.access.clone()), Some(state));
+                first = Some(session);
+            }
+            Err(refusal) => {
+                let is_unreachable = refusal.cause == Cause::Unreachable;
+                visit.monitor = Err(refusal);
+                if is_unreachable {
+                    return visit;
+                }
+            }
+        }
+        for user in &self.group.users {
+            let login = if user.is_hashed(self.group.protocol) {
+                None
+            } else {
+                Some(self.visit_as(user, &mut first, visit.monitor.is_ok()).await)
+            };
+            visit.users.push(login);
+        }
+        let Some(Session { connection, .. }) = &mut first else {
+            return visit;
+        };
+        if visit.state.is_none() {
+            visit.state = Some(self.state(connection, false).await);
+        }
+        let users = visit.users.iter_mut().zip(&self.group.users);
+        let users = users.filter_map(|(login, user)| Some((login.as_mut()?, user)));
+        for (login, account) in users.chain([(&mut visit.monitor, account)]) {
+            if let (Err(refusal), Protocol::Pgsql) = (login, self.group.protocol) {
+                let found = connection.query_for(PGSQL_HAS_ROLE, &account.name).await;
+                refusal.account_exists = column(found).pop().map(|flag| flag == "t");
+            }
+        }
+        visit
+    }
+
+    /// Logs in as `user`. With `has_monitor`, `first` is the monitor's session.
+    async fn visit_as(
+        &self,
+        user: &Account,
+        first: &mut Option<Session>,
+        has_monitor: bool,
+    ) -> Login {
+        let session = match self.group.protocol {
+            Protocol::Mysql => {
+                let mut session = self.log_in(user, "").await?;
+                let monitor = first.as_ref().filter(|_| has_monitor);
+                check_schemas(&mut session, user, monitor.map(|it| &it.grants)).await?;
+                session
+            }
+            Protocol::Pgsql => {
+                let mut session = self.log_in_to_any(user, first.as_mut()).await?;
+                let (monitor, database) = (&self.group.monitor, &session.access.database);
+                if has_monitor
+                    && *database != monitor.database
+                    && let Err(refusal) = self.log_in(monitor, database).await
+                {
+                    session.access.defects.push(Defect::CatalogLogin(refusal));
+                }
+                session
+            }
+        };
+        let access = session.access.clone();
+        first.get_or_insert(session);
+        Ok(access)
+    }
+
+    /// Logs in to the database of a PostgreSQL user, or to one of those that it probably uses.
+    async fn log_in_to_any(
+        &self,
+        user: &Account,
+        other: Option<&mut Session>,
+    ) -> Result<Session, Refusal> {
+        if !user.database.is_empty() {
+            return self.log_in(user, &user.database).await;
+        }
+        let mut databases = Vec::<String>::new();
+        if let Some(other) = other {
+            let list = column(
+                other
+                    .connection
+                    .query_for(PGSQL_DATABASES, &user.name)
+                    .await,
+            )
+            .concat();
+            databases = serde_json::from_str(&list).unwrap_or_default();
+        }
+        let is_guess = databases.len() != 1;
+        if databases.is_empty() {
+            databases = vec![user.name.clone(), "postgres".into()];
+        }
+        let mut outcome = self.log_in(user, &databases[0]).await;
+        for database in &databases[1..] {
+            let depends_on_database = outcome.as_ref().is_err_and(|refusal| {
+                matches!(
+                    refusal.cause,
+                    Cause::Hba(_) | Cause::NoDatabase | Cause::DatabaseDenied
+                )
+            });
+            if depends_on_database {
+                outcome = self.log_in(user, database).await;
+            }
+        }
+        if let (Err(refusal), true) = (&mut outcome, is_guess) {
+            refusal.database.clear();
+        }
+        outcome
+    }
+
+    /// `database` counts for PostgreSQL only.
+    async fn log_in(&self, account: &Account, database: &str) -> Result<Session, Refusal> {
+        let probe = ProbeAccount {
+            user: account.name.clone(),
+            password: account.password.clone(),
+            database: database.into(),
+        };
+        let login = timeout(LOGIN_TIME, self.connector.connect(&self.server, &probe)).await;
+        let mut session = Session {
+            connection: login
+                .unwrap_or(Err(ConnectError::Timeout))
+                .map_err(|error| refusal(self.group.protocol, &error, database))?,
+            access: Access::default(),
+            grants: Grants::default(),
+        };
+        if self.group.protocol == Protocol::Pgsql {
+            session.access.database = database.into();
+            return Ok(session);
+        }
+        // An account with an expired password logs in, and fails at its first statement.
+        let current = session.connection.query("SELECT CURRENT_USER()").await;
+        let current = current.map_err(|error| refusal(Protocol::Mysql, &error, ""))?;
+        let current = column(Ok(current)).concat();
+        session.access.host = current.rsplit('@').next().unwrap_or_default().into();
+        let grants = column(session.connection.query("SHOW GRANTS").await);
+        session.grants = Grants::parse(grants.iter().map(String::as_str));
+        Ok(session)
+    }
+
+    async fn state(&self, connection: &mut ProbeConnection, is_from_monitor: bool) -> State {
+        let statements: &[&str] = match self.group.protocol {
+            Protocol::Mysql => &[MYSQL_VARIABLES, MYSQL_REPLICAS],
+            Protocol::Pgsql => &[PGSQL_VALUES],
+        };
+        let mut pairs = Vec::new();
+        for sql in statements {
+            pairs.extend(connection.query(sql).await.unwrap_or_default().rows);
+        }
+        let value = |name: &str| {
+            let pair = pairs.iter().find_map(|pair| match &pair[..] {
+                [Some(known), Some(value)] if known == name => Some(value.as_str()),
+                _ => None,
+            });
+            pair.unwrap_or("")
+        };
+        let has_galera =
+            !["", "none"].contains(&value("wsrep_provider")) && value("wsrep_on") != "OFF";
+        let kind = match self.group.kind {
+            Kind::Unknown if has_galera => Kind::Galera,
+            Kind::Unknown if !value("group_replication_group_name").is_empty() => {
+                Kind::GroupReplication
+            }
+            Kind::Unknown => Kind::Replication,
+            configured => configured,
+        };
+        let check = match kind {
+            Kind::Galera => RoleCheck::Galera,
+            Kind::GroupReplication => RoleCheck::Group,
+            _ => RoleCheck::ReadOnly(self.group.check_type.parse().unwrap_or(CheckType::ReadOnly)),
+        };
+        let protocol = self.group.protocol;
+        let found =
+            quorumsql_monitor::examine(connection, protocol, check, self.settings, self.deadline)
+                .await;
+        State {
+            kind,
+            is_mariadb: connection.is_mariadb(),
+            is_from_monitor,
+            machine: found.as_ref().ok().and_then(|it| it.machine.clone()),
+            lag: found.as_ref().ok().and_then(|it| it.lag),
+            facts: found.map(|it| it.facts),
+            port: value("port").parse().ok(),
+            replicas: value("Slaves_connected").parse().ok(),
+        }
+    }
+
+    async fn monitor_defects(&self, session: &mut Session, state: &State) -> Vec<Defect> {
+        let mut defects = Vec::new();
+        if self.group.protocol == Protocol::Pgsql {
+            if column(session.connection.query(PGSQL_IS_MONITOR).await) == ["f"] {
+                defects.push(Defect::ReplicaStatus);
+            }
+            return defects;
+        }
+        match (state.kind, &state.facts) {
+            (Kind::Replication, Ok(facts)) if facts.sources().is_none() => {
+                defects.push(Defect::ReplicaStatus);
+            }
+            (Kind::GroupReplication, Err(_))
+                if !session.grants.allow("SELECT", Some("performance_schema")) =>
+            {
+                defects.push(Defect::GroupTables);
+            }
+            _ => {}
+        }
+        if !session.grants.allow("PROCESS", None) {
+            defects.push(Defect::Process);
+        }
+        defects
+    }
+}
+
+/// Selects a MySQL user's schema, and checks that the catalogs of its schemas can be read.
+async fn check_schemas(
+    session: &mut Session,
+    user: &Account,
+    monitor: Option<&Grants>,
+) -> Result<(), Refusal> {
+    let Session {
+        connection,
+        access,
+        grants,
+    } = session;
+    let mut schemas = column(connection.query(MYSQL_SCHEMAS).await);
+    if !user.database.is_empty() {
+        let selected = connection
+            .query(&format!("USE {}", backticks(&user.database)))
+            .await;
+        selected.map_err(|error| refusal(Protocol::Mysql, &error, &user.database))?;
+        access.database.clone_from(&user.database);
+    } else if schemas.contains(&user.name) {
+        access.database.clone_from(&user.name);
+    } else if let [only] = &schemas[..] {
+        access.database.clone_from(only);
+    } else if schemas.is_empty() {
+        access.defects.push(Defect::NoSchema);
+    }
+    if grants.allow("SUPER", None) || grants.allow("READ_ONLY ADMIN", None) {
+        access.defects.push(Defect::BypassesReadOnly);
+    }
+    if let Some(monitor) = monitor {
+        let sees = |grants: &Grants, schema: &str| {
+            let needed = ["TRIGGER", "SHOW VIEW", "SELECT"];
+            needed
+                .iter()
+                .all(|privilege| grants.allow(privilege, Some(schema)))
+        };
+        schemas.retain(|schema| !sees(grants, schema) && !sees(monitor, schema));
+        schemas.truncate(MAX_SCHEMAS);
+        if !schemas.is_empty() {
+            access.defects.push(Defect::HiddenSchemas(schemas));
+        }
+    }
+    Ok(())
+}
+
+/// The values of an answer's first column; none if the statement has failed.
+fn column(answer: Result<QueryRows, ConnectError>) -> Vec<String> {
+    let rows = answer.unwrap_or_default().rows.into_iter();
+    rows.filter_map(|row| row.into_iter().next()?).collect()
+}
+
+fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal {
+    let cause = match error {
+        ConnectError::Io(_) | ConnectError::Timeout | ConnectError::Protocol(_) => {
+            Cause::Unreachable
+        }
+        ConnectError::Server { error, .. } => cause(error.code, &error.sqlstate, &error.message),
+        // MySQL 9 asks an account that does not exist for a plugin that it picks at random.
+        ConnectError::Unusable(_) if protocol == Protocol::Mysql => Cause::Password,
+        _ => Cause::Other,
+    };
+    Refusal {
+        cause,
+        text: error.to_string().chars().take(MAX_TEXT).collect(),
+        database: database.into(),
+        account_exists: None,
+    }
+}
+
+/// `code` is 0 for PostgreSQL, which has one SQLSTATE for several causes.
+fn cause(code: u16, sqlstate: &[u8; 5], message: &str) -> Cause {
+    match (code, sqlstate) {
+        (0, b"28000") if message.contains("pg_hba.conf") => {
+            // The address is the one that the server sees, also behind NAT. The words around it
+            // depend on the server's language.
+            let is_separator = |it: char| !(it.is_ascii_alphanumeric() || it == '.' || it == ':');
+            Cause::Hba(
+                message
+                    .split(is_separator)
+                    .find_map(|word| word.parse().ok()),
+            )
+        }
+        (0, b"28000") if message.ends_with("is not permitted to log in") => Cause::NoLogin,
+        (0, b"28000") if message.ends_with("does not exist") => Cause::Password,
+        (0, b"28P01") | (1045 | 1130 | 1698, _) => Cause::Password,
+        (0, b"3D000") | (1049, _) => Cause::NoDatabase,
+        (0, b"42501") | (1044, _) => Cause::DatabaseDenied,
+        (3159, _) => Cause::NeedsTls,
+        _ => Cause::Other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_that_pg_hba_lacks_is_read_in_any_language() {
+        for (message, address) in [
+            (
+                r#"no pg_hba.conf entry for host "10.0.0.7", user "1.2.3.4", database "a""#,
+                "10.0.0.7",
+            ),
+            (
+                r#"pg_hba.conf rejects connection for host "fd00::7", user "app""#,
+                "fd00::7",
+            ),
+            (
+                "kein pg_hba.conf-Eintrag für Host »10.0.0.7«, Benutzer »app«",
+                "10.0.0.7",
+            ),
+        ] {
+            assert_eq!(
+                cause(0, b"28000", message),
+                Cause::Hba(address.parse().ok())
+            );
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! `ctl setup` and `ctl doctor`, from a new cluster and servers without accounts to the first
+//! query. The tests run the SQL and add the lines that the commands print.
+
+mod lab;
+mod mysql;
+mod pgsql;
+
+use self::lab::Lab;
+
+#[test]
+fn a_new_cluster_is_set_up_for_both_protocols() {
+    let mut lab = Lab::start(3);
+    lab.ctl("doctor")
+        .exits(8)
+        .says("the cluster has no servers");
+    let _pgsql = pgsql::set_up(&lab);
+    let _mysql = mysql::set_up(&lab);
+
+    let report = lab.ctl("doctor -o json").exits(0).json();
+    assert_eq!(report["nodes"], serde_json::json!(["n1", "n2", "n3"]));
+    assert_eq!(report["topologies"].as_array().unwrap().len(), 2);
+    lab.assert_logs_hide_passwords();
+    lab.stop(3);
+    lab.ctl("doctor")
+        .exits(8)
+        .says("nothing was checked from node n3");
+}

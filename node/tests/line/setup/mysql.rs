@@ -1,0 +1,118 @@
+//! MariaDB with a replica, and MySQL 9 behind the printed configuration of HAProxy.
+
+use std::fs;
+
+use mysql_async::Conn;
+use quorumsql_harness::process::{self, Process, free_port};
+use quorumsql_harness::servers::{MariaDb, Mysql9};
+
+use super::lab::{Lab, PASSWORD, PATIENCE};
+use crate::support::{MYSQL, eventually, execute, one, run, try_mysql};
+
+async fn connect(lab: &Lab, node: usize) -> Conn {
+    try_mysql(&lab.host(node), MYSQL, "app", PASSWORD, None)
+        .await
+        .unwrap()
+}
+
+pub(super) fn set_up(lab: &Lab) -> [MariaDb; 2] {
+    let servers = MariaDb::replicated::<2>();
+    let [primary, replica] = &servers;
+    let _dropped = primary.root("DROP USER monitor@'%'");
+    replica.catch_up(primary);
+    let hosts = format!("{},{}", replica.address(), primary.address());
+    let setup = format!("setup --mysql {hosts} --user app --database demo --split");
+    let before = lab.revision();
+
+    let refused = lab
+        .ctl_with(&setup, PASSWORD)
+        .exits(8)
+        .says("does not exist, or has another password");
+    let _done = primary.root(&refused.statements().concat());
+    replica.catch_up(primary);
+    let _writable = replica.root("SET GLOBAL read_only = 0");
+    lab.ctl_with(&setup, PASSWORD)
+        .exits(8)
+        .says("the replica is writable");
+    let _read_only = replica.root("SET GLOBAL read_only = 1");
+    let done = lab
+        .ctl_with(&setup, PASSWORD)
+        .exits(0)
+        .says("all checks passed");
+    done.says("listen mysql").says("listen pgsql");
+    assert_eq!(lab.revision(), before + 1);
+
+    run(async {
+        let (mut writer, mut reader) = (connect(lab, 1).await, connect(lab, 3).await);
+        execute(&mut writer, &["CREATE TABLE stock AS SELECT 0 AS n"]).await;
+        let read = "SELECT CONCAT(n, ' from ', @@server_id) FROM stock";
+        eventually("a read on the replica", PATIENCE, async || {
+            one(&mut reader, read).await == "0 from 2"
+        })
+        .await;
+        let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+        execute(&mut writer, &["UPDATE stock SET n = 1"]).await;
+        assert_eq!(one(&mut reader, read).await, "1 from 1");
+    });
+    lab.await_doctor(8, "replication is stopped");
+    let _started = replica.root("START SLAVE");
+
+    let _made = primary.root(
+        "CREATE USER reports@'%' IDENTIFIED BY 'r'; GRANT SELECT ON sbtest.* TO reports@'%'; \
+         REVOKE ALL PRIVILEGES, GRANT OPTION FROM monitor@'%'",
+    );
+    replica.catch_up(primary);
+    let setup = format!("setup --mysql {hosts} --user reports");
+    let refused = lab
+        .ctl_with(&setup, "r")
+        .exits(8)
+        .says("GRANT REPLICA MONITOR ON *.* TO 'monitor'@'%';");
+    let refused = refused.says("GRANT SELECT, SHOW VIEW, TRIGGER ON `sbtest`.* TO 'monitor'@'%';");
+    let _done = primary.root(&refused.statements().concat());
+    replica.catch_up(primary);
+    lab.ctl_with(&setup, "r")
+        .exits(0)
+        .says("all checks passed")
+        .says("mysql_users: 1 added\n");
+    assert_eq!(lab.revision(), before + 2);
+    servers
+}
+
+#[test]
+fn mysql_9_is_served_through_the_printed_haproxy() {
+    let (lab, server) = (Lab::start(1), Mysql9::start(1, &[]));
+    let _dropped = server.root("DROP USER monitor@'%'");
+    let setup = format!(
+        "setup --mysql {} --user app --database demo",
+        server.address()
+    );
+    let refused = lab.ctl_with(&setup, PASSWORD).exits(8);
+    let _done = server.root(&refused.statements().concat());
+    let _encrypted = server.root("ALTER USER app@'%' REQUIRE SSL");
+    let done = lab
+        .ctl_with(&setup, PASSWORD)
+        .exits(0)
+        .says("a single server")
+        .says("(TLS)");
+
+    let (file, port) = (lab.directory.path().join("haproxy.cfg"), free_port());
+    let text = &done.stdout[done.stdout.find("# haproxy.cfg").unwrap()..];
+    let path = file.display().to_string();
+    fs::write(&file, text).unwrap();
+    let _valid = process::run(&["haproxy", "-c", "-f", &path]);
+    fs::write(
+        &file,
+        text.replace("bind :3306", &format!("bind 127.0.0.1:{port}")),
+    )
+    .unwrap();
+    let argv = ["haproxy", "-db", "-f", &path].map(String::from);
+    let _haproxy = Process::start("haproxy", None, &argv, &file.with_extension("log"));
+    run(eventually(
+        "a query through HAProxy",
+        PATIENCE,
+        async || match try_mysql("127.0.0.1", port, "app", PASSWORD, None).await {
+            Ok(mut client) => one(&mut client, "SELECT DATABASE()").await == "demo",
+            Err(_) => false,
+        },
+    ));
+}
