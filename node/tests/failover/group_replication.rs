@@ -25,6 +25,10 @@ fn the_writer_is_the_primary_that_the_group_elects() {
             cluster: Cluster::without_servers(3, "mysql").await,
             group,
         };
+        let [a, b, c] = setup.ports();
+        setup
+            .cluster
+            .assert_setup_finds([b, a, c], "group_replication", a);
         the_primary_is_the_writer_and_the_others_read(&setup).await;
         reads_see_writes(&setup.cluster, setup.ports()[0]).await;
         the_writer_follows_set_as_primary(&setup).await;

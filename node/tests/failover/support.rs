@@ -2,10 +2,11 @@
 //!
 //! Servers are named by their ports on 127.0.0.1, nodes by their numbers from 1.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, binary};
 
 pub(crate) use crate::clients::*;
 
@@ -80,6 +81,21 @@ impl Cluster {
             &format!("LOAD {p} SERVERS TO RUNTIME FORCE"),
         ])
         .await;
+    }
+
+    /// Asserts what `ctl setup` makes of MySQL servers that the cluster does not have yet.
+    pub(crate) fn assert_setup_finds(&self, ports: [u16; 3], kind: &str, writer: u16) {
+        let servers = ports.map(|port| format!("127.0.0.1:{port}")).join(",");
+        let line = format!(
+            "ctl --endpoint {}:6034 setup --mysql {servers} --user demo --split --dry-run",
+            self.demo.host(1)
+        );
+        let output = Command::new(binary()).args(line.split(' ')).output();
+        let output = output.expect("ctl runs");
+        let text = String::from_utf8_lossy(&output.stdout);
+        let is_found = text.contains(&format!("writer   127.0.0.1:{writer}\n"))
+            && text.contains(&format!("mysql_{kind}_hostgroups: 1 added"));
+        assert!(output.status.success() && is_found, "{output:?}");
     }
 
     /// Runs admin statements on the first node.

@@ -24,6 +24,8 @@ const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME FORCE";
 fn a_galera_cluster_has_one_writer_through_switchovers_and_crashes() {
     run(async {
         let mut site = Site::start().await;
+        site.cluster
+            .assert_setup_finds(site.ports, "galera", site.ports[A]);
         states::all(&site).await;
         switchovers::all(&site).await;
         incidents::all(&mut site).await;
