@@ -3,6 +3,7 @@
 
 mod batches;
 mod bytes;
+mod catalog_reads;
 mod copy;
 mod crash;
 mod custom;
@@ -24,6 +25,7 @@ mod pipelines;
 mod prepared;
 mod random;
 mod raw;
+mod reach;
 mod remains;
 mod repeat;
 mod routing;
