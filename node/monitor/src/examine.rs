@@ -1,8 +1,8 @@
-//! The role and lag checks, run once on a connection of the caller's. `ctl setup` thereby sees a
+//! The role check, run once on a connection of the caller's. `ctl setup` thereby sees a
 //! server as the monitor will.
 
 use quorumsql_config::Protocol;
-use quorumsql_runtime::{MonitorSettings, RoleCheck};
+use quorumsql_runtime::RoleCheck;
 use quorumsql_servers::probe::ProbeConnection;
 use quorumsql_topology::ServerFacts;
 use tokio::time::Instant;
@@ -11,14 +11,12 @@ use super::check::CheckAnswer;
 use super::querier::{Abandoned, Querier};
 use super::{galera, group, mysql, pgsql};
 
-/// What one round of checks has found.
+/// What one role check has found.
 pub struct Examination {
     /// The answer to the role check.
     pub facts: ServerFacts,
     /// Equal only for the same server; `None` = the server does not say.
     pub machine: Option<String>,
-    /// Replication lag in seconds; `None` = unknown, or the server is a member of a group.
-    pub lag: Option<u64>,
 }
 
 /// Checks a server once. The caller enforces `deadline`.
@@ -29,7 +27,7 @@ pub async fn examine(
     connection: &mut ProbeConnection,
     protocol: Protocol,
     check: RoleCheck,
-    settings: &MonitorSettings,
+    channels: &[String],
     deadline: Instant,
 ) -> Result<Examination, String> {
     let server = &mut Querier {
@@ -38,18 +36,14 @@ pub async fn examine(
         abandoned: &mut Abandoned::new(),
         machine: None,
     };
-    let (role, lag) = match (protocol, check) {
-        (Protocol::Pgsql, _) => {
-            let mut recovery = pgsql::Recovery::default();
-            (recovery.role(server).await, recovery.lag(server).await.ok())
-        }
+    let role = match (protocol, check) {
+        (Protocol::Pgsql, _) => pgsql::Recovery::default().role(server).await,
         (Protocol::Mysql, RoleCheck::ReadOnly(flags)) => {
             let mut replication = mysql::Replication::default();
-            let role = replication.role(server, flags, &settings.channels, deadline);
-            (role.await, replication.lag(server, settings).await.ok())
+            replication.role(server, flags, channels, deadline).await
         }
-        (Protocol::Mysql, RoleCheck::Galera) => (galera::role(server).await, None),
-        (Protocol::Mysql, RoleCheck::Group) => (group::role(server).await, None),
+        (Protocol::Mysql, RoleCheck::Galera) => galera::role(server).await,
+        (Protocol::Mysql, RoleCheck::Group) => group::role(server).await,
     };
     let CheckAnswer::Role(facts, _) = role.map_err(|failure| failure.text)? else {
         return Err("the role check gave no role".into());
@@ -57,9 +51,5 @@ pub async fn examine(
     Ok(Examination {
         facts,
         machine: server.machine.take(),
-        lag: match lag {
-            Some(CheckAnswer::Lag(lag)) => lag,
-            _ => None,
-        },
     })
 }

@@ -80,6 +80,8 @@ pub(crate) struct Refusal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Cause {
     Unreachable,
+    /// The server offers no TLS, or its certificate is refused.
+    Tls,
     /// No line of `pg_hba.conf` admits this address of the node.
     Hba(Option<IpAddr>),
     /// The server takes only encrypted connections.
@@ -103,7 +105,7 @@ pub(crate) struct State {
     pub(crate) facts: Result<ServerFacts, String>,
     /// Equal only for the same server.
     pub(crate) machine: Option<String>,
-    /// In seconds.
+    /// In seconds. The facts lose their own value on the way between members.
     pub(crate) lag: Option<u64>,
     /// The port on which the server listens, which a forwarded one may differ from.
     pub(crate) port: Option<u16>,
@@ -119,10 +121,11 @@ impl Visit {
     /// Grows with how far the logins have come, so that two ways to connect can be compared.
     pub(crate) fn progress(&self) -> u32 {
         let of_login = |login: &Login| match login.as_ref().map_err(|refusal| refusal.cause) {
-            Ok(_) => 3,
-            Err(Cause::NoLogin | Cause::NoDatabase | Cause::DatabaseDenied) => 2,
-            Err(Cause::Password) => 1,
-            Err(Cause::Unreachable | Cause::Hba(_) | Cause::NeedsTls | Cause::Other) => 0,
+            Ok(_) => 4,
+            Err(Cause::NoLogin | Cause::NoDatabase | Cause::DatabaseDenied) => 3,
+            Err(Cause::Password) => 2,
+            Err(Cause::Hba(_) | Cause::NeedsTls | Cause::Other) => 1,
+            Err(Cause::Unreachable | Cause::Tls) => 0,
         };
         self.logins().map(of_login).sum()
     }

@@ -38,6 +38,8 @@ pub(crate) struct Group {
     pub(crate) has_many_writers: bool,
     /// The server that the cluster has made the writer.
     pub(crate) decided_writer: Option<String>,
+    /// The operator has chosen TLS, so a new server never goes without it.
+    pub(crate) demands_tls: bool,
     pub(crate) servers: Vec<Server>,
     pub(crate) monitor: Account,
     pub(crate) users: Vec<Account>,
@@ -164,6 +166,7 @@ impl Group {
             check_type: String::new(),
             has_many_writers: false,
             decided_writer: None,
+            demands_tls: false,
             servers: Vec::new(),
             monitor: monitor.clone(),
             users: Vec::new(),

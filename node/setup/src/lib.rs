@@ -189,14 +189,14 @@ impl Checker {
             groups.extend(others.into_iter().map(|other| other.for_monitor(&monitor)));
         }
         group::cap_servers(&mut groups, findings);
-        let survey = self.surveyor.ask_with_tls_if_needed(groups.clone()).await;
+        let survey = self.surveyor.ask_preferring_tls(groups.clone()).await;
         let generated = self.generated_password(groups[0].protocol, &monitor.name);
         match generated.filter(|_| may_generate && survey.lacks_monitor()) {
             None => survey,
             Some(password) => {
                 (groups[0].monitor.password, groups[0].monitor.origin) =
                     (password, Origin::Generated);
-                self.surveyor.ask_with_tls_if_needed(groups).await
+                self.surveyor.ask_preferring_tls(groups).await
             }
         }
     }

@@ -185,6 +185,8 @@ impl Subject<'_> {
                 finding.action(format!("{ADD_THE_LINE}{hint}"))
             }
             Cause::Password => self.wrong_password(refusal.account_exists),
+            Cause::Tls => Finding::error(Check::Connection, "no TLS connection")
+                .action("Check the server's TLS and *-ssl_p2s_* (docs/configure/tls.md)."),
             Cause::NeedsTls => login("the server demands TLS".into())
                 .action("Set use_ssl = 1 in its row (docs/configure/tls.md)."),
             Cause::NoLogin => login(format!("{who} may not log in"))

@@ -138,12 +138,12 @@ impl Wish {
             },
             |index| configured.remove(index),
         );
-        let wants_tls = group.servers.iter().any(|server| server.use_ssl)
+        group.demands_tls = group.servers.iter().any(|server| server.use_ssl)
             || !tables.variable("ssl_p2s_ca").is_empty();
         for server in &self.servers {
             if !is_member(&group, server) {
                 group.servers.push(Server {
-                    use_ssl: wants_tls,
+                    use_ssl: true,
                     ..server.clone()
                 });
             }

@@ -83,7 +83,7 @@ pub(crate) fn check_user(tables: Tables<'_>, group: &Group, user: &str, findings
     }
     let mut pairs = tables.rows("replication_hostgroups").iter();
     if tables.is_on(WRITER_READS) && pairs.any(|pair| group.has(pair, "writer_hostgroup")) {
-        let message = format!("{name}-{WRITER_READS} is true, so the writer takes most reads");
+        let message = format!("{name}-{WRITER_READS} is true, so many reads stay on the writer");
         add(warning(message).admin_action(
             name,
             "variables",

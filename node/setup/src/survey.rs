@@ -10,14 +10,14 @@ use quorumsql_config::tls::ServerTls;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_host::config::ListenSection;
 use quorumsql_raft::{Consensus, MemberStatus};
-use quorumsql_runtime::{Effective, MonitorSettings, Runtime};
+use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_servers::probe::{ProbeConnector, ProbedServer};
 use quorumsql_stats::members::SETUP_PREFIX;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::answer::{Answer, Cause, Listeners, Refusal, State, Visit};
-use crate::group::Group;
+use crate::group::{Group, Server};
 use crate::tables::prefix;
 use crate::visit::Visitor;
 
@@ -81,52 +81,47 @@ impl Surveyor {
         }
     }
 
-    /// As [`Self::ask_all`], but the new servers of the first group get TLS if logins come further
-    /// with it, as under `hostssl` or `REQUIRE SSL`.
-    pub(crate) async fn ask_with_tls_if_needed(self: &Arc<Self>, groups: Vec<Group>) -> Survey {
-        let mut plain = self.ask_all(groups.clone()).await;
-        let mut trial = groups;
-        trial.truncate(1);
-        // MySQL answers an account with `REQUIRE SSL` as it answers a wrong password.
-        let is_mysql = trial[0].protocol == Protocol::Mysql;
-        let may_help = |refusal: &Refusal| match refusal.cause {
-            Cause::Hba(_) | Cause::NeedsTls => true,
-            Cause::Password => is_mysql,
-            _ => false,
-        };
+    /// As [`Self::ask_all`], but a new server of the first group loses its TLS if logins come further
+    /// without it. TLS is tried first, because a node that has recorded a server's RSA key would
+    /// refuse its certificate.
+    pub(crate) async fn ask_preferring_tls(self: &Arc<Self>, groups: Vec<Group>) -> Survey {
+        let mut survey = self.ask_all(groups).await;
+        let mut trial = survey.groups[0].clone();
+        if trial.demands_tls {
+            return survey;
+        }
+        let may_help = |it: &Refusal| matches!(it.cause, Cause::Tls | Cause::Hba(_) | Cause::Other);
         let mut candidates = Vec::new();
-        for (index, server) in trial[0].servers.iter().enumerate() {
-            let mut logins = plain.at(0, index).flat_map(Visit::logins);
-            let is_refused = logins.any(|login| login.as_ref().is_err_and(may_help));
-            if server.is_new && !server.use_ssl && is_refused {
-                candidates.push((index, server.clone()));
+        for (index, server) in std::mem::take(&mut trial.servers).into_iter().enumerate() {
+            let is_refused = (survey.at(0, index).flat_map(Visit::logins))
+                .any(|login| login.as_ref().is_err_and(may_help));
+            if server.is_new && survey.progress(index) == 0 {
+                // Nothing shows that the server has TLS.
+                survey.groups[0].servers[index].use_ssl = false;
+            }
+            if server.is_new && is_refused {
+                candidates.push(index);
+                trial.servers.push(Server {
+                    use_ssl: false,
+                    ..server
+                });
             }
         }
         if candidates.is_empty() {
-            return plain;
+            return survey;
         }
-        candidates
-            .iter_mut()
-            .for_each(|(_, server)| server.use_ssl = true);
-        trial[0].servers = candidates
-            .iter()
-            .map(|(_, server)| server.clone())
-            .collect();
-        let encrypted = self.ask_all(trial).await;
-        if encrypted.names() != plain.names() {
-            return plain;
-        }
-        let progress =
-            |survey: &Survey, index| survey.at(0, index).map(Visit::progress).sum::<u32>();
-        for (tried, (index, server)) in candidates.into_iter().enumerate() {
-            if progress(&encrypted, tried) > progress(&plain, index) {
-                plain.groups[0].servers[index] = server;
-                for (member, better) in plain.members.iter_mut().zip(&encrypted.members) {
-                    member.answer.visits[0][index].clone_from(&better.answer.visits[0][tried]);
-                }
+        let plain = self.ask_all(vec![trial]).await;
+        for (tried, index) in candidates.into_iter().enumerate() {
+            if plain.progress(tried) <= survey.progress(index) {
+                continue;
+            }
+            survey.groups[0].servers[index].use_ssl = false;
+            for member in &mut survey.members {
+                let same = plain.members.iter().find(|it| it.name == member.name);
+                member.answer.visits[0][index] = same.and_then(|it| it.visit(0, tried)).cloned();
             }
         }
-        plain
+        survey
     }
 
     async fn ask(
@@ -204,7 +199,11 @@ async fn visit_all(
         .committed
         .variables
         .get("mysql-monitor_replication_channels");
-    let settings = &MonitorSettings::with(&[("replication_channels", channels.unwrap_or(""))]);
+    let channels = channels.unwrap_or("").split(',').map(str::trim);
+    let channels: &Vec<_> = &channels
+        .filter(|it| !it.is_empty())
+        .map(String::from)
+        .collect();
     let servers = groups
         .iter()
         .flat_map(|group| group.servers.iter().map(move |it| (group, it)));
@@ -224,7 +223,7 @@ async fn visit_all(
             connector,
             server,
             group,
-            settings,
+            channels,
             deadline,
         };
         async move { timeout_at(deadline, visitor.visit()).await.ok() }
@@ -255,6 +254,11 @@ impl Survey {
     /// The finished visits to one server.
     pub(crate) fn at(&self, group: usize, server: usize) -> impl Iterator<Item = &Visit> {
         (self.members.iter()).filter_map(move |member| member.visit(group, server))
+    }
+
+    /// How far the logins to a server of the first group have come.
+    fn progress(&self, server: usize) -> u32 {
+        self.at(0, server).map(Visit::progress).sum()
     }
 
     /// By server.

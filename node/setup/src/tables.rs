@@ -111,6 +111,31 @@ impl<'a> Tables<'a> {
             return;
         }
         self.check_monitor(findings);
+        for user in self.active_users() {
+            let hostgroup = text(user, "default_hostgroup");
+            let domains = HOSTGROUP_TABLES[2..]
+                .iter()
+                .flat_map(|table| self.rows(table));
+            let mut of_domains = domains
+                .flat_map(|row| ["writer_hostgroup", "reader_hostgroup"].map(|it| text(row, it)));
+            if !servers
+                .iter()
+                .any(|row| text(row, "hostgroup_id") == hostgroup)
+                && !of_domains.any(|id| id == hostgroup)
+            {
+                let message = format!(
+                    "{} has default_hostgroup {hostgroup}, which has no servers",
+                    text(user, "username")
+                );
+                findings.add(
+                    Finding::warning(Check::Configuration, message)
+                        .of(self.protocol)
+                        .action(
+                            "Statements that no rule routes will fail. Correct the user's row.",
+                        ),
+                );
+            }
+        }
         if self.rows("users").is_empty() {
             let message = format!("{name}_users is empty, so no client can log in");
             findings.add(

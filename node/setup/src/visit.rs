@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorumsql_config::{ProbeAccount, Protocol};
-use quorumsql_runtime::{MonitorSettings, RoleCheck};
+use quorumsql_runtime::RoleCheck;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 use quorumsql_servers::sharing::Grants;
@@ -42,7 +42,7 @@ pub(crate) struct Visitor<'a> {
     pub(crate) connector: &'a ProbeConnector,
     pub(crate) server: ProbedServer,
     pub(crate) group: &'a Group,
-    pub(crate) settings: &'a MonitorSettings,
+    pub(crate) channels: &'a [String],
     pub(crate) deadline: Instant,
 }
 
@@ -72,7 +72,7 @@ impl Visitor<'_> {
                 first = Some(session);
             }
             Err(refusal) => {
-                let is_unreachable = refusal.cause == Cause::Unreachable;
+                let is_unreachable = matches!(refusal.cause, Cause::Unreachable | Cause::Tls);
                 visit.monitor = Err(refusal);
                 if is_unreachable {
                     return visit;
@@ -239,14 +239,14 @@ impl Visitor<'_> {
         };
         let protocol = self.group.protocol;
         let found =
-            quorumsql_monitor::examine(connection, protocol, check, self.settings, self.deadline)
+            quorumsql_monitor::examine(connection, protocol, check, self.channels, self.deadline)
                 .await;
         State {
             kind,
             is_mariadb: connection.is_mariadb(),
             is_from_monitor,
             machine: found.as_ref().ok().and_then(|it| it.machine.clone()),
-            lag: found.as_ref().ok().and_then(|it| it.lag),
+            lag: found.as_ref().ok().and_then(|it| it.facts.lag()),
             facts: found.map(|it| it.facts),
             port: value("port").parse().ok(),
             replicas: value("Slaves_connected").parse().ok(),
@@ -335,6 +335,7 @@ fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal 
             Cause::Unreachable
         }
         ConnectError::Server { error, .. } => cause(error.code, &error.sqlstate, &error.message),
+        ConnectError::Tls(_) => Cause::Tls,
         // MySQL 9 asks an account that does not exist for a plugin that it picks at random.
         ConnectError::Unusable(_) if protocol == Protocol::Mysql => Cause::Password,
         _ => Cause::Other,

@@ -93,7 +93,7 @@ impl Cluster {
         let output = Command::new(binary()).args(line.split(' ')).output();
         let output = output.expect("ctl runs");
         let text = String::from_utf8_lossy(&output.stdout);
-        let is_found = text.contains(&format!("writer   127.0.0.1:{writer}\n"))
+        let is_found = text.contains(&format!("writer   127.0.0.1:{writer}"))
             && text.contains(&format!("mysql_{kind}_hostgroups: 1 added"));
         assert!(output.status.success() && is_found, "{output:?}");
     }

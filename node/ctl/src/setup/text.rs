@@ -118,6 +118,9 @@ pub(super) fn outcome(response: &SetupResponse, is_dry_run: bool) -> String {
     };
     let console = match response.console.as_str() {
         "" => "off; see admin-web_enabled and [listen] web".into(),
+        url if url.contains("://127.") => {
+            format!("{url} (on the node's host; log in with the admin account)")
+        }
         url => format!("{url} (log in with the admin account)"),
     };
     let mut text = format!("\n{result}\n\n{}\n", lines(&response.reads));

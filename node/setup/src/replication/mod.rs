@@ -216,7 +216,6 @@ impl<'a> Judge<'a> {
                 None
             }
         };
-        // A lone read-only server has been reported as a lack of a writer.
         for replica in &read_only {
             self.replica(replica, writer.as_ref());
         }
@@ -225,6 +224,14 @@ impl<'a> Judge<'a> {
 
     fn replica(&mut self, replica: &Seen<'_>, writer: Option<&Seen<'_>>) {
         let is_pgsql = self.group.protocol == Protocol::Pgsql;
+        if matches!(replica.facts, ServerFacts::Pgsql(facts) if !facts.in_recovery) {
+            let message = "the server is no standby, but has default_transaction_read_only on";
+            return self.error(
+                replica,
+                message,
+                "Turn that off if it is the primary, or leave it out.",
+            );
+        }
         let ours = writer.and_then(|writer| writer.facts.cluster_identity());
         if let (Some(ours), Some(theirs)) = (ours, replica.facts.cluster_identity())
             && ours != theirs

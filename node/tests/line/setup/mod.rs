@@ -1,5 +1,9 @@
 //! `ctl setup` and `ctl doctor`, from a new cluster and servers without accounts to the first
 //! query. The tests run the SQL and add the lines that the commands print.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 mod lab;
 mod mysql;

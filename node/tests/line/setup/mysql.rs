@@ -9,10 +9,17 @@ use quorumsql_harness::servers::{MariaDb, Mysql9};
 use super::lab::{Lab, PASSWORD, PATIENCE};
 use crate::support::{MYSQL, eventually, execute, one, run, try_mysql};
 
+/// Waits for a node that has not applied the revision yet.
 async fn connect(lab: &Lab, node: usize) -> Conn {
-    try_mysql(&lab.host(node), MYSQL, "app", PASSWORD, None)
-        .await
-        .unwrap()
+    let mut client = None;
+    eventually("a login", PATIENCE, async || {
+        client = try_mysql(&lab.host(node), MYSQL, "app", PASSWORD, None)
+            .await
+            .ok();
+        client.is_some()
+    })
+    .await;
+    client.unwrap()
 }
 
 pub(super) fn set_up(lab: &Lab) -> [MariaDb; 2] {

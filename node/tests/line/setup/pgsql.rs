@@ -19,8 +19,15 @@ fn set_hba(server: &Postgres, text: &str) {
     server.wait_true(&format!("SELECT pg_conf_load_time() > '{}'", loaded.trim()));
 }
 
+/// Waits for a node that has not applied the revision yet.
 async fn connect(mut config: Config) -> Client {
-    let (client, connection) = config.password(PASSWORD).connect(NoTls).await.unwrap();
+    let mut login = None;
+    eventually("a login", PATIENCE, async || {
+        login = config.password(PASSWORD).connect(NoTls).await.ok();
+        login.is_some()
+    })
+    .await;
+    let (client, connection) = login.unwrap();
     tokio::spawn(connection);
     client
 }
@@ -154,7 +161,7 @@ fn own_settings_stay(lab: &Lab, setup: &str, primary: &Postgres, standby: &Postg
         refused["pg_hba"]
             .as_str()
             .unwrap()
-            .contains("host demo demo"),
+            .contains("host all demo"),
         "{refused}"
     );
     let add = format!(
