@@ -98,11 +98,19 @@ impl PgsqlSession {
                 return Err(End::Fatal(shutdown()));
             }
             Err(mut error) => {
-                if let NoConnection::Unavailable(error) = &mut error {
-                    self.ctx.shared().pins.explain(Protocol::Pgsql, error);
-                }
+                let cure = match &mut error {
+                    NoConnection::Unavailable(error) => (self.ctx.shared().pins).explain(
+                        Protocol::Pgsql,
+                        &self.identity.origin,
+                        error,
+                    ),
+                    NoConnection::Interrupted(_) => None,
+                };
                 self.ctx.stats(Protocol::Pgsql).acquire_failed.add(1);
-                self.fail_front(&acquire_error(&error));
+                self.fail_front(&ErrorFields {
+                    hint: cure.map(str::to_owned),
+                    ..acquire_error(&error)
+                });
             }
         }
         Ok(())
@@ -124,6 +132,7 @@ impl PgsqlSession {
         if !has_names(&conn) && !effects.contains(Effects::LAST_INSERT_ID) {
             conn.prefer(|other| has_names(other) && Pgsql::fits(other, login));
         }
+        conn.traffic().assignments.add(1);
         self.server = Some(Box::new(AttachedServer {
             conn,
             rest: None,
@@ -137,6 +146,7 @@ impl PgsqlSession {
             pins: PinSet::default(),
             tickets: Default::default(),
             unread: Default::default(),
+            dynamic: Default::default(),
             is_doubtful: false,
             has_mirrored: false,
             listens: None,

@@ -34,7 +34,7 @@ impl PgsqlIdentity {
         text: &Rc<KnownStatement>,
     ) {
         if let Some(view) = self.sharing.outdated_view(server.request.verdict.basis) {
-            let shared = (&ctx.catalogs, &ctx.shared().pins);
+            let shared = (&ctx.catalogs, &ctx.shared().pins, &self.origin);
             self.hold.record(shared, view, &mut server.conn, "", [text]);
         }
     }
@@ -69,7 +69,7 @@ impl PgsqlSession {
         let texts = server.request.text.iter().chain(bound);
         let (ctx, hold) = (&self.ctx, &mut self.identity.hold);
         hold.record(
-            (&ctx.catalogs, &ctx.shared().pins),
+            (&ctx.catalogs, &ctx.shared().pins, &self.identity.origin),
             view,
             &mut server.conn,
             "",
