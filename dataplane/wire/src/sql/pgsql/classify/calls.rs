@@ -125,7 +125,7 @@ impl<'a> Statement<'a> {
         for name in code.calls.iter().filter(|name| !is_pgsql_builtin(name)) {
             self.calls_unknown(name.as_bytes());
         }
-        if code.is_dynamic {
+        if code.is_dynamic && code.keeps.is_none() {
             self.calls_unknown(DYNAMIC_SQL_CALL.as_bytes());
             // Among too many names, this one may be lost.
             if self.calls.len() == CALLS {
