@@ -47,11 +47,15 @@ pub(super) fn explain(
         _ => {}
     }
     let mut reasons = of_text(session.query.protocol, facts);
-    if let Some(reason) = of_stored_code(databases, session, side.writer_of(hostgroup), facts) {
-        reasons.push(reason);
-        if side.variables.routing_guard != GuardMode::Off {
-            hostgroup = run.read.writer.unwrap_or(side.writer_of(hostgroup));
-        }
+    let code =
+        of_stored_code(databases, session, side.writer_of(hostgroup), facts).unwrap_or_default();
+    reasons.extend(code.pin);
+    if (code.pin.is_some() || code.asks) && side.variables.routing_guard != GuardMode::Off {
+        hostgroup = run.read.writer.unwrap_or(side.writer_of(hostgroup));
+    }
+    if code.asks && reasons.is_empty() {
+        let effect = "the connection is checked after the transaction, and kept if it has state";
+        return (vec![step("applied", "dynamic SQL", effect)], hostgroup);
     }
     let effect = format!(
         "the session keeps its connection to hostgroup {} afterwards",
@@ -83,17 +87,22 @@ fn of_text(protocol: Protocol, facts: &StatementFacts) -> Vec<&'static str> {
     pins.names().collect()
 }
 
-/// The reason to pin that comes from the user's sharing mode or the database's stored code. Uses
+/// The judgement that comes from the user's sharing mode or the database's stored code. Uses
 /// the catalog that was read last; none exists until a statement has used the database.
 fn of_stored_code(
     databases: &Databases,
     session: &NewSession<'_>,
     writer: HostgroupId,
     facts: &StatementFacts,
-) -> Option<&'static str> {
+) -> Option<Judgement> {
     match session.user.map(|user| user.sharing).unwrap_or_default() {
         UserSharing::Always => return None,
-        UserSharing::Never => return Some(pins::USER),
+        UserSharing::Never => {
+            return Some(Judgement {
+                pin: Some(pins::USER),
+                ..Judgement::default()
+            });
+        }
         UserSharing::Verified => {}
     }
     let (protocol, origin) = (session.query.protocol, &session.origin);
@@ -117,5 +126,5 @@ fn of_stored_code(
     } else {
         Judgement::default()
     };
-    catalog.judge(schema, facts, calls).pin
+    Some(catalog.judge(schema, facts, calls))
 }

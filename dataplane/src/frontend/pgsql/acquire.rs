@@ -42,9 +42,9 @@ impl PgsqlSession {
             (&self.identity.account, &request.route, &request.attempts);
         if self.server.is_none()
             && may_take_idle(route, attempts)
-            && let Some(conn) = account
-                .pool
-                .acquire_now(config, &account.wanted(&self.guard, route, attempts))
+            && let wanted = account.wanted(&self.guard, route, attempts)
+            && let Some(conn) = (self.identity.hold.take(&wanted))
+                .or_else(|| account.pool.acquire_now(config, &wanted))
         {
             self.attach(conn, request.effects);
         }
@@ -98,17 +98,25 @@ impl PgsqlSession {
                 return Err(End::Fatal(shutdown()));
             }
             Err(mut error) => {
-                if let NoConnection::Unavailable(error) = &mut error {
-                    self.ctx.shared().pins.explain(Protocol::Pgsql, error);
-                }
+                let cure = match &mut error {
+                    NoConnection::Unavailable(error) => (self.ctx.shared().pins).explain(
+                        Protocol::Pgsql,
+                        &self.identity.origin,
+                        error,
+                    ),
+                    NoConnection::Interrupted(_) => None,
+                };
                 self.ctx.stats(Protocol::Pgsql).acquire_failed.add(1);
-                self.fail_front(&acquire_error(&error));
+                self.fail_front(&ErrorFields {
+                    hint: cure.map(str::to_owned),
+                    ..acquire_error(&error)
+                });
             }
         }
         Ok(())
     }
 
-    fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
+    pub(super) fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
         if let Phase::Waiting(request) = &mut self.phase {
             request.route.follow_connection(conn.hostgroup());
         }
@@ -124,6 +132,7 @@ impl PgsqlSession {
         if !has_names(&conn) && !effects.contains(Effects::LAST_INSERT_ID) {
             conn.prefer(|other| has_names(other) && Pgsql::fits(other, login));
         }
+        conn.traffic().assignments.add(1);
         self.server = Some(Box::new(AttachedServer {
             conn,
             rest: None,
@@ -137,6 +146,7 @@ impl PgsqlSession {
             pins: PinSet::default(),
             tickets: Default::default(),
             unread: Default::default(),
+            dynamic: Default::default(),
             is_doubtful: false,
             has_mirrored: false,
             listens: None,

@@ -17,12 +17,13 @@ use quorumsql_servers::backend::pgsql::pending::{
 use quorumsql_servers::backend::pgsql::prepared::{ParsedStatement, shape};
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
 use quorumsql_servers::notifiers::Notifier;
+use quorumsql_servers::pins::PinnedSession;
 use quorumsql_servers::pins::pgsql::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{Judgement, may_add_code};
+use quorumsql_servers::sharing::{Ddl, Judgement, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::sql::{Effects, SessionChange, SettingValue};
+use quorumsql_wire::sql::{DYNAMIC_SQL_CALL, Effects, SessionChange, SettingValue};
 
 use super::relay::Replacement;
 use super::{
@@ -59,7 +60,19 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return OnSuccess::Nothing;
         };
-        server.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
+        // A block's own text counts even if the user's attributes overrule the catalog.
+        let is_dynamic_block = || text.calls.iter().any(|name| &**name == DYNAMIC_SQL_CALL);
+        if judgement.asks || !is_declared_stateless && is_dynamic_block() {
+            server.note_dynamic_sql(Some(text));
+        }
+        if may_add_code(Protocol::Pgsql, text) {
+            let transaction = &mut server.transaction;
+            transaction.has_ddl = true;
+            transaction.ddl = transaction.ddl.max(Ddl::of(Protocol::Pgsql, text));
+        }
+        if judgement.pin.is_none() && !is_declared_stateless {
+            self.identity.record_if_outdated(&self.ctx, server, text);
+        }
         let is_judged = server.request.verdict.is_verified && !is_declared_stateless;
         server.note_local_settings(text, is_judged.then_some(judgement));
         if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
@@ -146,9 +159,10 @@ impl PgsqlSession {
             | OnSuccess::Describe { .. }
             | OnSuccess::Compare { .. }
             | OnSuccess::Unpin => {}
+            OnSuccess::Check(findings) => self.on_checked(findings),
             OnSuccess::ReadSettings => {
                 server.end_reading();
-                server.note_pins(&self.ctx, &self.state, None);
+                server.note_pins(&self.ctx, &self.identity, &self.state, None);
             }
             OnSuccess::Define {
                 name,
@@ -178,7 +192,7 @@ impl PgsqlSession {
                     .changes()
                     .iter()
                     .for_each(|change| server.change(&mut self.state, &self.identity, change));
-                server.note_pins(&self.ctx, &self.state, Some(&effects.text));
+                server.note_pins(&self.ctx, &self.identity, &self.state, Some(&effects.text));
             }
         }
     }
@@ -263,11 +277,13 @@ impl PgsqlSession {
                 .iter_mut()
                 .for_each(Notifier::end);
         }
-        server.note_pins(&self.ctx, &self.state, None);
-        if server.conn.status == TransactionStatus::Idle {
+        server.note_pins(&self.ctx, &self.identity, &self.state, None);
+        let is_idle = server.conn.status == TransactionStatus::Idle;
+        let ddl = server.transaction.ddl.filter(|_| is_idle);
+        self.settle_hold(ddl);
+        if is_idle && let Some(server) = &mut self.server {
             let TransactionChanges {
                 redefines,
-                has_ddl,
                 sets_date_style,
                 spoiled,
                 ..
@@ -275,14 +291,6 @@ impl PgsqlSession {
             spoiled
                 .into_iter()
                 .for_each(|key| server.conn.state.prepared.retire(key));
-            if has_ddl {
-                let writer = self.ctx.config().pgsql.writer_of(server.conn.hostgroup());
-                self.ctx.shared().databases.note_ddl(
-                    Protocol::Pgsql,
-                    writer,
-                    &self.identity.account.key.parts().database,
-                );
-            }
             if redefines {
                 self.ctx.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
             }
@@ -395,9 +403,10 @@ impl AttachedServer {
 
     /// Attributes new pins to `text`, or else to the request's last statement.
     #[inline]
-    fn note_pins(
+    pub(super) fn note_pins(
         &mut self,
         ctx: &Rc<WorkerContext>,
+        identity: &PgsqlIdentity,
         state: &SessionState,
         text: Option<&KnownStatement>,
     ) {
@@ -410,11 +419,20 @@ impl AttachedServer {
             .or(self.request.text.as_deref())
             .or_else(bound)
             .unwrap_or(&unknown);
+        let (protocol, hostgroup) = (Protocol::Pgsql, self.conn.hostgroup());
         self.tickets.update(
             (&ctx.shared().pins, ctx.stats(Protocol::Pgsql)),
-            (Protocol::Pgsql, self.conn.hostgroup()),
+            PinnedSession {
+                protocol,
+                hostgroup,
+                origin: &identity.origin,
+            },
             self.pins.names(),
             text,
+            |reason| {
+                let view = identity.view(ctx, &ctx.config(), hostgroup)?;
+                view.catalog().cause(protocol, "", text, reason)
+            },
         );
     }
 
@@ -511,6 +529,7 @@ impl AttachedServer {
                 self.end_reading();
                 self.pins.discard();
                 identity.sharing.close_parked();
+                identity.hold.discard();
                 self.conn.claim();
                 self.conn.state.forget();
                 self.conn.state.settings = identity.start.discarded();
@@ -534,7 +553,7 @@ impl AttachedServer {
             {
                 self.transaction.has_new_functions = true;
             }
-            b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
+            b"ALTER ROLE\0" | b"DROP ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
                 self.transaction.redefines = true
             }
             b"SAVEPOINT\0" => self.doubt_transaction(&state.settings),

@@ -10,7 +10,7 @@ use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::pgsql::Pin;
-use quorumsql_servers::sharing::{Judgement, View, leaves_domain};
+use quorumsql_servers::sharing::{Basis, CatalogWait, Judgement, View, leaves_domain};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, Names, StatementClass, StatementFacts};
 
@@ -26,16 +26,22 @@ const SEVERAL: u32 = u32::MAX;
 /// The result of checking a request against its database's catalog of stored code.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
-    /// The catalog that the request waits for, or has waited for.
-    pub(super) catalog: Option<Rc<View>>,
+    /// The request's wait for the catalog, also once it is over.
+    pub(super) catalog: Option<CatalogWait>,
+    pub(super) basis: Basis,
     is_reached: bool,
     /// The request's first text, and the other texts of a batch that have arrived with it.
     first: Option<Rc<KnownStatement>>,
     others: Vec<Rc<KnownStatement>>,
-    /// The request begins a transaction in which a later read may pin the session.
+    /// The session may yet be pinned: by a later read of the transaction that the request begins,
+    /// or by the verdict on recent DDL.
     needs_writer: bool,
     /// Why stored code pins the session.
     pub(super) pin: Option<Pin>,
+    /// The request may run dynamic SQL.
+    pub(super) asks: bool,
+    /// The database has code whose state the check after dynamic SQL cannot see.
+    pub(super) may_hide_state: bool,
     /// The catalog of the request's database has been read.
     pub(super) is_verified: bool,
     /// Cached plans in the database may depend on the settings of the session that made them.
@@ -45,6 +51,11 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
+    /// Whether the session is pinned afterwards, or may turn out to be.
+    pub(super) fn may_leave_state(&self) -> bool {
+        self.pin.is_some() || self.asks
+    }
+
     /// Notes a text of the request, whose names tell what code it can reach.
     #[inline]
     pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
@@ -80,8 +91,8 @@ impl PgsqlIdentity {
     }
 
     #[inline]
-    pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
-        view.is_ready(&ctx.catalogs, || self.account.catalog_login())
+    pub(super) fn refresh(&self, ctx: &Rc<WorkerContext>, view: &View) {
+        view.refresh(&ctx.catalogs, || self.account.catalog_login());
     }
 
     /// Whether an operator has paused the client's database.
@@ -201,6 +212,9 @@ impl PgsqlSession {
             if judgement.pin.is_some() {
                 server.pins.add(Pin::StoredCode);
             }
+            if judgement.asks {
+                server.note_dynamic_sql(None);
+            }
             if judgement.names_settings {
                 self.identity.account.login.names.add(UNKNOWN_NAMES);
                 server.conn.state.names.add(UNKNOWN_NAMES);
@@ -240,13 +254,8 @@ impl PgsqlSession {
                         return Break(MessageStep::Dialogue);
                     }
                 } else if needs_check {
-                    let calls = request
-                        .texts
-                        .iter()
-                        .filter(|text| !is_declared_stateless && !text.calls.is_empty());
-                    calls.for_each(|text| view.ask_for_calls("", text));
-                    if !self.identity.has_catalog(&self.ctx, &view) {
-                        request.verdict.catalog = Some(view);
+                    request.verdict.catalog = self.catalog_wait(&view, request);
+                    if request.verdict.catalog.is_some() {
                         return Break(MessageStep::Dialogue);
                     }
                 }
@@ -268,7 +277,8 @@ impl PgsqlSession {
         {
             self.change_domain(&config.pgsql, request);
         }
-        if (request.verdict.pin.is_some() || request.verdict.needs_writer) && self.server.is_none()
+        if (request.verdict.may_leave_state() || request.verdict.needs_writer)
+            && self.server.is_none()
         {
             pin_on_writer(
                 &config.pgsql,
@@ -277,6 +287,21 @@ impl PgsqlSession {
             );
         }
         Continue(())
+    }
+
+    /// The wait for the catalog that must precede the request's judgement.
+    #[inline]
+    fn catalog_wait(&self, view: &Rc<View>, request: &Request) -> Option<CatalogWait> {
+        let catalogs = &self.ctx.catalogs;
+        self.identity.refresh(&self.ctx, view);
+        let is_ddl = request.class == StatementClass::Ddl;
+        let mut ticket = self.identity.hold.awaited(view, is_ddl);
+        if request.multiplex != Some(Multiplex::AssumeStateless) {
+            for text in request.texts.iter().filter(|text| !text.calls.is_empty()) {
+                ticket = ticket.max(view.ask_for_calls(catalogs, "", text));
+            }
+        }
+        view.wait(catalogs, ticket)
     }
 
     /// Whether a pause keeps the session from getting a connection, and so a new catalog, until
@@ -297,10 +322,16 @@ impl PgsqlSession {
             request.verdict.may_read_last_id,
         ) = (catalog.may_freeze_settings(), catalog.may_read_last_id());
         request.verdict.is_verified = catalog.is_read();
+        request.verdict.may_hide_state = catalog.may_hide_state();
         request.verdict.needs_writer =
             (request.begins || self.begin.is_some()) && catalog.reads_may_pin("");
         if is_declared_stateless {
             return;
+        }
+        request.verdict.basis = view.basis();
+        if view.has_unread_code() || self.identity.hold.has_pinned() {
+            request.verdict.needs_writer = true;
+            request.cache.leave();
         }
         let calls = request
             .texts
@@ -308,7 +339,8 @@ impl PgsqlSession {
             .fold(Judgement::default(), |all, text| {
                 all.with(self.judge_calls(view, text))
             });
-        if !calls.calls_write && !request.texts.is_empty() {
+        // A function that has just been replaced may write.
+        if !calls.calls_write && !request.texts.is_empty() && !view.has_unread_code() {
             request.effects = request.effects.without(Effects::CALLS_UNKNOWN);
         }
         let verdict = &mut request.verdict;
@@ -320,6 +352,7 @@ impl PgsqlSession {
             None => catalog.judge_plan(&Names::default(), calls),
         };
         request.verdict.pin = all.pin.map(Pin::of_stored_code);
+        request.verdict.asks = all.asks;
         if all.names_settings {
             self.identity.account.login.names.add(UNKNOWN_NAMES);
         }

@@ -49,8 +49,8 @@ pub use mysql::{
 };
 pub use names::{NameKey, Names};
 pub use pgsql::{
-    ConfigCall, RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, is_pgsql_builtin,
-    note_pgsql_call, read_pgsql_code, scan_pgsql, stateful_pgsql_builtins,
+    ConfigCall, DYNAMIC_SQL_CALL, RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database,
+    is_pgsql_builtin, note_pgsql_call, read_pgsql_code, scan_pgsql, stateful_pgsql_builtins,
 };
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
 pub use spooky::spooky_hash64;
