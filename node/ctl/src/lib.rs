@@ -11,6 +11,7 @@ pub mod output;
 mod problems;
 mod pxc_handler;
 mod rag;
+mod setup;
 mod tail;
 mod top;
 
@@ -66,6 +67,8 @@ pub async fn ctl(args: &CtlArgs, format: Format, build: &str) -> anyhow::Result<
     match &args.verb {
         CtlVerb::Status => problems::print_status(connection, format).await,
         CtlVerb::Version => version(connection, format, build).await,
+        CtlVerb::Setup(args) => setup::setup(connection, args, format).await,
+        CtlVerb::Doctor => setup::doctor(connection, format).await,
         CtlVerb::Top(args) => top::run(connection, args, format).await,
         CtlVerb::Tail(args) => tail::run(connection, args, format).await,
         CtlVerb::Member(verb) => members::run(connection, verb, format).await,

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Effects, Names, StatementClass, StatementFacts};
+use quorumsql_wire::sql::{DYNAMIC_SQL_CALL, Effects, Names, StatementClass, StatementFacts};
 
 use super::graph::Graph;
 use super::may_add_code;
@@ -102,6 +102,15 @@ impl Catalog {
         };
         for index in 0..objects.len() {
             catalog.note_object(&graph, index);
+        }
+        if protocol == Protocol::Pgsql {
+            let of_block = CodeEffects {
+                writes: true,
+                sets_locally: true,
+                asks: true,
+                ..CodeEffects::default()
+            };
+            catalog.routines.insert(DYNAMIC_SQL_CALL.into(), of_block);
         }
         catalog.reach = graph.reach;
         catalog
