@@ -290,7 +290,7 @@ export class Shell {
     const isPageStale = !isStale && (error !== null || waitMs > STALE_MS);
     const time = overview && `${clock(overview.traffic.time_ms)} UTC`;
     const outOfDate = time ? ` What is shown is out of date: it is from ${time}.` : "";
-    const why = this.#isPaused ? "The page is paused." : "The node is slow.";
+    const why = this.#isPaused ? "The page is paused." : "Waiting for the node.";
     fill(
       this.#notices,
       failure

@@ -322,7 +322,7 @@ export interface Column<R> {
   cell(row: R): Content;
   /** Makes the column sortable, the largest first. */
   order?(row: R): number;
-  /** `number` stands to the right, `text` takes the free width, `name` wraps if it must. */
+  /** `number` stands to the right, `text` takes the free width, the lines of a `name` wrap if they are long. */
   kind?: "number" | "text" | "name";
 }
 

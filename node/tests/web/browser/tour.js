@@ -164,9 +164,6 @@ async function drainsAServerAndRollsItBack() {
   await confirm("Drain", "COMMENT 'it''s slow?'");
   await row("Hostgroups and servers", "an operator has set this status").waitFor();
   await inspect(page, "servers");
-  await press(row("Hostgroups and servers", /MySQL 20.*ONLINE/), "Drain");
-  await isGuarded("Drain", /All reads of MySQL hostgroup 20 fall on the writer/);
-  await press(dialog, "Cancel");
   assert.equal(await drained(), "1");
 
   await open("Configuration");
@@ -193,6 +190,24 @@ async function drainsAServerAndRollsItBack() {
   assert.equal(await drained(), "0");
 }
 
+async function asksAgainIfAReaderBecomesTheLast() {
+  await open("Servers");
+  const drained = page.locator("td", { hasText: "OFFLINE_SOFT" });
+  await drained.waitFor({ state: "detached" });
+  await press(row("Hostgroups and servers", "MySQL 20"), "Drain");
+  const other = (await dialog.getByText("continue on").textContent()).match(/:(\d+)\.$/)[1];
+  const set = (status) =>
+    admin(`UPDATE mysql_servers SET status = '${status}' WHERE port = ${other};
+      LOAD MYSQL SERVERS TO RUNTIME WAIT ALL`);
+  await set("OFFLINE_SOFT");
+  await drained.waitFor();
+  await press(dialog, "Drain");
+  await sees("Nothing was done", dialog);
+  await isGuarded("Drain", /All reads of MySQL hostgroup 20 fall on the writer/);
+  await press(dialog, "Cancel");
+  await set("ONLINE");
+}
+
 async function showsADeadPrimaryOnEveryPage(primary) {
   await open("Overview");
   const alert = page.locator(".alerts > .bad", { hasText: "PostgreSQL hostgroup 10" }).first();
@@ -214,8 +229,9 @@ async function showsADeadPrimaryOnEveryPage(primary) {
 
 async function showsRefusedLogins() {
   await open("Sessions");
-  const alert = page.locator(".alerts > li", { hasText: "nobody" });
-  while ((await alert.count()) === 0) await assert.rejects(stranger());
+  const timer = setInterval(() => stranger().catch(() => {}), 500);
+  await sees("Logins of MySQL clients are refused", page.locator(".alerts"));
+  clearInterval(timer);
   await inspect(page, "refused-logins");
 }
 
@@ -319,6 +335,7 @@ try {
     testsARule,
     findsAndKillsASession,
     drainsAServerAndRollsItBack,
+    asksAgainIfAReaderBecomesTheLast,
     followsAFailover,
     showsRefusedLogins,
     seesWorkloadAndAgents,
