@@ -1,5 +1,5 @@
-//! Login restrictions by client address and certificate: the user attributes `allowed_networks` and
-//! `spiffe_id`.
+//! Login restrictions by client address and certificate: the user attributes `allowed_networks`,
+//! `spiffe_id` and `hba`.
 
 use std::net::IpAddr;
 
@@ -12,6 +12,8 @@ use crate::tls::NoIdentity;
 const MAX_NETWORKS: usize = 256;
 /// The size limit of a compiled `spiffe_id` pattern, in bytes.
 const MAX_PATTERN_SIZE: usize = 1 << 20;
+/// Most rules of the attribute `hba`.
+pub const MAX_HBA_RULES: usize = 256;
 const SCHEME: &str = "spiffe://";
 
 /// The conditions that a user's clients must meet besides the password. The default has none.
@@ -20,6 +22,33 @@ pub struct Access {
     /// `allowed_networks`; `None` allows any address.
     networks: Option<Vec<Network>>,
     identity: Option<Identity>,
+    /// `hba`; `None` allows any database.
+    hba: Option<Vec<HbaRule>>,
+}
+
+/// A rule of the attribute `hba`, like a line of `pg_hba.conf`. `None` matches everything.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+struct HbaRule {
+    databases: Option<Vec<String>>,
+    /// The database with the user's name matches, besides any in `databases`.
+    sameuser: bool,
+    users: Option<Vec<String>>,
+    networks: Option<Vec<Network>>,
+    tls: Option<bool>,
+    reject: bool,
+}
+
+/// A PostgreSQL login, as the attribute `hba` judges it.
+#[derive(Clone, Copy, Debug)]
+pub struct HbaLogin<'a> {
+    /// The user, as the client names it.
+    pub user: &'a str,
+    /// The database, as the client names it.
+    pub database: &'a str,
+    /// The client's address; `None` for a Unix socket.
+    pub address: Option<IpAddr>,
+    /// The client uses TLS.
+    pub has_tls: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +65,7 @@ struct Identity {
     pattern: Option<Regex>,
 }
 
-/// A malformed `allowed_networks` or `spiffe_id` attribute.
+/// A malformed `allowed_networks`, `spiffe_id` or `hba` attribute.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ConditionError {
     /// `allowed_networks` is not an array, or has too many entries.
@@ -55,6 +84,11 @@ pub enum ConditionError {
     /// The `spiffe_id` pattern does not compile. Holds the reason.
     #[error("has a spiffe_id that is no regular expression: {0}")]
     Pattern(String),
+    /// `hba` is not a list of rules, or has too many.
+    #[error(
+        r#"must have for hba a list of at most {MAX_HBA_RULES} rules with the keys databases, users, networks (lists), sameuser, tls and reject (true or false), such as [{{"databases": ["shop"], "networks": ["10.0.0.0/8"]}}]"#
+    )]
+    Hba,
 }
 
 /// The condition that a client does not meet.
@@ -76,27 +110,39 @@ impl Access {
     pub const NOBODY: Self = Self {
         networks: Some(Vec::new()),
         identity: None,
+        hba: None,
     };
 
     /// Parses the conditions from a user's `attributes` column.
     ///
     /// # Errors
-    /// `allowed_networks` or `spiffe_id` is malformed.
+    /// One of the attributes is malformed.
     pub fn parse(attributes: &Value) -> Result<Self, ConditionError> {
-        let networks = |list: &Value| {
-            let list = list.as_array().filter(|list| list.len() <= MAX_NETWORKS);
-            let list = list.ok_or(ConditionError::List)?;
-            list.iter().map(Network::parse).collect()
+        let rules = |list: &Value| {
+            let list = list.as_array().filter(|list| list.len() <= MAX_HBA_RULES);
+            list.and_then(|list| list.iter().map(HbaRule::parse).collect())
+                .ok_or(ConditionError::Hba)
         };
         Ok(Self {
             networks: attributes
                 .get("allowed_networks")
-                .map(networks)
+                .map(Network::parse_list)
                 .transpose()?,
             identity: attributes
                 .get("spiffe_id")
                 .map(Identity::parse)
                 .transpose()?,
+            hba: attributes.get("hba").map(rules).transpose()?,
+        })
+    }
+
+    /// Whether the attribute `hba` lets a login in. The first rule that matches decides, and a
+    /// login that matches none is refused.
+    #[must_use]
+    pub fn hba_admits(&self, login: HbaLogin<'_>) -> bool {
+        self.hba.as_ref().is_none_or(|rules| {
+            let first = rules.iter().find(|rule| rule.matches(login));
+            first.is_some_and(|rule| !rule.reject)
         })
     }
 
@@ -129,7 +175,47 @@ impl Access {
     }
 }
 
+impl HbaRule {
+    /// An unknown key is an error, because a misspelt condition would match more clients.
+    fn parse(value: &Value) -> Option<Self> {
+        let names = |list: &Value| -> Option<Vec<String>> {
+            let names = list.as_array()?.iter();
+            names.map(|name| Some(name.as_str()?.to_owned())).collect()
+        };
+        let mut rule = Self::default();
+        for (key, value) in value.as_object()? {
+            match key.as_str() {
+                "databases" => rule.databases = Some(names(value)?),
+                "sameuser" => rule.sameuser = value.as_bool()?,
+                "users" => rule.users = Some(names(value)?),
+                "networks" => rule.networks = Some(Network::parse_list(value).ok()?),
+                "tls" => rule.tls = Some(value.as_bool()?),
+                "reject" => rule.reject = value.as_bool()?,
+                _ => return None,
+            }
+        }
+        Some(rule)
+    }
+
+    fn matches(&self, login: HbaLogin<'_>) -> bool {
+        let has = |names: &[String], name: &str| names.iter().any(|listed| listed == name);
+        let (databases, users) = (self.databases.as_deref(), self.users.as_deref());
+        let is_listed = databases.map_or(!self.sameuser, |names| has(names, login.database));
+        let is_near = |networks: &[Network]| networks.iter().any(|one| one.contains(login.address));
+        (is_listed || self.sameuser && login.database == login.user)
+            && users.is_none_or(|names| has(names, login.user))
+            && self.networks.as_deref().is_none_or(is_near)
+            && self.tls.is_none_or(|tls| tls == login.has_tls)
+    }
+}
+
 impl Network {
+    fn parse_list(list: &Value) -> Result<Vec<Self>, ConditionError> {
+        let list = list.as_array().filter(|list| list.len() <= MAX_NETWORKS);
+        let list = list.ok_or(ConditionError::List)?;
+        list.iter().map(Self::parse).collect()
+    }
+
     fn parse(entry: &Value) -> Result<Self, ConditionError> {
         let text = entry.as_str().unwrap_or_default().trim();
         if text == "local" {
@@ -262,5 +348,36 @@ mod tests {
                 let user = json!({ "allowed_networks": [network] });
                 assert_eq!(admits(&user, &other, ""), bit >= prefix);
             });
+    }
+
+    #[test]
+    fn the_first_hba_rule_that_matches_decides() {
+        let parse = |rules| Access::parse(&serde_json::json!({ "hba": rules }));
+        let access = parse(serde_json::json!([
+            {"databases": ["shop"], "tls": false, "reject": true},
+            {"databases": ["shop", "blog"], "networks": ["10.0.0.0/8"]},
+            {"sameuser": true},
+            {"users": ["dba"]},
+        ]));
+        for (user, database, address, has_tls, expected) in [
+            ("ann", "shop", "10.0.0.1", true, true),
+            ("dba", "shop", "10.0.0.1", false, false),
+            ("ann", "blog", "10.0.0.1", false, true),
+            ("ann", "blog", "192.0.2.1", true, false),
+            ("ann", "ann", "192.0.2.1", false, true),
+            ("ann", "bob", "10.0.0.1", true, false),
+            ("dba", "bob", "10.0.0.1", true, true),
+        ] {
+            let login = HbaLogin {
+                user,
+                database,
+                address: address.parse().ok(),
+                has_tls,
+            };
+            let is_admitted = access.as_ref().unwrap().hba_admits(login);
+            assert_eq!(is_admitted, expected, "{login:?}");
+        }
+        let misspelt = serde_json::json!([{"database": ["shop"]}]);
+        assert_eq!(parse(misspelt), Err(ConditionError::Hba));
     }
 }

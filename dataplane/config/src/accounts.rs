@@ -3,10 +3,13 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_types::HostgroupId;
 pub use quorumsql_wire::pgsql::auth::Method as AuthMethod;
+
+use crate::pools::Pools;
 
 /// The name of the wildcard row, which applies to all users or databases without a row of their
 /// own. No client can log in with this name.
@@ -15,7 +18,8 @@ pub const ANY_NAME: &str = "*";
 /// The backend accounts, database mappings and login variables of one protocol.
 #[derive(Clone, Default)]
 pub struct Accounts {
-    /// Every name that has a row in `*_users`, active or not.
+    /// The names that are never looked up: those with a row in `*_users`, active or not, unless the
+    /// row has `frontend = 0` and the attribute `lookup`.
     pub names: HashSet<String>,
     /// The stored passwords of the active rows with `backend = 1`, by name.
     pub backends: HashMap<String, String>,
@@ -23,6 +27,8 @@ pub struct Accounts {
     pub backend_users: HashMap<String, String>,
     /// `pgsql_databases` by name.
     pub databases: BTreeMap<String, Database>,
+    /// `pgsql_pools`.
+    pub pools: Arc<Pools>,
     /// The variables that control logins.
     pub settings: LoginSettings,
 }
@@ -44,6 +50,8 @@ pub struct Database {
     pub auth_query: String,
     /// Overrides `pgsql-auth_dbname`.
     pub auth_dbname: String,
+    /// The hostgroup on which users are looked up; `None` uses the database's own.
+    pub auth_hostgroup: Option<HostgroupId>,
 }
 
 /// The global variables that control logins.

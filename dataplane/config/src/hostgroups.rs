@@ -29,7 +29,7 @@ impl Hostgroups {
 pub struct HostgroupAttributes {
     /// The setup of new connections; `None` keeps the server's defaults.
     pub setup: Option<Arc<ConnectionSetup>>,
-    /// `multiplex`; if `false`, a connection serves one session and closes with it.
+    /// `multiplex`; if `false`, a session keeps its connection until it ends.
     pub multiplex: bool,
     /// `free_connections_pct`; `None` uses the global variable.
     pub free_connections_pct: Option<u32>,

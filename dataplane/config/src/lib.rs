@@ -18,6 +18,7 @@ pub mod logs;
 pub mod mapping;
 pub mod origin;
 mod placement;
+mod pools;
 pub mod rules;
 mod runtime;
 pub mod tls;
@@ -34,6 +35,7 @@ pub use hostgroups::{
     ZoneMember,
 };
 pub use placement::{Demotion, Placement, Server};
+pub use pools::{PoolSettings, Pools};
 pub use quorumsql_types::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
 pub use runtime::{ProtocolConfig, RuntimeConfig, RuntimeState};
 pub use user::{Isolation, User, UserOptions, UserSharing};

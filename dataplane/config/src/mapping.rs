@@ -25,6 +25,8 @@ pub struct Mapping<'a> {
     pub dbname: Option<&'a str>,
     /// The default hostgroup; `None` uses the user's `default_hostgroup`.
     pub hostgroup: Option<HostgroupId>,
+    /// `pool_mode` of `pgsql_pools`; `None` uses the hostgroup's `multiplex`.
+    pub multiplex: Option<bool>,
     /// The user has no row, and takes its settings from the wildcard row `*`.
     pub is_looked_up: bool,
     /// A hash of a looked-up user's password, for the pool key; 0 for other users.
@@ -71,8 +73,11 @@ impl ProtocolConfig {
                     .get(user)
                     .is_some_and(|own| own.password == *password)
         };
+        let backend = backend.transpose()?.filter(|backend| !is_own(backend));
+        let account = backend.map_or(user, |(name, _)| name);
         Ok(Mapping {
-            backend: backend.transpose()?.filter(|backend| !is_own(backend)),
+            backend,
+            multiplex: accounts.pools.of(account, database).multiplex,
             dbname: row
                 .map(|row| row.dbname.as_str())
                 .filter(|name| !name.is_empty()),

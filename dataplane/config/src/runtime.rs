@@ -117,6 +117,13 @@ impl ProtocolConfig {
             .map_or(default, |millis| Duration::from_millis(millis.into()))
     }
 
+    /// Whether a session shares its connections to `hostgroup` with others while it lasts.
+    pub fn multiplexes(&self, origin: &Origin, hostgroup: HostgroupId) -> bool {
+        let of_pool = || self.mapping(&origin.user, &origin.schema).ok()?.multiplex;
+        let of_pool = (!self.accounts.pools.is_empty()).then(of_pool).flatten();
+        of_pool.unwrap_or(self.hostgroups.of(hostgroup).multiplex)
+    }
+
     /// The row whose settings apply to a user: its own, or the wildcard row `*` for a looked-up
     /// user.
     #[must_use]

@@ -1,4 +1,4 @@
-//! The user attributes `allowed_networks` and `spiffe_id`.
+//! The user attributes `allowed_networks`, `spiffe_id` and `hba`.
 
 use quorumsql_config::Access;
 use quorumsql_store::command::TableRows;
@@ -16,6 +16,12 @@ pub(crate) fn in_force(attributes: &serde_json::Value) -> Access {
 pub(crate) fn check(table: &TableRows) -> Result<(), String> {
     let checked = each(table, |row| {
         let access = Access::parse(&attributes_of(&row)?);
+        if table.table != "pgsql_users" && attributes_of(&row)?.get("hba").is_some() {
+            return Err(row.error(
+                "attributes",
+                "has hba, which only PostgreSQL users can have",
+            ));
+        }
         access.map_err(|error| row.error("attributes", &error.to_string()))
     });
     checked.map(drop)

@@ -1,15 +1,16 @@
-//! Accounts on the servers, `pgsql_databases`, and the variables of logins.
+//! Accounts on the servers, `pgsql_databases`, `pgsql_pools`, and the variables of logins.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::{
-    ANY_NAME, Accounts, AuthMethod, Database, HostgroupId, LoginSettings, Protocol,
+    ANY_NAME, Accounts, AuthMethod, Database, HostgroupId, LoginSettings, PoolSettings, Protocol,
 };
 use quorumsql_store::command::TableRows;
 use quorumsql_wire::{mysql, pgsql};
 
-use crate::row::{Row, each};
+use crate::row::{Row, attributes_of, each};
 use crate::variable_map::{Prefixed, prefix};
 
 /// Parses those of a module's `tables` that say something of accounts.
@@ -19,6 +20,7 @@ pub(super) fn parse(tables: &[TableRows]) -> Result<Accounts, String> {
         match table.table.as_str() {
             "mysql_users" | "pgsql_users" => each(table, |row| add_user(&mut accounts, &row))?,
             "pgsql_databases" => each(table, |row| add_database(&mut accounts, &row))?,
+            "pgsql_pools" => each(table, |row| add_pool(&mut accounts, &row))?,
             _ => continue,
         };
     }
@@ -45,7 +47,12 @@ fn add_user(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
             accounts.backend_users.insert(name.clone(), backend);
         }
     }
-    accounts.names.insert(name);
+    let allows_lookup = row.flag("active")?
+        && !row.flag("frontend")?
+        && attributes_of(row)?.get("lookup") == Some(&true.into());
+    if !allows_lookup {
+        accounts.names.insert(name);
+    }
     Ok(())
 }
 
@@ -62,8 +69,36 @@ fn add_database(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
         auth_user: text("auth_user")?,
         auth_query: text("auth_query")?,
         auth_dbname: text("auth_dbname")?,
+        auth_hostgroup: if row.has("auth_hostgroup") {
+            row.optional_number("auth_hostgroup")?.map(HostgroupId)
+        } else {
+            None
+        },
     };
     accounts.databases.insert(text("name")?, database);
+    Ok(())
+}
+
+fn add_pool(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
+    let (user, database) = (row.text("username")?, row.text("database")?);
+    let settings = PoolSettings {
+        multiplex: row
+            .optional_text("pool_mode")?
+            .map(|mode| mode != "session"),
+        size: row.optional_number("pool_size")?,
+        reserve: row.optional_number("reserve_pool_size")?,
+        database_limit: row.optional_number("max_db_connections")?,
+        user_limit: row.optional_number("max_user_connections")?,
+    };
+    if settings.database_limit.is_some() && user != ANY_NAME {
+        let why = "counts all users of a database, so username must be '*'";
+        return Err(row.error("max_db_connections", why));
+    }
+    if settings.user_limit.is_some() && database != ANY_NAME {
+        let why = "counts all databases of a user, so database must be '*'";
+        return Err(row.error("max_user_connections", why));
+    }
+    Arc::make_mut(&mut accounts.pools).insert(user, database, settings);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Rows in old tables that protect only on builds of level 5. An older member would serve them
+//! Rows in old tables that protect only on builds of a later level. An older member would serve them
 //! without that protection, and would take a user without a password for one who needs none.
 
 use quorumsql_store::command::TableRows;
@@ -6,29 +6,38 @@ use quorumsql_store::command::TableRows;
 use crate::row::attributes_of;
 use crate::row::each;
 
+/// The level of the user `*` and of `*_servers_ssl_params`.
 const LEVEL: u32 = 5;
-const ATTRIBUTES: [&str; 3] = ["spiffe_id", "allowed_networks", "backend_user"];
+/// Attributes of users, with their levels.
+const ATTRIBUTES: [(&str, u32); 4] = [
+    ("spiffe_id", 5),
+    ("allowed_networks", 5),
+    ("backend_user", 5),
+    ("hba", 6),
+];
 
 /// Refuses such rows while the cluster may have older members.
 pub(super) fn check(level: u32, tables: &[TableRows]) -> Result<(), String> {
-    let needs = |what: &str| {
+    let needs = |what: &str, since: u32| {
         format!(
-            "{what} needs feature level {LEVEL}, because older nodes would ignore it: \
+            "{what} needs feature level {since}, because older nodes would ignore it: \
              upgrade all nodes, then run `quorumsql ctl upgrade finalize`"
         )
     };
-    for table in tables.iter().filter(|_| level < LEVEL) {
-        if table.table.ends_with("_servers_ssl_params") && !table.rows.is_empty() {
-            return Err(needs(&table.table));
+    for table in tables {
+        if level < LEVEL && table.table.ends_with("_servers_ssl_params") && !table.rows.is_empty() {
+            return Err(needs(&table.table, LEVEL));
         }
         if matches!(table.table.as_str(), "mysql_users" | "pgsql_users") {
             each(table, |row| {
-                if row.text("username")? == "*" {
-                    return Err(row.error("username", &needs("'*'")));
+                if level < LEVEL && row.text("username")? == "*" {
+                    return Err(row.error("username", &needs("'*'", LEVEL)));
                 }
                 let attributes = attributes_of(&row)?;
-                match ATTRIBUTES.iter().find(|key| attributes.get(key).is_some()) {
-                    Some(key) => Err(row.error("attributes", &needs(key))),
+                let is_too_new =
+                    |(key, since): &(&str, u32)| level < *since && attributes.get(key).is_some();
+                match ATTRIBUTES.into_iter().find(is_too_new) {
+                    Some((key, since)) => Err(row.error("attributes", &needs(key, since))),
                     None => Ok(()),
                 }
             })?;

@@ -108,7 +108,7 @@ impl Row<'_> {
     /// `mysql_query_rules (7): digest must be …`; the first columns name the row.
     pub(crate) fn error(&self, column: &str, message: &str) -> String {
         let width = match self.table.table.as_str() {
-            "failover_domains" => 2,
+            "failover_domains" | "pgsql_pools" => 2,
             "workload_routes" | "workload_tenants" => 3,
             "workload_limits" => 6,
             name if name.ends_with("_ssl_params") => 3,

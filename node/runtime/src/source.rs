@@ -219,8 +219,8 @@ impl Side {
                     .map(|user| (user.name.clone(), Arc::new(user)))
                     .collect(),
             );
-            let names = ["users", "databases"].map(|end| format!("{name}_{end}"));
-            let tables = existing_tables(connection, &[&names[0], &names[1]])?;
+            let names = ["users", "databases", "pools"].map(|end| format!("{name}_{end}"));
+            let tables = existing_tables(connection, &[&names[0], &names[1], &names[2]])?;
             side.accounts = Arc::new(super::accounts::parse(&tables).map_err(SourceError::Row)?);
         }
         if changed(&module("QUERY RULES")) {

@@ -52,7 +52,7 @@ pub(super) fn apply(
             "gtid_from_hostgroup or create_new_connection asks for a server",
         ),
         (
-            !side.hostgroups.of(hostgroup).multiplex,
+            !side.multiplexes(session.origin(), hostgroup),
             "the hostgroup does not share connections",
         ),
         (

@@ -4,7 +4,7 @@
 //! [`PinSet::question`].
 
 use quorumsql_config::rules::Multiplex;
-use quorumsql_wire::sql::Effects;
+use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use crate::pins;
 
@@ -117,6 +117,16 @@ impl PinSet {
             .iter()
             .filter(|(effect, _)| effects.intersects(*effect));
         Self(made.fold(0, |all, (_, pin)| all | pin.bit()))
+    }
+
+    /// Like [`Self::of`], on a connection that its session keeps anyway. The only hidden effect of
+    /// a read is `pg_backend_pid()`, whose result stays valid there and leaves nothing to clean.
+    pub fn on_reserved(facts: &StatementFacts) -> Self {
+        if facts.class == StatementClass::Read && !facts.writes && facts.statements == 1 {
+            Self::of(facts.effects.without(Effects::HIDDEN))
+        } else {
+            Self::of(facts.effects)
+        }
     }
 
     /// Whether the set is empty.
@@ -240,6 +250,27 @@ mod tests {
         assert_eq!((pins.hold_state(), pins.reasons().as_str()), (true, "rule"));
         NAMES.iter().for_each(|(pin, _)| pins.add(*pin));
         assert_eq!(pins.reasons().split(", ").count(), NAMES.len());
+    }
+
+    #[test]
+    fn a_reserved_connection_is_reused_after_telling_its_id_but_not_after_hidden_state() {
+        use quorumsql_wire::sql::{ScanOptions, scan_pgsql};
+        for (sql, is_closed) in [
+            ("SELECT pg_backend_pid()", false),
+            ("SELECT pg_backend_pid(), dblink_connect('')", true),
+            ("SELECT pg_backend_pid(), setseed(0)", true),
+            ("SELECT pg_backup_start('')", true),
+            ("SELECT pg_replication_origin_session_setup('')", true),
+            ("DO $$ BEGIN PERFORM setseed(0); END $$", true),
+        ] {
+            let mut facts = StatementFacts::new();
+            scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
+            assert_eq!(
+                PinSet::on_reserved(&facts).outlive_reset(),
+                is_closed,
+                "{sql}"
+            );
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! one within the server's limit, or waits for one.
 
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,10 +17,13 @@ use super::connection::{PooledConnection, ServerConnection};
 use super::error::{AcquireError, Cause, ConnectError, Fault};
 use super::failover::AvoidedServer;
 use super::key::PoolKey;
+use super::limits::wait_holding;
+use super::permits::Permit;
 use super::pick::pick;
 use super::row::ServerRow;
 use super::slots::Slot;
 use super::snapshot::{Candidate, Snapshot};
+use super::wait::Granted;
 use super::{Dialect, Pool};
 
 /// A session's request for a server connection.
@@ -206,17 +210,40 @@ impl<D: Dialect> Pool<D> {
         let (ticker, mut failures, mut retry_ticks) = (self.worker.ticker(), 0, 0);
         let mut avoided = Vec::from_iter(request.avoid);
         let enter = |phase| request.log.inspect(|log| log.enter(phase));
+        let (mut permits, mut has_waited) = (Vec::<Permit>::new(), false);
         loop {
             enter(Phase::Queue);
             let config = self.worker.config();
             let side = config.side(D::PROTOCOL);
-            match next
+            let mut offer = next
                 .take()
-                .unwrap_or_else(|| self.offer(&config, request, &avoided))
+                .unwrap_or_else(|| self.offer(&config, request, &avoided));
+            if let Offer::Slot(slot, _) = &mut offer {
+                permits.append(&mut slot.permits);
+            }
+            let needs_permits = matches!(offer, Offer::Slot(..) | Offer::Full(..));
+            if needs_permits
+                && !self.is_paused(request.key)
+                && let Err(full) = self
+                    .limits()
+                    .take(request.key, request.hostgroup, &mut permits)
             {
+                drop(offer);
+                *cause.borrow_mut() = Cause::Limit(full.limit.held(), full.scope);
+                let wait = Box::pin(self.wait_at_limit(&full.limit, request, &avoided));
+                match wait_holding(&mut permits, has_waited, ticker, wait).await {
+                    Some(Granted::Connection(connection)) => return Ok(Some(connection)),
+                    Some(Granted::Permit(permit)) => permits.push(permit),
+                    None => {}
+                }
+                has_waited = true;
+                continue;
+            }
+            match offer {
                 Offer::Connection(idle) => return Ok(Some(idle)),
                 _ if self.is_paused(request.key) => return Ok(None),
-                Offer::Slot(slot, server) => {
+                Offer::Slot(mut slot, server) => {
+                    slot.permits = std::mem::take(&mut permits);
                     let row = Arc::clone(&slot);
                     let is_warming = server.attributes.warming && avoided.is_empty();
                     let mut pause = 1;
@@ -288,9 +315,11 @@ impl<D: Dialect> Pool<D> {
                 }
                 Offer::Full(row, server) => {
                     *cause.borrow_mut() = Cause::Full(row.slots.held(), Arc::clone(&server));
-                    next = self.wait_for(&row, server, request).await;
+                    let wait = pin!(self.wait_for(&row, server, request));
+                    next = wait_holding(&mut permits, has_waited, ticker, wait).await;
                 }
                 Offer::Nothing => {
+                    permits.clear();
                     if matches!(*cause.borrow(), Cause::Unknown) {
                         *cause.borrow_mut() = Cause::Text(describe_servers(
                             self.worker.candidates().of(D::PROTOCOL, request.hostgroup),
@@ -334,7 +363,7 @@ impl<D: Dialect> Pool<D> {
         };
         if candidates
             .first()
-            .is_some_and(|first| !first.server.attributes.multiplex)
+            .is_some_and(|first| request.key.reserves(&first.server))
             && let Some(own) = self.take_reserved(
                 request,
                 candidates.iter().filter(|candidate| is_open(candidate)),
@@ -376,7 +405,7 @@ impl<D: Dialect> Pool<D> {
             // Only a statement's first attempt warms the pool; a retry takes an idle connection.
             if candidates[index].server.attributes.warming
                 && avoided.is_empty()
-                && let Some(offer) = self.warm(&candidates[index], config)
+                && let Some(offer) = self.warm(&candidates[index], config, request.key)
             {
                 return offer;
             }
@@ -432,14 +461,16 @@ impl<D: Dialect> Pool<D> {
         &self,
         Candidate { server, row, .. }: &Candidate,
         config: &Snapshot,
+        key: &PoolKey,
     ) -> Option<Offer<D>> {
         let cells = self.worker.row_cells(row);
         let is_cold = cells.free.get() > 0
             && cells.free.get() + cells.used.get() < self.idle_quota(row, config);
-        Some(Offer::Slot(
-            is_cold.then(|| Slot::take(row))??,
-            Arc::clone(server),
-        ))
+        let mut slot = is_cold.then(|| Slot::take(row))??;
+        self.limits()
+            .take(key, server.hostgroup, &mut slot.permits)
+            .ok()?;
+        Some(Offer::Slot(slot, Arc::clone(server)))
     }
 
     /// Whether `throttle_connections_per_sec` allows another connection; counts it if so.
@@ -478,8 +509,14 @@ impl<D: Dialect> Pool<D> {
             }
             if idle.slot.id != row.id {
                 // The connection belongs to the same server's row in another hostgroup. Move it to
-                // this row, if this row has a free slot.
-                let Some(mut slot) = Slot::take(row) else {
+                // this row, if this row and the limits of its hostgroup have room.
+                let with_permits = |mut slot: Slot| {
+                    let taken =
+                        self.limits()
+                            .take(request.key, request.hostgroup, &mut slot.permits);
+                    taken.ok().map(|()| slot)
+                };
+                let Some(mut slot) = Slot::take(row).and_then(with_permits) else {
                     self.give_back(idle);
                     return full();
                 };

@@ -31,7 +31,7 @@ pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(super) tls: ServerTls,
     pub(super) key: PoolKey,
     pub(super) setup: Option<Arc<ConnectionSetup>>,
-    /// The connection was opened for a hostgroup without multiplexing, and serves only one session.
+    /// The connection was opened for session mode: each session keeps it until that session ends.
     pub(super) is_reserved: bool,
     pub(super) born: u64,
     /// The hostgroup had a `min_pool_size` when the connection was opened.
@@ -104,7 +104,7 @@ impl<D: Dialect> ServerConnection<D> {
         !self.has_stale_address()
             && self.tls == server.tls
             && self.setup == server.attributes.setup
-            && self.is_reserved != server.attributes.multiplex
+            && self.is_reserved == self.key.reserves(server)
     }
 
     /// Whether the server's host name no longer resolves to this connection's address.
@@ -257,7 +257,7 @@ impl<D: Dialect> PooledConnection<D> {
         self.holder.set(self.row().id);
     }
 
-    /// Whether the connection serves no other session, because its hostgroup has no multiplexing.
+    /// Whether the session keeps the connection until it ends (session mode).
     pub fn is_reserved(&self) -> bool {
         self.inner().is_reserved
     }
@@ -267,10 +267,10 @@ impl<D: Dialect> PooledConnection<D> {
         self.pool.worker.ticker().since(self.inner().last_used)
     }
 
-    /// Whether another session is waiting for a connection to this server.
+    /// Whether another session is waiting at a limit that this connection counts against.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        self.row().slots.has_waiters()
+        self.inner().slot.is_wanted()
     }
 
     /// Swaps this connection for the most recently used idle one that has the same key and
@@ -312,7 +312,18 @@ impl<D: Dialect> PooledConnection<D> {
     ///
     /// Closes the connection instead if it is not clean or is retired, or if its server is no
     /// longer ONLINE or has too many connections.
-    pub fn release(mut self) {
+    #[inline]
+    pub fn release(self) {
+        self.release_as(true);
+    }
+
+    /// Like [`Self::release`], but another session may get the connection even in session mode.
+    /// The connection must have been reset, or have run nothing of its client's.
+    pub fn release_to_others(self) {
+        self.release_as(false);
+    }
+
+    fn release_as(mut self, may_reserve: bool) {
         let verdict = if self.link().unsent() > 0 {
             Err("bytes wait to be sent")
         } else {
@@ -335,7 +346,9 @@ impl<D: Dialect> PooledConnection<D> {
                 tracing::debug!(server = %connection.slot.address(), "server connection is closed: {reason}");
                 connection.abandon();
             }
-            Ok(()) if connection.is_reserved => pool.reserve(&self.holder, connection),
+            Ok(()) if connection.is_reserved && may_reserve => {
+                pool.reserve(&self.holder, connection)
+            }
             Ok(()) if pool.is_unwanted(&connection, now) => drop(connection.close()),
             Ok(()) => pool.give_back(connection),
         }

@@ -7,6 +7,7 @@ use std::{fmt, io};
 use quorumsql_config::tls::TlsError;
 use quorumsql_config::{HostgroupId, Server};
 
+use super::limits::Scope;
 use crate::known_servers::UnknownServer;
 
 /// The error with which a server rejected a login.
@@ -153,6 +154,8 @@ pub(super) enum Cause {
     /// The server is at its limit, with this many connections. That is common, so the text is
     /// formatted only if the request fails.
     Full(u32, Arc<Server>),
+    /// A limit of `pgsql_pools` is reached, with this many connections.
+    Limit(u32, Scope),
     Text(String),
 }
 
@@ -162,6 +165,12 @@ impl fmt::Display for Cause {
             Self::Unknown => Ok(()),
             Self::Full(held, server) => {
                 write!(f, "{held} connections of {} are in use", server.address)
+            }
+            Self::Limit(held, scope) => {
+                write!(
+                    f,
+                    "{held} connections are in use, which is the {scope} in pgsql_pools"
+                )
             }
             Self::Text(text) => f.write_str(text),
         }

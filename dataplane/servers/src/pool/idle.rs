@@ -178,6 +178,7 @@ impl<D: Dialect> Sweep for Pool<D> {
             is_unwanted
         });
         unwanted.into_iter().for_each(|idle| drop(idle.close()));
+        self.close_beyond_limits();
         self.serve_waiters();
         self.fill_minimums(has_client);
         self.worker.rows.ledger(D::PROTOCOL).advance(Instant::now());
@@ -263,6 +264,27 @@ impl<D: Dialect> Pool<D> {
         !is_needed
             && (idle_for >= ticks(MAX_IDLE_TIME)
                 || self.worker.row_cells(row).free.get() > self.idle_quota(row, config))
+    }
+
+    /// Closes the idle connections that exceed a limit of `pgsql_pools`, and those of its reserve
+    /// that have stayed idle. Each closing makes room, so each connection is judged anew.
+    fn close_beyond_limits(&self) {
+        let (limits, now) = (self.limits(), self.worker.ticker().now());
+        let is_beyond = |idle: &ServerConnection<D>| {
+            let mut own = idle.slot.permits.iter().map(|permit| &permit.limit);
+            limits.is_exceeded(&idle.slot.permits)
+                || now - idle.last_used >= ticks(SURPLUS_IDLE_TIME)
+                    && own.any(|limit| limit.held() > limit.max())
+        };
+        if limits.is_on() {
+            for idle in self.take_all_idle(|idle| is_beyond(idle)) {
+                if is_beyond(&idle) {
+                    idle.close();
+                } else {
+                    self.give_back(idle);
+                }
+            }
+        }
     }
 
     /// This worker's share of the idle connections that `free_connections_pct` allows.

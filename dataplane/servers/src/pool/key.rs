@@ -4,6 +4,7 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use quorumsql_config::Server;
 use quorumsql_config::intern::Interner;
 use quorumsql_config::mapping::Mapping;
 
@@ -30,13 +31,15 @@ pub struct KeyParts {
     pub client: Option<Box<(String, String)>>,
     /// A hash of the password of a user that was looked up on a server; 0 for other users.
     pub credential: u64,
+    /// The session's `pool_mode`; `None` uses the hostgroup's `multiplex`.
+    pub multiplex: Option<bool>,
 }
 
 impl KeyParts {
     /// Replaces the client's user and database with the names that `mapping` uses on the servers.
     #[must_use]
     pub fn mapped(mut self, mapping: &Mapping<'_>) -> Self {
-        self.credential = mapping.credential;
+        (self.credential, self.multiplex) = (mapping.credential, mapping.multiplex);
         if mapping.backend.is_none() && mapping.dbname.is_none() && mapping.hostgroup.is_none() {
             return self;
         }
@@ -106,6 +109,14 @@ impl PoolKey {
     /// wrong one says nothing about the ordinary user of the same name.
     pub(super) fn credentials(&self) -> (String, (String, String)) {
         (self.parts().target.clone(), self.account())
+    }
+
+    /// Whether a session with this key keeps its connection to `server` until the session ends.
+    pub(super) fn reserves(&self, server: &Server) -> bool {
+        !self
+            .parts()
+            .multiplex
+            .unwrap_or(server.attributes.multiplex)
     }
 
     /// The precomputed hash of the parts.

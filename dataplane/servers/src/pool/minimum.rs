@@ -103,7 +103,10 @@ impl<D: Dialect> Pool<D> {
                 && row.slots.connections(kind) < server.attributes.min_pool_size.into()
                 && !self.is_paused(&demand.key)
                 && row.health.may_dial(std::time::Instant::now());
-            let mut slot = is_short.then(|| Slot::take(row))??;
+            let (mut slot, limits) = (is_short.then(|| Slot::take(row))??, self.limits());
+            limits
+                .take(&demand.key, server.hostgroup, &mut slot.permits)
+                .ok()?;
             // Assign the slot at once, so that other workers count it towards the minimum.
             slot.assign(Some(kind));
             self.throttle_admits(server)

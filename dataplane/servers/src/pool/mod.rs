@@ -3,7 +3,9 @@
 //!
 //! # Terms
 //! - A *row* ([`ServerRow`]) is one server in one hostgroup, with its limit, health and counters.
-//! - A *slot* is the right to have one of a row's `max_connections`.
+//! - A *permit* is the right to have one connection under one limit: a row's `max_connections`, or
+//!   a limit of `pgsql_pools` (see `limits`).
+//! - A *slot* is all the permits that a connection to a row needs.
 //! - A *key* ([`PoolKey`]) holds the login properties, such as user and database, that a connection
 //!   must share with a session. A *kind* is the hash of a key.
 //! - A *placement* says which servers are in which hostgroups, and with what status.
@@ -44,8 +46,10 @@ mod health;
 mod idle;
 mod key;
 mod ledger;
+mod limits;
 mod minimum;
 mod open;
+mod permits;
 pub mod pick;
 mod progress;
 mod queue;
@@ -146,6 +150,10 @@ pub trait Dialect: Sized + 'static {
 
     /// Checks an idle backend with `COM_PING` or an empty query. An error or a timeout closes it.
     fn ping(backend: &mut Self::Backend) -> impl Future<Output = io::Result<()>>;
+
+    /// Clears all session state, so that the backend can serve another client. `false` or a timeout
+    /// closes it.
+    fn reset(backend: &mut Self::Backend) -> impl Future<Output = bool>;
 
     /// The message that is sent, without waiting, before a healthy connection is closed
     /// (`COM_QUIT`, `Terminate`).
@@ -250,6 +258,11 @@ impl<D: Dialect> Pool<D> {
         let key = PoolKey::interned(parts, &mut self.keys.borrow_mut());
         self.note_client(&key);
         key
+    }
+
+    /// The limits of `pgsql_pools`.
+    fn limits(&self) -> &limits::Limits {
+        &self.worker.rows.limits[D::PROTOCOL.index()]
     }
 
     /// Whether an operator has paused the database of `key`.

@@ -1,4 +1,4 @@
-//! The wait queue of a server at its connection limit: decides which waiter gets a free connection
+//! The wait queue at a connection limit: decides which waiter gets a free connection
 //! or slot. The logic is pure, without sockets, threads or a clock.
 //!
 //! Waiters of all workers are numbered in order of arrival, and stand in one *line* for each kind
@@ -23,7 +23,7 @@ const CLOSE_SLACK: u64 = 32;
 /// Most waiters of a line that are checked for whether a connection fits them.
 const MAX_CHECKED: usize = 64;
 
-/// The waiters of one server row. `W` is the pool's data about each waiter.
+/// The waiters at one limit. `W` is the pool's data about each waiter.
 #[derive(Debug)]
 pub(super) struct Queue<W> {
     /// Empty lines are removed.
@@ -43,7 +43,7 @@ struct Line<W> {
     favoured: Option<(u64, u64)>,
 }
 
-/// The row's connections of one kind.
+/// The limit's connections of one kind.
 #[derive(Debug, Default)]
 struct Share {
     connections: u64,
@@ -180,6 +180,12 @@ impl<W> Queue<W> {
     pub(super) fn next(&mut self) -> Option<Waiter<W>> {
         let line = self.first_line(|_| true)?;
         self.serve(line, 0)
+    }
+
+    /// Counts a turn in which a connection went to a waiter at another limit. Otherwise a user who
+    /// keeps a `pool_size` busy would never have to give a connection up to this queue.
+    pub(super) fn pass_over(&mut self) {
+        self.turns += 1;
     }
 
     /// Decides which waiter gets a free connection or its slot. On `None`, the connection stays

@@ -1,15 +1,20 @@
-//! Connections of hostgroups without multiplexing. Such a connection is parked here between its
-//! session's statements, and is closed when the session ends.
+//! Session mode: connections of hostgroups or pools without multiplexing. Such a connection is
+//! parked here between its session's statements. When the session ends, it is reset for the next.
 
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use quorumsql_config::HostgroupId;
+use quorumsql_io::driver;
 
-use super::connection::ServerConnection;
+use super::connection::{PooledConnection, ServerConnection};
 use super::snapshot::Candidate;
 use super::{ConnectionRequest, Dialect, Pool};
+
+/// How long the reset of a connection may take after its session has ended.
+const RESET_LIMIT: Duration = Duration::from_secs(5);
 
 /// Parked connections by session and hostgroup. A session is identified by the address of its
 /// `holder` cell; the weak pointer keeps that address from being reused.
@@ -80,6 +85,32 @@ impl<D: Dialect> Pool<D> {
             .extract_if(|(session, _), _| *session == Rc::as_ptr(holder))
         {
             self.worker.row_cells(&own.close()).used.sub(1);
+        }
+    }
+
+    /// Resets the parked connections of a session that has ended, and returns them to the pool. A
+    /// connection counts as used during its reset, and is closed unless the reset succeeds.
+    pub fn recycle_reserved_of(self: &Rc<Self>, holder: &Rc<Cell<u64>>) {
+        let is_own = |(session, _): &(_, HostgroupId), _: &mut _| *session == Rc::as_ptr(holder);
+        let parked: Vec<_> = self.reserved.borrow_mut().extract_if(is_own).collect();
+        for (_, (_, mut own)) in parked {
+            self.worker.row_cells(&own.slot).used.sub(1);
+            if self.is_unwanted(&own, self.worker.ticker().now()) || !own.is_alive() {
+                own.close();
+                continue;
+            }
+            let ticker = self.worker.ticker().clone();
+            let mut connection = PooledConnection::new(Rc::clone(self), Rc::default(), own);
+            self.worker.stats(D::PROTOCOL).resets.add(1);
+            driver::spawn(async move {
+                let reset = Box::pin(D::reset(&mut connection));
+                if matches!(ticker.guard(RESET_LIMIT, reset).await, Ok(true)) {
+                    connection.release_to_others();
+                } else if let Some(unclean) = connection.take() {
+                    tracing::debug!(server = %unclean.slot.address(), "connection is closed: it cannot be reset");
+                    unclean.close();
+                }
+            });
         }
     }
 

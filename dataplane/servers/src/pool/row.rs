@@ -15,8 +15,8 @@ use quorumsql_types::Counter;
 use super::handover::Handover;
 use super::health::Health;
 use super::key::PoolKey;
+use super::permits::Limit;
 use super::progress::Progress;
-use super::slots::Slots;
 use super::stall::{StallCause, StallWatch, WriteCounts};
 
 /// Most refused accounts that are remembered. A client can name any number of databases that the
@@ -32,7 +32,8 @@ pub struct ServerRow {
     pub(super) protocol: Protocol,
     hostgroup: HostgroupId,
     address: ServerAddress,
-    pub(crate) slots: Slots,
+    /// The row's `max_connections`.
+    pub(crate) slots: Arc<Limit>,
     pub(crate) health: Health,
     pub(crate) progress: Progress,
     /// A [`ServerStatus`]: the one in the placement, or the one given to the row when it was
@@ -70,7 +71,7 @@ impl ServerRow {
             protocol,
             hostgroup: server.hostgroup,
             address: server.address.clone(),
-            slots: Slots::new(server.max_connections),
+            slots: Arc::new(Limit::new(server.max_connections)),
             health: Health::default(),
             progress: Progress::default(),
             status: AtomicU8::new(ServerStatus::OfflineHard as u8),
@@ -125,11 +126,7 @@ impl ServerRow {
     }
 
     /// Applies `step` to the handover state. The caller must hold the lock on all rows.
-    pub(super) fn hand_over(
-        self: &Arc<Self>,
-        now: Instant,
-        step: impl FnOnce(Handover) -> Handover,
-    ) {
+    pub(super) fn hand_over(&self, now: Instant, step: impl FnOnce(Handover) -> Handover) {
         let handover = step(self.handover());
         *self.handover.lock() = handover;
         self.is_closed.store(
@@ -139,7 +136,7 @@ impl ServerRow {
         self.slots
             .allowance
             .store(handover.allowance(now), Ordering::Relaxed);
-        self.serve_waiters();
+        self.slots.serve_waiters();
     }
 
     /// Records that the server's commits are waiting for a synchronous replica.

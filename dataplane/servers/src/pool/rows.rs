@@ -15,6 +15,7 @@ use tokio::sync::{Notify, broadcast};
 use super::gate::Gate;
 use super::handover::Handover;
 use super::ledger::Ledger;
+use super::limits::Limits;
 use super::row::ServerRow;
 use super::stall::WriteStall;
 use super::throttle::Throttle;
@@ -59,6 +60,7 @@ pub struct ServerRows {
     /// By protocol.
     gates: [Arc<Gate>; 2],
     ledgers: [Arc<Ledger>; 2],
+    pub(super) limits: [Limits; 2],
     pub(super) throttle: Mutex<Throttle>,
     /// This node's zone (`[node] zone`).
     pub zone: OnceLock<String>,
@@ -81,6 +83,7 @@ impl ServerRows {
             drained: AtomicU64::new(0),
             gates: Default::default(),
             ledgers: Default::default(),
+            limits: Default::default(),
             throttle: Mutex::default(),
             zone: OnceLock::new(),
             fences: Arc::default(),
@@ -89,11 +92,17 @@ impl ServerRows {
         }
     }
 
-    /// Asks the workers other than `worker` to offer their idle connections of a row.
-    pub(super) fn ask_for_idle(&self, row: &ServerRow, worker: usize) {
-        for (index, (cells, wanted)) in row.cells.iter().zip(&self.wanted).enumerate() {
-            if index != worker && cells.free.get() > 0 {
-                let offer = &self.offers[row.protocol.index()][index];
+    /// Asks the workers other than `worker` to offer their idle connections, if they have any that
+    /// the caller wants.
+    pub(super) fn ask_for_idle(
+        &self,
+        protocol: Protocol,
+        worker: usize,
+        has_idle: impl Fn(usize) -> bool,
+    ) {
+        for (index, wanted) in self.wanted.iter().enumerate() {
+            if index != worker && has_idle(index) {
+                let offer = &self.offers[protocol.index()][index];
                 offer.is_asked.store(true, Ordering::SeqCst);
                 wanted.notify_one();
             }
@@ -168,6 +177,7 @@ impl ServerRows {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let side = state.config.side(protocol);
             self.gate(protocol).follow(&side.variables.paused);
+            self.limits[protocol.index()].apply(&side.accounts.pools);
             for server in state.placement.servers(protocol) {
                 let row = self.find(&mut all, protocol, server);
                 let is_opened = row.update(server);

@@ -1,95 +1,70 @@
-//! Enforces a row's `max_connections` across all workers, and holds the row's wait queue.
-//!
-//! A [`Slot`] is the right to have one connection, idle or in use, and every connection owns one.
-//! Taking a slot is an atomic operation. The queue's mutex is locked only at the limit, and when a
-//! slot gains or loses its connection.
+//! The slot that every connection owns: its permits under its row's `max_connections` and under the
+//! limits of `pgsql_pools`.
 
-use std::any::Any;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
-
-use super::queue::{Queue, Waiter};
+use super::permits::{Limit, Permit};
 use super::row::ServerRow;
-use crate::gauge::Gauge;
-
-/// A row's connection limit, its count of taken slots, and its wait queue.
-#[derive(Debug, Default)]
-pub(crate) struct Slots {
-    /// `max_connections` of the newest configuration; 0 for a removed row.
-    max: AtomicU32,
-    /// `max` plus the reserve pool, which serves only sessions that have waited long.
-    ceiling: AtomicU32,
-    /// A lower limit that applies while a new writer ramps up.
-    pub(super) allowance: AtomicU32,
-    held: Gauge,
-    /// The highest value that `held` has reached.
-    peak: AtomicU32,
-    /// Length of the queue.
-    waiting: AtomicU64,
-    queue: Mutex<Queue<WaitEntry>>,
-}
-
-/// A waiter's entry in the queue.
-#[derive(Debug)]
-pub(super) struct WaitEntry {
-    /// The waiter's requirements on a connection. The type is erased because rows know no dialect.
-    pub(super) requirements: Box<dyn Any + Send>,
-    pub(super) grant: oneshot::Sender<Grant>,
-}
-
-/// The slot or connection that a waiter receives.
-#[derive(Debug)]
-pub(super) enum Grant {
-    /// The right to open a connection.
-    Slot(Slot),
-    /// A connection of the waiter's own worker, which is parked in that worker's pool.
-    Local,
-    /// A connection detached from another worker.
-    Moved(Box<dyn Any + Send>),
-}
 
 /// The right to have one connection to a row's server. Derefs to the row. Dropping the slot passes
-/// it to the first waiter, or frees it.
+/// each of its permits to the first waiter, or frees it.
 #[derive(Debug)]
 pub(crate) struct Slot {
     row: Arc<ServerRow>,
-    /// The hash of the connection's key, under which the queue counts the connection.
-    kind: Option<u64>,
+    of_row: Permit,
+    /// The permits under the limits of `pgsql_pools`, narrowest first; empty if there are none.
+    pub(super) permits: Vec<Permit>,
 }
 
 impl Slot {
-    /// Takes a free slot, unless sessions are queued for one.
+    /// Takes a free slot of the row, unless sessions are queued for one.
     pub(super) fn take(row: &Arc<ServerRow>) -> Option<Self> {
-        (!row.slots.has_waiters() && row.slots.take()).then(|| Self::taken(row))
+        Permit::take(&row.slots).map(|permit| Self::new(row, permit))
     }
 
-    fn taken(row: &Arc<ServerRow>) -> Self {
+    /// A slot for a permit of the row's own limit.
+    pub(super) fn new(row: &Arc<ServerRow>, of_row: Permit) -> Self {
         Self {
             row: Arc::clone(row),
-            kind: None,
+            of_row,
+            permits: Vec::new(),
         }
     }
 
-    /// Sets the kind under which the queue counts this slot's connection.
+    /// Sets the kind under which the queues count this slot's connection.
     pub(super) fn assign(&mut self, kind: Option<u64>) {
-        let former = std::mem::replace(&mut self.kind, kind);
-        if former != kind {
-            let mut queue = self.row.slots.queue.lock();
-            former
-                .into_iter()
-                .for_each(|kind| queue.remove_connection(kind));
-            kind.into_iter().for_each(|kind| queue.add_connection(kind));
+        self.of_row.assign(kind);
+        for permit in &mut self.permits {
+            permit.assign(kind);
         }
     }
 
-    /// Gives the slot to a waiter. If the waiter has just given up, the slot goes to the next.
-    pub(super) fn grant(mut self, waiter: Waiter<WaitEntry>) {
-        self.assign(Some(waiter.kind));
-        let _ = waiter.entry.grant.send(Grant::Slot(self));
+    /// The limits that the slot counts against, widest first.
+    pub(super) fn limits(&self) -> impl Iterator<Item = &Arc<Limit>> {
+        let narrower = self.permits.iter().rev().map(|permit| &permit.limit);
+        std::iter::once(&self.of_row.limit).chain(narrower)
+    }
+
+    /// Whether a session waits at any of the slot's limits.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.limits().any(|limit| limit.has_waiters())
+    }
+
+    /// Records under the limits of `pgsql_pools` that the connection is idle on `worker`.
+    pub(super) fn note_idle(&self, worker: usize) {
+        for permit in &self.permits {
+            permit.limit.note_idle(worker);
+        }
+    }
+
+    /// Keeps the permit of `limit`, and gives up the others.
+    pub(super) fn into_permit(mut self, limit: &Arc<Limit>) -> Permit {
+        let is_meant = |permit: &Permit| Arc::ptr_eq(&permit.limit, limit);
+        match self.permits.iter().position(is_meant) {
+            Some(at) => self.permits.remove(at),
+            None => self.of_row,
+        }
     }
 }
 
@@ -98,116 +73,5 @@ impl Deref for Slot {
 
     fn deref(&self) -> &Arc<ServerRow> {
         &self.row
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.assign(None);
-        self.slots.held.put_back();
-        self.row.serve_waiters();
-    }
-}
-
-impl ServerRow {
-    /// Hands free slots to waiters in order of arrival.
-    pub(super) fn serve_waiters(self: &Arc<Self>) {
-        while self.slots.has_waiters() && self.slots.take() {
-            self.grant_to_first();
-        }
-    }
-
-    /// Hands a slot of the reserve pool to the first waiter. Returns `false` if none is left.
-    pub(super) fn serve_from_reserve(self: &Arc<Self>) -> bool {
-        let is_taken = self.slots.take_below(self.slots.ceiling());
-        if is_taken {
-            self.grant_to_first();
-        }
-        is_taken
-    }
-
-    /// Gives the first waiter a slot that the caller has just counted in `held`.
-    fn grant_to_first(self: &Arc<Self>) {
-        let slot = Slot::taken(self);
-        if let Some(waiter) = self.slots.with_queue(Queue::next) {
-            slot.grant(waiter);
-        }
-    }
-}
-
-impl Slots {
-    pub(super) fn new(max: u32) -> Self {
-        Self {
-            max: AtomicU32::new(max),
-            ceiling: AtomicU32::new(max),
-            allowance: AtomicU32::new(u32::MAX),
-            ..Self::default()
-        }
-    }
-
-    pub(super) fn max(&self) -> u32 {
-        self.max.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn ceiling(&self) -> u32 {
-        self.ceiling.load(Ordering::Relaxed)
-    }
-
-    /// Sets the limits. A server with `max` 0 gets no reserve pool either.
-    pub(super) fn set_max(&self, max: u32, reserve: u32) {
-        let ceiling = if max == 0 {
-            0
-        } else {
-            max.saturating_add(reserve)
-        };
-        self.max.store(max, Ordering::Relaxed);
-        self.ceiling.store(ceiling, Ordering::Relaxed);
-    }
-
-    /// Counts the connections of one kind on all workers, including those being opened.
-    pub(super) fn connections(&self, kind: u64) -> u64 {
-        self.queue.lock().connections(kind)
-    }
-
-    /// The number of slots that are taken.
-    pub(crate) fn held(&self) -> u32 {
-        self.held.get()
-    }
-
-    /// The most slots that were ever taken at once.
-    pub(super) fn peak(&self) -> u32 {
-        self.peak.load(Ordering::Relaxed)
-    }
-
-    fn take(&self) -> bool {
-        self.take_below(self.max())
-    }
-
-    fn take_below(&self, limit: u32) -> bool {
-        let taken = self
-            .held
-            .try_take(limit.min(self.allowance.load(Ordering::Relaxed)));
-        if taken {
-            self.peak.fetch_max(self.held.get(), Ordering::Relaxed);
-        }
-        taken
-    }
-
-    /// Whether any session is queued. Costs one atomic load.
-    pub(crate) fn has_waiters(&self) -> bool {
-        self.waiting.load(Ordering::SeqCst) > 0
-    }
-
-    /// Empties the queue, which makes each waiter pick a server again.
-    pub(super) fn dismiss(&self) {
-        drop(self.with_queue(Queue::dismiss));
-    }
-
-    /// Runs `act` with the queue locked. `act` must not drop a [`Slot`], which would deadlock.
-    pub(super) fn with_queue<T>(&self, act: impl FnOnce(&mut Queue<WaitEntry>) -> T) -> T {
-        let mut queue = self.queue.lock();
-        let done = act(&mut queue);
-        self.waiting.store(queue.len(), Ordering::SeqCst);
-        done
     }
 }

@@ -1,9 +1,10 @@
-//! Waiting at a server's connection limit, and passing connections to waiters on this or another
+//! Waiting at a connection limit, and passing connections to waiters on this or another
 //! worker. [`super::queue`] decides which waiter is served.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
+use std::time::Duration;
 
 use quorumsql_config::Server;
 use quorumsql_io::DetachedLink;
@@ -11,33 +12,54 @@ use tokio::sync::oneshot;
 
 use super::acquire::{ConnectionRequest, Offer};
 use super::connection::ServerConnection;
+use super::failover::AvoidedServer;
 use super::key::PoolKey;
-use super::queue::{LONG_TICKS, Spare, SpareState, Turn, Waiter};
+use super::permits::{Grant, Limit, Permit, WaitEntry};
+use super::queue::{LONG_TICKS, Queue, Spare, SpareState, Turn, Waiter};
 use super::row::ServerRow;
-use super::slots::{Grant, WaitEntry};
+use super::slots::Slot;
 use super::{Dialect, Pool};
 
 type Connection<D> = Box<ServerConnection<D>>;
 
-/// Connections granted to waiters on this worker, by row id and ticket. Each is parked here until
-/// its waiter's task runs.
-pub(super) type LocalGrants<D> = Vec<((u64, u64), Connection<D>)>;
+/// Identifies a waiter by the address of its limit and by its ticket.
+type PlaceId = (*const Limit, u64);
+
+/// Connections granted to waiters on this worker. Each is parked here until its waiter's task runs.
+pub(super) type LocalGrants<D> = Vec<(PlaceId, Connection<D>)>;
+
+/// The outcome of a wait.
+pub(super) enum Granted<D: Dialect> {
+    Connection(Connection<D>),
+    Permit(Permit),
+}
 
 /// A connection on its way to another worker.
 type Moved<D> = ServerConnection<D, (DetachedLink, <D as Dialect>::State)>;
 
 /// The requirements that a connection must meet to serve a waiter.
 struct Requirements<D: Dialect> {
-    server: Arc<Server>,
+    /// The servers that will do, each with the id of its row.
+    servers: Vec<(u64, Arc<Server>)>,
     key: PoolKey,
     login: D::Login,
 }
 
-/// A place in a row's queue. Dropping it leaves the queue, and passes on any connection or slot
+impl<D: Dialect> Requirements<D> {
+    fn are_met_by(&self, connection: &ServerConnection<D>) -> bool {
+        let mut servers = self.servers.iter();
+        connection.key == self.key
+            && servers
+                .any(|(row, server)| *row == connection.slot.id && connection.is_made_for(server))
+            && D::fits(&connection.backend, &self.login)
+    }
+}
+
+/// A place in a limit's queue. Dropping it leaves the queue, and passes on any connection or permit
 /// that was already granted.
 struct QueuePlace<'a, D: Dialect> {
     pool: &'a Pool<D>,
-    row: &'a ServerRow,
+    limit: &'a Arc<Limit>,
     kind: u64,
     ticket: u64,
     /// `None` when the wait is over.
@@ -57,11 +79,15 @@ impl<D: Dialect> Drop for QueuePlace<'_, D> {
         let Some(mut grant) = self.grant.take() else {
             return;
         };
-        let slots = &self.row.slots;
-        drop(slots.with_queue(|queue| queue.leave(self.kind, self.ticket)));
+        drop(
+            self.limit
+                .with_queue(|queue| queue.leave(self.kind, self.ticket)),
+        );
         grant.close();
         if let Ok(grant) = grant.try_recv()
-            && let Some(connection) = self.pool.receive(grant, (self.row.id, self.ticket))
+            && let Some(connection) = self
+                .pool
+                .receive(grant, (Arc::as_ptr(self.limit), self.ticket))
         {
             self.pool.give_back(connection);
         }
@@ -77,7 +103,7 @@ impl<D: Dialect> Pool<D> {
         server: Arc<Server>,
         request: &ConnectionRequest<'_, D>,
     ) -> Option<Offer<D>> {
-        let mut place = self.join(row, &server, request);
+        let place = self.join(&row.slots, vec![(row.id, Arc::clone(&server))], request);
         if !row.keeps_connections() {
             // The row may have dismissed its waiters before this one joined, so nothing would wake
             // it.
@@ -85,79 +111,120 @@ impl<D: Dialect> Pool<D> {
             self.worker.ticker().next_tick().await;
             return None;
         }
-        // A slot or a connection may have become free before this waiter joined. The fence pairs
-        // with the one in `give_back`.
-        row.serve_waiters();
-        fence(Ordering::SeqCst);
-        self.worker.rows.ask_for_idle(row, self.worker.index);
-        if self.worker.row_cells(row).free.get() > 0 {
+        self.ask_for_idle(|worker| row.cells[worker].free.get() > 0);
+        Some(match self.await_grant(place, request).await? {
+            Granted::Permit(permit) => Offer::Slot(Slot::new(row, permit), server),
+            Granted::Connection(connection) => Offer::Connection(connection),
+        })
+    }
+
+    /// Queues at a limit of `pgsql_pools` for a permit, or for a connection to any server that the
+    /// request may use.
+    pub(super) async fn wait_at_limit(
+        &self,
+        limit: &Arc<Limit>,
+        request: &ConnectionRequest<'_, D>,
+        avoided: &[AvoidedServer],
+    ) -> Option<Granted<D>> {
+        let (candidates, now) = (self.worker.candidates(), self.worker.ticker().now());
+        let is_avoided = |id| avoided.iter().any(|one| one.row == id && one.until > now);
+        let servers = candidates.of(D::PROTOCOL, request.hostgroup).iter();
+        let servers = servers
+            .filter(|one| one.is_open() && one.row.progress.has(request.since))
+            .filter(|one| !is_avoided(one.row.id))
+            .map(|one| (one.row.id, Arc::clone(&one.server)));
+        let place = self.join(limit, servers.collect(), request);
+        self.ask_for_idle(limit.take_idle_workers());
+        self.await_grant(place, request).await
+    }
+
+    fn ask_for_idle(&self, has_idle: impl Fn(usize) -> bool) {
+        let (rows, own) = (&self.worker.rows, self.worker.index);
+        rows.ask_for_idle(D::PROTOCOL, own, &has_idle);
+        if has_idle(own) {
             self.offer_idle();
-        }
-        let grant = tokio::select! {
-            biased;
-            grant = place.granted() => grant?,
-            never = self.draw_on_reserve(row, &server), if server.attributes.reserve_pool_size > 0 => match never {},
-        };
-        match grant {
-            Grant::Slot(slot) => Some(Offer::Slot(slot, server)),
-            grant => {
-                let mut connection = self.receive(grant, (row.id, place.ticket))?;
-                // Use this worker's copy of the key, so that later comparisons are by pointer.
-                connection.key = request.key.clone();
-                Some(Offer::Connection(connection))
-            }
         }
     }
 
-    /// After `reserve_pool_timeout`, tries at each tick to give the row's first waiter a slot of
+    async fn await_grant(
+        &self,
+        mut place: QueuePlace<'_, D>,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Option<Granted<D>> {
+        let limit = place.limit;
+        let grant = tokio::select! {
+            biased;
+            grant = place.granted() => grant?,
+            never = self.draw_on_reserve(limit, request), if limit.ceiling() > limit.max() => match never {},
+        };
+        if let Grant::Permit(permit) = grant {
+            return Some(Granted::Permit(permit));
+        }
+        let mut connection = self.receive(grant, (Arc::as_ptr(limit), place.ticket))?;
+        // Use this worker's copy of the key, so that later comparisons are by pointer.
+        connection.key = request.key.clone();
+        Some(Granted::Connection(connection))
+    }
+
+    /// After `reserve_pool_timeout`, tries at each tick to give the limit's first waiter a permit of
     /// the reserve pool.
-    async fn draw_on_reserve(&self, row: &Arc<ServerRow>, server: &Server) -> Infallible {
-        let (ticker, timeout) = (self.worker.ticker(), server.attributes.reserve_pool_timeout);
+    async fn draw_on_reserve(
+        &self,
+        limit: &Arc<Limit>,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Infallible {
+        let (ticker, hostgroup) = (self.worker.ticker(), request.hostgroup);
+        let timeout = (self.worker.candidates().of(D::PROTOCOL, hostgroup).first())
+            .map_or(Duration::ZERO, |first| {
+                first.server.attributes.reserve_pool_timeout
+            });
         if !timeout.is_zero() {
             let timer = ticker.timer();
             timer.arm(timeout);
             timer.expired().await;
         }
         loop {
-            if row.serve_from_reserve() {
-                tracing::warn!(server = %server.address, hostgroup = server.hostgroup.0, "taking a connection from the reserve pool");
+            if limit.serve_from_reserve() {
+                let (user, database) = request.key.client();
+                tracing::warn!(
+                    hostgroup = hostgroup.0,
+                    user,
+                    database,
+                    "taking a connection from the reserve pool"
+                );
             }
             ticker.next_tick().await;
         }
     }
 
+    /// Joins the queue of `limit`. The caller must then ask for idle connections.
     fn join<'a>(
         &'a self,
-        row: &'a ServerRow,
-        server: &Arc<Server>,
+        limit: &'a Arc<Limit>,
+        servers: Vec<(u64, Arc<Server>)>,
         request: &ConnectionRequest<'_, D>,
     ) -> QueuePlace<'a, D> {
         let (grant, granted) = oneshot::channel();
         let requirements = Box::new(Requirements::<D> {
-            server: Arc::clone(server),
+            servers,
             key: request.key.clone(),
             login: request.login.clone(),
         });
-        let (kind, worker, now) = (
-            request.key.hash(),
-            self.worker.index,
-            self.worker.ticker().now(),
-        );
+        let entry = WaitEntry {
+            requirements,
+            grant,
+        };
+        let (kind, now) = (request.key.hash(), self.worker.ticker().now());
+        let ticket = limit.with_queue(|queue| queue.join(kind, self.worker.index, now, entry));
+        // A permit or a connection may have become free before this waiter joined. The fence pairs
+        // with the one in `give_back`.
+        limit.serve_waiters();
+        fence(Ordering::SeqCst);
         QueuePlace {
             pool: self,
-            row,
+            limit,
             kind,
-            ticket: row.slots.with_queue(|queue| {
-                queue.join(
-                    kind,
-                    worker,
-                    now,
-                    WaitEntry {
-                        requirements,
-                        grant,
-                    },
-                )
-            }),
+            ticket,
             grant: Some(granted),
         }
     }
@@ -166,6 +233,9 @@ impl<D: Dialect> Pool<D> {
     /// neither used nor idle.
     pub(super) fn give_back(&self, mut connection: Connection<D>) {
         connection.last_heard = self.worker.ticker().now();
+        if self.limits().is_on() {
+            return self.give_back_under_limits(connection);
+        }
         if connection.slot.slots.has_waiters() {
             match self.pass_on(connection, SpareState::Returned) {
                 Some(unwanted) => connection = unwanted,
@@ -186,6 +256,25 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
+    /// Like [`Self::give_back`], with regard to the limits of `pgsql_pools`.
+    #[inline(never)]
+    fn give_back_under_limits(&self, connection: Connection<D>) {
+        if self.limits().is_exceeded(&connection.slot.permits) {
+            return drop(connection.close());
+        }
+        let Some(connection) = self.pass_on(connection, SpareState::Returned) else {
+            return;
+        };
+        self.worker.row_cells(&connection.slot).free.add(1);
+        connection.slot.note_idle(self.worker.index);
+        fence(Ordering::SeqCst);
+        let is_wanted = connection.slot.is_wanted();
+        self.keep_idle(connection);
+        if is_wanted {
+            self.offer_idle();
+        }
+    }
+
     fn keep_idle(&self, connection: Connection<D>) {
         self.idle
             .borrow_mut()
@@ -201,7 +290,11 @@ impl<D: Dialect> Pool<D> {
             self.worker.index,
             self.worker.ticker().now(),
         );
-        let is_wanted = |idle: &Connection<D>| idle.slot.slots.has_waiters();
+        // A waiter forgets the workers that it has asked, so each connection is recorded anew.
+        let is_wanted = |idle: &Connection<D>| {
+            idle.slot.note_idle(worker);
+            idle.slot.is_wanted()
+        };
         let mut spare = Vec::new();
         if self.idle.borrow().any(is_wanted) {
             spare = self.idle.borrow_mut().take_all(|idle| is_wanted(idle));
@@ -229,7 +322,7 @@ impl<D: Dialect> Pool<D> {
     /// Like [`Self::pass_on`] for an idle connection, which stops counting as idle if it is passed
     /// on or closed.
     fn pass_on_idle(&self, mut idle: Connection<D>, state: SpareState) -> Option<Connection<D>> {
-        if !idle.slot.slots.has_waiters() {
+        if !idle.slot.is_wanted() {
             return Some(idle);
         }
         let row = Arc::clone(&idle.slot);
@@ -246,10 +339,32 @@ impl<D: Dialect> Pool<D> {
         kept
     }
 
-    /// Gives a connection, or its slot, to the waiter that the queue chooses. Returns the
-    /// connection if the queue chooses none.
-    #[cold]
+    /// Offers a connection to the queue of each of its limits, widest first. Returns the connection
+    /// if no queue wants it.
     fn pass_on(&self, mut connection: Connection<D>, state: SpareState) -> Option<Connection<D>> {
+        let wanting = connection.slot.limits().filter(|limit| limit.has_waiters());
+        let wanting: Vec<_> = wanting.cloned().collect();
+        for (at, limit) in wanting.iter().enumerate() {
+            let Some(unwanted) = self.pass_on_at(limit, connection, state) else {
+                for wider in &wanting[..at] {
+                    wider.with_queue(Queue::pass_over);
+                }
+                return None;
+            };
+            connection = unwanted;
+        }
+        Some(connection)
+    }
+
+    /// Gives a connection, or its permit, to the waiter that the queue of `limit` chooses. Returns
+    /// the connection if the queue chooses none.
+    #[cold]
+    fn pass_on_at(
+        &self,
+        limit: &Arc<Limit>,
+        mut connection: Connection<D>,
+        state: SpareState,
+    ) -> Option<Connection<D>> {
         let spare = Spare {
             kind: connection.key.hash(),
             worker: self.worker.index,
@@ -258,39 +373,30 @@ impl<D: Dialect> Pool<D> {
         };
         loop {
             let fits = |entry: &WaitEntry| {
-                entry
-                    .requirements
-                    .downcast_ref::<Requirements<D>>()
-                    .is_some_and(|requirements| {
-                        connection.key == requirements.key
-                            && connection.is_made_for(&requirements.server)
-                            && D::fits(&connection.backend, &requirements.login)
-                    })
+                let requirements = entry.requirements.downcast_ref::<Requirements<D>>();
+                requirements.is_some_and(|requirements| requirements.are_met_by(&connection))
             };
-            match connection
-                .slot
-                .slots
-                .with_queue(|queue| queue.offer(spare, fits))
-            {
+            match limit.with_queue(|queue| queue.offer(spare, fits)) {
                 None => return Some(connection),
                 Some(Turn::Connection(waiter)) => {
-                    connection = self.hand_over(connection, waiter)?
+                    connection = self.hand_over(connection, limit, waiter)?
                 }
                 Some(Turn::Slot(waiter)) => {
-                    connection.close().grant(waiter);
+                    connection.close().into_permit(limit).grant(waiter);
                     return None;
                 }
             }
         }
     }
 
-    /// Sends the connection to `waiter`. Returns it if the waiter has just given up.
+    /// Sends the connection to a waiter at `limit`. Returns it if the waiter has just given up.
     fn hand_over(
         &self,
         connection: Connection<D>,
+        limit: &Arc<Limit>,
         waiter: Waiter<WaitEntry>,
     ) -> Option<Connection<D>> {
-        let place = (connection.slot.id, waiter.ticket);
+        let place = (Arc::as_ptr(limit), waiter.ticket);
         let grant = if waiter.worker == self.worker.index {
             self.local_grants.borrow_mut().push((place, connection));
             Grant::Local
@@ -299,16 +405,19 @@ impl<D: Dialect> Pool<D> {
                 let (link, state) = D::into_parts(backend);
                 link.detach().map(|link| (link, state))
             });
-            moved.map_or_else(Grant::Slot, |moved: Moved<D>| Grant::Moved(Box::new(moved)))
+            moved.map_or_else(
+                |slot| Grant::Permit(slot.into_permit(limit)),
+                |moved: Moved<D>| Grant::Moved(Box::new(moved)),
+            )
         };
         let refused = waiter.entry.grant.send(grant).err()?;
         self.receive(refused, place)
     }
 
-    /// Extracts the connection from a grant. `place` is the row id and the waiter's ticket.
-    fn receive(&self, grant: Grant, place: (u64, u64)) -> Option<Connection<D>> {
+    /// Extracts the connection from a grant.
+    fn receive(&self, grant: Grant, place: PlaceId) -> Option<Connection<D>> {
         match grant {
-            Grant::Slot(_) => None,
+            Grant::Permit(_) => None,
             Grant::Local => {
                 let mut local_grants = self.local_grants.borrow_mut();
                 let at = local_grants.iter().position(|(other, _)| *other == place)?;

@@ -69,6 +69,10 @@ impl Dialect for Lines {
         Ok(())
     }
 
+    async fn reset(_backend: &mut Link) -> bool {
+        false
+    }
+
     fn quit_message() -> &'static [u8] {
         b""
     }

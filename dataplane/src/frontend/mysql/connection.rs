@@ -79,15 +79,8 @@ impl MysqlSession {
         const OF_STATEMENT: &str =
             "SELECT LAST_INSERT_ID(), LAST_INSERT_ID(0) FROM (SELECT 1) AS t LIMIT 1";
         const OF_SESSION: &str = "SELECT LAST_INSERT_ID(), RELEASE_ALL_LOCKS() LIMIT 1";
-        // A connection that is never shared is never reset.
-        let needs_reset = server.state.traces == Leftovers::OfSession
-            && self
-                .ctx
-                .config()
-                .mysql
-                .hostgroups
-                .of(server.hostgroup())
-                .multiplex;
+        // A connection that is reserved for its session is reset only after that session.
+        let needs_reset = server.state.traces == Leftovers::OfSession && !server.is_reserved();
         let taken = Box::pin(async {
             let row = if needs_reset {
                 server.select_row(OF_SESSION).await?

@@ -294,6 +294,7 @@ impl Session for MysqlSession {
     fn on_end(&self) {
         let error = || EventError::from(&ErrPacket::new(error_code::SERVER_LOST, SESSION_ENDED));
         self.log().close(&self.link, error, "");
+        self.account.pool.recycle_reserved_of(self.session.holder());
     }
 }
 

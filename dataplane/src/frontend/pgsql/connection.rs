@@ -98,6 +98,10 @@ impl PgsqlSession {
     pub(super) fn give_up_connection(&mut self) {
         // Cancel a running statement, which would keep running if the socket were only closed.
         let _ends_anyway = self.cancel_statement(CANCELLED);
+        self.identity
+            .account
+            .pool
+            .recycle_reserved_of(self.guard.holder());
         let Some(AttachedServer {
             mut conn,
             rest,
@@ -126,7 +130,7 @@ impl PgsqlSession {
                 .guard(RESET_LIMIT, Box::pin(conn.reset()))
                 .await
             {
-                Ok(Ok(())) => conn.release(),
+                Ok(Ok(())) => conn.release_to_others(),
                 failed => tracing::debug!(?failed, "connection is closed: it cannot be reset"),
             }
         });

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use quorumsql_config::access::HbaLogin;
 use quorumsql_config::mapping::{Mapping, MappingError};
 use quorumsql_config::tls::{ALPN_POSTGRESQL, ClientTls};
 use quorumsql_config::{Protocol, User, UserSharing};
@@ -198,6 +199,7 @@ async fn dialogue(
             .mapping(&parameters.user, &parameters.database)?
             .proved(user.password.as_bytes(), ctx.logins.secret.bytes()),
     };
+    check_hba(&user, &parameters, link)?;
     let hostgroup = mapping.hostgroup.unwrap_or(user.default_hostgroup);
     // Not before the password is right: strangers would keep users out.
     let limit_name = target.as_ref().map(|target| target.limit_name());
@@ -283,6 +285,30 @@ async fn dialogue(
     session.set_origin(&identity.origin);
     link.send_bytes(&out).await?;
     Ok(Some(identity))
+}
+
+/// Applies the user's attribute `hba`.
+fn check_hba(user: &User, parameters: &StartupParameters, link: &Link) -> Result<(), ErrorFields> {
+    let login = HbaLogin {
+        user: &parameters.user,
+        database: &parameters.database,
+        address: link.peer_addr().ip(),
+        has_tls: link.tls().is_some(),
+    };
+    if user.access.hba_admits(login) {
+        return Ok(());
+    }
+    let text = format!(
+        "no hba rule admits host \"{}\", user \"{}\", database \"{}\", {}",
+        link.peer_addr().host(),
+        login.user,
+        login.database,
+        if login.has_tls { "TLS" } else { "no TLS" },
+    );
+    Err(ErrorFields::fatal(
+        sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
+        text,
+    ))
 }
 
 /// The target that a client of the private listener names. Its account replaces the client's words.

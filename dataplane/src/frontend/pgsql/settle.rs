@@ -81,6 +81,8 @@ impl PgsqlSession {
         }
         let mut pins = if is_declared_stateless {
             PinSet::default()
+        } else if server.conn.is_reserved() {
+            PinSet::on_reserved(text)
         } else {
             PinSet::of(text.effects)
         };

@@ -65,7 +65,8 @@ pub(super) async fn welcome(
         Ok(Ok((server, Ok(())))) => {
             let mut messages = Vec::with_capacity(512);
             server.state.welcome(&mut messages);
-            server.release();
+            // In session mode, a client gets its connection only with its first statement.
+            server.release_to_others();
             out.extend_from_slice(&messages);
             let messages = messages.into();
             worker.keep_welcome(known_by, Welcome { version, messages });

@@ -106,7 +106,7 @@ fn key(side: &ProtocolConfig, template: &User, name: &str, database: &str) -> Op
         Some(database),
     ])?;
     let hostgroup = row
-        .and_then(|row| row.hostgroup)
+        .and_then(|row| row.auth_hostgroup.or(row.hostgroup))
         .unwrap_or(template.default_hostgroup);
     let is_asked =
         name.len().max(database.len()) <= MAX_NAME && row.is_none_or(|row| row.is_active);

@@ -130,7 +130,12 @@ static MODULES: &[ModuleDescription] = &[
     ),
     module(
         "PGSQL USERS",
-        &["pgsql_users", "pgsql_ldap_mapping", "pgsql_databases"],
+        &[
+            "pgsql_users",
+            "pgsql_ldap_mapping",
+            "pgsql_databases",
+            "pgsql_pools",
+        ],
     ),
     module(
         "PGSQL QUERY RULES",
@@ -208,6 +213,7 @@ static TABLES: &[&TableDescription] = &[
     &firewall::PGSQL_FIREWALL_WHITELIST_USERS,
     &hostgroup_attributes::PGSQL_HOSTGROUP_ATTRIBUTES,
     &users::PGSQL_LDAP_MAPPING,
+    &users::PGSQL_POOLS,
     &query_rules::PGSQL_QUERY_RULES,
     &query_rules::PGSQL_QUERY_RULES_FAST_ROUTING,
     &replication_hostgroups::PGSQL_REPLICATION_HOSTGROUPS,

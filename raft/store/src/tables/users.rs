@@ -1,5 +1,5 @@
-//! `mysql_users`, `pgsql_users`, their LDAP mappings and `pgsql_databases`: who may log in, and
-//! with which account on the servers.
+//! `mysql_users`, `pgsql_users`, their LDAP mappings, `pgsql_databases` and `pgsql_pools`: who may
+//! log in, with which account on the servers, and with how many connections.
 
 use super::description::{
     ACTIVE, COMMENT, ColumnDescription, PLAIN, TableDescription, column, required_text, text,
@@ -113,8 +113,46 @@ pub(super) static PGSQL_DATABASES: TableDescription = TableDescription {
         text("auth_query"),
         text("auth_dbname"),
         COMMENT,
+        column("auth_hostgroup", "INT", "CHECK (auth_hostgroup >= 0)").since(6),
     ],
     primary_key: &["name"],
+    ..PLAIN
+};
+
+pub(super) static PGSQL_POOLS: TableDescription = TableDescription {
+    name: "pgsql_pools",
+    since: 6,
+    columns: &[
+        column(
+            "username",
+            "VARCHAR",
+            "CHECK (username <> '') NOT NULL DEFAULT '*'",
+        ),
+        column(
+            "database",
+            "VARCHAR",
+            "CHECK (database <> '') NOT NULL DEFAULT '*'",
+        ),
+        column(
+            "pool_mode",
+            "VARCHAR",
+            "CHECK (pool_mode IN ('session','transaction'))",
+        ),
+        column("pool_size", "INT", "CHECK (pool_size >= 0)"),
+        column("reserve_pool_size", "INT", "CHECK (reserve_pool_size >= 0)"),
+        column(
+            "max_db_connections",
+            "INT",
+            "CHECK (max_db_connections >= 0)",
+        ),
+        column(
+            "max_user_connections",
+            "INT",
+            "CHECK (max_user_connections >= 0)",
+        ),
+        COMMENT,
+    ],
+    primary_key: &["username", "database"],
     ..PLAIN
 };
 

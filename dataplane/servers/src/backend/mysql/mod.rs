@@ -280,6 +280,10 @@ impl Dialect for Mysql {
         }
     }
 
+    async fn reset(backend: &mut Backend) -> bool {
+        matches!(backend.reset().await, Ok(true))
+    }
+
     fn quit_message() -> &'static [u8] {
         &[1, 0, 0, 0, 1]
     }

@@ -135,6 +135,10 @@ impl Dialect for Pgsql {
         backend.query("").await.map_err(io::Error::other)
     }
 
+    async fn reset(backend: &mut Self::Backend) -> bool {
+        backend.reset().await.is_ok()
+    }
+
     fn quit_message() -> &'static [u8] {
         b"X\0\0\0\x04"
     }

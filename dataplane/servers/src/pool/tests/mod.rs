@@ -4,6 +4,7 @@
 mod connects;
 mod full;
 mod idle;
+mod limits;
 mod sizes;
 mod waits;
 mod workers;
@@ -147,6 +148,10 @@ impl Dialect for Fake {
             b"pong" => Ok(()),
             _ => Err(io::ErrorKind::InvalidData.into()),
         }
+    }
+
+    async fn reset(backend: &mut Backend) -> bool {
+        backend.flavour == 0
     }
 
     fn quit_message() -> &'static [u8] {

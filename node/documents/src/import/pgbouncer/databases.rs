@@ -5,14 +5,13 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde_json::json;
 
-use super::add_row;
-use super::ini::{Ini, Settings};
+use super::ini::{Ini, Settings, take_number};
+use super::lookups::{self, Entries, Entry, Lookup};
+use super::pools::{PoolDefaults, PoolUsers};
 use super::users::ServerAccounts;
+use super::{ANY, add_row};
 use crate::import::FindingClass::{Changed, NeedsDecision};
 use crate::import::Import;
-
-/// The entry for all databases that have none.
-const FALLBACK: &str = "*";
 
 /// What the databases of one hostgroup agree in.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -24,77 +23,78 @@ struct Destination {
     minimum: u64,
 }
 
-/// The most connections that PgBouncer opens, without and with its reserve.
-#[derive(Default)]
-struct Limits {
-    usual: u64,
-    with_reserve: u64,
-}
-
-/// What `[pgbouncer]` says for databases that do not say it themselves.
-struct PoolDefaults {
-    mode: String,
-    size: u64,
-    minimum: u64,
-    reserve: u64,
-    reserve_timeout_ms: Option<u64>,
-    database_limit: u64,
-    client_limit: u64,
-}
-
-impl PoolDefaults {
-    fn take(settings: &mut Settings) -> Self {
-        let timeout = settings
-            .remove("reserve_pool_timeout")
-            .and_then(|seconds| seconds.parse::<f64>().ok());
-        Self {
-            mode: settings
-                .remove("pool_mode")
-                .unwrap_or_else(|| "session".into()),
-            size: number(settings, "default_pool_size").unwrap_or(20),
-            minimum: number(settings, "min_pool_size").unwrap_or(0),
-            reserve: number(settings, "reserve_pool_size").unwrap_or(0),
-            reserve_timeout_ms: timeout.map(|seconds| (seconds.min(3600.0) * 1000.0).ceil() as u64),
-            database_limit: number(settings, "max_db_connections").unwrap_or(0),
-            client_limit: settings
-                .get("max_client_conn")
-                .and_then(|limit| limit.parse().ok())
-                .unwrap_or(100),
-        }
-    }
-}
-
-pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) -> ServerAccounts {
-    let defaults = PoolDefaults::take(&mut ini.pgbouncer);
-    let mut hostgroups: Vec<(Destination, Limits)> = Vec::new();
+pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: &Settings) -> ServerAccounts {
+    let (defaults, common) = (
+        PoolDefaults::take(import, ini),
+        Lookup::take(&mut ini.pgbouncer),
+    );
+    // Each with the most connections that its pools can have together.
+    let mut hostgroups: Vec<(Destination, u64)> = Vec::new();
     let (mut ids, mut accounts) = (HashMap::new(), ServerAccounts::default());
+    let mut entries = Entries::new();
     for (name, settings) in &mut ini.databases {
+        let subject = format!("[databases] {name}");
         let destination = match destination(import, settings, &defaults) {
             Ok(destination) => destination,
             Err(why) => {
-                import.report(
-                    NeedsDecision,
-                    &format!("[databases] {name}"),
-                    format!("left out: {why}"),
-                );
+                import.report(NeedsDecision, &subject, format!("left out: {why}"));
                 settings.clear();
-                refuse_logins(import, name);
+                entries.insert(name.clone(), None);
                 continue;
             }
         };
-        let id = *ids.entry(destination.clone()).or_insert_with(|| {
-            hostgroups.push((destination, Limits::default()));
-            hostgroups.len() - 1
-        });
-        let (own, sum) = (limits(settings, &defaults, users), &mut hostgroups[id].1);
-        sum.usual = defaults.client_limit.min(sum.usual + own.usual);
-        sum.with_reserve = defaults
-            .client_limit
-            .min(sum.with_reserve + own.with_reserve);
-        add_database(import, (name, settings), id, &mut accounts);
+        if destination.hosts.len() > 1 {
+            import.report(
+                Changed,
+                &subject,
+                "statements go to its hosts at random, not in turn",
+            );
+        }
+        let entry = Entry {
+            has_connect_query: !destination.connect_query.is_empty(),
+            hostgroup: *ids.entry(destination.clone()).or_insert_with(|| {
+                hostgroups.push((destination, 0));
+                hostgroups.len() - 1
+            }),
+            dbname: take_text(settings, "dbname").filter(|real| real != name),
+            lookup: Lookup::take(settings),
+        };
+        let forced = settings
+            .get("user")
+            .filter(|user| !user.is_empty())
+            .cloned();
+        let pool_users = match &forced {
+            Some(user) => PoolUsers::Forced(user),
+            None if entry.lookup.user.is_some() || common.user.is_some() => PoolUsers::Any,
+            None => PoolUsers::Listed(users),
+        };
+        let most = &mut hostgroups[entry.hostgroup].1;
+        *most = most.saturating_add(defaults.add_database(import, (name, settings), pool_users));
+        entries.insert(name.clone(), Some(entry));
     }
-    if !ini.databases.is_empty() && !ini.databases.contains_key(FALLBACK) {
-        refuse_logins(import, FALLBACK);
+    if !entries.is_empty() && !entries.contains_key(ANY) {
+        entries.insert(ANY.into(), None);
+    }
+    if entries.get(ANY).is_some_and(Option::is_none) {
+        defaults.add_database(import, (ANY, &mut Settings::new()), PoolUsers::Any);
+    }
+    let of_entries = entries.values().flatten().map(|entry| &entry.lookup);
+    for user in of_entries
+        .chain([&common])
+        .filter_map(|lookup| lookup.user.as_ref())
+    {
+        accounts.add_auth_user(user);
+    }
+    lookups::resolve(import, common, &mut entries);
+    for (name, entry) in &entries {
+        match entry.as_ref().zip(ini.databases.get_mut(name)) {
+            Some((entry, settings)) => add_database(import, (name, settings), entry, &mut accounts),
+            None => add_row(
+                import,
+                "pgsql_databases",
+                &[("name", name), ("active", "0")],
+            ),
+        }
     }
     if !hostgroups.is_empty() {
         // It takes the place of earlier rules, which would lead to hostgroups that are gone.
@@ -109,6 +109,8 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) -> Serve
                 ("comment", comment),
             ],
         );
+        let text = "each node counts for itself, like a PgBouncer of its own: the servers get these sizes from every node";
+        import.report(Changed, "pgsql_pools", text);
     }
     let tls = ini
         .pgbouncer
@@ -118,8 +120,8 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) -> Serve
         "pgsql-ssl_p2s_mode",
         tls.replace("allow", "prefer").replace('-', "_"),
     );
-    for (id, (destination, limits)) in hostgroups.iter().enumerate() {
-        add_hostgroup(import, &id.to_string(), destination, limits, &defaults);
+    for (id, (destination, most)) in hostgroups.iter().enumerate() {
+        add_hostgroup(import, &id.to_string(), destination, *most, &defaults);
     }
     accounts
 }
@@ -144,92 +146,40 @@ fn destination(
     settings.retain(|key, value| {
         (key.as_str(), value.as_str()) != ("load_balance_hosts", "round-robin")
     });
-    let mode = settings
-        .remove("pool_mode")
-        .unwrap_or_else(|| defaults.mode.clone());
-    if mode == "statement" {
-        import.report(
-            Changed,
-            "pool_mode",
-            "statement becomes transaction: transactions of several statements are allowed",
-        );
-    }
     Ok(Destination {
         hosts,
         port: settings.remove("port").unwrap_or_else(|| "5432".into()),
         connect_query: settings.remove("connect_query").unwrap_or_default(),
-        multiplex: matches!(mode.as_str(), "transaction" | "statement"),
-        minimum: number(settings, "min_pool_size").unwrap_or(defaults.minimum),
+        multiplex: defaults.take_mode(import, settings),
+        minimum: take_number(settings, "min_pool_size").unwrap_or(defaults.minimum),
     })
 }
 
-/// PgBouncer has a pool for each user, or one for a forced user. A limit of 0 is none.
-fn limits(settings: &mut Settings, defaults: &PoolDefaults, users: usize) -> Limits {
-    let pools = if settings.contains_key("user") {
-        1
-    } else {
-        users.max(1) as u64
-    };
-    let size = number(settings, "pool_size").unwrap_or(defaults.size);
-    // It has the first name since PgBouncer 1.24.
-    let reserve = number(settings, "reserve_pool_size").or(number(settings, "reserve_pool"));
-    let reserve = reserve.unwrap_or(defaults.reserve);
-    let limit = number(settings, "max_db_connections").unwrap_or(defaults.database_limit);
-    let most = |each: u64| {
-        let limits = [each.saturating_mul(pools), limit].into_iter();
-        limits
-            .filter(|limit| *limit > 0)
-            .fold(defaults.client_limit, u64::min)
-    };
-    Limits {
-        usual: most(size),
-        with_reserve: most(if size == 0 { 0 } else { size + reserve }),
-    }
-}
-
-/// Takes a setting that is a number.
-fn number(settings: &mut Settings, name: &str) -> Option<u64> {
-    let number = settings.get(name)?.parse().ok()?;
-    settings.remove(name);
-    Some(number)
-}
-
-fn refuse_logins(import: &mut Import, name: &str) {
-    add_row(
-        import,
-        "pgsql_databases",
-        &[("name", name), ("active", "0")],
-    );
+fn take_text(settings: &mut Settings, name: &str) -> Option<String> {
+    settings.remove(name).filter(|value| !value.is_empty())
 }
 
 fn add_database(
     import: &mut Import,
     (name, settings): (&str, &mut Settings),
-    hostgroup: usize,
+    entry: &Entry,
     accounts: &mut ServerAccounts,
 ) {
-    let [dbname, user, password, auth_user, auth_query, auth_dbname] = [
-        "dbname",
-        "user",
-        "password",
-        "auth_user",
-        "auth_query",
-        "auth_dbname",
-    ]
-    .map(|key| settings.remove(key).filter(|value| !value.is_empty()));
+    let [user, password] = ["user", "password"].map(|key| take_text(settings, key));
     if let Some(user) = &user {
         accounts.add_forced(import, user, password);
+        let text = "clients of different users share its pool_size, but no connection";
+        import.report(Changed, &format!("[databases] {name}"), text);
     }
-    auth_user
-        .iter()
-        .for_each(|user| accounts.add_auth_user(user));
+    let lookup = entry.lookup.clone();
     let optional = [
-        ("hostgroup", Some(hostgroup.to_string())),
-        ("dbname", dbname.filter(|real| real != name)),
+        ("hostgroup", Some(entry.hostgroup.to_string())),
+        ("dbname", entry.dbname.clone()),
         ("backend_user", user),
-        ("auth_user", auth_user),
-        ("auth_query", auth_query),
-        ("auth_dbname", auth_dbname),
+        ("auth_user", lookup.user),
+        ("auth_query", lookup.query),
+        ("auth_dbname", lookup.dbname),
+        ("auth_hostgroup", lookup.hostgroup.map(|id| id.to_string())),
     ];
     let mut columns = vec![("name", name)];
     columns.extend(
@@ -240,11 +190,13 @@ fn add_database(
     add_row(import, "pgsql_databases", &columns);
 }
 
+/// `most` is the sum of the hostgroup's pools. The servers' `max_connections` only keeps out of
+/// their way, and no more connections than clients are needed.
 fn add_hostgroup(
     import: &mut Import,
     id: &str,
     destination: &Destination,
-    limits: &Limits,
+    most: u64,
     defaults: &PoolDefaults,
 ) {
     let Destination {
@@ -254,7 +206,7 @@ fn add_hostgroup(
         multiplex,
         minimum,
     } = destination;
-    let limit = limits.usual.to_string();
+    let limit = most.min(defaults.client_limit).to_string();
     for host in hosts {
         let columns = [
             ("hostgroup_id", id),
@@ -265,20 +217,20 @@ fn add_hostgroup(
         ];
         add_row(import, "pgsql_servers", &columns);
     }
-    // A timeout of 0 turns PgBouncer's reserve off.
-    let reserve = Some(limits.with_reserve - limits.usual)
-        .filter(|size| *size > 0 && defaults.reserve_timeout_ms != Some(0));
     let settings = [
         (
             "min_pool_size",
-            Some(limits.usual.min(*minimum)).filter(|size| *size > 0),
+            Some(*minimum.min(&most)).filter(|size| *size > 0),
         ),
-        ("reserve_pool_size", reserve),
         (
             "reserve_pool_timeout_ms",
-            reserve.and(defaults.reserve_timeout_ms),
+            defaults.reserve_timeout_ms.filter(|millis| *millis > 0),
         ),
     ];
+    if *minimum > 0 {
+        let text = "a pool is filled on each of its hosts, and only after its first client";
+        import.report(Changed, "min_pool_size", text);
+    }
     let settings: serde_json::Map<_, _> = settings
         .into_iter()
         .filter_map(|(key, value)| Some((key.into(), json!(value?))))
@@ -288,12 +240,9 @@ fn add_hostgroup(
         ("hostgroup_id", id),
         ("init_connect", connect_query),
         ("multiplex", if *multiplex { "1" } else { "0" }),
+        // PgBouncer closes idle connections only after `server_idle_timeout`.
+        ("free_connections_pct", "100"),
     ];
     columns.extend(settings.as_deref().map(|json| ("hostgroup_settings", json)));
     add_row(import, "pgsql_hostgroup_attributes", &columns);
-    import.report(
-        Changed,
-        &format!("hostgroup {id}"),
-        format!("its pools share one limit: {limit} connections from each node to each server"),
-    );
 }

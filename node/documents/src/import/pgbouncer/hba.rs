@@ -1,12 +1,18 @@
-//! `auth_hba_file` as the `allowed_networks` and `use_ssl` of each user. The first line that
-//! matches decides, as in PostgreSQL. What cannot be said so is reported by the number of its line.
+//! `auth_hba_file` as attributes and `use_ssl` of each user. The first line that matches decides, as
+//! in PostgreSQL.
+//!
+//! `allowed_networks` gets all addresses from which a user may reach any database. If that does not
+//! say everything, the attribute `hba` gets the user's lines as well. What cannot be imported is
+//! reported by the number of its line.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use serde_json::{Value, json};
 
-use crate::import::FindingClass::NeedsDecision;
+use super::ANY;
+use crate::import::FindingClass::{Changed, NeedsDecision};
 use crate::import::Import;
 
 pub(super) const SETTING: &str = "auth_hba_file";
@@ -15,28 +21,58 @@ const MAX_LINES: usize = 10_000;
 const MAX_REJECTIONS: usize = 100;
 /// Of `allowed_networks`, with `local`.
 const MAX_NETWORKS: usize = 256;
+/// Of the attribute `hba`: its rules, and the names in them.
+const MAX_RULES: usize = 256;
+const MAX_RULE_NAMES: usize = 1024;
+/// Most files of names (`@file`) that are read.
+const MAX_LISTS: usize = 100;
 
 pub(super) struct Hba(Vec<Line>);
 
+/// Reads a file of names beside the hba file.
+pub(super) type ReadList<'a> = &'a dyn Fn(&str) -> Option<String>;
+
 struct Line {
+    /// `None` = `all`.
+    databases: Option<Vec<String>>,
+    /// The databases include that of the user's name.
+    sameuser: bool,
     /// `None` = `all`.
     users: Option<Vec<String>>,
     /// None = a Unix socket.
     networks: Vec<IpNet>,
     /// Whether it is about connections without and with TLS.
     matches: [bool; 2],
-    admits: bool,
+    /// The `auth_type` of the same effect; `None` keeps the clients out.
+    method: Option<&'static str>,
 }
 
 /// From where one user may log in.
 pub(super) struct Access {
-    pub(super) networks: Vec<String>,
+    networks: Vec<String>,
+    rules: Option<Vec<Value>>,
     pub(super) requires_tls: bool,
 }
 
+impl Access {
+    /// The user's `attributes`.
+    pub(super) fn attributes(&self) -> String {
+        let mut attributes = json!({ "allowed_networks": self.networks });
+        if let Some(rules) = &self.rules {
+            attributes["hba"] = json!(rules);
+        }
+        attributes.to_string()
+    }
+}
+
 impl Hba {
-    pub(super) fn parse(text: &str, import: &mut Import) -> Result<Self, String> {
-        let mut lines = Vec::new();
+    pub(super) fn parse(
+        text: &str,
+        read: ReadList<'_>,
+        import: &mut Import,
+    ) -> Result<Self, String> {
+        let (mut lines, mut lists) = (Vec::new(), 0..MAX_LISTS);
+        let mut read = |name: &str| lists.next().and_then(|_| read(name));
         let all = super::ini::lines(text).map(|(line, number)| (fields(line), number));
         for (count, (fields, number)) in all.enumerate() {
             if count == MAX_LINES {
@@ -45,12 +81,12 @@ impl Hba {
             let mut report = |text: &str| {
                 import.report(NeedsDecision, SETTING, format!("line {number}: {text}"))
             };
-            match Line::parse(&fields, &mut report) {
+            match Line::parse(&fields, &mut read, &mut report) {
                 Ok(line) => lines.extend(line),
                 Err(why) => report(&format!("left out: {why}")),
             }
         }
-        if lines.iter().filter(|line| !line.admits).count() > MAX_REJECTIONS {
+        if lines.iter().filter(|line| !line.admits()).count() > MAX_REJECTIONS {
             return Err(format!(
                 "left out: more than {MAX_REJECTIONS} lines keep clients out"
             ));
@@ -58,41 +94,75 @@ impl Hba {
         Ok(Self(lines))
     }
 
-    pub(super) fn named_users(&self) -> BTreeSet<&str> {
-        let lists = self.0.iter().filter_map(|line| line.users.as_ref());
-        lists.flatten().map(String::as_str).collect()
+    /// The `auth_type` for all clients: the strongest method of any line.
+    pub(super) fn method(&self, import: &mut Import) -> &'static str {
+        let is_used = |method: &&str| self.0.iter().any(|line| line.method == Some(method));
+        let mut used = ["scram-sha-256", "md5", "plain"]
+            .into_iter()
+            .filter(is_used);
+        let strongest = used.next().unwrap_or("scram-sha-256");
+        if used.next().is_some() {
+            let text =
+                format!("its lines have several methods; all clients are asked by {strongest}");
+            import.report(Changed, SETTING, text);
+        }
+        strongest
     }
 
-    pub(super) fn access(&self, user: &str, import: &mut Import) -> Access {
+    /// The access of a `listed` user, or for `*` that of all users who are looked up.
+    pub(super) fn access(
+        &self,
+        user: &str,
+        listed: &BTreeMap<&str, &str>,
+        import: &mut Import,
+    ) -> Access {
+        let is_user = |name: &String| match user {
+            ANY => !listed.contains_key(name.as_str()),
+            _ => name == user,
+        };
         let is_meant = |line: &&Line| {
             line.users
                 .as_ref()
-                .is_none_or(|users| users.iter().any(|name| name == user))
+                .is_none_or(|users| users.iter().any(is_user))
         };
         let lines: Vec<_> = self.0.iter().filter(is_meant).collect();
-        let mut report = |text| import.report(NeedsDecision, &format!("user {user}"), text);
-        let [plain, tls] =
-            [0, 1].map(|way| admitted(lines.iter().copied().filter(|line| line.matches[way])));
+        // Such a line holds for only some of the logins that the user's row serves.
+        let is_partial =
+            |line: &Line| line.databases.is_some() || user == ANY && line.users.is_some();
+        let decisive = || {
+            lines
+                .iter()
+                .copied()
+                .filter(|line| line.admits() || !is_partial(line))
+        };
+        let [plain, tls] = [0, 1].map(|way| admitted(decisive().filter(|line| line.matches[way])));
         let any = IpNet::aggregate(&[&plain[..], &tls].concat());
-        if !plain.is_empty() && plain != any {
-            report(
-                "the auth_hba_file demands TLS from some of its networks only; here it is optional, or use_ssl demands it from all",
-            );
-        }
         let mut networks: Vec<_> = any.iter().map(IpNet::to_string).collect();
-        let local = lines.iter().find(|line| line.networks.is_empty());
-        networks.extend(local.filter(|line| line.admits).map(|_| "local".into()));
-        if networks.len() > MAX_NETWORKS {
-            networks.clear();
+        let local = decisive().find(|line| line.networks.is_empty());
+        networks.extend(local.filter(|line| line.admits()).map(|_| "local".into()));
+
+        let requires_tls = plain.is_empty() && !tls.is_empty();
+        let mut needs_rules =
+            lines.iter().any(|line| is_partial(line)) || !requires_tls && plain != tls;
+        let names = lines
+            .iter()
+            .map(|line| line.names(user == ANY))
+            .sum::<usize>();
+        let mut report = |text| import.report(NeedsDecision, &format!("user {user}"), text);
+        if networks.len() > MAX_NETWORKS
+            || needs_rules && (lines.len() > MAX_RULES || names > MAX_RULE_NAMES)
+        {
+            (networks, needs_rules) = (Vec::new(), false);
             report(
-                "it cannot log in: the auth_hba_file gives it more networks than allowed_networks takes",
+                "it cannot log in: the auth_hba_file gives it more networks, lines or names than its attributes take",
             );
-        } else if networks.is_empty() && user != "*" {
+        } else if networks.is_empty() && user != ANY {
             report("it cannot log in: no imported line of the auth_hba_file lets it");
         }
         Access {
             networks,
-            requires_tls: plain.is_empty() && !tls.is_empty(),
+            rules: needs_rules.then(|| lines.iter().map(|line| line.rule(user == ANY)).collect()),
+            requires_tls,
         }
     }
 }
@@ -101,6 +171,7 @@ impl Line {
     /// `None` = it is about the console, which has the admin port's accounts here.
     fn parse(
         fields: &[String],
+        read: &mut impl FnMut(&str) -> Option<String>,
         report: &mut impl FnMut(&str),
     ) -> Result<Option<Self>, &'static str> {
         let [kind, databases, users, rest @ ..] = fields else {
@@ -113,41 +184,77 @@ impl Line {
             "hostnossl" => ([true, false], address(rest)?),
             _ => return Err("expected local, host, hostssl or hostnossl"),
         };
-        let (databases, users) = (names(databases), names(users));
-        if databases
-            .as_ref()
-            .is_some_and(|names| *names == ["pgbouncer"])
-        {
+        let (mut databases, users) = (words(databases, read)?, words(users, read)?);
+        let mut take_keyword =
+            |keyword: &str| databases.extract_if(.., |word| word == keyword).count() > 0;
+        let sameuser = take_keyword("sameuser");
+        if take_keyword("replication") {
+            report(
+                "replication is left out: such clients are judged by the database that they name",
+            );
+        }
+        let databases = names(&databases);
+        let is_of_console = |names: &Vec<String>| names.iter().all(|name| name == "pgbouncer");
+        if !sameuser && databases.as_ref().is_some_and(is_of_console) {
             return Ok(None);
         }
-        if users
-            .iter()
-            .flatten()
-            .any(|name| name.starts_with(['@', '+', '/']))
-        {
-            return Err("files, groups and patterns of users are not read");
-        }
-        let admits = match rest.first().ok_or("expected a method")?.as_str() {
-            "md5" | "scram-sha-256" | "password" => true,
-            "reject" => false,
+        let method = match rest.first().ok_or("expected a method")?.as_str() {
+            "md5" => Some("md5"),
+            "scram-sha-256" => Some("scram-sha-256"),
+            "password" => Some("plain"),
+            "reject" => None,
             "trust" | "peer" => {
                 report("these clients now need their passwords");
-                true
+                Some("md5")
             }
             _ => {
                 report("its method is not imported, so it keeps these clients out");
-                false
+                None
             }
         };
-        if databases.is_some() {
-            report("it now holds for all databases: networks are allowed by user");
-        }
         Ok(Some(Self {
-            users,
+            sameuser: sameuser && databases.is_some(),
+            databases,
+            users: names(&users),
             networks,
             matches,
-            admits,
+            method,
         }))
+    }
+
+    fn admits(&self) -> bool {
+        self.method.is_some()
+    }
+
+    /// The number of names in [`Self::rule`].
+    fn names(&self, with_users: bool) -> usize {
+        let lists = [
+            self.databases.as_ref(),
+            self.users.as_ref().filter(|_| with_users),
+        ];
+        lists.into_iter().flatten().map(Vec::len).sum()
+    }
+
+    /// The line as a rule of the attribute `hba`.
+    fn rule(&self, with_users: bool) -> Value {
+        let mut networks: Vec<_> = self.networks.iter().map(IpNet::to_string).collect();
+        networks.extend(self.networks.is_empty().then(|| "local".into()));
+        let ([plain, tls], users) = (self.matches, self.users.as_ref().filter(|_| with_users));
+        let keys = [
+            (
+                "databases",
+                self.databases.as_ref().map(|names| json!(names)),
+            ),
+            ("networks", Some(json!(networks))),
+            ("reject", (!self.admits()).then_some(Value::Bool(true))),
+            ("sameuser", self.sameuser.then_some(Value::Bool(true))),
+            ("tls", (plain != tls).then_some(Value::Bool(tls))),
+            ("users", users.map(|names| json!(names))),
+        ];
+        let given = keys
+            .into_iter()
+            .filter_map(|(key, value)| Some((key, value?)));
+        given.collect()
     }
 }
 
@@ -168,15 +275,44 @@ fn fields(line: &str) -> Vec<String> {
     fields
 }
 
-/// `None` = it has the word `all`. In quotes, that is a name.
-fn names(list: &str) -> Option<Vec<String>> {
+/// The words of a list, with their quotes. `@file` stands for the words in that file.
+fn words(
+    list: &str,
+    read: &mut impl FnMut(&str) -> Option<String>,
+) -> Result<Vec<String>, &'static str> {
+    let mut words = Vec::new();
+    for word in split_list(list) {
+        let Some(file) = word.strip_prefix('@') else {
+            words.push(word);
+            continue;
+        };
+        let text = read(&file.replace('"', "")).ok_or("its file of names cannot be read")?;
+        let lists = super::ini::lines(&text).flat_map(|(line, _)| fields(line));
+        words.extend(lists.flat_map(|list| split_list(&list)).take(MAX_LINES + 1));
+    }
+    if words.len() > MAX_LINES || words.iter().any(|word| word.starts_with('@')) {
+        return Err("its file of names is too long, or names another file");
+    }
+    Ok(words)
+}
+
+fn split_list(list: &str) -> Vec<String> {
     let mut is_quoted = false;
-    let names = list.split(|sign| {
+    let words = list.split(|sign| {
         is_quoted ^= sign == '"';
         sign == ',' && !is_quoted
     });
+    words
+        .filter(|word| !word.is_empty())
+        .map(str::to_owned)
+        .collect()
+}
+
+/// `None` = there is the word `all`. In quotes, that is a name.
+fn names(words: &[String]) -> Option<Vec<String>> {
+    let names = words.iter();
     names
-        .map(|name| (name != "all").then(|| name.replace('"', "")))
+        .map(|word| (word != "all").then(|| word.replace('"', "")))
         .collect()
 }
 
@@ -207,7 +343,7 @@ fn address(fields: &[String]) -> Result<(Vec<IpNet>, &[String]), &'static str> {
 fn admitted<'a>(lines: impl Iterator<Item = &'a Line>) -> Vec<IpNet> {
     let (mut admitted, mut rejected) = (Vec::new(), Vec::new());
     for line in lines {
-        if line.admits {
+        if line.admits() {
             line.networks
                 .iter()
                 .for_each(|network| add_without(*network, &rejected, &mut admitted));
@@ -261,9 +397,14 @@ mod tests {
                     )
                 };
                 let import = &mut Import::default();
-                let hba = Hba::parse(&lines.iter().map(write).collect::<String>(), import).unwrap();
+                let hba = Hba::parse(
+                    &lines.iter().map(write).collect::<String>(),
+                    &|_| None,
+                    import,
+                )
+                .unwrap();
                 let allowed: Vec<IpNet> = hba
-                    .access("ann", import)
+                    .access("ann", &BTreeMap::new(), import)
                     .networks
                     .iter()
                     .map(|text| text.parse().unwrap())
@@ -282,8 +423,13 @@ mod tests {
     fn any_text_is_read_or_reported() {
         bolero::check!().with_type::<String>().for_each(|text| {
             let import = &mut Import::default();
-            let hba = Hba::parse(&format!("host all {text}"), import).unwrap();
-            assert!(!hba.access("ann", import).networks.is_empty() || !import.findings.is_empty());
+            let hba = Hba::parse(&format!("host all {text}"), &|_| None, import).unwrap();
+            assert!(
+                !hba.access("ann", &BTreeMap::new(), import)
+                    .networks
+                    .is_empty()
+                    || !import.findings.is_empty()
+            );
         });
     }
 }

@@ -163,3 +163,10 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
         rest = after;
     }
 }
+
+/// Takes a setting that is a number.
+pub(super) fn take_number(settings: &mut Settings, name: &str) -> Option<u64> {
+    let number = settings.get(name)?.parse().ok()?;
+    settings.remove(name);
+    Some(number)
+}

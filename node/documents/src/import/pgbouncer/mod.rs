@@ -3,6 +3,8 @@
 mod databases;
 mod hba;
 mod ini;
+mod lookups;
+mod pools;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -17,6 +19,9 @@ pub use self::settings::{TIMES, VALUES};
 use super::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
 use super::files::{self, FileScope, SourceText};
 use super::{Import, ImportError};
+
+/// The entry of `[databases]` for all other databases, and the name for "any" in our tables.
+const ANY: &str = "*";
 
 /// Reads the file, its `auth_hba_file`, and `user_list` or else its `auth_file`.
 pub fn read(
@@ -75,9 +80,11 @@ fn read_hba(
     }
     let file = beside.with_file_name(name.filter(|name| !name.is_empty())?);
     let text = files::read(&file, scope).map_err(|error| error.to_string());
-    match text.and_then(|text| Hba::parse(&text, import)) {
+    let read_list = |name: &str| files::read(&file.with_file_name(name), scope).ok();
+    match text.and_then(|text| Hba::parse(&text, &read_list, import)) {
         Ok(hba) => {
-            ini.pgbouncer.remove("auth_type");
+            let method = hba.method(import);
+            ini.pgbouncer.insert("auth_type".into(), method.into());
             Some(hba)
         }
         Err(why) => {
@@ -88,7 +95,7 @@ fn read_hba(
 }
 
 fn convert(mut import: Import, mut ini: Ini, passwords: &Settings, hba: Option<&Hba>) -> Import {
-    let accounts = databases::convert(&mut import, &mut ini, passwords.len());
+    let accounts = databases::convert(&mut import, &mut ini, passwords);
     users::convert(&mut import, &mut ini, passwords, accounts, hba);
     for (section, entries) in [("databases", &ini.databases), ("users", &ini.users)] {
         for (name, unused) in entries.iter().filter(|(_, unused)| !unused.is_empty()) {

@@ -7,7 +7,7 @@ use crate::import::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported}
 use crate::import::Import;
 
 /// PgBouncer's times, in seconds, and the variables that have them in milliseconds.
-pub const TIMES: [(&str, &str); 7] = [
+pub const TIMES: [(&str, &str); 8] = [
     ("client_idle_timeout", "pgsql-wait_timeout"),
     ("client_login_timeout", "pgsql-connect_timeout_client"),
     (
@@ -18,6 +18,7 @@ pub const TIMES: [(&str, &str); 7] = [
     ("query_wait_timeout", "pgsql-connect_timeout_server_max"),
     ("server_connect_timeout", "pgsql-connect_timeout_server"),
     ("server_lifetime", "pgsql-connection_max_age_ms"),
+    ("transaction_timeout", "pgsql-max_transaction_time"),
 ];
 
 /// Its settings whose values are the same in these variables.
@@ -39,7 +40,8 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
             "listen_",
             "unix_socket_",
             "client_tls_",
-            "log",
+            "log_",
+            "logfile",
             "syslog",
             "verbose",
             "pidfile",
@@ -48,8 +50,15 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
         "see each node's bootstrap file",
     ),
     (
-        &["admin_users", "stats_"],
-        "the console takes the accounts of admin-admin_credentials and admin-stats_credentials",
+        &[
+            "autodb_",
+            "pool_idle_",
+            "suspend_",
+            "job_name",
+            "service_name",
+            "conffile",
+        ],
+        "it is about PgBouncer's own process",
     ),
     (
         &[
@@ -59,13 +68,13 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
             "so_reuseport",
             "peer_id",
             "dns_",
-            "max_packet_size",
+            "resolv_conf",
         ],
         "it tunes PgBouncer's own networking",
     ),
     (
-        &["server_check_", "server_idle_timeout"],
-        "idle connections are checked, and closed beyond pgsql-free_connections_pct",
+        &["server_check_"],
+        "idle connections are pinged every pgsql-ping_interval_server_msec",
     ),
     (
         &["max_prepared_statements", "track_extra_"],
@@ -74,7 +83,8 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
 ];
 
 /// PgBouncer's defaults that differ from those of the variables.
-const OTHER_DEFAULTS: [(&str, &str); 8] = [
+const OTHER_DEFAULTS: [(&str, &str); 10] = [
+    ("auth_type", "md5"),
     ("client_idle_timeout", "0"),
     ("client_login_timeout", "60"),
     ("idle_transaction_timeout", "0"),
@@ -83,6 +93,7 @@ const OTHER_DEFAULTS: [(&str, &str); 8] = [
     ("query_wait_timeout", "120"),
     ("server_connect_timeout", "15"),
     ("server_login_retry", "15"),
+    ("transaction_timeout", "0"),
 ];
 
 /// Whether the setting is imported as a time.
@@ -93,6 +104,8 @@ pub(super) fn is_time(name: &str) -> bool {
 
 /// Imports the defaults of the settings that the file lacks.
 pub(super) fn carry_defaults(import: &mut Import, given: &Settings) {
+    let text = "a client that has waited too long gets an error, but stays connected";
+    import.report(Changed, "query_wait_timeout", text);
     for (name, value) in OTHER_DEFAULTS
         .into_iter()
         .filter(|(name, _)| !given.contains_key(*name))
@@ -135,7 +148,21 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
         ("tcp_keepidle", seconds) if seconds != "0" => {
             import.set("pgsql-tcp_keepalive_time", seconds.into())
         }
-        ("server_reset_query", "" | "discard all") => {}
+        ("server_reset_query", "discard all") | ("server_idle_timeout", "600" | "600.0") | ("stats_period", "60") => {}
+        ("server_reset_query", "") => {
+            import.report(Changed, name, "no client finds the state of another all the same");
+        }
+        ("server_idle_timeout", _) => import.report(
+            Changed,
+            name,
+            "idle connections are closed after 600 s, or after 5 s beyond the hostgroup's free_connections_pct",
+        ),
+        ("stats_period", _) => import.report(Changed, name, "averages cover one to two minutes"),
+        ("auth_ident_file", _) => import.report(
+            NotSupported,
+            name,
+            "its maps serve only the methods cert and peer, which are not imported",
+        ),
         ("auth_type", _) => import.report(
             NeedsDecision,
             name,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::add_row;
 use super::hba::Hba;
 use super::ini::{Ini, Settings};
-use crate::import::FindingClass::{Ignored, NeedsDecision};
+use crate::import::FindingClass::{Changed, NeedsDecision};
 use crate::import::Import;
 
 /// The row with the settings of all users who are looked up.
@@ -44,10 +44,10 @@ pub(super) fn convert(
     import: &mut Import,
     ini: &mut Ini,
     passwords: &Settings,
-    mut accounts: ServerAccounts,
+    accounts: ServerAccounts,
     hba: Option<&Hba>,
 ) {
-    convert_lookups(import, &mut ini.pgbouncer, &mut accounts);
+    report_console_users(import, &mut ini.pgbouncer);
     let tls = ini
         .pgbouncer
         .remove("client_tls_sslmode")
@@ -57,13 +57,27 @@ pub(super) fn convert(
             "clients must use TLS, but only users with a spiffe_id have their certificates checked";
         import.report(NeedsDecision, "client_tls_sslmode", text);
     }
+    if tls.is_empty() || tls == "disable" {
+        let text = "clients are offered TLS unless pgsql-have_ssl is false";
+        import.report(Changed, "client_tls_sslmode", text);
+    }
     let requires_tls = tls == "require" || tls.starts_with("verify");
     let common_limit = ini.pgbouncer.remove("max_user_client_connections");
     let mut listed = BTreeMap::new();
     for (name, password) in passwords {
         let why = match (name.as_str(), password.as_str()) {
             (LOOKED_UP, _) => "left out: this name stands for the users who are looked up",
-            (_, "") => "left out: it has no password, so anybody could log in with it",
+            (_, "") => {
+                // PgBouncer does not look up a name of the user list.
+                if accounts.has_lookups && !accounts.passwords.contains_key(name) {
+                    add_row(
+                        import,
+                        "pgsql_users",
+                        &[("username", name), ("active", "0")],
+                    );
+                }
+                "left out: it has no password, so anybody could log in with it"
+            }
             (name, password) => {
                 listed.insert(name, password);
                 continue;
@@ -78,13 +92,13 @@ pub(super) fn convert(
             .get_mut(*name)
             .and_then(|own| own.remove("max_user_client_connections"));
         let limit = own_limit
+            .filter(|limit| limit != "0")
             .or_else(|| common_limit.clone())
             .filter(|limit| limit != "0")
             .or_else(|| ini.pgbouncer.get("max_client_conn").cloned());
-        let access = hba.map(|hba| hba.access(name, import));
+        let access = hba.map(|hba| hba.access(name, &listed, import));
         let use_ssl = requires_tls || access.as_ref().is_some_and(|access| access.requires_tls);
-        let attributes = access
-            .map(|access| serde_json::json!({ "allowed_networks": access.networks }).to_string());
+        let attributes = access.map(|access| access.attributes());
         let mut columns = vec![
             ("username", *name),
             ("password", password),
@@ -100,50 +114,34 @@ pub(super) fn convert(
         columns.extend(attributes.as_deref().map(|json| ("attributes", json)));
         add_row(import, "pgsql_users", &columns);
     }
-    add_server_accounts(import, &accounts, &listed);
+    add_server_accounts(import, &accounts, passwords);
     if listed.is_empty() && !accounts.has_lookups && !accounts.passwords.is_empty() {
         let text = "it gets only the forced users, so no client can log in: give a user list";
         import.report(NeedsDecision, "pgsql_users", text);
     }
-    if accounts.has_lookups {
-        let named = hba.into_iter().flat_map(Hba::named_users);
-        for name in named.filter(|name| !listed.contains_key(name)) {
-            let text = "its own lines of the auth_hba_file are left out: users who are looked up all get those for `all`";
-            import.report(NeedsDecision, &format!("user {name}"), text);
-        }
-    }
 }
 
-/// `auth_user`, `auth_query` and `auth_dbname` of `[pgbouncer]`.
-fn convert_lookups(import: &mut Import, settings: &mut Settings, accounts: &mut ServerAccounts) {
-    for name in ["auth_user", "auth_query", "auth_dbname"] {
-        let Some(value) = settings.remove(name).filter(|value| !value.is_empty()) else {
-            continue;
-        };
-        if name == "auth_user" {
-            accounts.add_auth_user(&value);
-        }
-        if accounts.has_lookups {
-            import.set(&format!("pgsql-{name}"), value);
-        } else {
-            import.report(
-                Ignored,
-                name,
-                "there is no auth_user, so nobody is looked up",
+/// The console is on the admin port, whose accounts can do and see more than PgBouncer's. So the
+/// operator decides who gets one.
+fn report_console_users(import: &mut Import, settings: &mut Settings) {
+    for (setting, variable) in [
+        ("admin_users", "admin-admin_credentials"),
+        ("stats_users", "admin-stats_credentials"),
+    ] {
+        if let Some(names) = settings.remove(setting).filter(|names| !names.is_empty()) {
+            let text = format!(
+                "{names} cannot use the console until you add them to {variable}; it is the database pgbouncer on the admin port, not on the clients' port"
             );
+            import.report(NeedsDecision, setting, text);
         }
     }
 }
 
 /// An account that the user list does not give with the same password gets a row by which no
 /// client can log in.
-fn add_server_accounts(
-    import: &mut Import,
-    accounts: &ServerAccounts,
-    listed: &BTreeMap<&str, &str>,
-) {
+fn add_server_accounts(import: &mut Import, accounts: &ServerAccounts, listed: &Settings) {
     for (name, own) in &accounts.passwords {
-        let (subject, of_list) = (format!("user {name}"), listed.get(name.as_str()).copied());
+        let (subject, of_list) = (format!("user {name}"), listed.get(name).map(String::as_str));
         let password = own.as_deref().or(of_list).unwrap_or_default();
         if password.is_empty() {
             let text = "the nodes log in to servers as this user, and no password is given";
@@ -152,20 +150,17 @@ fn add_server_accounts(
             let text = "the nodes log in to servers as this user, which a SCRAM verifier cannot do: set its password in pgsql_users";
             import.report(NeedsDecision, &subject, text);
         }
-        if of_list.is_none() && own.is_some() && accounts.has_lookups {
-            let text = "clients cannot log in under this name, since a name with a row is not looked up; frontend = 1 lets them";
-            import.report(NeedsDecision, &subject, text);
-        }
-        if of_list != Some(password) {
-            add_row(
-                import,
-                "pgsql_users",
-                &[
-                    ("username", name),
-                    ("password", password),
-                    ("frontend", "0"),
-                ],
-            );
+        if of_list.is_none_or(|listed| listed != password || listed.is_empty()) {
+            let mut columns = vec![
+                ("username", name.as_str()),
+                ("password", password),
+                ("frontend", "0"),
+            ];
+            // PgBouncer looks up a client of this name like any other who is not in the user list.
+            if of_list.is_none() && accounts.has_lookups {
+                columns.push(("attributes", r#"{"lookup":true}"#));
+            }
+            add_row(import, "pgsql_users", &columns);
         }
     }
 }

@@ -32,7 +32,7 @@ const WORDS: [(&str, &[&str]); 5] = [
     ),
 ];
 
-const NUMBERS: [&str; 9] = [
+const NUMBERS: [&str; 10] = [
     "port",
     "min_pool_size",
     "reserve_pool",
@@ -41,6 +41,7 @@ const NUMBERS: [&str; 9] = [
     "default_pool_size",
     "max_client_conn",
     "max_db_connections",
+    "max_user_connections",
     "max_user_client_connections",
 ];
 
