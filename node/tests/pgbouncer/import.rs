@@ -23,6 +23,7 @@ pub(crate) async fn aliases_forced_users_and_lookups_work(lab: &Lab) {
          auth_type = hba
          auth_hba_file = hba.conf
          auth_file = users.txt
+         auth_dbname = shop_ro
          auth_user = lookup"
     );
     let hba = "host all far 127.0.0.0/8 reject\nhost all all 0.0.0.0/0 scram-sha-256\n";

@@ -6,6 +6,7 @@
 )]
 
 mod commands;
+mod compare;
 mod import;
 mod lab;
 mod lists;
@@ -27,4 +28,5 @@ async fn pgbouncers_users_feel_at_home() {
     pools::minimum_and_reserve_hold_after_reload(lab).await;
     import::aliases_forced_users_and_lookups_work(lab).await;
     import::a_pause_waits_for_the_end_of_a_pooled_session(lab).await;
+    compare::the_import_serves_clients_as_its_pgbouncer_does(lab).await;
 }

@@ -56,6 +56,27 @@ impl PgBouncer {
              server_tls_sslmode = {server_tls}\nlisten_backlog = 4096\n{client_tls}"
         );
         fs::write(dir.path().join("users"), "\"demo\" \"demo\"\n").expect("the directory is ours");
+        Self::launch(dir, port, &config)
+    }
+
+    /// Runs a `pgbouncer.ini` that ends in its section `[pgbouncer]` and has no listener. `{dir}` in
+    /// it stands for the directory of `files`, which are names and contents.
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn start_from(ini: &str, files: &[(&str, &str)]) -> Self {
+        let (dir, port) = (directory("pgbouncer"), free_port());
+        for (name, text) in files {
+            fs::write(dir.path().join(name), text).expect("the directory is ours");
+        }
+        let ini = ini.replace("{dir}", &dir.path().display().to_string());
+        let listener = format!("listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =");
+        Self::launch(dir, port, &format!("{ini}\n{listener}\n"))
+    }
+
+    fn launch(dir: TempDir, port: u16, config: &str) -> Self {
+        let base = dir.path().display().to_string();
         let file = dir.path().join("pgbouncer.ini");
         fs::write(&file, config).expect("the directory is ours");
         let _chown = run(&["chown", "-R", "postgres:postgres", &base]);

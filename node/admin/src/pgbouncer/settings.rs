@@ -89,17 +89,26 @@ impl Settings {
             .map(|server| u64::from(server.max_connections))
             .sum();
         let pools = servers.len() as u64 * self.members;
+        let own = self.side.accounts.pools.of(ANY, name);
+        let of_nodes = |size: u32| u64::from(size) * self.members;
+        let (size, reserve) = match own.size.filter(|size| *size > 0) {
+            Some(size) => (of_nodes(size), of_nodes(own.reserve.unwrap_or(0))),
+            None => (
+                size * self.members,
+                u64::from(attributes.reserve_pool_size) * pools,
+            ),
+        };
         Destination {
             hosts: servers
                 .iter()
                 .map(|server| server.address.host.to_string())
                 .collect(),
             port: servers.first().map_or(0, |server| server.address.port),
-            size: size * self.members,
+            size,
             minimum: u64::from(attributes.min_pool_size) * pools,
-            reserve: u64::from(attributes.reserve_pool_size) * pools,
+            reserve,
             reserve_timeout: attributes.reserve_pool_timeout,
-            mode: if attributes.multiplex {
+            mode: if own.multiplex.unwrap_or(attributes.multiplex) {
                 "transaction"
             } else {
                 "session"

@@ -204,11 +204,21 @@ async fn without_multiplexing_each_has_its_own(node: &mut Node) {
     assert!(own[0] != own[1] && !own.contains(&here(&mut a, 10).await));
     assert_eq!([here(&mut a, 31).await, here(&mut b, 31).await], own);
     node.wait_for(31, "ConnUsed", 2).await;
+    // The rule hides the variable from the proxy, so only the reset can remove it.
+    node.load(
+        "QUERY RULES",
+        "INSERT INTO mysql_query_rules (rule_id, active, match_pattern, multiplex) VALUES (1, 1, '@unseen', 2)",
+    )
+    .await;
+    one(&mut a, &on(31, "SELECT @unseen := 'mine'")).await;
     a.disconnect().await.expect("a goodbye");
-    assert!(
-        !own.contains(&here(&mut clients(node).await.0, 31).await),
-        "it has ended with its session"
+    let (mut next, _) = clients(node).await;
+    assert_eq!(
+        here(&mut next, 31).await,
+        own[0],
+        "it serves the next session"
     );
+    assert_eq!(one(&mut next, &on(31, "SELECT @unseen IS NULL")).await, "1");
     node.set(31, &[]).await;
     node.wait_for(31, "ConnUsed", 0).await;
 }

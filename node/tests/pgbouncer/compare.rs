@@ -1,0 +1,224 @@
+//! The same clients against a real PgBouncer and against the import of its files.
+
+use std::fs;
+
+use quorumsql_harness::process::{run, wait_for};
+use quorumsql_harness::servers::PgBouncer;
+use tokio_postgres::{Client, NoTls};
+
+use crate::lab::{LIMIT, Lab, pid, value};
+
+/// `ann`, `reader` and `solo` are looked up.
+const USERS: &str = "\"demo\" \"demo\"\n\"lookup\" \"l\"\n\"far\" \"f\"\n";
+const HBA: &str = "host shop,Shop far 127.0.0.0/8 reject
+    host forced solo 127.0.0.0/8 reject
+    host sameuser all 127.0.0.0/8 reject
+    host all all 127.0.0.0/8 scram-sha-256
+";
+
+/// Leaves all kinds of state that a reset clears.
+const LITTER: &str = "SET work_mem = '9MB'; CREATE TEMP TABLE mine (); PREPARE mine AS SELECT 1; \
+    LISTEN mine; SELECT pg_advisory_lock(6)";
+const TRACES: &str = "SELECT concat_ws(' ', current_setting('work_mem'), to_regclass('mine'), \
+    (SELECT name FROM pg_prepared_statements WHERE from_sql), (SELECT pg_listening_channels()), \
+    (SELECT locktype FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()))";
+
+/// PgBouncer, or one node.
+struct Pooler {
+    host: String,
+    port: u16,
+    /// How psql reaches the console.
+    console: String,
+}
+
+pub(crate) async fn the_import_serves_clients_as_its_pgbouncer_does(lab: &Lab) {
+    let _ = lab
+        .server
+        .root("postgres", "CREATE ROLE solo LOGIN PASSWORD 's'");
+    let server = format!("host=127.0.0.1 port={}", lab.server.port);
+    let ini = format!(
+        "[databases]
+         * = {server}
+         shop = {server} dbname=demo pool_size=1
+         Shop = {server} dbname=sbtest max_db_connections=1
+         forced = {server} dbname=demo user=reader password=r pool_size=1
+         jobs = {server} dbname=demo pool_mode=session pool_size=1
+         [users]
+         solo = pool_mode=session max_user_connections=1
+         far = pool_mode=transaction
+         [pgbouncer]
+         pool_mode = transaction
+         default_pool_size = 2
+         auth_type = hba
+         auth_hba_file = {{dir}}/hba.conf
+         auth_file = {{dir}}/users.txt
+         auth_user = lookup
+         stats_users = demo"
+    );
+    let files = [("hba.conf", HBA), ("users.txt", USERS)];
+    let real = PgBouncer::start_from(&ini, &files);
+    let theirs = Pooler {
+        host: "127.0.0.1".into(),
+        port: real.port,
+        console: format!("port={} user=demo password=demo", real.port),
+    };
+    theirs.serve_all().await;
+
+    let (directory, ini) = (
+        lab.demo.node_dir(1).join("data/import"),
+        ini.replace("{dir}/", ""),
+    );
+    for (name, text) in files.into_iter().chain([("pgbouncer.ini", &*ini)]) {
+        fs::write(directory.join(name), text).unwrap();
+    }
+    lab.console(
+        1,
+        "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini' IGNORE WARNINGS; RELOAD",
+    );
+    let ours = Pooler {
+        host: lab.demo.host(1),
+        port: 6133,
+        console: "port=6132 user=stats password=stats".into(),
+    };
+    ours.serve_all().await;
+
+    // PgBouncer's reset leaves the names of custom settings and the random seed.
+    for sql in ["SET app.tenant = 'a'", "SELECT setseed(0)"] {
+        let first = ours.client("demo", "jobs").await;
+        first.batch_execute(sql).await.unwrap();
+        let used = pid(&first).await;
+        drop(first);
+        assert_ne!(pid(&ours.client("demo", "jobs").await).await, used, "{sql}");
+    }
+}
+
+impl Pooler {
+    async fn serve_all(&self) {
+        self.names_are_resolved().await;
+        self.each_pair_has_its_pool().await;
+        self.session_mode_cleans_and_reuses().await;
+    }
+
+    async fn names_are_resolved(&self) {
+        for (user, database, expected) in [
+            ("ann", "shop", "ann in demo"),
+            ("ann", "Shop", "ann in sbtest"),
+            ("ann", "SHOP", "refused"),
+            ("ann", "forced", "reader in demo"),
+            ("reader", "shop", "reader in demo"),
+            ("far", "shop", "refused"),
+            ("far", "demo", "far in demo"),
+            ("solo", "forced", "refused"),
+            ("demo", "demo", "refused"),
+            ("demo", "sbtest", "demo in sbtest"),
+        ] {
+            let who = "SELECT session_user || ' in ' || current_database()";
+            let found = match self.login(user, database).await {
+                Ok(client) => value(&client, who).await,
+                Err(_) => "refused".into(),
+            };
+            assert_eq!(found, expected, "{user} at {database} on {}", self.port);
+        }
+    }
+
+    /// All pools are full at once, and one more client of each gets a connection of its own pool.
+    async fn each_pair_has_its_pool(&self) {
+        let mut pools = Vec::new();
+        for (users, database) in [
+            (&["ann"; 3][..], "demo"),
+            (&["far"; 3], "demo"),
+            (&["ann"; 3], "sbtest"),
+            (&["ann"; 2], "shop"),
+            (&["demo"; 2], "Shop"),
+            (&["far", "demo"], "forced"),
+        ] {
+            let mut clients = Vec::new();
+            for user in users {
+                clients.push(self.client(user, database).await);
+            }
+            pools.push((clients, database));
+        }
+        let mut full = Vec::new();
+        for (mut clients, database) in pools {
+            let (last, mut pids) = (clients.pop().unwrap(), Vec::new());
+            for client in &clients {
+                client.batch_execute("BEGIN").await.unwrap();
+                pids.push(pid(client).await);
+            }
+            let last = tokio::spawn(async move { pid(&last).await });
+            full.push((clients, pids, last, database));
+        }
+        self.await_waiters(full.len());
+        for (clients, pids, last, database) in full {
+            assert!(!last.is_finished(), "{database} on {}", self.port);
+            clients[0].batch_execute("COMMIT").await.unwrap();
+            let last = last.await.unwrap();
+            // A node gives no connection of one user to another.
+            assert!(
+                last == pids[0] || database == "forced",
+                "{database} on {}",
+                self.port
+            );
+        }
+    }
+
+    async fn session_mode_cleans_and_reuses(&self) {
+        for (user, database) in [("demo", "jobs"), ("solo", "demo")] {
+            let mut client = self.client(user, database).await;
+            let first = value(&client, "SELECT pg_backend_pid()").await;
+            for sql in [
+                LITTER,
+                "SET work_mem = '9MB'",
+                "BEGIN; SELECT 1",
+                "SELECT 1",
+            ] {
+                client.batch_execute(sql).await.unwrap();
+                drop(client);
+                client = self.client(user, database).await;
+                let found = [pid(&client).await, value(&client, TRACES).await];
+                assert_eq!(found, [&first, "4MB"], "{sql} on {}", self.port);
+            }
+            let next = self.client(user, database).await;
+            let next = tokio::spawn(async move { pid(&next).await });
+            self.await_waiters(1);
+            assert!(pid(&client).await == first && !next.is_finished());
+            drop(client);
+            assert_eq!(next.await.unwrap(), first);
+        }
+        // The user's pool mode wins over that of the database.
+        let clients = [
+            self.client("far", "jobs").await,
+            self.client("far", "jobs").await,
+        ];
+        assert_eq!(pid(&clients[0]).await, pid(&clients[1]).await);
+    }
+
+    fn await_waiters(&self, count: usize) {
+        let login = format!("host={} dbname=pgbouncer {}", self.host, self.console);
+        wait_for(
+            &format!("{count} waiting clients on {}", self.port),
+            LIMIT,
+            || {
+                let clients = run(&["psql", "-XAt", "-c", "SHOW CLIENTS", &login]);
+                (clients.matches("|waiting|").count() == count).then_some(())
+            },
+        );
+    }
+
+    async fn login(&self, user: &str, database: &str) -> Result<Client, tokio_postgres::Error> {
+        let (client, connection) = tokio_postgres::Config::new()
+            .host(&self.host)
+            .port(self.port)
+            .user(user)
+            .password(if user == "demo" { user } else { &user[..1] })
+            .dbname(database)
+            .connect(NoTls)
+            .await?;
+        tokio::spawn(connection);
+        Ok(client)
+    }
+
+    async fn client(&self, user: &str, database: &str) -> Client {
+        self.login(user, database).await.unwrap()
+    }
+}
