@@ -207,7 +207,7 @@ async fn without_multiplexing_each_has_its_own(node: &mut Node) {
     // The rule hides the variable from the proxy, so only the reset can remove it.
     node.load(
         "QUERY RULES",
-        "INSERT INTO mysql_query_rules (rule_id, active, match_pattern, multiplex) VALUES (1, 1, '@unseen', 2)",
+        "INSERT INTO mysql_query_rules (rule_id, active, match_pattern, multiplex) VALUES (0, 1, '@unseen', 2)",
     )
     .await;
     one(&mut a, &on(31, "SELECT @unseen := 'mine'")).await;
@@ -255,11 +255,10 @@ async fn pools_are_warmed_and_throttled(node: &mut Node) {
     let mut crowd = tokio::task::JoinSet::new();
     for host in vec![node.demo.host(1); 8] {
         crowd.spawn(async move {
-            mysql(&host)
-                .await
-                .query_drop(on(32, "DO 1"))
-                .await
-                .map_err(|error| error.to_string())
+            // Each client stays, or the next would get its connection.
+            let mut client = mysql(&host).await;
+            let outcome = client.query_drop(on(32, "DO 1")).await;
+            outcome.map(|()| client).map_err(|error| error.to_string())
         });
     }
     let outcomes = crowd.join_all().await;

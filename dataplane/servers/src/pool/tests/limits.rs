@@ -127,7 +127,7 @@ fn new_sizes_apply_to_connections_and_waiters_that_exist() {
         assert_eq!(counts(&workers, 0), (0, 1, 3), "an idle reserve is closed");
 
         let (_held, mut waiting) = (one.take(1), three.acquire(1));
-        for ticks in [49, 2] {
+        for ticks in [49, 2, 0] {
             waits(&mut waiting);
             workers.advance(ticks);
         }
