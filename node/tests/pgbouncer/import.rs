@@ -49,7 +49,7 @@ pub(crate) async fn aliases_forced_users_and_lookups_work(lab: &Lab) {
     for (account, database) in [
         (("demo", "demo"), "sbtest"),
         (("far", "f"), "shop"),
-        (("reader", "r"), "shop"),
+        (("reader", "wrong"), "shop"),
     ] {
         assert!(
             lab.login(2, account, database).await.is_err(),
