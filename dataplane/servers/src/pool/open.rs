@@ -89,12 +89,14 @@ impl<D: Dialect> Pool<D> {
                     is_writing: false,
                     has_written: false,
                     is_refused: false,
+                    is_withheld: false,
                     address,
                     dialect: PhantomData,
                 }))
             }
             Err(error) => {
                 cells.err.add(1);
+                cells.refused.add(u64::from(error.is_login_refused()));
                 if let ConnectError::Server { error, .. } = &error {
                     let (user, schema) = key.account();
                     let origin = Origin {

@@ -95,7 +95,8 @@ impl<D: Dialect> Pool<D> {
         let parked: Vec<_> = self.reserved.borrow_mut().extract_if(is_own).collect();
         for (_, (_, mut own)) in parked {
             self.worker.row_cells(&own.slot).used.sub(1);
-            if self.is_unwanted(&own, self.worker.ticker().now()) || !own.is_alive() {
+            let now = self.worker.ticker().now();
+            if own.is_withheld || self.is_unwanted(&own, now) || !own.is_alive() {
                 own.close();
                 continue;
             }

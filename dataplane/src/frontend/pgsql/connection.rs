@@ -29,6 +29,7 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
         let request = self.phase.take_waiting();
+        (request.iter()).for_each(|request| self.count_unsent(request, fields));
         if let Some(request) = request
             .as_ref()
             .filter(|_| fields.code == sqlstate::QUERY_CANCELED)
@@ -88,7 +89,7 @@ impl PgsqlSession {
             conn, rest: None, ..
         }) = self.server.take().map(|server| *server)
         {
-            conn.release();
+            self.identity.release(&self.ctx, conn);
         }
     }
 
@@ -124,13 +125,18 @@ impl PgsqlSession {
         if pins.outlive_reset() {
             return;
         }
+        let mut hold = std::mem::take(&mut self.identity.hold);
         driver::spawn(async move {
             match ctx
                 .ticker()
                 .guard(RESET_LIMIT, Box::pin(conn.reset()))
                 .await
             {
-                Ok(Ok(())) => conn.release_to_others(),
+                Ok(Ok(())) if conn.is_reserved() => conn.release_to_others(),
+                Ok(Ok(())) => {
+                    let born = conn.state.born;
+                    hold.release(conn, born, |_| false);
+                }
                 failed => tracing::debug!(?failed, "connection is closed: it cannot be reset"),
             }
         });

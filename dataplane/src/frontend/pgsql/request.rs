@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorumsql_config::Variables;
 use quorumsql_config::rules::Multiplex;
+use quorumsql_io::ticker::micros;
 use quorumsql_observe::mirror::MirrorPlan;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::Run;
@@ -68,6 +69,11 @@ pub(super) struct Request {
     /// The request is a Query that ends a batch outside a transaction block, and begins no block.
     pub(super) ends_pipeline: bool,
 
+    /// When the present wait began, by [`micros`].
+    pub(super) wait_began: u64,
+    /// The microseconds of the request's past waits, which count for its first statement.
+    pub(super) waited: u64,
+
     /// The judge step's result.
     pub(super) verdict: Verdict,
     /// The request waits for the end of its database's pause.
@@ -93,6 +99,15 @@ impl Request {
         }
     }
 
+    pub(super) fn begin_wait(&mut self) {
+        self.wait_began = micros();
+    }
+
+    /// Adds the wait that ends now to `waited`.
+    pub(super) fn end_wait(&mut self) {
+        self.waited += micros().saturating_sub(self.wait_began);
+    }
+
     /// Treats the request as a write, whatever its text says, because a reader has refused it.
     pub(super) fn assume_write(&mut self) {
         (self.class, self.repeat_on) = (StatementClass::Other, None);
@@ -105,9 +120,10 @@ impl Request {
         config.is_some_and(|config| self.attempts.has_retry(&config.pgsql.variables, failure))
     }
 
-    /// Keeps a statement's text for the judge step if it calls functions or changes settings.
+    /// Keeps a statement's text for the judge step.
     #[inline]
     pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
+        self.verdict.note_text(text);
         if text.effects.contains(Effects::CALLS_UNKNOWN) || !text.changes.is_empty() {
             self.texts.push(Rc::clone(text));
         }
