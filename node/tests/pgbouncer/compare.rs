@@ -8,7 +8,7 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::lab::{LIMIT, Lab, pid, value};
 
-/// `ann`, `reader` and `solo` are looked up.
+/// `ann`, `keeper` and `solo` are looked up.
 const USERS: &str = "\"demo\" \"demo\"\n\"lookup\" \"l\"\n\"far\" \"f\"\n";
 const HBA: &str = "host shop,Shop far 127.0.0.0/8 reject
     host forced solo 127.0.0.0/8 reject
@@ -32,16 +32,17 @@ struct Pooler {
 }
 
 pub(crate) async fn the_import_serves_clients_as_its_pgbouncer_does(lab: &Lab) {
-    let _ = lab
-        .server
-        .root("postgres", "CREATE ROLE solo LOGIN PASSWORD 's'");
+    let _ = lab.server.root(
+        "postgres",
+        "CREATE ROLE solo LOGIN PASSWORD 's'; CREATE ROLE keeper LOGIN PASSWORD 'keeper'",
+    );
     let server = format!("host=127.0.0.1 port={}", lab.server.port);
     let ini = format!(
         "[databases]
          * = {server}
          shop = {server} dbname=demo pool_size=1
          Shop = {server} dbname=sbtest max_db_connections=1
-         forced = {server} dbname=demo user=reader password=r pool_size=1
+         forced = {server} dbname=demo pool_size=1 user=keeper password=keeper
          jobs = {server} dbname=demo pool_mode=session pool_size=1
          [users]
          solo = pool_mode=session max_user_connections=1
@@ -104,8 +105,8 @@ impl Pooler {
             ("ann", "shop", "ann in demo"),
             ("ann", "Shop", "ann in sbtest"),
             ("ann", "SHOP", "refused"),
-            ("ann", "forced", "reader in demo"),
-            ("reader", "shop", "reader in demo"),
+            ("ann", "forced", "keeper in demo"),
+            ("keeper", "shop", "keeper in demo"),
             ("far", "shop", "refused"),
             ("far", "demo", "far in demo"),
             ("solo", "forced", "refused"),
@@ -210,7 +211,11 @@ impl Pooler {
             .host(&self.host)
             .port(self.port)
             .user(user)
-            .password(if user == "demo" { user } else { &user[..1] })
+            .password(if matches!(user, "demo" | "keeper") {
+                user
+            } else {
+                &user[..1]
+            })
             .dbname(database)
             .connect(NoTls)
             .await?;
