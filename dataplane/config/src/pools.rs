@@ -40,6 +40,12 @@ impl Pools {
         self.0.keys().map(String::as_str)
     }
 
+    /// The row with exactly these names, without what other rows would fill in.
+    pub fn row(&self, user: &str, database: &str) -> PoolSettings {
+        let row = self.0.get(user).and_then(|rows| rows.get(database));
+        row.copied().unwrap_or_default()
+    }
+
     /// Whether any row limits connections.
     pub fn has_limits(&self) -> bool {
         let rows = self.0.values().flat_map(BTreeMap::values);
