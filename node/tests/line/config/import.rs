@@ -100,7 +100,7 @@ pub(super) async fn users_of_pgbouncer_reach_their_database(cluster: &Cluster, s
         .display()
         .to_string();
     let settings =
-        "[pgbouncer]\nauth_file = users.txt\npool_mode = transaction\nmax_user_connections = 5";
+        "[pgbouncer]\nauth_file = users.txt\npool_mode = transaction\nmax_db_client_connections = 5";
     let ini = format!(
         "[databases]\ndemo = host={host} port={port} connect_query='SET work_mem = 777'\n{settings}"
     );
@@ -120,7 +120,7 @@ pub(super) async fn users_of_pgbouncer_reach_their_database(cluster: &Cluster, s
     );
     assert_has(
         &cluster.sql(2, &format!("{statement} DRY RUN")),
-        "max_user_connections",
+        "max_db_client_connections",
     );
     assert_has(
         &cluster.sql(2, &format!("{statement} IGNORE WARNINGS")),
