@@ -105,7 +105,8 @@ impl Pooler {
             ("ann", "shop", "ann in demo"),
             ("ann", "Shop", "ann in sbtest"),
             ("ann", "SHOP", "refused"),
-            ("ann", "forced", "keeper in demo"),
+            // PgBouncer 1.18 would log in there with the SCRAM keys of a looked-up client.
+            ("far", "forced", "keeper in demo"),
             ("keeper", "shop", "keeper in demo"),
             ("far", "shop", "refused"),
             ("far", "demo", "far in demo"),
