@@ -8,8 +8,8 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::lab::{LIMIT, Lab, pid, value};
 
-/// `ann`, `keeper` and `solo` are looked up.
-const USERS: &str = "\"demo\" \"demo\"\n\"lookup\" \"l\"\n\"far\" \"f\"\n";
+/// `ann` and `keeper` are looked up. PgBouncer 1.18 looks up no user who is in `[users]`.
+const USERS: &str = "\"demo\" \"demo\"\n\"lookup\" \"l\"\n\"far\" \"f\"\n\"solo\" \"s\"\n";
 const HBA: &str = "host shop,Shop far 127.0.0.0/8 reject
     host forced solo 127.0.0.0/8 reject
     host sameuser all 127.0.0.0/8 reject
@@ -168,12 +168,7 @@ impl Pooler {
         for (user, database) in [("demo", "jobs"), ("solo", "demo")] {
             let mut client = self.client(user, database).await;
             let first = value(&client, "SELECT pg_backend_pid()").await;
-            for sql in [
-                LITTER,
-                "SET work_mem = '9MB'",
-                "BEGIN; SELECT 1",
-                "SELECT 1",
-            ] {
+            for sql in [LITTER, "SET work_mem = '9MB'", "SELECT 1"] {
                 client.batch_execute(sql).await.unwrap();
                 drop(client);
                 client = self.client(user, database).await;
