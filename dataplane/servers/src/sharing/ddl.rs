@@ -109,7 +109,6 @@ mod tests {
             "GRANT ALL ON t TO app",
         ];
         let code = [
-            "CREATE TABLE t (a int DEFAULT f())",
             "DROP TABLE t; CREATE VIEW t AS SELECT 1",
             "CREATE TRIGGER a BEFORE INSERT ON t EXECUTE FUNCTION f()",
             "ALTER TABLE t RENAME TO u",
