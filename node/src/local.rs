@@ -49,6 +49,9 @@ impl LocalTables for NodeFacts {
     fn load_warnings(&self, modules: &[String]) -> Vec<String> {
         let mut warnings = self.health.runtime.load_warnings(modules);
         warnings.extend(self.health.runtime.log_warnings(modules, &self.logs_dir));
+        if modules.iter().any(|module| module == "ADMIN VARIABLES") {
+            warnings.extend(self.certificates.key_log().warning());
+        }
         if modules.iter().any(|module| module == "SCHEDULER") {
             warnings.extend(scheduler::warnings(
                 &self.health.runtime.effective().committed.jobs,

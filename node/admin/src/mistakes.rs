@@ -18,12 +18,13 @@ const COMMANDS: &str = "SELECT, INSERT INTO, REPLACE INTO, UPDATE, DELETE FROM, 
     SHOW MYSQL VARIABLES, SHOW PGSQL VARIABLES, SHOW MYSQL STATUS, SHOW PGSQL STATUS, SHOW MYSQL SERVERS, SHOW PGSQL SERVERS, \
     SHOW MYSQL USERS, SHOW PGSQL USERS, SHOW MYSQL QUERY RULES, SHOW PGSQL QUERY RULES, SHOW PROCESSLIST, SHOW FULL PROCESSLIST, \
     SHOW PGSQL PROCESSLIST, SHOW PROMETHEUS METRICS, SHOW CHARSET, SHOW COLLATION, SHOW CONFIG, SHOW CONFIG DIFF, SHOW CONFIG HISTORY, \
-    SHOW FAILOVER STATUS, SAVE MYSQL DIGEST TO DISK, SAVE PGSQL DIGEST TO DISK, PROXYSQL READONLY, PROXYSQL READWRITE, PROXYSQL PAUSE, \
+    SHOW FAILOVER STATUS, SAVE MYSQL DIGEST TO DISK, SAVE PGSQL DIGEST TO DISK, SAVE CONFIG TO FILE name, \
+    PROXYSQL READONLY, PROXYSQL READWRITE, PROXYSQL PAUSE, \
     PROXYSQL RESUME, PROXYSQL START, PROXYSQL STOP, PROXYSQL RESTART, PROXYSQL SHUTDOWN, PROXYSQL FLUSH LOGS, PROXYSQL FLUSH QUERY CACHE, \
     PROXYSQL FLUSH POOL, PROXYSQL FLUSH MYSQL POOL, PROXYSQL FLUSH PGSQL POOL, \
     PROXYSQL FLUSH MYSQL CLIENT HOSTS, PROXYSQL RELOAD TLS, PROXYSQL COREDUMP, PROXYSQL COMPRESSEDCOREDUMP, \
     PROXYSQL MEMPROFILE START, PROXYSQL MEMPROFILE STOP";
-const COPIES: [(&str, &str); 7] = [
+const COPIES: [(&str, &str); 11] = [
     ("LOAD", "TO RUNTIME"),
     ("LOAD", "TO RUNTIME DRY RUN"),
     ("SAVE", "TO DISK"),
@@ -31,7 +32,17 @@ const COPIES: [(&str, &str); 7] = [
     ("SAVE", "FROM RUNTIME"),
     ("SAVE", "TO MEMORY"),
     ("LOAD", "FROM CONFIG"),
+    ("LOAD", "FROM MEMORY"),
+    ("LOAD", "TO MEMORY"),
+    ("SAVE", "FROM MEMORY"),
+    ("LOAD", "FROM RUNTIME"),
 ];
+/// The verb that was typed, the verb that was meant, and the layer. By its letters alone, such a
+/// statement is nearest to the opposite copy, which would overwrite the staged changes.
+const CONFUSED_VERBS: [(&str, &str, &str); 2] =
+    [("SAVE", "LOAD", "TO RUNTIME"), ("LOAD", "SAVE", "TO DISK")];
+/// Words that people type for the module `ALL`.
+const WORDS_FOR_ALL: [&str; 3] = ["CONFIG", "CONFIGURATION", "EVERYTHING"];
 /// Bytes of a statement that are compared; no command is longer.
 const COMPARED: usize = 48;
 
@@ -97,18 +108,34 @@ fn forbid_pragmas(connection: &mut Connection) -> rusqlite::Result<()> {
     }))
 }
 
-fn commands() -> impl Iterator<Item = String> {
-    let modules = Schema::newest()
-        .modules
-        .iter()
-        .map(|module| module.name)
-        .chain(["ALL"]);
-    let copies =
-        modules.flat_map(|module| COPIES.map(|(verb, layer)| format!("{verb} {module} {layer}")));
-    copies.chain(COMMANDS.split(", ").map(String::from))
+/// A command, and a text that stands for it: its own, or a common mistake.
+struct Spelling {
+    text: String,
+    command: String,
 }
 
-/// The first command that the statement is the beginning of, else the one of which it has most letters right.
+fn spellings() -> Vec<Spelling> {
+    let modules = Schema::newest().modules.iter().map(|module| module.name);
+    // Of equally near commands the first wins, so a statement without a module gets `ALL`.
+    let modules = ["ALL"].into_iter().chain(modules).map(|name| (name, name));
+    let modules = modules.chain(WORDS_FOR_ALL.map(|word| (word, "ALL")));
+    let copies = modules.flat_map(|(typed_module, module)| {
+        let verbs = COPIES.map(|(verb, layer)| (verb, verb, layer));
+        let verbs = verbs.into_iter().chain(CONFUSED_VERBS);
+        verbs.map(move |(typed_verb, verb, layer)| Spelling {
+            text: format!("{typed_verb} {typed_module} {layer}"),
+            command: format!("{verb} {module} {layer}"),
+        })
+    });
+    let others = COMMANDS.split(", ").map(|command| Spelling {
+        text: command.into(),
+        command: command.into(),
+    });
+    copies.chain(others).collect()
+}
+
+/// The first command that the statement is the beginning of, else the one of which it has most
+/// letters right. A LOAD or SAVE always gets one of its kind, however far that is.
 fn nearest(sql: &str) -> Option<String> {
     let words = tokens(sql);
     let typed: Vec<u8> = words
@@ -117,19 +144,22 @@ fn nearest(sql: &str) -> Option<String> {
         .take(COMPARED)
         .map(|byte| byte.to_ascii_uppercase())
         .collect();
-    commands()
-        .find(|command| command.as_bytes().starts_with(&typed))
-        .or_else(|| {
-            let scored = commands().map(|command| {
-                (
-                    command.len().saturating_sub(2 * distance(&command, &typed)),
-                    command,
-                )
-            });
-            let near = scored.filter(|(score, command)| 3 * score >= command.len());
-            near.min_by_key(|(score, _)| std::cmp::Reverse(*score))
-                .map(|(_, command)| command)
-        })
+    let is_copy = |text: &[u8]| text.starts_with(b"LOAD ") || text.starts_with(b"SAVE ");
+    let mut spellings = spellings();
+    spellings.retain(|spelling| !is_copy(&typed) || is_copy(spelling.text.as_bytes()));
+    let begun = spellings
+        .iter()
+        .find(|spelling| spelling.text.as_bytes().starts_with(&typed));
+    let found = begun.or_else(|| {
+        let scored = spellings.iter().filter_map(|spelling| {
+            let length = spelling.text.len().cast_signed();
+            let score = length - 2 * distance(&spelling.text, &typed).cast_signed();
+            (is_copy(&typed) || 3 * score >= length).then_some((score, spelling))
+        });
+        let best = scored.min_by_key(|(score, _)| std::cmp::Reverse(*score));
+        best.map(|(_, spelling)| spelling)
+    });
+    found.map(|spelling| spelling.command.clone())
 }
 
 /// The fewest letters to insert and delete that turn some first words of `typed` into `command`.
@@ -171,6 +201,45 @@ mod tests {
             .query_row("PRAGMA soft_heap_limit", [], |row| row.get(0))
             .unwrap();
         assert_eq!(limit, 0);
+    }
+
+    #[test]
+    fn every_wrong_load_or_save_finds_a_command() {
+        for (sql, expected) in [
+            ("SAVE CONFIG TO DISK", "SAVE ALL TO DISK"),
+            ("load config from disk", "LOAD ALL FROM DISK"),
+            ("LOAD CONFIG", "LOAD ALL TO RUNTIME"),
+            ("LOAD CONFG TO RUNTIME", "LOAD ALL TO RUNTIME"),
+            ("SAVE EVERYTHING", "SAVE ALL TO DISK"),
+            ("SAVE TO DISK", "SAVE ALL TO DISK"),
+            ("SAVE CONFIG TO FIEL x", "SAVE CONFIG TO FILE name"),
+            ("SAVE MYSQL USERS TO RUNTIME", "LOAD MYSQL USERS TO RUNTIME"),
+            ("LOAD PGSQL USERS TO DISK", "SAVE PGSQL USERS TO DISK"),
+            (
+                "LOAD MYSQL SERVER FROM MEM",
+                "LOAD MYSQL SERVERS FROM MEMORY",
+            ),
+            (
+                "LOAD pgsql_servers RUNTIME",
+                "LOAD PGSQL SERVERS TO RUNTIME",
+            ),
+            (
+                "LOAD POSTGRES USERS TO RUNTIME",
+                "LOAD PGSQL USERS TO RUNTIME",
+            ),
+            ("LAOD MYSQL USERS TO RUNTIME", "LOAD MYSQL USERS TO RUNTIME"),
+        ] {
+            assert_eq!(nearest(sql).as_deref(), Some(expected), "{sql}");
+        }
+        for sql in [
+            "LOAD",
+            "SAVE x",
+            "LOAD 'é' 1 2 3",
+            &format!("SAVE {}", "z".repeat(99)),
+        ] {
+            let command = nearest(sql).expect(sql);
+            assert!(!matches!(parse(&command), Command::Syntax { .. }), "{sql}");
+        }
     }
 
     #[test]

@@ -25,6 +25,8 @@ struct Open {
     value: String,
     /// What is written to.
     file: Option<(PathBuf, File)>,
+    /// Why the file that `value` names could not be opened.
+    failure: Option<io::Error>,
 }
 
 impl KeyLogFile {
@@ -44,6 +46,7 @@ impl KeyLogFile {
             return;
         }
         value.clone_into(&mut open.value);
+        open.failure = None;
         if value.is_empty() {
             open.file = None;
             tracing::info!("TLS session secrets are no longer written");
@@ -55,11 +58,27 @@ impl KeyLogFile {
                     open.file = Some((path, file));
                 }
                 Err(error) => {
-                    tracing::error!(path = %path.display(), %error, "admin-ssl_keylog_file cannot be opened and changes nothing")
+                    tracing::error!(path = %path.display(), %error, "admin-ssl_keylog_file cannot be opened and changes nothing");
+                    open.failure = Some(error);
                 }
             }
         }
         self.on.store(open.file.is_some(), Ordering::Relaxed);
+    }
+
+    /// The warning for a `LOAD ADMIN VARIABLES`, if the variable names a file that is not written.
+    pub fn warning(&self) -> Option<String> {
+        let open = self.open.lock();
+        let failure = open.failure.as_ref()?;
+        let instead = match &open.file {
+            Some((path, _)) => format!("TLS session keys still go to {}", path.display()),
+            None => "No TLS session keys are logged".into(),
+        };
+        Some(format!(
+            "admin-ssl_keylog_file: this node cannot write {}: {failure}. {instead}. Name another file below {}",
+            self.directory.join(&open.value).display(),
+            self.directory.display()
+        ))
     }
 
     /// Opens the path anew, for rotation.
@@ -149,7 +168,9 @@ mod tests {
         log.follow("keys");
         assert!(log.will_log(""));
         log.log("CLIENT_RANDOM", &[1, 255], &[2]);
+        assert_eq!(log.warning(), None);
         log.follow("/nonexistent/keys");
+        assert!(log.warning().unwrap().contains("keys still go to"));
         log.log("SERVER_TRAFFIC_SECRET_0", &[3], &[4]);
         fs::rename(
             directory.path().join("keys"),
@@ -159,6 +180,7 @@ mod tests {
         log.reopen();
         log.log("EXPORTER_SECRET", &[5], &[6]);
         log.follow("");
+        assert_eq!(log.warning(), None);
         log.log("CLIENT_RANDOM", &[7], &[8]);
         assert!(!log.will_log(""));
         let read = |name| own_file::read_to_string(directory.path().join(name)).unwrap();
@@ -191,7 +213,7 @@ mod tests {
         ] {
             let log = KeyLogFile::new(directory.path().to_owned());
             log.follow(refused);
-            assert!(!log.will_log(""), "{refused}");
+            assert!(!log.will_log("") && log.warning().is_some(), "{refused}");
         }
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
         assert_eq!(
