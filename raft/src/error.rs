@@ -14,7 +14,11 @@ pub enum StartError {
     )]
     Empty,
     /// `init` or `join` on a directory that belongs to a cluster.
-    #[error("data directory already belongs to node {node_id} of cluster {cluster_id}")]
+    #[error(
+        "data directory already belongs to node {node_id} of cluster {cluster_id}, and is left as it is. \
+         To add nodes to that cluster, see docs/start/three-nodes.md (a single node needs quorumsql init --advertise HOST). \
+         To give up this node and its configuration, stop it and move the directory aside"
+    )]
     Formed {
         /// Cluster of the directory.
         cluster_id: String,

@@ -126,6 +126,13 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
     }
     let key = key_of_request(&request.peer_csr)
         .map_err(|e| Status::invalid_argument(format!("certificate request: {e}")))?;
+    // A join right after the start may come before `supervise` has recorded a new address.
+    let rows = core
+        .refresh_roster()
+        .map_err(|e| Status::unavailable(e.to_string()))?;
+    super::address::adopt(core, &rows)
+        .await
+        .map_err(Status::unavailable)?;
     let given = allocate(core, request, token_sha256, key, deadline).await?;
     refuse_replay(core, given.node_id, key)?;
     let (node_id, voter) = (given.node_id, given.allocated_voter());

@@ -6,9 +6,13 @@ use std::{
 };
 
 use openraft::{ChangeMembers, ServerState, raft::Precondition};
+use quorumsql_proto::log as log_pb;
+use quorumsql_store::command::{Channel, Origin, RequestId, random_id};
+use quorumsql_store::state_machine::ApplyOutcome;
 
 use crate::{
     core::{Core, left},
+    proposer::CommandAnswer,
     type_config::{Member, Metrics},
 };
 
@@ -31,6 +35,16 @@ pub(crate) async fn add_learner(core: &Core, id: u64, member: Member) -> Result<
     change(core, FormerVoters::Leave, |metrics| {
         let known = metrics.membership_config.get_node(&id).is_some();
         (!known).then(|| ChangeMembers::AddNodes([(id, member.clone())].into()))
+    })
+    .await
+}
+
+/// Changes the address that the membership has for a node.
+pub(super) async fn set_member(core: &Core, id: u64, member: Member) -> Result<(), String> {
+    change(core, FormerVoters::Stay, |metrics| {
+        let known = metrics.membership_config.get_node(&id)?;
+        (known.raft_addr != member.raft_addr)
+            .then(|| ChangeMembers::SetNodes([(id, member.clone())].into()))
     })
     .await
 }
@@ -134,4 +148,27 @@ pub(crate) fn reachable_of(core: &Core, set: &BTreeSet<u64>) -> (usize, bool) {
         .filter(|id| **id == core.identity.node_id || core.reports.reachable(**id))
         .count();
     (answering, answering > set.len() / 2)
+}
+
+/// Commits a change of the members' rows, and returns the index of its entry.
+pub(super) async fn propose(core: &Core, op: log_pb::log_entry::Op) -> Result<u64, String> {
+    let client = random_id()?;
+    let origin = Origin {
+        actor: "join".into(),
+        channel: Channel::Internal,
+        node: core.identity.node_id,
+        client_addr: String::new(),
+    };
+    match core
+        .proposer
+        .command(RequestId { client, seq: 1 }, origin, op, CHANGE_TIMEOUT)
+        .await
+    {
+        CommandAnswer::Applied(result) if result.outcome == ApplyOutcome::Ok => Ok(result.index),
+        CommandAnswer::Applied(result) => Err(result.message),
+        CommandAnswer::Rejected(rejection) | CommandAnswer::Unknown(rejection) => {
+            Err(rejection.message)
+        }
+        CommandAnswer::NotLeader => Err("leadership was lost".into()),
+    }
 }

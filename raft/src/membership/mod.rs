@@ -12,6 +12,7 @@
 //! Members know each other by their keys (`network::roster`). A node asks the members that it
 //! knows about a peer that is missing from its tables (`strangers`).
 
+mod address;
 pub(crate) mod admit;
 pub(crate) mod authorities;
 mod change;
@@ -31,6 +32,7 @@ mod token;
 pub(crate) mod transfer;
 pub(crate) mod upgrade;
 
+pub use address::is_alone;
 pub(crate) use admit::WAITING_JOINS;
 pub(crate) use change::add_learner;
 pub use clients::{ClientAuthority, certify_client_ports};

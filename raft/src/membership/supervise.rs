@@ -12,18 +12,17 @@ use std::{
 
 use openraft::ServerState;
 use quorumsql_proto::log as log_pb;
-use quorumsql_store::command::{Channel, Origin, RequestId, random_id};
-use quorumsql_store::state_machine::ApplyOutcome;
 
 use super::{
+    address,
     change::{
-        CHANGE_TIMEOUT, add_learner, demote, exclude, finish_joint, is_joint, reachable_of,
-        set_voters,
+        CHANGE_TIMEOUT, add_learner, demote, exclude, finish_joint, is_joint, propose,
+        reachable_of, set_voters,
     },
     transfer,
 };
 use crate::network::roster::{MemberRow, Rows};
-use crate::{core::Core, proposer::CommandAnswer, type_config::Metrics};
+use crate::{core::Core, type_config::Metrics};
 
 const TICK: Duration = Duration::from_millis(250);
 /// Between two looks while there is nothing to do and nothing is applied.
@@ -98,6 +97,7 @@ async fn care(
     if is_joint(metrics) {
         return finish_joint(core).await;
     }
+    address::adopt(core, rows).await?;
     note_ready(core, metrics, rows, ready_since);
     if let Some(id) = leftover(metrics, rows) {
         return if id == core.identity.node_id {
@@ -290,27 +290,4 @@ async fn retire(core: &Core, node_id: u64) -> Result<(), String> {
     .await?;
     tracing::info!(node = node_id, index, "replaced node removed");
     Ok(())
-}
-
-/// The index of the entry.
-async fn propose(core: &Core, op: log_pb::log_entry::Op) -> Result<u64, String> {
-    let client = random_id()?;
-    let origin = Origin {
-        actor: "join".into(),
-        channel: Channel::Internal,
-        node: core.identity.node_id,
-        client_addr: String::new(),
-    };
-    match core
-        .proposer
-        .command(RequestId { client, seq: 1 }, origin, op, CHANGE_TIMEOUT)
-        .await
-    {
-        CommandAnswer::Applied(result) if result.outcome == ApplyOutcome::Ok => Ok(result.index),
-        CommandAnswer::Applied(result) => Err(result.message),
-        CommandAnswer::Rejected(rejection) | CommandAnswer::Unknown(rejection) => {
-            Err(rejection.message)
-        }
-        CommandAnswer::NotLeader => Err("leadership was lost".into()),
-    }
 }
