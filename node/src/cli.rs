@@ -52,7 +52,7 @@ pub(crate) enum CliCommand {
     Run(RunArgs),
     /// Starts a whole cluster on this machine, in front of an embedded or real database.
     Demo(DemoArgs),
-    /// Makes a new cluster of which this node is the first member; prints a join token.
+    /// Makes a new cluster of which this node is the first member; prints a join token. With --advertise, a single node keeps its cluster.
     Init(InitArgs),
     /// Join tokens.
     Token(TokenArgs),
@@ -155,11 +155,24 @@ pub(crate) struct ConfigArgs {
     pub(crate) config: Option<PathBuf>,
 }
 
+/// The arguments that `init` and `join` share.
+#[derive(Args, Debug)]
+pub(crate) struct NewMemberArgs {
+    #[command(flatten)]
+    pub(crate) config: ConfigArgs,
+    /// Name or address at which the other nodes reach this one. Adds it to the bootstrap file, and opens the peer and health ports.
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub(crate) advertise: Option<String>,
+    /// Started by root's own `init` or `join`, which gives the password and writes the bootstrap file.
+    #[arg(long, hide = true)]
+    pub(crate) for_root: bool,
+}
+
 /// `init`
 #[derive(Args, Debug)]
 pub(crate) struct InitArgs {
     #[command(flatten)]
-    pub(crate) config: ConfigArgs,
+    pub(crate) member: NewMemberArgs,
     /// File with the password of the account `admin` [default: a random one, told and kept in the data directory].
     #[arg(long, value_name = "FILE")]
     pub(crate) admin_password_file: Option<PathBuf>,
@@ -201,7 +214,7 @@ pub(crate) struct RunArgs {
 #[derive(Args, Debug)]
 pub(crate) struct JoinArgs {
     #[command(flatten)]
-    pub(crate) config: ConfigArgs,
+    pub(crate) member: NewMemberArgs,
     /// Token printed by `init` or `token create`.
     // One cluster in 64 has tokens that begin with a hyphen.
     #[arg(

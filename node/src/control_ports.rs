@@ -17,7 +17,7 @@ use quorumsql_runtime::Runtime;
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_sql::{Face, ServeOptions};
 use quorumsql_stats::Statistics;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
 
 use crate::BUILD;
@@ -90,7 +90,26 @@ pub(crate) fn serve_grpc(
             tracing::error!(%error, "the admin gRPC listener ended");
         }
     });
+    serve_ctl_socket(config, services.clone(), sockets, tasks);
     Ok(services)
+}
+
+/// A file system without sockets must not keep the node from serving clients.
+fn serve_ctl_socket(
+    config: &NodeConfig,
+    services: Services,
+    sockets: &mut Sockets,
+    tasks: &mut JoinSet<()>,
+) {
+    let listener = sockets
+        .listen_for_ctl(&config.node.data_dir)
+        .and_then(UnixListener::from_std);
+    tasks.spawn(async move {
+        let serving = async { grpc::serve_owner(listener?, services).await };
+        if let Err(error) = serving.await {
+            tracing::warn!(%error, "ctl.sock in the data directory is not served: ctl needs a password on this host too");
+        }
+    });
 }
 
 /// Serves the admin SQL ports that the bootstrap file names.

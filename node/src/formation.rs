@@ -8,6 +8,7 @@ use quorumsql_host::systemd::Notice;
 use quorumsql_raft::RaftOptions;
 use quorumsql_raft::Seeds;
 use quorumsql_raft::membership::{self, Formation, Newcomer, SeedRow};
+use quorumsql_store::command::Value;
 
 /// The seeds of the bootstrap file, if it has any. Reads both files that go with them.
 pub(crate) fn seeds(config: &NodeConfig) -> anyhow::Result<Option<Seeds>> {
@@ -38,6 +39,24 @@ pub(crate) async fn await_cluster(
     Ok(formation != Formation::Stopped)
 }
 
+/// The rows of a cluster's first entry: the account `admin`, and the variables whose defaults are
+/// there for clusters that are upgraded.
+pub(crate) fn first_variables(password: &str) -> Vec<SeedRow> {
+    let row = |(name, value): (&str, &str)| SeedRow {
+        table: "global_variables".into(),
+        columns: vec!["variable_name".into(), "variable_value".into()],
+        values: vec![Value::Text(name.into()), Value::Text(value.into())],
+    };
+    [
+        ("admin-admin_credentials", &*format!("admin:{password}")),
+        ("mysql-enable_load_data_local_infile", "true"),
+        ("mysql-read_consistency", "session"),
+        ("pgsql-read_consistency", "session"),
+    ]
+    .map(row)
+    .into()
+}
+
 fn password_file(config: &NodeConfig) -> Option<&Path> {
     let file = config.cluster.admin_password_file.as_path();
     (!file.as_os_str().is_empty()).then_some(file)
@@ -60,7 +79,7 @@ impl EmptyNode<'_> {
 impl Newcomer for EmptyNode<'_> {
     fn first_rows(&self) -> Result<Vec<SeedRow>, String> {
         let password = self.keep_password().map_err(|error| format!("{error:#}"))?;
-        Ok(crate::first_variables(&password))
+        Ok(first_variables(&password))
     }
 
     fn waits(&self, reason: &str) {

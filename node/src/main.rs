@@ -13,6 +13,7 @@ mod kill;
 mod local;
 mod logins;
 mod logs;
+mod new_member;
 mod recovery;
 mod scheduler;
 mod service;
@@ -29,16 +30,12 @@ use quorumsql_ctl::args::TokenVerb;
 use quorumsql_ctl::output::Format;
 use quorumsql_host::config::{NodeConfig, TlsSection};
 use quorumsql_host::telemetry::Telemetry;
-use quorumsql_host::{admin_password, process, programs};
+use quorumsql_host::{process, programs};
 use quorumsql_raft::error::StartError;
-use quorumsql_raft::membership::{self, ClientAuthority, SeedRow};
-use quorumsql_store::command::Value;
+use quorumsql_raft::membership::{self, ClientAuthority};
 use serde_json::json;
 
-use crate::cli::{
-    AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, InitArgs, JoinArgs,
-    RunArgs,
-};
+use crate::cli::{AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, RunArgs};
 
 /// Version and commit of this binary. The other crates get it as a value, so that a new commit does
 /// not compile them again.
@@ -65,8 +62,8 @@ fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
     match command {
         CliCommand::Run(args) => run(&args),
         CliCommand::Demo(args) => process::control_runtime()?.block_on(quorumsql_demo::run(&args)),
-        CliCommand::Init(args) => process::control_runtime()?.block_on(init(&args, output)),
-        CliCommand::Join(args) => process::control_runtime()?.block_on(join(&args, output)),
+        CliCommand::Init(args) => new_member::init(&args, output),
+        CliCommand::Join(args) => new_member::join(&args, output),
         CliCommand::Recovery(command) => {
             process::control_runtime()?.block_on(recovery::run(&command, output))
         }
@@ -130,80 +127,6 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
                 tracing::error!("the node ends: {error:#}");
             }
         })
-}
-
-async fn init(args: &InitArgs, output: Format) -> anyhow::Result<()> {
-    let config = NodeConfig::load(args.config.config.as_deref())?;
-    let password = admin_password::choose(args.admin_password_file.as_deref())?;
-    let report =
-        membership::init(&wiring::raft_options(&config), first_variables(&password)).await?;
-    admin_password::keep(&config.node.data_dir, &password)?;
-    let kept_at = admin_password::kept_at(&config.node.data_dir);
-    match &args.admin_password_file {
-        Some(_) => eprintln!(
-            "the password of the account admin is kept in {}",
-            kept_at.display()
-        ),
-        None => eprintln!(
-            "the password of the account admin is {password}, kept in {}",
-            kept_at.display()
-        ),
-    }
-    eprintln!(
-        "cluster {} made, this is node {} (slot {}); start it with `quorumsql run`",
-        report.cluster_id, report.node_id, report.slot
-    );
-    eprintln!("a token with which the second node can join as a voter:");
-    let answer = json!({
-        "cluster_id": report.cluster_id, "node_id": report.node_id, "slot": report.slot,
-        "token": report.first_token, "admin_password_file": kept_at.to_string_lossy(),
-    });
-    output.print(&answer, |_| format!("{}\n", report.first_token))
-}
-
-/// The rows of a cluster's first entry: the account `admin`, and the variables whose defaults are
-/// there for clusters that are upgraded.
-fn first_variables(password: &str) -> Vec<SeedRow> {
-    let row = |(name, value): (&str, &str)| SeedRow {
-        table: "global_variables".into(),
-        columns: vec!["variable_name".into(), "variable_value".into()],
-        values: vec![Value::Text(name.into()), Value::Text(value.into())],
-    };
-    [
-        ("admin-admin_credentials", &*format!("admin:{password}")),
-        ("mysql-enable_load_data_local_infile", "true"),
-        ("mysql-read_consistency", "session"),
-        ("pgsql-read_consistency", "session"),
-    ]
-    .map(row)
-    .into()
-}
-
-async fn join(args: &JoinArgs, output: Format) -> anyhow::Result<()> {
-    let config = NodeConfig::load(args.config.config.as_deref())?;
-    let report = membership::join(
-        &wiring::raft_options(&config),
-        &args.token,
-        &args.peer,
-        args.replace,
-    )
-    .await?;
-    let answer =
-        json!({ "cluster_id": report.cluster_id, "node_id": report.node_id, "slot": report.slot });
-    output.print(&answer, |_| {
-        format!(
-            "node {} (slot {}) of cluster {}; start it with `quorumsql run`
-",
-            report.node_id, report.slot, report.cluster_id
-        )
-    })?;
-    if let Some(replaced) = args.replace {
-        eprintln!(
-            "note: unless it was a learner, {}",
-            membership::exposure(replaced)
-        );
-    }
-    Ok(())
 }
 
 fn client_certificate(args: &ClientCertificateArgs, output: Format) -> anyhow::Result<()> {

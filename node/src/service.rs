@@ -60,6 +60,7 @@ impl Service<'_> {
         } else {
             Notice::Stopping(shutdown::grace_period(&config.drain)).send();
             tokio::join!(node.consensus.stand_down(), drain);
+            quorumsql_host::ctl_socket::remove(&config.node.data_dir);
         }
         life.enter(Stage::Stopping);
         tracing::info!(

@@ -22,7 +22,7 @@ pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 /// Clients that have not said anything, per listener.
 const MAX_PENDING_LOGINS: usize = 512;
 /// Pause after a failed accept (no descriptors left).
-const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// The first byte of a TLS handshake, with which no HTTP request begins.
 const TLS_HANDSHAKE: u8 = 0x16;

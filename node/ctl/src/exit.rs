@@ -42,7 +42,19 @@ impl From<Status> for ExitError {
         };
         Self {
             exit_code,
-            message: one_line(status.message()).into_owned(),
+            message: explain(&status),
         }
+    }
+}
+
+/// The node's message on one line. A refused login also says how to give a password.
+pub(crate) fn explain(status: &Status) -> String {
+    let message = one_line(status.message());
+    match status.code() {
+        Code::Unauthenticated | Code::PermissionDenied => format!(
+            "{message}. Give the password with --password-file FILE or QUORUMSQL_ADMIN_PASSWORD, \
+             and another account with --user. On a node's host, root needs no password if it names no --endpoint"
+        ),
+        _ => message.into_owned(),
     }
 }

@@ -4,6 +4,7 @@
 pub mod args;
 mod backup;
 mod config;
+mod connection;
 pub mod exit;
 mod failover;
 mod members;
@@ -17,22 +18,16 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use quorumsql_host::config::NodeConfig;
 use quorumsql_host::escape::one_line;
-use quorumsql_host::{admin_password, user_file};
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 use quorumsql_proto::admin::create_join_token_request::Role as WireRole;
 use quorumsql_proto::admin::traffic_client::TrafficClient;
 use quorumsql_proto::admin::{
     CreateJoinTokenRequest, FinalizeUpgradeRequest, StatusRequest, StatusResponse,
 };
-use tonic::metadata::AsciiMetadataValue;
-use tonic::service::interceptor::{InterceptedService, Interceptor};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 
 use crate::args::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
+use crate::connection::{Connection, connect_for};
 use crate::output::Format;
 
 /// Time for the whole call.
@@ -40,24 +35,6 @@ const CALL_TIME: Duration = Duration::from_secs(15);
 
 /// Of the digests of all nodes, each of which sends 7 MiB at most.
 const MAX_TRAFFIC_BYTES: usize = 256 << 20;
-
-/// To a node, in the name of an account.
-type Connection = InterceptedService<Channel, Authorization>;
-
-/// The header that names the account, added to every call.
-struct Authorization(AsciiMetadataValue);
-
-impl Interceptor for Authorization {
-    fn call(
-        &mut self,
-        mut request: tonic::Request<()>,
-    ) -> Result<tonic::Request<()>, tonic::Status> {
-        request
-            .metadata_mut()
-            .insert("authorization", self.0.clone());
-        Ok(request)
-    }
-}
 
 /// Answers `ctl …`; `build` is the version of this program.
 pub async fn ctl(args: &CtlArgs, format: Format, build: &str) -> anyhow::Result<()> {
@@ -122,7 +99,7 @@ async fn cluster_admin(connection: &GrpcArgs) -> anyhow::Result<ClusterAdminClie
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 fn refused(status: tonic::Status) -> anyhow::Error {
-    anyhow::anyhow!("{}", one_line(status.message()))
+    anyhow::Error::msg(exit::explain(&status))
 }
 
 /// One line of output, whatever users have put into `text`.
@@ -169,69 +146,6 @@ pub async fn status(connection: &GrpcArgs) -> anyhow::Result<StatusResponse> {
 
 async fn connect(args: &GrpcArgs) -> anyhow::Result<Connection> {
     connect_for(args, CALL_TIME).await
-}
-
-async fn connect_for(args: &GrpcArgs, call_time: Duration) -> anyhow::Result<Connection> {
-    let authorization = Authorization(authorization(args)?);
-    let config = config_of(args)?;
-    let address = match (&args.endpoint, &config) {
-        (Some(endpoint), _) => endpoint.clone(),
-        (None, Some(config)) => config.listen.grpc.clone(),
-        (None, None) => "127.0.0.1:6034".into(),
-    };
-    anyhow::ensure!(
-        !address.is_empty(),
-        "listen.grpc is empty: this node has no admin gRPC"
-    );
-    let scheme = if args.ca.is_some() { "https" } else { "http" };
-    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?
-        .connect_timeout(Duration::from_secs(5))
-        .timeout(call_time)
-        .http2_keep_alive_interval(Duration::from_secs(20));
-    if let Some(ca) = &args.ca {
-        let pem =
-            user_file::read_pem(ca).with_context(|| format!("cannot read {}", ca.display()))?;
-        endpoint = endpoint
-            .tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
-    }
-    let unreachable = || {
-        exit::ExitError::from(tonic::Status::unavailable(format!(
-            "no answer from {address}; is the node running?"
-        )))
-    };
-    let channel = endpoint.connect().await.with_context(unreachable)?;
-    Ok(InterceptedService::new(channel, authorization))
-}
-
-fn config_of(args: &GrpcArgs) -> anyhow::Result<Option<NodeConfig>> {
-    Ok(args
-        .config
-        .as_deref()
-        .map(|file| NodeConfig::load(Some(file)))
-        .transpose()?)
-}
-
-fn password(args: &GrpcArgs) -> anyhow::Result<String> {
-    if let Some(file) = &args.password_file {
-        return admin_password::read(file);
-    }
-    if let Ok(password) = std::env::var("QUORUMSQL_ADMIN_PASSWORD") {
-        return Ok(password);
-    }
-    let kept = config_of(args)?
-        .map(|config| admin_password::kept(&config.node.data_dir))
-        .transpose()?
-        .flatten();
-    Ok(kept.unwrap_or_else(|| "admin".into()))
-}
-
-fn authorization(args: &GrpcArgs) -> anyhow::Result<AsciiMetadataValue> {
-    let password = password(args)?;
-    Ok(format!(
-        "Basic {}",
-        STANDARD.encode(format!("{}:{password}", args.user))
-    )
-    .parse()?)
 }
 
 /// The status for people.

@@ -5,6 +5,7 @@
 pub mod admin_password;
 pub mod allocator;
 pub mod config;
+pub mod ctl_socket;
 pub mod dumps;
 pub mod escape;
 pub mod lifecycle;

@@ -58,7 +58,8 @@ pub fn line_of(text: &str, name: &str) -> Option<usize> {
     at.map(|at| at + 1)
 }
 
-fn section(line: &str) -> Option<&str> {
+/// The name of the section that `line` begins.
+pub(crate) fn section(line: &str) -> Option<&str> {
     let (name, _) = line.trim_start().strip_prefix('[')?.split_once(']')?;
     Some(name.trim())
 }

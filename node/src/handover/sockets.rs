@@ -4,9 +4,12 @@ use std::collections::HashMap;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixListener;
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorumsql_host::ctl_socket;
 
 /// The listeners of MCP or of the console, which are opened and closed while the node runs.
 pub(crate) type LentSockets = Arc<Mutex<Vec<(String, OwnedFd)>>>;
@@ -47,6 +50,19 @@ impl Sockets {
         listener.set_nonblocking(true)?;
         self.kept
             .push((address.into(), listener.try_clone()?.into()));
+        Ok(listener)
+    }
+
+    /// The socket for `ctl` in the data directory: the old process's, or a new one.
+    pub(crate) fn listen_for_ctl(&mut self, data_dir: &Path) -> io::Result<UnixListener> {
+        let path = ctl_socket::path(data_dir);
+        let address = path.display().to_string();
+        let listener = match self.take(&address) {
+            Some(socket) if path.exists() => socket.into(),
+            _ => ctl_socket::bind(data_dir)?,
+        };
+        listener.set_nonblocking(true)?;
+        self.kept.push((address, listener.try_clone()?.into()));
         Ok(listener)
     }
 }

@@ -98,7 +98,8 @@ fn a_new_cluster_has_an_admin_password_of_its_own() {
         0o700
     );
 
-    // `token` and `ctl` find the password beside the data; the well-known one is refused everywhere.
+    // `token` and `ctl` need no password beside the data; the well-known one is refused everywhere.
+    fs::remove_file(&file).expect("it is ours");
     let token = command(&["token", "create"]);
     assert!(
         token.status.success(),
@@ -109,9 +110,20 @@ fn a_new_cluster_has_an_admin_password_of_its_own() {
         .args(["token", "create", "--endpoint", &format!("{host}:6034")])
         .output()
         .expect("it runs");
+    // An account that is named is checked, on the socket too.
+    for refused in [
+        refused,
+        command(&["ctl", "--user", "dba", "config", "history"]),
+    ] {
+        let said = String::from_utf8_lossy(&refused.stderr);
+        let hint = "wrong user or password. Give the password with --password-file";
+        assert!(said.contains(hint), "{said}");
+    }
+    let key_log = "SET admin-ssl_keylog_file = '../keys'; LOAD ADMIN VARIABLES TO RUNTIME";
+    let warned = command(&["ctl", "sql", "-e", key_log]);
     assert!(
-        String::from_utf8_lossy(&refused.stderr).contains("wrong user or password"),
-        "{refused:?}"
+        String::from_utf8_lossy(&warned.stderr).contains("not below the data directory"),
+        "{warned:?}"
     );
     run(async {
         assert!(

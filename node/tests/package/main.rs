@@ -8,12 +8,13 @@ mod debian;
 mod hosts;
 mod machine;
 #[path = "../line/members/manuals/pages.rs"]
-#[allow(dead_code, reason = "only one page is read here")]
+#[allow(dead_code, reason = "only two pages are read here")]
 mod pages;
 #[path = "../line/members/sandbox.rs"]
 mod sandbox;
 mod seeds;
 mod systemd;
+mod three_nodes;
 
 use std::time::Duration;
 

@@ -9,26 +9,28 @@ use quorumsql_harness::process::{Process, run, wait_for};
 use crate::LIMIT;
 use crate::machine::{Workspace, install, on_own_machine, quote, script};
 
-struct Systemd {
+pub(crate) struct Systemd {
     /// The parent of systemd, which ends with it.
     unshare: Process,
     cgroup: String,
 }
 
 impl Systemd {
-    fn boot(workspace: &Workspace) -> Self {
+    /// `enter` is the command that takes a shell to the host.
+    pub(crate) fn boot(workspace: &Workspace, enter: &[String]) -> Self {
         let mount = run(&["findmnt", "-fno", "TARGET", "-t", "cgroup2"]);
         let groups = own_file::read_to_string("/proc/self/cgroup").expect("the own cgroups");
         let own = groups.lines().find_map(|line| line.strip_prefix("0::"));
         let unique = workspace.path().file_name().expect("a name").display();
+        let host = enter.last().map_or("", String::as_str);
         let own = own.expect("cgroup v2");
-        let cgroup = format!("{}{own}/quorumsql{unique}", mount.trim());
+        let cgroup = format!("{}{own}/quorumsql{unique}{host}", mount.trim());
         let boot = format!(
             "mkdir {cgroup}; echo $$ > {cgroup}/cgroup.procs
             exec unshare --cgroup --ipc --uts --pid --kill-child --mount-proc bash -exc {}",
             quote(&script("boot"))
         );
-        let unshare = workspace.start(&[], &boot);
+        let unshare = workspace.start(enter, &boot);
         let mut systemd = Self { unshare, cgroup };
         let socket = format!("/proc/{}/root/run/systemd/private", systemd.unshare.pid());
         systemd
@@ -37,11 +39,13 @@ impl Systemd {
         systemd
     }
 
-    fn run(&self, workspace: &Workspace, commands: &str) {
+    pub(crate) fn run(&self, workspace: &Workspace, commands: &str) {
         let process = format!("/proc/{}", self.unshare.pid());
         let enter = [
             "nsenter".into(),
             format!("--mount={process}/ns/mnt"),
+            format!("--net={process}/ns/net"),
+            format!("--uts={process}/ns/uts"),
             format!("--pid={process}/ns/pid_for_children"),
         ];
         if let Err(output) = workspace.run(&enter, commands) {
@@ -66,7 +70,7 @@ impl Drop for Systemd {
 fn systemd_runs_the_node_from_its_installation_to_its_removal() {
     on_own_machine(|workspace| {
         workspace.shell(&install());
-        let systemd = Systemd::boot(workspace);
+        let systemd = Systemd::boot(workspace, &[]);
         let function = format!("install_package() {{ {}; }}\n", install());
         systemd.run(workspace, &(function + &script("service")));
     });

@@ -24,6 +24,26 @@ pub enum Right {
     Change,
 }
 
+/// Marks a call through the socket in the data directory that names no account. Only the node can
+/// put an extension on a request.
+#[derive(Clone, Copy, Debug)]
+struct FromOwner;
+
+/// The name in the history and the audit for a call of the data directory's owner.
+const OWNER_ACCOUNT: &str = "admin";
+
+/// Gives a call through the socket in the data directory all rights, unless it names an account.
+pub(super) fn trust_owner(request: &mut Request<()>) {
+    if !request.metadata().contains_key("authorization") {
+        request.extensions_mut().insert(FromOwner);
+    }
+}
+
+fn owner_account<T>(request: &Request<T>) -> Option<String> {
+    let marked = request.extensions().get::<FromOwner>();
+    marked.map(|_| OWNER_ACCOUNT.into())
+}
+
 /// Checks accounts. Cheap to clone.
 #[derive(Clone)]
 pub struct Credentials {
@@ -40,7 +60,8 @@ impl Credentials {
 
     /// Records a call that names an account as a login on `node`.
     pub(super) fn audit(&self, request: &Request<()>, audit: &Audit, node: u64) {
-        let Some((actor, _)) = authorization(request).and_then(parse_basic) else {
+        let named = authorization(request).and_then(parse_basic);
+        let Some(actor) = named.map(|(user, _)| user).or(owner_account(request)) else {
             return;
         };
         let client_addr = request
@@ -65,6 +86,9 @@ impl Credentials {
     /// UNAUTHENTICATED, without saying which part was wrong; PERMISSION_DENIED for `admin` or `stats` from elsewhere, and
     /// for an account without the right.
     pub(crate) fn check<T>(&self, request: &Request<T>, right: Right) -> Result<String, Status> {
+        if let Some(account) = owner_account(request) {
+            return Ok(account);
+        }
         self.check_header(authorization(request), request.remote_addr(), right)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
 //! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
+//! The socket in the data directory has the same services, and needs no account.
 
 mod backup;
 mod cluster_admin;
@@ -17,7 +18,7 @@ mod sessions;
 mod sql;
 mod traffic;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,10 +36,11 @@ use quorumsql_raft::{Consensus, StreamLimits};
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_stats::audit::Audit;
 use quorumsql_store::command::Channel;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tonic::service::interceptor::InterceptedService;
 use tonic::service::{InterceptorLayer, Routes};
 use tonic::transport::Server;
+use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Status};
 
 use self::cluster_admin::ClusterAdminService;
@@ -49,7 +51,7 @@ use self::failover::FailoverService;
 use self::retrieval::RetrievalService;
 use self::sessions::Sessions;
 use self::sql::{MAX_SQL_BYTES, SqlService};
-use crate::preauth::PreauthListener;
+use crate::preauth::{PAUSE, PreauthListener};
 
 /// Largest request: it is read before the account that makes it is checked.
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
@@ -202,6 +204,35 @@ pub async fn serve(
         () = health_updates => {}
     }
     Ok(())
+}
+
+/// Serves the socket in the data directory until the future is dropped.
+pub async fn serve_owner(listener: UnixListener, services: Services) -> anyhow::Result<()> {
+    let node = services.consensus.identity().node_id;
+    let admit = move |mut request: Request<()>| {
+        // The services know a client by its address, and this client is local.
+        request.extensions_mut().insert(TcpConnectInfo {
+            local_addr: None,
+            remote_addr: Some((Ipv4Addr::LOCALHOST, 0).into()),
+        });
+        credentials::trust_owner(&mut request);
+        services.credentials.audit(&request, &services.audit, node);
+        Ok(request)
+    };
+    let clients = futures::stream::unfold(listener, async |listener| {
+        loop {
+            match listener.accept().await {
+                Ok((client, _)) => return Some((std::io::Result::Ok(client), listener)),
+                Err(_) => tokio::time::sleep(PAUSE).await,
+            }
+        }
+    });
+    let mut server = Server::builder()
+        .max_concurrent_streams(MAX_STREAMS)
+        .timeout(CALL_TIME)
+        .layer(InterceptorLayer::new(admit));
+    let router = server.add_routes(services.routes);
+    Ok(router.serve_with_incoming(clients).await?)
 }
 
 /// From elsewhere even a look needs an account.

@@ -112,7 +112,7 @@ pub struct GrpcArgs {
     /// Bootstrap file of the node to ask, instead of --endpoint.
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]
     pub config: Option<PathBuf>,
-    /// Admin gRPC of a node [default: 127.0.0.1:6034].
+    /// Admin gRPC of a node [default: this host's node for root and the node's user, else 127.0.0.1:6034].
     #[arg(
         long,
         global = true,
@@ -131,7 +131,7 @@ pub struct GrpcArgs {
         default_value = "admin"
     )]
     pub user: String,
-    /// File with its password; else QUORUMSQL_ADMIN_PASSWORD, else what `init` has kept in the data directory of --config, else `admin`.
+    /// File with its password; else QUORUMSQL_ADMIN_PASSWORD, else `admin`. Root and the node's user need none for this host's node.
     #[arg(long, global = true, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
 }

@@ -6,6 +6,12 @@ use super::{ConfigError, NodeConfig};
 
 const PREFIX: &str = "QUORUMSQL_";
 
+/// The variables of this process.
+pub(super) fn of_process() -> impl Iterator<Item = (String, String)> {
+    let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    std::env::vars_os().map(move |(name, value)| (lossy(name), lossy(value)))
+}
+
 /// Puts each variable of the form `QUORUMSQL_SECTION__KEY` into `table`. Variables without `__` belong to other tools
 /// (`QUORUMSQL_BIN`, `QUORUMSQL_ENDPOINT`) and are left alone.
 pub(super) fn overlay(

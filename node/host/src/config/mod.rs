@@ -3,6 +3,7 @@
 //! Everything that may differ between nodes and must be known before there is a log is here; everything else is a
 //! replicated variable. Unknown keys are errors, in the file and in the environment.
 
+mod advertise;
 mod cluster;
 mod environment;
 mod listeners;
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::advertise::{BootstrapEdit, StagedEdit};
 pub use self::sections::{
     ClusterSection, DrainSection, Io, ListenSection, LogFormat, LogSection, LogStore, NodeSection,
     OtelSection, RaftSection, TlsSection, is_loopback,
@@ -112,9 +114,7 @@ impl NodeConfig {
                 });
             }
         };
-        let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-        let environment = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
-        Self::parse(path, &text, environment)
+        Self::parse(path, &text, environment::of_process())
     }
 
     /// The pure part of [`Self::load`].

@@ -21,7 +21,8 @@ is ExecMainStatus 78
 await has_logged 'data directory is empty'
 
 : The start returns when the node is ready.
-runuser -u quorumsql quorumsql init
+(umask 077; echo for-root-only >password)
+quorumsql init --advertise localhost --admin-password-file password
 systemctl start quorumsql
 ready
 is StatusText 'in service'
@@ -52,6 +53,7 @@ await test ! -e "/proc/$old"
 [ "$(readlink "/proc/$(show MainPID)/exe")" = /usr/bin/quorumsql ]
 await has_changed WatchdogTimestampMonotonic "$(show WatchdogTimestampMonotonic)"
 is NRestarts 0
+quorumsql ctl config history
 is ActiveState active
 ready
 

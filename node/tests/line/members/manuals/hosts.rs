@@ -1,4 +1,4 @@
-//! The hosts of `docs/start/three-nodes.md`: each has its own name, network and system directories.
+//! The hosts of the runbooks: each has its own name, network and system directories.
 //!
 //! They are namespaces on a bridge inside the test's sandbox, and end with it.
 
@@ -75,12 +75,22 @@ impl<'a> Hosts<'a> {
         }
     }
 
+    /// The process that keeps the namespaces of `host`.
+    fn holder(&self, host: &str) -> u32 {
+        let holder = self.holders.iter().find(|(name, _)| *name == host);
+        holder.expect(host).1.pid()
+    }
+
+    /// The command that takes a shell to `host`.
+    pub(super) fn enter(&self, host: &str) -> [String; 6] {
+        let pid = self.holder(host).to_string();
+        ["nsenter", "--net", "--mount", "--uts", "--target", &pid].map(String::from)
+    }
+
     /// Runs `script`, which belongs to `page`, in a new shell on `host`.
     pub(super) fn run(&self, host: &str, page: &str, script: &str) {
-        let holder = self.holders.iter().find(|(name, _)| *name == host);
-        let pid = holder.expect(host).1.pid().to_string();
-        let enter = ["nsenter", "--net", "--mount", "--uts", "--target", &pid].map(String::from);
-        if let Err(output) = self.workspace.run(&enter, script) {
+        if let Err(output) = self.workspace.run(&self.enter(host), script) {
+            let pid = self.holder(host);
             let log = own_file::read_to_string(format!(
                 "/proc/{pid}/root/var/log/quorumsql/quorumsql.log"
             ));

@@ -1,7 +1,7 @@
 //! The commands of the manual, run as they are printed.
 //!
 //! Blocks fenced `sh` and `sql` are run; `console` and `text` are not. The pages in [`RUNBOOKS`]
-//! run on the cluster of `docs/start/three-nodes.md`, and every other page against a demo of its own.
+//! run on the cluster of `docs/start/step-by-step.md`, and every other page against a demo of its own.
 
 mod hosts;
 mod pages;
@@ -26,7 +26,7 @@ use super::sandbox::sandboxed;
 
 /// In the order in which they run, each on the cluster that the one before has left.
 const RUNBOOKS: [(&str, Part); 7] = [
-    ("docs/start/three-nodes.md", Part::Whole),
+    ("docs/start/step-by-step.md", Part::Whole),
     ("docs/operate/members.md", Part::Before("Certificates")),
     ("docs/operate/restart.md", Part::Whole),
     ("docs/operate/upgrade.md", Part::Whole),
@@ -61,8 +61,7 @@ until grep -qx ready demo.log; do kill -0 $!; sleep 0.1; done; set -x";
 const LOSE_NODE: &str = r#"PID=$(cat /run/quorumsql/quorumsql.pid); kill -9 "$PID"
 tail --pid="$PID" -s 0.1 -f /dev/null; rm -r /var/lib/quorumsql"#;
 const AWAIT_LOST_QUORUM: &str =
-    "export QUORUMSQL_ADMIN_PASSWORD=$(cat /etc/quorumsql/admin-password)
-until quorumsql ctl status | grep '^read-only'; do sleep 0.2; done";
+    "until quorumsql ctl status | grep '^read-only'; do sleep 0.2; done";
 const CHECK_FIRST_CONFIGURATION: &str = r#"until curl -sf http://127.0.0.1:6070/readyz; do sleep 0.2; done
 [ "$(mariadb -h 127.0.0.1 -P 6033 -uapp -papp-password -Ne 'SELECT @@server_id FOR UPDATE')" = 1 ]
 [ "$(PGPASSWORD=app-password psql -h 127.0.0.1 -p 6133 -U app -d postgres -Atc 'SELECT 42')" = 42 ]"#;

@@ -1,0 +1,150 @@
+//! Finds the node to ask, and the password for it.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use quorumsql_host::config::{ConfigError, NodeConfig};
+use quorumsql_host::user_file::FileError;
+use quorumsql_host::{admin_password, ctl_socket, user_file};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::interceptor::{InterceptedService, Interceptor};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+
+use crate::args::GrpcArgs;
+use crate::exit::ExitError;
+
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:6034";
+/// The demo's account and its password.
+const ADMIN: &str = "admin";
+
+/// To a node, in the name of an account.
+pub(crate) type Connection = InterceptedService<Channel, Authorization>;
+
+/// Names the account in every call.
+pub(crate) struct Authorization {
+    /// `None` = the caller owns the node's data directory.
+    header: Option<AsciiMetadataValue>,
+    /// Keeps the path of the socket valid while the channel may reconnect.
+    _socket: Option<ctl_socket::Address>,
+}
+
+impl Interceptor for Authorization {
+    fn call(&mut self, mut request: tonic::Request<()>) -> tonic::Result<tonic::Request<()>> {
+        if let Some(header) = self.header.clone() {
+            request.metadata_mut().insert("authorization", header);
+        }
+        Ok(request)
+    }
+}
+
+/// Connects to the socket of this host's node if the caller may open it and names no other way;
+/// else by TCP.
+pub(crate) async fn connect_for(
+    args: &GrpcArgs,
+    call_time: Duration,
+) -> anyhow::Result<Connection> {
+    let password = given_password(args)?;
+    let config = args.config.as_deref();
+    let config = config
+        .map(|file| NodeConfig::load(Some(file)))
+        .transpose()?;
+    if args.endpoint.is_none() && args.ca.is_none() {
+        let data_dir = config.clone().unwrap_or_else(host_config).node.data_dir;
+        if let Some((channel, socket)) = open_socket(&data_dir, call_time).await {
+            let names_account = password.is_some() || args.user != ADMIN;
+            let header = names_account.then(|| basic(&args.user, password.as_deref()));
+            let authorization = Authorization {
+                header: header.transpose()?,
+                _socket: Some(socket),
+            };
+            return Ok(InterceptedService::new(channel, authorization));
+        }
+    }
+    let (address, password) = match (&args.endpoint, &config) {
+        (Some(endpoint), _) => (endpoint.as_str(), password),
+        // A node of an earlier build has no socket.
+        (None, Some(config)) if password.is_none() => {
+            let kept = admin_password::kept(&config.node.data_dir)?;
+            (config.listen.grpc.as_str(), kept)
+        }
+        (None, Some(config)) => (config.listen.grpc.as_str(), password),
+        (None, None) => (DEFAULT_ENDPOINT, password),
+    };
+    let authorization = Authorization {
+        header: Some(basic(&args.user, password.as_deref())?),
+        _socket: None,
+    };
+    let channel = open_port(address, args.ca.as_deref(), call_time).await?;
+    Ok(InterceptedService::new(channel, authorization))
+}
+
+/// The default bootstrap file. A mistake in it must not keep `ctl` from a node that runs.
+fn host_config() -> NodeConfig {
+    match NodeConfig::load(None) {
+        Ok(config) => return config,
+        Err(ConfigError::Read {
+            source: FileError::Io(error),
+            ..
+        }) if error.kind() == ErrorKind::PermissionDenied => {}
+        Err(error) => eprintln!("warning: {:#}", anyhow::Error::from(error)),
+    }
+    NodeConfig::default()
+}
+
+/// `None` = the caller may not open the socket, or no node listens there.
+async fn open_socket(
+    data_dir: &Path,
+    call_time: Duration,
+) -> Option<(Channel, ctl_socket::Address)> {
+    let socket = ctl_socket::Address::open(data_dir).ok()?;
+    let endpoint = endpoint(format!("unix://{}", socket.path()), call_time).ok()?;
+    Some((endpoint.connect().await.ok()?, socket))
+}
+
+async fn open_port(
+    address: &str,
+    ca: Option<&Path>,
+    call_time: Duration,
+) -> anyhow::Result<Channel> {
+    anyhow::ensure!(
+        !address.is_empty(),
+        "listen.grpc is empty: this node has no admin gRPC"
+    );
+    let scheme = if ca.is_some() { "https" } else { "http" };
+    let mut endpoint = endpoint(format!("{scheme}://{address}"), call_time)?;
+    if let Some(ca) = ca {
+        let pem =
+            user_file::read_pem(ca).with_context(|| format!("cannot read {}", ca.display()))?;
+        endpoint = endpoint
+            .tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
+    }
+    let unreachable = || {
+        ExitError::from(tonic::Status::unavailable(format!(
+            "no answer from {address}; is the node running?"
+        )))
+    };
+    endpoint.connect().await.with_context(unreachable)
+}
+
+fn endpoint(uri: String, call_time: Duration) -> anyhow::Result<Endpoint> {
+    Ok(Endpoint::from_shared(uri)?
+        .connect_timeout(Duration::from_secs(5))
+        .timeout(call_time)
+        .http2_keep_alive_interval(Duration::from_secs(20)))
+}
+
+fn given_password(args: &GrpcArgs) -> anyhow::Result<Option<String>> {
+    match &args.password_file {
+        Some(file) => admin_password::read(file).map(Some),
+        None => Ok(std::env::var("QUORUMSQL_ADMIN_PASSWORD").ok()),
+    }
+}
+
+fn basic(user: &str, password: Option<&str>) -> anyhow::Result<AsciiMetadataValue> {
+    let account = format!("{user}:{}", password.unwrap_or(ADMIN));
+    Ok(format!("Basic {}", STANDARD.encode(account)).parse()?)
+}

@@ -1,0 +1,243 @@
+//! `--advertise` of `init` and `join`: adds the keys that a member of a cluster needs to the
+//! bootstrap file. No line of the file is changed or removed.
+
+use std::fs;
+use std::io::{ErrorKind, Write as _};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use tempfile::NamedTempFile;
+use toml::{Table, Value};
+
+use super::listeners::is_host_and_port;
+use super::{DEFAULT_FILE, NodeConfig, environment, given, is_loopback};
+use crate::user_file::{self, FileError};
+use crate::{own_file, toml_file};
+
+const PEER_PORT: u16 = 6035;
+const HTTP_PORT: u16 = 6070;
+
+/// A bootstrap file with an advertised address, not yet written.
+#[derive(Debug)]
+pub struct BootstrapEdit {
+    /// The configuration that the node will have.
+    pub config: NodeConfig,
+    path: PathBuf,
+    /// `None` = the file has all keys already.
+    text: Option<String>,
+}
+
+/// The new text beside the bootstrap file; dropping this value discards it.
+#[derive(Debug)]
+pub struct StagedEdit {
+    file: NamedTempFile,
+    target: PathBuf,
+}
+
+impl BootstrapEdit {
+    /// Plans the edit of `file`, which may be absent. `address` is `HOST` or `HOST:PORT`.
+    pub fn advertise(file: Option<&Path>, address: &str) -> anyhow::Result<Self> {
+        let path = file.unwrap_or_else(|| Path::new(DEFAULT_FILE));
+        let bytes = match user_file::read_bytes(path, toml_file::MAX_BYTES) {
+            Err(FileError::Io(error)) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            read => read.with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        let in_file = || path.display().to_string();
+        let old = String::from_utf8(bytes)
+            .context(user_file::NOT_UTF8)
+            .with_context(in_file)?;
+        let (text, advertise) = with_address(&old, address).with_context(in_file)?;
+        let config = NodeConfig::parse(path, without_mark(&text), environment::of_process())?;
+        ensure!(
+            config.advertise() == advertise,
+            "QUORUMSQL_CLUSTER__ADVERTISE is {}, not {advertise}",
+            config.advertise()
+        );
+        Ok(Self {
+            config,
+            path: path.into(),
+            text: (text != old).then_some(text),
+        })
+    }
+
+    /// Writes the new text beside the file, with the file's owner and mode.
+    pub fn stage(&self) -> anyhow::Result<Option<StagedEdit>> {
+        let staged = self.text.as_ref().map(|text| stage(&self.path, text));
+        staged
+            .transpose()
+            .with_context(|| format!("cannot write {}", self.path.display()))
+    }
+}
+
+fn stage(target: &Path, text: &str) -> anyhow::Result<StagedEdit> {
+    let target = std::path::absolute(target)?;
+    ensure!(
+        !target.is_symlink(),
+        "it is a link; name the file itself with --config"
+    );
+    let directory = target.parent().context("it names no file")?;
+    fs::create_dir_all(directory)?;
+    let mut file = NamedTempFile::new_in(directory)?;
+    file.write_all(text.as_bytes())?;
+    let mut mode = fs::Permissions::from_mode(0o644);
+    if let Ok(old) = fs::symlink_metadata(&target) {
+        fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        mode = old.permissions();
+    }
+    file.as_file().set_permissions(mode)?;
+    file.as_file().sync_all()?;
+    Ok(StagedEdit { file, target })
+}
+
+impl StagedEdit {
+    /// Puts the new text in the place of the file, and returns the file's path.
+    pub fn save(self) -> anyhow::Result<PathBuf> {
+        let Self { file, target } = self;
+        let failed = || format!("cannot write {}", target.display());
+        file.persist(&target).with_context(failed)?;
+        own_file::open(target.with_file_name("."))
+            .and_then(|directory| directory.sync_all())
+            .with_context(failed)?;
+        Ok(target)
+    }
+}
+
+fn without_mark(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}')
+}
+
+fn parse(text: &str) -> Result<Table, toml::de::Error> {
+    let text = toml_file::lower_booleans(without_mark(text));
+    toml::from_str(&toml_file::lower_names(&text))
+}
+
+/// Returns `old` with the keys that it lacks, and `address` with its port.
+fn with_address(old: &str, address: &str) -> anyhow::Result<(String, String)> {
+    let table = parse(old)?;
+    let value = |key| given(&table, key).and_then(Value::as_str);
+    let peer = value("listen.peer").and_then(|peer| peer.parse::<SocketAddr>().ok());
+    let advertise = with_port(address, peer.map_or(PEER_PORT, |peer| peer.port()))?;
+    let (host, port) = advertise.rsplit_once(':').unwrap_or_default();
+    if let Some(other) = value("cluster.advertise") {
+        ensure!(
+            other == advertise,
+            "cluster.advertise is {other:?}, not {advertise:?}; change that line, or give that address"
+        );
+    }
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_local = host == "localhost" || ip.is_ok_and(is_loopback);
+    ensure!(
+        is_local || !peer.is_some_and(|peer| is_loopback(peer.ip())),
+        "listen.peer is on loopback, where no other node reaches it; change or remove that line"
+    );
+
+    let everywhere = if host.starts_with('[') {
+        "[::]"
+    } else {
+        "0.0.0.0"
+    };
+    let mut text = old.to_owned();
+    for (section, key, value) in [
+        ("listen", "http", format!("{everywhere}:{HTTP_PORT}")),
+        ("listen", "peer", format!("{everywhere}:{port}")),
+        ("cluster", "advertise", advertise.clone()),
+    ] {
+        text = with_key(&text, section, key, &value)
+            .with_context(|| format!("add {key} = {value:?} to [{section}] by hand"))?;
+    }
+    Ok((text, advertise))
+}
+
+fn with_port(address: &str, port: u16) -> anyhow::Result<String> {
+    let whole = match address.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) if address.contains(':') => address.to_owned(),
+        Err(_) => format!("{address}:{port}"),
+    };
+    ensure!(
+        is_host_and_port(&whole),
+        "--advertise must be HOST or HOST:PORT, not {address:?}"
+    );
+    Ok(whole)
+}
+
+/// Adds a line for `key` unless the key is set. `None` = the line would not mean that, as in a file
+/// that has the section as an inline table.
+fn with_key(text: &str, section: &str, key: &str, value: &str) -> Option<String> {
+    let mut expected = parse(text).ok()?;
+    let keys = expected.entry(section).or_insert(Table::new().into());
+    if keys
+        .as_table_mut()?
+        .insert(key.into(), value.into())
+        .is_some()
+    {
+        return Some(text.into());
+    }
+    let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    let is_header = |line: &str| {
+        toml_file::section(without_mark(line))
+            .is_some_and(|name| name.eq_ignore_ascii_case(section))
+    };
+    let mut lines = text.split_inclusive('\n');
+    let (mut edited, mut has_header) = (String::new(), false);
+    while !has_header && let Some(line) = lines.next() {
+        edited += line;
+        has_header = is_header(line);
+    }
+    if !edited.is_empty() && !edited.ends_with('\n') {
+        edited += newline;
+    }
+    if !has_header {
+        let gap = if edited.is_empty() { "" } else { newline };
+        edited += &format!("{gap}[{section}]{newline}");
+    }
+    edited += &format!("{key} = \"{value}\"{newline}");
+    edited.extend(lines);
+    (parse(&edited).ok()? == expected).then_some(edited)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_keys_are_added_and_every_line_is_kept() {
+        for (old, address, expected) in [
+            (
+                "",
+                "node1",
+                "[listen]\npeer = \"0.0.0.0:6035\"\nhttp = \"0.0.0.0:6070\"\n\n[cluster]\nadvertise = \"node1:6035\"\n",
+            ),
+            (
+                "\u{feff}[Cluster] # ours\r\n#advertise = 'x'\r\n[listen]\r\nhttp = ''",
+                "fd00::1",
+                "\u{feff}[Cluster] # ours\r\nadvertise = \"[fd00::1]:6035\"\r\n#advertise = 'x'\r\n[listen]\r\npeer = \"[::]:6035\"\r\nhttp = ''",
+            ),
+            (
+                "listen = { peer = '10.0.0.1:7000', http = '' }",
+                "a",
+                "listen = { peer = '10.0.0.1:7000', http = '' }\n\n[cluster]\nadvertise = \"a:7000\"\n",
+            ),
+        ] {
+            assert_eq!(with_address(old, address).unwrap().0, expected);
+            assert_eq!(with_address(expected, address).unwrap().0, expected);
+        }
+    }
+
+    #[test]
+    fn what_somebody_has_set_is_never_overruled() {
+        for (old, address, why) in [
+            ("[cluster]\nadvertise = 'b:6035'", "a", "change that line"),
+            ("[listen]\npeer = '127.0.0.1:6035'", "a", "on loopback"),
+            ("listen = { mysql = '' }", "a", "to [listen] by hand"),
+            ("", "a\"\n[log]", "HOST or HOST:PORT"),
+            ("", "a:70000", "HOST or HOST:PORT"),
+            ("", "", "HOST or HOST:PORT"),
+        ] {
+            let error = with_address(old, address).unwrap_err().to_string();
+            assert!(error.contains(why), "{old}: {error}");
+        }
+    }
+}
