@@ -110,7 +110,14 @@ impl Sessions {
         let cells = self.seat.cells.protocol(protocol);
         cells.created.add(1);
         cells.connected.add(1);
-        SessionGuard::new(entry, Rc::clone(self), place)
+        let guard = SessionGuard::new(entry, Rc::clone(self), place);
+        // The test of the alert for panics needs one. Releases lack this.
+        #[cfg(debug_assertions)]
+        assert!(
+            protocol != Protocol::Pgsql || std::env::var_os("QUORUMSQL_TEST_PANIC").is_none(),
+            "a test has asked for this panic"
+        );
+        guard
     }
 
     /// A client has logged in, or has gone.

@@ -4,6 +4,7 @@
     reason = "a step that fails is the test's failure"
 )]
 
+mod alerts;
 #[allow(dead_code, reason = "the tests of rules use the rest")]
 #[path = "../rules/client.rs"]
 mod client;

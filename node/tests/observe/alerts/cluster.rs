@@ -1,0 +1,125 @@
+//! Faults of a cluster's members.
+
+use std::fs;
+use std::process::Command;
+
+use quorumsql_harness::cluster::binary;
+use quorumsql_harness::process::{run, try_output};
+
+use super::replay::Recording;
+use crate::client::Client;
+use crate::lab::{Lab, eventually};
+
+pub(super) const RULES: [&str; 11] = [
+    "ConfigDiverged",
+    "FrequentElections",
+    "LocalOverride",
+    "MemberBehind",
+    "NoFailoverHolder",
+    "NoQuorum",
+    "NodeDown",
+    "NodeFenced",
+    "SessionPanics",
+    "VersionSkew",
+    "VoterUnreachable",
+];
+
+#[tokio::test]
+async fn faults_of_members_fire_their_rules() {
+    let mut lab = Lab::start(3, &[], &Vec::new());
+    lab.admin(
+        "REPLACE INTO failover_domains (protocol, writer_hostgroup, minority_policy) \
+         VALUES ('mysql', 10, 'fence_writes'); LOAD FAILOVER TO RUNTIME",
+    )
+    .await;
+    let mut recording = Recording::start(&lab, 3, &RULES).await;
+
+    for node in [2, 1, 2, 1, 2, 1] {
+        lead(&lab, node).await;
+        recording.scrape(&lab);
+    }
+    recording.fires(&lab, &["FrequentElections"]).await;
+
+    lab.demo.kill(3);
+    (recording.fires(&lab, &["NodeDown", "VoterUnreachable"])).await;
+    let (mut admin, mut entries) = (Client::admin(&lab.demo.host(1)).await, 0);
+    while entries <= 1000 {
+        let sql = format!(
+            "REPLACE INTO scheduler (id, interval_ms, filename, active) VALUES (1, 100, '{entries}', 0)"
+        );
+        entries += usize::from(admin.query(&sql).await.is_ok());
+    }
+    recording.fires(&lab, &["MemberBehind"]).await;
+
+    lab.demo.kill(2);
+    (recording.fires(&lab, &["NoQuorum", "NoFailoverHolder", "NodeFenced"])).await;
+    lab.admin("SET LOCAL OVERRIDE mysql-max_connections = 5000")
+        .await;
+    recording.fires(&lab, &["LocalOverride"]).await;
+
+    let omit = |table: &str| ("QUORUMSQL_TEST_OMIT", table.to_owned());
+    let panic = ("QUORUMSQL_TEST_PANIC", "1".into());
+    lab.restart(2, &vec![omit("mysql_query_rules"), panic])
+        .await;
+    let host = lab.demo.host(2);
+    let log_in = async || {
+        let client = Client::pgsql((&host, 6133), ("demo", "demo"), "demo").await;
+        assert!(client.is_err());
+    };
+    (recording.fires_while(&lab, &["SessionPanics"], log_in)).await;
+
+    restart_as_another_build(&mut lab, 3, &[("QUORUMSQL_TEST_OMIT", "pgsql_query_rules")]);
+    recording.fires(&lab, &["VersionSkew"]).await;
+
+    // Each node now gets other tables, so that none is in the minority and leaves.
+    eventually("three members", async || {
+        (1..=3).all(|node| lab.metric_of(node, "quorumsql_raft_has_quorum") == 1.0)
+    })
+    .await;
+    lab.admin(
+        "BEGIN; INSERT INTO mysql_query_rules (rule_id) VALUES (900); \
+         INSERT INTO pgsql_query_rules (rule_id) VALUES (900); COMMIT",
+    )
+    .await;
+    let mut admin = Client::admin(&lab.demo.host(1)).await;
+    let change = async || {
+        drop(
+            admin
+                .query("UPDATE scheduler SET interval_ms = interval_ms + 1")
+                .await,
+        )
+    };
+    (recording.fires_while(&lab, &["ConfigDiverged"], change)).await;
+    recording.finish();
+}
+
+async fn lead(lab: &Lab, node: usize) {
+    let (endpoint, name) = (format!("{}:6034", lab.demo.host(1)), format!("node{node}"));
+    eventually("a change of leader", async || {
+        let mut ctl = Command::new(binary());
+        ctl.args([
+            "ctl",
+            "--endpoint",
+            &endpoint,
+            "transfer-leadership",
+            "--to",
+            &name,
+        ]);
+        try_output(&mut ctl).is_ok()
+    })
+    .await;
+}
+
+/// Starts a node from a copy of the binary that names another version.
+fn restart_as_another_build(lab: &mut Lab, node: usize, environment: &[(&str, &str)]) {
+    let (own, copy) = (binary(), lab.demo.node_dir(node).join("quorumsql"));
+    let (own, copy) = (own.to_str().unwrap(), copy.to_str().unwrap());
+    let version = run(&[own, "--version"]);
+    let build = version.split_whitespace().nth(1).unwrap();
+    let edit = format!(r"s/\Q{build}\E/{}~/g", &build[..build.len() - 1]);
+    fs::copy(own, copy).unwrap();
+    let _quiet = run(&["perl", "-0777", "-pi", "-e", &edit, copy]);
+    let script = r#"mount --bind "$0" "$1" && shift && exec "$@""#;
+    let wrapper = ["unshare", "--mount", "sh", "-c", script, copy, own];
+    lab.demo.restart_under(node, &wrapper, environment);
+}
