@@ -7,7 +7,7 @@ use quorumsql_harness::cluster::Demo;
 use crate::client::{Client, Rows};
 
 /// A busy machine is not to cost the cluster its leader.
-const PATIENT: [(&str, &str); 4] = [
+pub(crate) const PATIENT: [(&str, &str); 4] = [
     ("QUORUMSQL_RAFT__HEARTBEAT", "500ms"),
     ("QUORUMSQL_RAFT__ELECTION_MIN", "1s"),
     ("QUORUMSQL_RAFT__ELECTION_MAX", "2s"),

@@ -8,7 +8,7 @@ use quorumsql_harness::process::{run, try_output};
 
 use super::replay::Recording;
 use crate::client::Client;
-use crate::lab::{Lab, eventually};
+use crate::lab::{Lab, PATIENT, eventually};
 
 pub(super) const RULES: [&str; 11] = [
     "ConfigDiverged",
@@ -57,10 +57,9 @@ async fn faults_of_members_fire_their_rules() {
         .await;
     recording.fires(&lab, &["LocalOverride"]).await;
 
-    let omit = |table: &str| ("QUORUMSQL_TEST_OMIT", table.to_owned());
+    let omit = ("QUORUMSQL_TEST_OMIT", "mysql_query_rules".into());
     let panic = ("QUORUMSQL_TEST_PANIC", "1".into());
-    lab.restart(2, &vec![omit("mysql_query_rules"), panic])
-        .await;
+    lab.restart(2, &vec![omit, panic]).await;
     let host = lab.demo.host(2);
     let log_in = async || {
         let client = Client::pgsql((&host, 6133), ("demo", "demo"), "demo").await;
@@ -68,24 +67,16 @@ async fn faults_of_members_fire_their_rules() {
     };
     (recording.fires_while(&lab, &["SessionPanics"], log_in)).await;
 
-    restart_as_another_build(&mut lab, 3, &[("QUORUMSQL_TEST_OMIT", "pgsql_query_rules")]);
+    restart_as_another_build(&mut lab, 3);
     recording.fires(&lab, &["VersionSkew"]).await;
 
-    // Each node now gets other tables, so that none is in the minority and leaves.
-    eventually("three members", async || {
-        (1..=3).all(|node| lab.metric_of(node, "quorumsql_raft_has_quorum") == 1.0)
-    })
-    .await;
-    lab.admin(
-        "BEGIN; INSERT INTO mysql_query_rules (rule_id) VALUES (900); \
-         INSERT INTO pgsql_query_rules (rule_id) VALUES (900); COMMIT",
-    )
-    .await;
+    // Node 2 omits changes of rules. Without node 3, no majority can send it away.
+    lab.demo.kill(3);
     let mut admin = Client::admin(&lab.demo.host(1)).await;
     let change = async || {
         drop(
             admin
-                .query("UPDATE scheduler SET interval_ms = interval_ms + 1")
+                .query("UPDATE mysql_query_rules SET delay = ifnull(delay, 0) + 1")
                 .await,
         )
     };
@@ -111,7 +102,7 @@ async fn lead(lab: &Lab, node: usize) {
 }
 
 /// Starts a node from a copy of the binary that names another version.
-fn restart_as_another_build(lab: &mut Lab, node: usize, environment: &[(&str, &str)]) {
+fn restart_as_another_build(lab: &mut Lab, node: usize) {
     let (own, copy) = (binary(), lab.demo.node_dir(node).join("quorumsql"));
     let (own, copy) = (own.to_str().unwrap(), copy.to_str().unwrap());
     let version = run(&[own, "--version"]);
@@ -121,5 +112,5 @@ fn restart_as_another_build(lab: &mut Lab, node: usize, environment: &[(&str, &s
     let _quiet = run(&["perl", "-0777", "-pi", "-e", &edit, copy]);
     let script = r#"mount --bind "$0" "$1" && shift && exec "$@""#;
     let wrapper = ["unshare", "--mount", "sh", "-c", script, copy, own];
-    lab.demo.restart_under(node, &wrapper, environment);
+    lab.demo.restart_under(node, &wrapper, &PATIENT);
 }

@@ -144,7 +144,7 @@ impl Recording {
         .await;
         self.scrapes.truncate(1);
         for name in names {
-            assert!(self.unseen.remove(name), "{name} is not expected");
+            assert!(self.unseen.remove(*name), "{name} is not expected");
         }
     }
 

@@ -61,7 +61,7 @@ async fn faults_of_servers_fire_their_rules() {
     };
     recording.fires_while(&lab, &full, time_out).await;
 
-    standby.set("recovery_min_apply_delay", "600s");
+    standby.set("recovery_min_apply_delay", "10min");
     client.query("COMMIT").await.unwrap();
     let write = async || drop(client.query(WRITE).await);
     (recording.fires_while(&lab, &["ReplicaLagging", "BreakerOpen"], write)).await;
