@@ -3,10 +3,12 @@
 
 mod batches;
 mod bytes;
+mod catalog_reads;
 mod copy;
 mod crash;
 mod custom;
 mod digests;
+mod dynamic_sql;
 mod extended;
 mod fake;
 mod firewall;
@@ -24,6 +26,7 @@ mod pipelines;
 mod prepared;
 mod random;
 mod raw;
+mod reach;
 mod remains;
 mod repeat;
 mod routing;

@@ -9,8 +9,10 @@ pub mod exit;
 mod failover;
 mod members;
 pub mod output;
+mod problems;
 mod pxc_handler;
 mod rag;
+mod setup;
 mod tail;
 mod top;
 
@@ -40,8 +42,10 @@ const MAX_TRAFFIC_BYTES: usize = 256 << 20;
 pub async fn ctl(args: &CtlArgs, format: Format, build: &str) -> anyhow::Result<()> {
     let connection = &args.connection;
     match &args.verb {
-        CtlVerb::Status => format.print(&status(connection).await?, table),
+        CtlVerb::Status => problems::print_status(connection, format).await,
         CtlVerb::Version => version(connection, format, build).await,
+        CtlVerb::Setup(args) => setup::setup(connection, args, format).await,
+        CtlVerb::Doctor => setup::doctor(connection, format).await,
         CtlVerb::Top(args) => top::run(connection, args, format).await,
         CtlVerb::Tail(args) => tail::run(connection, args, format).await,
         CtlVerb::Member(verb) => members::run(connection, verb, format).await,

@@ -4,12 +4,14 @@
     reason = "a step that fails is the test's failure"
 )]
 
+mod alerts;
 #[allow(dead_code, reason = "the tests of rules use the rest")]
 #[path = "../rules/client.rs"]
 mod client;
 mod collector;
 mod lab;
 mod metrics;
+mod problems;
 mod prometheus;
 mod traces;
 mod variables;

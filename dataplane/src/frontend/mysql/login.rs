@@ -10,6 +10,7 @@ use quorumsql_observe::logs::AuditEvent;
 use quorumsql_servers::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{KeyParts, Pool, PoolKey};
+use quorumsql_servers::sharing::Hold;
 use quorumsql_wire::mysql::handshake::{
     CACHING_SHA2, Greeting, HandshakeResponse, NATIVE, Scramble, SslRequest, new_scramble,
 };
@@ -85,11 +86,7 @@ impl PendingLogin<MysqlWorker> {
             let sequence = wire.sequence;
             return self.admit_private(&config, response, sequence, profile.status);
         }
-        let account = self.ctx.logins.account(
-            &config,
-            Protocol::Mysql,
-            &String::from_utf8_lossy(response.user),
-        );
+        let name = String::from_utf8_lossy(response.user);
         let first = FirstReply {
             offered,
             scramble,
@@ -98,8 +95,10 @@ impl PendingLogin<MysqlWorker> {
             fresh_scramble: new_scramble().ok()?,
             secure: wire.link.is_secure(),
         };
-        // ProxySQL's order of checks: password, the node's limit, the user's limit, TLS.
-        let proof = wire.prove(&account, AuthOccasion::Login, &first).await?;
+        // ProxySQL's order of checks: password, the node's limit, the user's limit.
+        let (user, proof) = wire
+            .prove(&config, &name, AuthOccasion::Login, first)
+            .await?;
         let Some(place) = self
             .ctx
             .shared()
@@ -111,10 +110,9 @@ impl PendingLogin<MysqlWorker> {
         };
         let identity = MysqlIdentity {
             _place: place,
-            user_place: wire.user_place(&account.user)?,
-            user: account.user,
+            user_place: wire.user_place(&user)?,
+            user,
         };
-        wire.check_tls(&identity.user)?;
         if let Some(text) = super::options::schema_refusal(&identity.user, response.schema) {
             return wire.refuse(error_code::SCHEMA_DENIED, &text);
         }
@@ -272,6 +270,7 @@ impl PendingLogin<MysqlWorker> {
             default_hostgroup: DefaultHostgroup::new(&identity.user),
             own_writes: OwnWrites::default(),
             sharing: Sharing::new(identity.user.sharing),
+            hold: Hold::default(),
             transaction_slot: TransactionSlot::default(),
             identity,
             capabilities,

@@ -18,8 +18,10 @@ mod begin;
 mod cache;
 mod connection;
 mod deadline;
+mod dynamic;
 mod execute;
 mod failover;
+mod hold;
 mod inspect;
 mod kill;
 mod log;
@@ -68,6 +70,7 @@ use quorumsql_servers::notifiers::ListenStart;
 use quorumsql_servers::pins::PinTickets;
 use quorumsql_servers::pins::pgsql::PinSet;
 use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::sharing::{Ddl, Hold};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
@@ -83,6 +86,7 @@ use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
 use deadline::Deadline;
+use dynamic::DynamicSql;
 use lost::LostTransaction;
 use messages::ClientInput;
 use repeat::Replay;
@@ -175,6 +179,7 @@ struct PgsqlIdentity {
     /// Set if the client gets a tunnel in place of a session.
     tunnel: Option<tunnel::TunnelKind>,
     sharing: Sharing<Box<AttachedServer>>,
+    hold: Hold<Pgsql>,
     _places: (Permit, Permit),
 }
 
@@ -220,7 +225,8 @@ impl Phase {
     /// Takes the waiting request out. Any other phase stays as it is.
     fn take_waiting(&mut self) -> Option<Box<Request>> {
         self.waiting()?;
-        if let Self::Waiting(request) = std::mem::take(self) {
+        if let Self::Waiting(mut request) = std::mem::take(self) {
+            request.end_wait();
             Some(request)
         } else {
             None
@@ -249,6 +255,7 @@ struct AttachedServer {
     /// The statements that have caused `pins`.
     tickets: PinTickets,
     unread: Unread,
+    dynamic: DynamicSql,
     /// A pin may have ended since the server was last asked about the pins.
     is_doubtful: bool,
     /// A statement on this connection was mirrored, so a response may have a capture.
@@ -313,8 +320,10 @@ struct TransactionChanges {
     has_local_settings: bool,
     /// The transaction has created or changed functions, which no other connection sees yet.
     has_new_functions: bool,
-    /// The transaction may have changed stored code.
+    /// The transaction may have changed the schema.
     has_ddl: bool,
+    /// The transaction's DDL that needs a new verdict on stored code.
+    ddl: Option<Ddl>,
     /// The transaction has changed the defaults of new sessions.
     redefines: bool,
     slot: TransactionSlot,

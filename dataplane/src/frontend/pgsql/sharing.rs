@@ -6,12 +6,13 @@ use std::rc::Rc;
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, UserSharing};
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::pgsql::Pin;
-use quorumsql_servers::sharing::{Judgement, View, leaves_domain};
+use quorumsql_servers::sharing::{Basis, CatalogWait, Judgement, View, leaves_domain};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+use quorumsql_wire::sql::{Effects, Names, StatementClass, StatementFacts};
 
 use super::messages::MessageStep;
 use super::request::Request;
@@ -25,11 +26,22 @@ const SEVERAL: u32 = u32::MAX;
 /// The result of checking a request against its database's catalog of stored code.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
-    /// The catalog that the request waits for, or has waited for.
-    pub(super) catalog: Option<Rc<View>>,
+    /// The request's wait for the catalog, also once it is over.
+    pub(super) catalog: Option<CatalogWait>,
+    pub(super) basis: Basis,
     is_reached: bool,
+    /// The request's first text, and the other texts of a batch that have arrived with it.
+    first: Option<Rc<KnownStatement>>,
+    others: Vec<Rc<KnownStatement>>,
+    /// The session may yet be pinned: by a later read of the transaction that the request begins,
+    /// or by the verdict on recent DDL.
+    needs_writer: bool,
     /// Why stored code pins the session.
     pub(super) pin: Option<Pin>,
+    /// The request may run dynamic SQL.
+    pub(super) asks: bool,
+    /// The database has code whose state the check after dynamic SQL cannot see.
+    pub(super) may_hide_state: bool,
     /// The catalog of the request's database has been read.
     pub(super) is_verified: bool,
     /// Cached plans in the database may depend on the settings of the session that made them.
@@ -39,6 +51,20 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
+    /// Whether the session is pinned afterwards, or may turn out to be.
+    pub(super) fn may_leave_state(&self) -> bool {
+        self.pin.is_some() || self.asks
+    }
+
+    /// Notes a text of the request, whose names tell what code it can reach.
+    #[inline]
+    pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
+        match self.first {
+            None => self.first = Some(Rc::clone(text)),
+            Some(_) => self.others.push(Rc::clone(text)),
+        }
+    }
+
     /// The verdict for the deferred BEGIN that goes before this request.
     pub(super) fn for_begin(&self) -> Self {
         Self {
@@ -65,8 +91,8 @@ impl PgsqlIdentity {
     }
 
     #[inline]
-    pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
-        view.is_ready(&ctx.catalogs, || self.account.catalog_login())
+    pub(super) fn refresh(&self, ctx: &Rc<WorkerContext>, view: &View) {
+        view.refresh(&ctx.catalogs, || self.account.catalog_login());
     }
 
     /// Whether an operator has paused the client's database.
@@ -79,8 +105,8 @@ impl PgsqlIdentity {
 
 impl AttachedServer {
     /// Applies the verdict to the connection when a request begins. A routine that the statement
-    /// calls pins only when it is executed. Code that the statement does not name pins here,
-    /// because it may already run during planning.
+    /// calls pins only when it is executed. A view or policy pins here,
+    /// because its code may already run during planning.
     ///
     /// The connection discards its cached plans if other clients have made some that may depend on
     /// their settings: a literal that was parsed as a time, or the result of an IMMUTABLE function.
@@ -146,8 +172,7 @@ impl PgsqlSession {
             return Judgement {
                 pin: Some(pins::ROUTINE),
                 calls_write: true,
-                names_settings: false,
-                sets_locally: false,
+                ..Judgement::default()
             };
         }
         view.judge_calls("", facts)
@@ -173,6 +198,28 @@ impl PgsqlSession {
                 view.catalog()
                     .judge("", facts, self.judge_calls(&view, facts))
             })
+    }
+
+    /// Judges a later statement of a batch before the server plans it. The statement may have
+    /// arrived after the request was judged.
+    pub(super) fn judge_late(&mut self, config: &RuntimeConfig, facts: &StatementFacts) {
+        if !self.identity.sharing.has_no_hidden_code()
+            && let Some(server) = &mut self.server
+            && server.request.multiplex != Some(Multiplex::AssumeStateless)
+            && let Some(view) = (self.identity).view(&self.ctx, config, server.conn.hostgroup())
+        {
+            let judgement = (view.catalog()).judge_plan(&facts.names, Judgement::default());
+            if judgement.pin.is_some() {
+                server.pins.add(Pin::StoredCode);
+            }
+            if judgement.asks {
+                server.note_dynamic_sql(None);
+            }
+            if judgement.names_settings {
+                self.identity.account.login.names.add(UNKNOWN_NAMES);
+                server.conn.state.names.add(UNKNOWN_NAMES);
+            }
+        }
     }
 
     /// Judges a request before it gets a connection. Breaks if the request must first wait for the
@@ -207,13 +254,8 @@ impl PgsqlSession {
                         return Break(MessageStep::Dialogue);
                     }
                 } else if needs_check {
-                    let calls = request
-                        .texts
-                        .iter()
-                        .filter(|text| !is_declared_stateless && !text.calls.is_empty());
-                    calls.for_each(|text| view.ask_for_calls("", text));
-                    if !self.identity.has_catalog(&self.ctx, &view) {
-                        request.verdict.catalog = Some(view);
+                    request.verdict.catalog = self.catalog_wait(&view, request);
+                    if request.verdict.catalog.is_some() {
                         return Break(MessageStep::Dialogue);
                     }
                 }
@@ -235,7 +277,9 @@ impl PgsqlSession {
         {
             self.change_domain(&config.pgsql, request);
         }
-        if request.verdict.pin.is_some() && self.server.is_none() {
+        if (request.verdict.may_leave_state() || request.verdict.needs_writer)
+            && self.server.is_none()
+        {
             pin_on_writer(
                 &config.pgsql,
                 &self.identity.default_hostgroup,
@@ -243,6 +287,21 @@ impl PgsqlSession {
             );
         }
         Continue(())
+    }
+
+    /// The wait for the catalog that must precede the request's judgement.
+    #[inline]
+    fn catalog_wait(&self, view: &Rc<View>, request: &Request) -> Option<CatalogWait> {
+        let catalogs = &self.ctx.catalogs;
+        self.identity.refresh(&self.ctx, view);
+        let is_ddl = request.class == StatementClass::Ddl;
+        let mut ticket = self.identity.hold.awaited(view, is_ddl);
+        if request.multiplex != Some(Multiplex::AssumeStateless) {
+            for text in request.texts.iter().filter(|text| !text.calls.is_empty()) {
+                ticket = ticket.max(view.ask_for_calls(catalogs, "", text));
+            }
+        }
+        view.wait(catalogs, ticket)
     }
 
     /// Whether a pause keeps the session from getting a connection, and so a new catalog, until
@@ -263,8 +322,16 @@ impl PgsqlSession {
             request.verdict.may_read_last_id,
         ) = (catalog.may_freeze_settings(), catalog.may_read_last_id());
         request.verdict.is_verified = catalog.is_read();
+        request.verdict.may_hide_state = catalog.may_hide_state();
+        request.verdict.needs_writer =
+            (request.begins || self.begin.is_some()) && catalog.reads_may_pin("");
         if is_declared_stateless {
             return;
+        }
+        request.verdict.basis = view.basis();
+        if view.has_unread_code() || self.identity.hold.has_pinned() {
+            request.verdict.needs_writer = true;
+            request.cache.leave();
         }
         let calls = request
             .texts
@@ -272,11 +339,20 @@ impl PgsqlSession {
             .fold(Judgement::default(), |all, text| {
                 all.with(self.judge_calls(view, text))
             });
-        if !calls.calls_write && !request.texts.is_empty() {
+        // A function that has just been replaced may write.
+        if !calls.calls_write && !request.texts.is_empty() && !view.has_unread_code() {
             request.effects = request.effects.without(Effects::CALLS_UNKNOWN);
         }
-        let all = catalog.judge_any(calls);
+        let verdict = &mut request.verdict;
+        let all = match &verdict.first {
+            Some(first) => (verdict.others.iter())
+                .fold(catalog.judge_plan(&first.names, calls), |all, text| {
+                    catalog.judge_plan(&text.names, all)
+                }),
+            None => catalog.judge_plan(&Names::default(), calls),
+        };
         request.verdict.pin = all.pin.map(Pin::of_stored_code);
+        request.verdict.asks = all.asks;
         if all.names_settings {
             self.identity.account.login.names.add(UNKNOWN_NAMES);
         }

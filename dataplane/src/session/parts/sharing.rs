@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, UserSharing};
-use quorumsql_servers::sharing::{Lookup, View};
+use quorumsql_servers::sharing::{Basis, Lookup, View};
 
 use super::reader::Route;
 use super::scope::Scope;
@@ -17,15 +17,16 @@ use crate::session::DefaultHostgroup;
 /// A session's catalog and its parked connections. `P` is a connection with the protocol's state.
 pub(crate) struct Sharing<P> {
     lookup: Lookup,
-    /// A slice, because that is smaller than a `Vec` in every idle session.
-    parked: Box<[(HostgroupId, P)]>,
+    /// Never an empty list.
+    #[expect(clippy::box_collection, reason = "one word in every idle session")]
+    parked: Option<Box<Vec<(HostgroupId, P)>>>,
 }
 
 impl<P> Sharing<P> {
     pub(crate) fn new(mode: UserSharing) -> Self {
         Self {
             lookup: Lookup::new(mode),
-            parked: Box::default(),
+            parked: None,
         }
     }
 
@@ -53,6 +54,13 @@ impl<P> Sharing<P> {
         (self.lookup).view(&scope.ctx.catalogs, (scope.protocol, side), hostgroup, name)
     }
 
+    /// The last catalog, if its verdict has changed or was in doubt since it judged a request on
+    /// `basis`.
+    #[inline]
+    pub(crate) fn outdated_view(&self, basis: Basis) -> Option<Rc<View>> {
+        self.lookup.outdated_view(basis)
+    }
+
     /// Whether the last catalog shows that only routines named in a statement's text can leave
     /// state.
     #[inline]
@@ -62,38 +70,48 @@ impl<P> Sharing<P> {
 
     #[inline]
     pub(crate) fn has_parked(&self) -> bool {
-        !self.parked.is_empty()
+        self.parked.is_some()
     }
 
     pub(crate) fn parked(&self) -> impl Iterator<Item = &P> {
-        self.parked.iter().map(|(_, connection)| connection)
+        let parked = self.parked.iter().flat_map(|parked| parked.iter());
+        parked.map(|(_, connection)| connection)
     }
 
     /// Parks a connection to a server of `hostgroup`.
     pub(crate) fn park(&mut self, hostgroup: HostgroupId, connection: P) {
-        let mut parked = std::mem::take(&mut self.parked).into_vec();
-        parked.push((hostgroup, connection));
-        self.parked = parked.into();
+        self.parked
+            .get_or_insert_default()
+            .push((hostgroup, connection));
     }
 
     /// Takes out the parked connection in the failover domain of `wanted`.
     pub(crate) fn unpark(&mut self, side: &ProtocolConfig, wanted: HostgroupId) -> Option<P> {
         let is_near = |(own, _): &(_, P)| side.writer_of(*own) == side.writer_of(wanted);
-        let at = self.parked.iter().position(is_near)?;
-        let mut parked = std::mem::take(&mut self.parked).into_vec();
+        let parked = self.parked.as_mut()?;
+        let at = parked.iter().position(is_near)?;
         let (_, connection) = parked.swap_remove(at);
-        self.parked = parked.into();
+        self.parked.take_if(|parked| parked.is_empty());
         Some(connection)
     }
 
     pub(crate) fn close_parked(&mut self) {
-        self.parked = Box::default();
+        self.parked = None;
     }
 }
 
 /// Whether the routing guard keeps the session from being pinned to a reader.
 pub(crate) fn is_guarded(side: &ProtocolConfig, user: &DefaultHostgroup) -> bool {
     side.variables.routing_guard != GuardMode::Off && !user.is_fixed()
+}
+
+/// Whether stored code may pin the session to a server of `hostgroup`.
+pub(crate) fn may_pin_on(
+    side: &ProtocolConfig,
+    user: &DefaultHostgroup,
+    hostgroup: HostgroupId,
+) -> bool {
+    side.writer_of(hostgroup) == hostgroup || !is_guarded(side, user)
 }
 
 /// Moves a request to the writer because it will pin its session. Does nothing and returns `false`

@@ -3,20 +3,23 @@
 mod body;
 mod classify;
 mod code;
+mod composed;
 mod database;
 mod digest;
 mod functions;
 mod kill;
 pub(super) mod lexer;
 mod literal;
+mod names;
 mod questions;
 mod session;
 mod set_config;
 mod similarity;
 
 pub use classify::RESERVED_PREFIX;
-pub use code::{is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
+pub use code::{DYNAMIC_SQL_CALL, is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
 pub use database::exclusive_database;
+pub use functions::stateful_pgsql_builtins;
 pub(super) use lexer::Lexer;
 pub use session::{SessionChange, SettingValue};
 pub use set_config::ConfigCall;
