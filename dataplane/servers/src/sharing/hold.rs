@@ -10,13 +10,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use quorumsql_config::origin::Origin;
 use quorumsql_io::driver;
 use quorumsql_observe::statement::KnownStatement;
 
 use super::catalog::Catalog;
 use super::database::Database;
 use super::{Catalogs, Ddl, View, reader};
-use crate::pins::{PinCauses, PinTickets};
+use crate::pins::{PinCauses, PinTickets, PinnedSession};
 use crate::pool::{ConnectionRequest, Dialect, PooledConnection};
 
 /// The most different statements that are recorded for a connection. With more, it is closed.
@@ -57,8 +58,12 @@ struct Aside<D: Dialect> {
     record: Record,
 }
 
+/// A statement with its MySQL schema.
+type Recorded = (Box<str>, Rc<KnownStatement>);
+
 /// The statements that have run on one connection under a doubtful verdict.
 struct Record {
+    origin: Arc<Origin>,
     view: Rc<View>,
     database: Arc<Database>,
     /// The catalog by which the statements were judged last.
@@ -66,8 +71,7 @@ struct Record {
     /// The tickets of the reads that the first and the last statement need.
     first_ticket: u64,
     ticket: u64,
-    /// Each with its MySQL schema.
-    statements: Vec<(Box<str>, Rc<KnownStatement>)>,
+    statements: Vec<Recorded>,
     must_close: bool,
     pin: Option<(&'static str, PinTickets)>,
 }
@@ -98,7 +102,7 @@ impl<D: Dialect> Hold<D> {
     #[cold]
     pub fn record<'s>(
         &mut self,
-        (catalogs, causes): (&Rc<Catalogs>, &Arc<PinCauses>),
+        (catalogs, causes, origin): (&Rc<Catalogs>, &Arc<PinCauses>, &Arc<Origin>),
         view: Rc<View>,
         connection: &mut PooledConnection<D>,
         schema: &str,
@@ -122,6 +126,7 @@ impl<D: Dialect> Hold<D> {
         let ticket = database.state.lock().requests.doubted;
         let held = &mut *held.borrow_mut();
         let record = held.in_use.get_or_insert_with(|| Record {
+            origin: Arc::clone(origin),
             view: Rc::clone(&view),
             database: Arc::clone(&database),
             catalog: Arc::clone(&view.catalog.borrow()),
@@ -344,7 +349,7 @@ impl<D: Dialect> Aside<D> {
         drop(state);
         let is_cleared = requests.cleared >= record.ticket;
         if (is_cleared || !Arc::ptr_eq(&catalog, &record.catalog))
-            && let Some((reason, statement)) = record.judge_again(catalog)
+            && let Some((reason, (schema, statement))) = record.judge_again(catalog)
         {
             if !self.may_pin {
                 return Fate::Close;
@@ -352,9 +357,14 @@ impl<D: Dialect> Aside<D> {
             let mut tickets = PinTickets::default();
             tickets.update(
                 (causes, catalogs.worker.stats(D::PROTOCOL)),
-                (D::PROTOCOL, connection.hostgroup()),
+                PinnedSession {
+                    protocol: D::PROTOCOL,
+                    hostgroup: connection.hostgroup(),
+                    origin: &record.origin,
+                },
                 std::iter::once(reason),
                 &statement,
+                |reason| (record.catalog).cause(D::PROTOCOL, &schema, &statement, reason),
             );
             record.pin = Some((reason, tickets));
             return Fate::Stay;
@@ -381,7 +391,7 @@ impl Record {
     fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {
         // DDL names the code that it defines without running it, and must not pin its author.
         let is_ddl = Ddl::of(self.database.key.protocol, statement).is_some();
-        let is_same = |(known_schema, known): &(Box<str>, Rc<KnownStatement>)| {
+        let is_same = |(known_schema, known): &Recorded| {
             **known_schema == *schema
                 && known.digest_text == statement.digest_text
                 && known.names == statement.names
@@ -399,14 +409,14 @@ impl Record {
     }
 
     /// Judges the statements by a newer `catalog`, and returns the first that pins, with the reason.
-    fn judge_again(&mut self, catalog: Arc<Catalog>) -> Option<(&'static str, Rc<KnownStatement>)> {
+    fn judge_again(&mut self, catalog: Arc<Catalog>) -> Option<(&'static str, Recorded)> {
         let older = std::mem::replace(&mut self.catalog, catalog);
         self.statements.iter().find_map(|(schema, statement)| {
             let judgement = self.view.judge_by(&self.catalog, schema, statement);
             // The session has not followed effects that the older catalog did not show.
             let before = self.view.judge_by(&older, schema, statement);
             self.must_close |= before.with(judgement) != before;
-            Some((judgement.pin?, Rc::clone(statement)))
+            Some((judgement.pin?, (schema.clone(), Rc::clone(statement))))
         })
     }
 }

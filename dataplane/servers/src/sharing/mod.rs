@@ -44,6 +44,7 @@ pub use accounts::ClientLogin;
 pub use catalog::Judgement;
 pub use database::{Databases, Key, may_add_code};
 pub use ddl::Ddl;
+pub use grants::Grants;
 pub use hold::{Hold, PinnedConnection};
 pub use view::{Basis, CatalogWait, Catalogs, Lookup, View};
 

@@ -38,6 +38,10 @@ pub(super) struct Verdict {
     needs_writer: bool,
     /// Why stored code pins the session.
     pub(super) pin: Option<Pin>,
+    /// The request may run dynamic SQL.
+    pub(super) asks: bool,
+    /// The database has code whose state the check after dynamic SQL cannot see.
+    pub(super) may_hide_state: bool,
     /// The catalog of the request's database has been read.
     pub(super) is_verified: bool,
     /// Cached plans in the database may depend on the settings of the session that made them.
@@ -47,6 +51,11 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
+    /// Whether the session is pinned afterwards, or may turn out to be.
+    pub(super) fn may_leave_state(&self) -> bool {
+        self.pin.is_some() || self.asks
+    }
+
     /// Notes a text of the request, whose names tell what code it can reach.
     #[inline]
     pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
@@ -203,6 +212,9 @@ impl PgsqlSession {
             if judgement.pin.is_some() {
                 server.pins.add(Pin::StoredCode);
             }
+            if judgement.asks {
+                server.note_dynamic_sql(None);
+            }
             if judgement.names_settings {
                 self.identity.account.login.names.add(UNKNOWN_NAMES);
                 server.conn.state.names.add(UNKNOWN_NAMES);
@@ -265,7 +277,8 @@ impl PgsqlSession {
         {
             self.change_domain(&config.pgsql, request);
         }
-        if (request.verdict.pin.is_some() || request.verdict.needs_writer) && self.server.is_none()
+        if (request.verdict.may_leave_state() || request.verdict.needs_writer)
+            && self.server.is_none()
         {
             pin_on_writer(
                 &config.pgsql,
@@ -309,6 +322,7 @@ impl PgsqlSession {
             request.verdict.may_read_last_id,
         ) = (catalog.may_freeze_settings(), catalog.may_read_last_id());
         request.verdict.is_verified = catalog.is_read();
+        request.verdict.may_hide_state = catalog.may_hide_state();
         request.verdict.needs_writer =
             (request.begins || self.begin.is_some()) && catalog.reads_may_pin("");
         if is_declared_stateless {
@@ -338,6 +352,7 @@ impl PgsqlSession {
             None => catalog.judge_plan(&Names::default(), calls),
         };
         request.verdict.pin = all.pin.map(Pin::of_stored_code);
+        request.verdict.asks = all.asks;
         if all.names_settings {
             self.identity.account.login.names.add(UNKNOWN_NAMES);
         }

@@ -4,6 +4,7 @@ pub(crate) mod config;
 pub(crate) mod failover;
 pub(crate) mod members;
 pub(crate) mod rag;
+pub(crate) mod setup;
 pub(crate) mod traffic;
 
 use std::net::SocketAddr;
@@ -66,6 +67,10 @@ pub struct CtlArgs {
 pub enum CtlVerb {
     /// The cluster as the asked node sees it.
     Status,
+    /// Checks database servers from every node, and configures them with a user (docs/configure/setup.md).
+    Setup(Box<setup::SetupArgs>),
+    /// Checks logins, grants, pg_hba.conf and replication from every node; exits with 8 if a check fails (docs/configure/setup.md#ctl-doctor).
+    Doctor,
     /// The build of this program, and that of the asked node.
     Version,
     /// The statements that take the most time now, on all nodes (docs/operate/console.md#ctl-top-and-ctl-tail).
@@ -112,7 +117,7 @@ pub struct GrpcArgs {
     /// Bootstrap file of the node to ask, instead of --endpoint.
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]
     pub config: Option<PathBuf>,
-    /// Admin gRPC of a node [default: 127.0.0.1:6034].
+    /// Admin gRPC of a node [default: this host's node for root and the node's user, else 127.0.0.1:6034].
     #[arg(
         long,
         global = true,
@@ -131,7 +136,7 @@ pub struct GrpcArgs {
         default_value = "admin"
     )]
     pub user: String,
-    /// File with its password; else QUORUMSQL_ADMIN_PASSWORD, else what `init` has kept in the data directory of --config, else `admin`.
+    /// File with its password; else QUORUMSQL_ADMIN_PASSWORD, else `admin`. Root and the node's user need none for this host's node.
     #[arg(long, global = true, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
 }
