@@ -144,7 +144,7 @@ async fn replicas(lab: &Lab, servers: &Servers) {
         .await;
     }
     let _done = mariadb.root("STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 600; START SLAVE");
-    postgres.set("recovery_min_apply_delay", "600s");
+    postgres.set("recovery_min_apply_delay", "601s");
     for protocol in Protocol::BOTH {
         let mut client = lab.client(2, protocol).await;
         client.query("INSERT INTO t VALUES (1)").await.unwrap();
@@ -238,10 +238,13 @@ async fn refused_logins(lab: &Lab) {
         Protocol::Mysql => Client::mysql((&host, 6033), account, None).await,
         Protocol::Pgsql => Client::pgsql((&host, 6133), account, "demo").await,
     };
+    // A server's refusal fails a MySQL client's statement, but a PostgreSQL client's login. So no
+    // PostgreSQL statement runs, which makes those refusals critical.
     let expected = [
-        "warning logins_refused {p}",
+        "warning logins_refused mysql",
+        "critical logins_refused pgsql",
         "critical server_logins_refused {p}",
-        "critical statements_failing {p}",
+        "critical statements_failing mysql",
     ];
     let provoke = async {
         loop {

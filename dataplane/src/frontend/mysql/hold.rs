@@ -42,7 +42,11 @@ impl MysqlSession {
             return;
         };
         self.hold.record(
-            (&self.ctx.catalogs, &self.ctx.shared().pins),
+            (
+                &self.ctx.catalogs,
+                &self.ctx.shared().pins,
+                &self.state.origin,
+            ),
             view,
             server,
             self.state.schema_of(request),

@@ -1,0 +1,55 @@
+//! The role check, run once on a connection of the caller's. `ctl setup` thereby sees a
+//! server as the monitor will.
+
+use quorumsql_config::Protocol;
+use quorumsql_runtime::RoleCheck;
+use quorumsql_servers::probe::ProbeConnection;
+use quorumsql_topology::ServerFacts;
+use tokio::time::Instant;
+
+use super::check::CheckAnswer;
+use super::querier::{Abandoned, Querier};
+use super::{galera, group, mysql, pgsql};
+
+/// What one role check has found.
+pub struct Examination {
+    /// The answer to the role check.
+    pub facts: ServerFacts,
+    /// Equal only for the same server; `None` = the server does not say.
+    pub machine: Option<String>,
+}
+
+/// Checks a server once. The caller enforces `deadline`.
+///
+/// # Errors
+/// Why the role check failed.
+pub async fn examine(
+    connection: &mut ProbeConnection,
+    protocol: Protocol,
+    check: RoleCheck,
+    channels: &[String],
+    deadline: Instant,
+) -> Result<Examination, String> {
+    let server = &mut Querier {
+        protocol,
+        connection,
+        abandoned: &mut Abandoned::new(),
+        machine: None,
+    };
+    let role = match (protocol, check) {
+        (Protocol::Pgsql, _) => pgsql::Recovery::default().role(server).await,
+        (Protocol::Mysql, RoleCheck::ReadOnly(flags)) => {
+            let mut replication = mysql::Replication::default();
+            replication.role(server, flags, channels, deadline).await
+        }
+        (Protocol::Mysql, RoleCheck::Galera) => galera::role(server).await,
+        (Protocol::Mysql, RoleCheck::Group) => group::role(server).await,
+    };
+    let CheckAnswer::Role(facts, _) = role.map_err(|failure| failure.text)? else {
+        return Err("the role check gave no role".into());
+    };
+    Ok(Examination {
+        facts,
+        machine: server.machine.take(),
+    })
+}
