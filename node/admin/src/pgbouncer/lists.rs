@@ -8,7 +8,7 @@ use rusqlite::Connection;
 
 use super::columns::BUFFERS;
 use super::local::{DnsHost, Pool, Socket};
-use super::settings::{ANY, Settings};
+use super::settings::{ANY, Settings, mode_name};
 use super::{Cell, NULL, Row, row};
 
 /// The pools of the cluster.
@@ -86,7 +86,7 @@ pub(super) fn pools(pools: &Pools, settings: &Settings) -> Vec<Row> {
             pool.new_servers,
             pool.longest_wait.as_secs(),
             u64::from(pool.longest_wait.subsec_micros()),
-            settings.destination(database, pool.hostgroup).mode,
+            settings.pool_mode(user, database, pool.hostgroup),
             NULL,
         ]
     };
@@ -127,7 +127,7 @@ pub(super) fn databases(pools: &Pools, settings: &Settings) -> Vec<Row> {
             to.minimum,
             to.reserve,
             to.mode,
-            to.size + to.reserve,
+            to.limit,
             usage.servers,
             u64::from(settings.paused.covers(name)),
             u64::from(entry.is_some_and(|entry| !entry.is_active)),
@@ -142,8 +142,11 @@ pub(super) fn databases(pools: &Pools, settings: &Settings) -> Vec<Row> {
 
 /// The users that have a row, and the looked-up users that have clients or connections.
 fn user_names<'a>(pools: &'a Pools, settings: &'a Settings) -> BTreeMap<&'a str, Usage> {
-    let listed = settings.side.users.keys().filter(|name| *name != ANY);
-    let mut users: BTreeMap<&str, _> = listed.map(|name| (&**name, Usage::default())).collect();
+    let listed = settings.side.users.keys().map(String::as_str);
+    let listed = listed
+        .chain(settings.side.accounts.pools.users())
+        .filter(|name| *name != ANY);
+    let mut users: BTreeMap<&str, _> = listed.map(|name| (name, Usage::default())).collect();
     for ((_, user), pool) in &pools.named {
         users.entry(user).or_default().add(pool);
     }
@@ -156,12 +159,17 @@ pub(super) fn users(pools: &Pools, settings: &Settings) -> Vec<Row> {
         let user = listed.or_else(|| settings.side.template_for(name));
         let is_pinned = user.is_some_and(|user| user.sharing == UserSharing::Never);
         let max_clients = user.map_or(0, |user| u64::from(user.max_connections));
+        let (sizes, mode) = (&settings.side.accounts.pools, is_pinned.then_some(false));
+        let own = sizes.row(name, ANY);
+        let text = |size: Option<u32>| {
+            size.map_or_else(String::new, |size| settings.of_nodes(size).to_string())
+        };
         row![
             name,
-            is_pinned.then_some("session"),
-            "",
-            "",
-            0,
+            mode.or(own.multiplex).map(mode_name),
+            &*text(own.size),
+            &*text(own.reserve),
+            settings.of_nodes(sizes.of(name, ANY).user_limit.unwrap_or(0)),
             usage.servers,
             (max_clients * settings.members).min(i32::MAX as u64),
             usage.clients,

@@ -45,6 +45,8 @@ pub(super) struct Destination {
     pub(super) size: u64,
     pub(super) minimum: u64,
     pub(super) reserve: u64,
+    /// The most connections of all users together.
+    pub(super) limit: u64,
     reserve_timeout: Duration,
     pub(super) mode: &'static str,
 }
@@ -89,22 +91,45 @@ impl Settings {
             .map(|server| u64::from(server.max_connections))
             .sum();
         let pools = servers.len() as u64 * self.members;
+        let own = self.side.accounts.pools.of(ANY, name);
+        let of_nodes = |size| self.of_nodes(size);
+        let of_servers = size * self.members + u64::from(attributes.reserve_pool_size) * pools;
+        let limit = own.database_limit.filter(|limit| *limit > 0);
+        let (size, reserve) = match own.size.filter(|size| *size > 0) {
+            Some(size) => (of_nodes(size), of_nodes(own.reserve.unwrap_or(0))),
+            None => (
+                size * self.members,
+                u64::from(attributes.reserve_pool_size) * pools,
+            ),
+        };
         Destination {
             hosts: servers
                 .iter()
                 .map(|server| server.address.host.to_string())
                 .collect(),
             port: servers.first().map_or(0, |server| server.address.port),
-            size: size * self.members,
+            size,
             minimum: u64::from(attributes.min_pool_size) * pools,
-            reserve: u64::from(attributes.reserve_pool_size) * pools,
+            reserve,
+            limit: limit.map_or(of_servers, of_nodes),
             reserve_timeout: attributes.reserve_pool_timeout,
-            mode: if attributes.multiplex {
-                "transaction"
-            } else {
-                "session"
-            },
+            mode: mode_name(own.multiplex.unwrap_or(attributes.multiplex)),
         }
+    }
+
+    /// The pool mode of a client's sessions.
+    pub(super) fn pool_mode(&self, user: &str, database: &str, seen: Option<u32>) -> &'static str {
+        let own = self
+            .side
+            .mapping(user, database)
+            .ok()
+            .and_then(|mapping| mapping.multiplex);
+        own.map_or_else(|| self.destination(database, seen).mode, mode_name)
+    }
+
+    /// The sum of a limit that holds for each node. The console's columns have 32 bits.
+    pub(super) fn of_nodes(&self, limit: u32) -> u64 {
+        (u64::from(limit) * self.members).min(i32::MAX as u64)
     }
 
     pub(super) fn max_clients(&self) -> u64 {
@@ -138,8 +163,14 @@ impl Settings {
             let value = value_or_default(&self.variables, name).to_owned();
             all.insert(key, (value, Some(default(name).to_owned()), "yes"));
         }
-        let usual = self.destination(ANY, None);
+        let (usual, common) = (
+            self.destination(ANY, None),
+            self.side.accounts.pools.row(ANY, ANY),
+        );
+        let limit = |limit: Option<u32>| self.of_nodes(limit.unwrap_or(0)).to_string();
         for (key, value) in [
+            ("max_db_connections", limit(common.database_limit)),
+            ("max_user_connections", limit(common.user_limit)),
             ("default_pool_size", usual.size.to_string()),
             ("max_client_conn", self.max_clients().to_string()),
             ("min_pool_size", usual.minimum.to_string()),
@@ -177,6 +208,10 @@ impl Settings {
         })
         .collect()
     }
+}
+
+pub(super) fn mode_name(multiplex: bool) -> &'static str {
+    if multiplex { "transaction" } else { "session" }
 }
 
 /// A cluster that has not finalized its upgrade has none.
