@@ -51,8 +51,10 @@ export async function openConsole() {
   page.setDefaultTimeout(PATIENCE_MS);
   const problems = [];
   page.on("console", (message) => {
-    if (["error", "warning"].includes(message.type()))
-      problems.push(`${message.text()} ${message.location().url}`);
+    const text = `${message.text()} ${message.location().url}`;
+    // A leader that is late has no verdicts, and the console expects that.
+    const isExpected = /status of 50[34].*failover\/verdicts$/.test(text);
+    if (["error", "warning"].includes(message.type()) && !isExpected) problems.push(text);
   });
   page.on("pageerror", (error) => problems.push(error.stack));
   page.on("request", (request) => {
