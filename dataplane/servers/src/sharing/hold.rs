@@ -108,10 +108,11 @@ impl<D: Dialect> Hold<D> {
         schema: &str,
         statements: impl IntoIterator<Item = &'s Rc<KnownStatement>>,
     ) {
+        connection.set_withheld(true);
+        // In session mode the connection stays with its client anyway, and is closed after it.
         if connection.is_reserved() {
             return;
         }
-        connection.set_withheld(true);
         let held = self.0.get_or_insert_with(|| {
             Rc::new(RefCell::new(Held {
                 catalogs: Rc::clone(catalogs),

@@ -104,6 +104,10 @@ impl PgsqlSession {
     pub(super) fn give_up_connection(&mut self) {
         // Cancel a running statement, which would keep running if the socket were only closed.
         let _ends_anyway = self.cancel_statement(CANCELLED);
+        self.identity
+            .account
+            .pool
+            .recycle_reserved_of(self.guard.holder());
         let Some(AttachedServer {
             mut conn,
             rest,
@@ -133,6 +137,7 @@ impl PgsqlSession {
                 .guard(RESET_LIMIT, Box::pin(conn.reset()))
                 .await
             {
+                Ok(Ok(())) if conn.is_reserved() => conn.release_to_others(),
                 Ok(Ok(())) => {
                     let born = conn.state.born;
                     hold.release(conn, born, |_| false);
