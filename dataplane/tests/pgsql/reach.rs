@@ -9,7 +9,8 @@ use crate::support::{Plane, Setup, config_at, connect, one, run, until};
 const SCHEMA: &str = r#"
     CREATE FUNCTION mark() RETURNS int LANGUAGE sql AS $$ SELECT length(set_config('app.mark', 'yes', false)) $$;
     CREATE FUNCTION marks() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM mark(); RETURN new; END $$;
-    CREATE TABLE visits (v int DEFAULT abs(-1) CHECK (v > 0), at timestamptz DEFAULT now());
+    CREATE FUNCTION one() RETURNS int RETURN 1;
+    CREATE TABLE visits (v int DEFAULT abs(-1) CHECK (v > 0), at timestamptz DEFAULT now(), n int DEFAULT one());
     CREATE TABLE owners (id int PRIMARY KEY); CREATE TABLE kinds (id int PRIMARY KEY);
     INSERT INTO owners VALUES (1); INSERT INTO kinds VALUES (1), (2);
     CREATE TABLE shops (owner int REFERENCES owners ON UPDATE CASCADE, kind int REFERENCES kinds);
@@ -116,6 +117,8 @@ async fn only_the_names_that_lead_to_state_pin() {
 
     // A prepared statement is judged again after each change that leads its name to state.
     let insert = "INSERT INTO visits DEFAULT VALUES";
+    let swap = "ALTER TABLE visits RENAME TO old; ALTER TABLE given RENAME TO visits;
+        ALTER TABLE old RENAME TO given";
     for (change, object, undo) in [
         (
             "ALTER TABLE visits ALTER at SET DEFAULT to_timestamp(mark())",
@@ -123,9 +126,9 @@ async fn only_the_names_that_lead_to_state_pin() {
             "ALTER TABLE visits ALTER at DROP DEFAULT",
         ),
         (
-            "ALTER TABLE visits RENAME TO old; ALTER TABLE given RENAME TO visits",
+            swap,
             "default of column 1 of public.visits: calls function public.mark",
-            "ALTER TABLE visits RENAME TO given; ALTER TABLE old RENAME TO visits",
+            swap,
         ),
     ] {
         let client = client(plane.port).await;

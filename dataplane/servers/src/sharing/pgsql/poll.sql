@@ -23,8 +23,9 @@ WITH expression AS (
   UNION ALL SELECT xmin, confrelid FROM pg_constraint
   WHERE $links AND contype = 'f' AND (confupdtype IN ('c', 'n', 'd') OR confdeltype IN ('c', 'n', 'd'))
 ), changes (version, name) AS (
-  -- Every change of a row gives it a new xmin. Renaming a table changes no row of its code.
-  SELECT version, c.relname FROM bound LEFT JOIN pg_class c ON c.oid = relation
+  -- Every change of a row gives it a new xmin. Renaming a table changes no row of its code, and
+  -- only the OID shows that two tables from one transaction have swapped their names.
+  SELECT version, concat(' ', relation, ' ', c.relname) FROM bound LEFT JOIN pg_class c ON c.oid = relation
   WHERE relation = 0 OR relpersistence <> 't' AND relkind NOT IN ('i', 'I')
   UNION ALL SELECT xmin, NULL FROM pg_proc
   WHERE oid >= 16384 AND pronamespace NOT IN (SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_temp_')
