@@ -30,6 +30,7 @@ const SCHEMA: &str = r#"
     CREATE TRIGGER t AFTER TRUNCATE ON leaves EXECUTE FUNCTION marks();
     CREATE TABLE "Läden ""A""" (v int DEFAULT mark());
     CREATE VIEW marked AS SELECT mark(); CREATE VIEW nested AS TABLE marked;
+    CREATE VIEW exported AS SELECT table_to_xml('nested', true, true, '');
     CREATE MATERIALIZED VIEW stored AS TABLE nested;
     CREATE TABLE guarded AS SELECT 1 AS v; ALTER TABLE guarded ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
     CREATE POLICY p ON guarded USING (EXISTS (TABLE nested));
@@ -55,6 +56,8 @@ const REACHING: &[&str] = &[
     "TABLE nested",
     "TABLE guarded",
     "SELECT table_to_xml('nested', true, true, '')",
+    "SELECT query_to_xml('TABLE nested', true, true, '')",
+    "TABLE exported",
     "SELECT opens()",
     "SELECT opens_atomic()",
     "SELECT fills('sh' || 'ops')",

@@ -13,7 +13,10 @@ use super::reach::{Reach, Reached};
 const MAX_CHAIN: usize = 100;
 
 /// PostgreSQL's functions that read the tables, or run the query, that a string names.
-pub(super) const READ_BY_STRING: [&str; 8] = [
+pub(super) const READ_BY_STRING: [&str; 11] = [
+    "query_to_xml",
+    "query_to_xmlschema",
+    "query_to_xml_and_xmlschema",
     "table_to_xml",
     "table_to_xml_and_xmlschema",
     "schema_to_xml",

@@ -10,6 +10,7 @@ use quorumsql_wire::sql::{Code, NameKey, is_pgsql_builtin, note_pgsql_call, read
 
 use super::accounts::{AccountKind, Accounts, Failure, Rows};
 use super::catalog::{Catalog, Schema};
+use super::graph::READ_BY_STRING;
 use super::object::{Object, Runs};
 use super::progress::Change;
 use super::reader::{PollState, ReadResult, judge_off_worker};
@@ -155,6 +156,9 @@ fn object(row: &[String]) -> Option<Object> {
     code.writes |= runs_as == "link";
     for name in calls.split('\u{1}').filter(|name| !name.is_empty()) {
         note_pgsql_call(&name.to_lowercase(), &mut code);
+        if READ_BY_STRING.contains(&name) {
+            code.names.add(name.as_bytes());
+        }
     }
     for name in relations.split('\u{1}').filter(|name| !name.is_empty()) {
         code.names.add(name.as_bytes());
