@@ -1,11 +1,14 @@
 //! When catalogs are read, on how many connections, and what clients do meanwhile.
 
 use futures::future::join_all;
-use quorumsql_config::Protocol;
+use quorumsql_config::rules::{Multiplex, RuleRow};
+use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 
+use crate::bytes::{Raw, run_unnamed};
 use crate::support::{Plane, READER, Setup, config_at, connect, directly, one, run, until};
 
 const TABLES: &str = "CREATE TABLE docs (tenant text); CREATE TABLE visits (v int);
@@ -42,7 +45,15 @@ fn pinned(plane: &Plane) -> u64 {
 #[tokio::test]
 async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     let server = start();
-    let plane = Setup::writer(&server, 4).reader(&server, 4).start();
+    let rule = RuleRow {
+        rule_id: 1,
+        match_pattern: Some("harmless".into()),
+        multiplex: Some(Multiplex::AssumeStateless),
+        apply: true,
+        ..RuleRow::default()
+    };
+    let setup = Setup::writer(&server, 4).reader(&server, 4);
+    let plane = setup.rule(rule).start();
     let (author, a, b) = tokio::join!(plane.client(), plane.client(), plane.client());
     let blocker = block_reads(&server, "demo").await;
 
@@ -87,6 +98,43 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
         run(client, "BEGIN; SELECT 1").await;
     }
     assert_eq!(plane.opened(), opened);
+    for client in [&b, &other] {
+        run(client, "COMMIT").await;
+    }
+
+    // The node has found a function missing, so its callers do not wait for the verdict on it.
+    let block = "DO $$ BEGIN PERFORM locks(1); END $$";
+    assert!(b.simple_query(block).await.is_err());
+    let (caller, mut raw) = (plane.client().await, Raw::login(&plane).await);
+    until("the block is cleared", || plane.used() == 0).await;
+    let blocker = block_reads(&server, "demo").await;
+    let create = "CREATE FUNCTION locks(n int) RETURNS void LANGUAGE sql
+        AS 'SELECT pg_advisory_lock(n)'";
+    run(&other, create).await;
+    run(&b, block).await;
+    run(&caller, "SELECT locks(2)").await;
+    raw.send(|out| {
+        run_unnamed(out, "SELECT 1 AS harmless");
+        run_unnamed(out, "SELECT locks(3)");
+        frontend::sync(out);
+    })
+    .await;
+    let _seen = raw.tags().await;
+    drop(blocker);
+    until("the callers are pinned", || {
+        (plane.used(), pinned(&plane)) == (2, 2)
+    })
+    .await;
+    // The block's connection is closed with its lock.
+    let direct = client_of(server.port, "demo").await;
+    run(&direct, "SET lock_timeout = '1min'").await;
+    run(&direct, "SELECT pg_advisory_lock(1)").await;
+
+    // A session that was pinned while idle sends nothing to a server that is out of service.
+    plane.set_status(ServerStatus::OfflineHard);
+    let insert = "INSERT INTO visits VALUES (1)";
+    assert!(caller.simple_query(insert).await.is_err());
+    assert_eq!(one(&direct, "SELECT count(*) FROM visits").await, "0");
 }
 
 #[tokio::test]

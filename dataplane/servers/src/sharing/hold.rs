@@ -389,8 +389,9 @@ impl<D: Dialect> Aside<D> {
 
 impl Record {
     fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {
-        // DDL names the code that it defines without running it, and must not pin its author.
-        let is_ddl = Ddl::of(self.database.key.protocol, statement).is_some();
+        // DDL names the code that it defines without running it. Its calls may run, as in a DO block.
+        let only_defines =
+            statement.calls.is_empty() && Ddl::of(self.database.key.protocol, statement).is_some();
         let is_same = |(known_schema, known): &Recorded| {
             **known_schema == *schema
                 && known.digest_text == statement.digest_text
@@ -398,7 +399,7 @@ impl Record {
                 && known.calls == statement.calls
                 && known.qualifiers == statement.qualifiers
         };
-        if is_ddl || self.statements.iter().any(is_same) {
+        if only_defines || self.statements.iter().any(is_same) {
             return;
         }
         if self.statements.len() < MAX_STATEMENTS {
@@ -416,6 +417,11 @@ impl Record {
             // The session has not followed effects that the older catalog did not show.
             let before = self.view.judge_by(&older, schema, statement);
             self.must_close |= before.with(judgement) != before;
+            // DDL must not pin its author, so its connection is closed instead.
+            if Ddl::of(self.database.key.protocol, statement).is_some() {
+                self.must_close |= judgement.pin.is_some();
+                return None;
+            }
             Some((judgement.pin?, (schema.clone(), Rc::clone(statement))))
         })
     }

@@ -218,6 +218,10 @@ impl PgsqlSession {
     fn on_statement_message(&mut self, header: Header, input: &[u8]) -> Handled {
         if self.identity.hold.is_active() {
             self.follow_verdict();
+            // The message is read again, after the loss of the connection has been handled.
+            if self.server.as_deref().is_some_and(AttachedServer::is_cut) {
+                return Break(MessageStep::Pass(Passing::default()));
+            }
         }
         let config = &self.config_of(self.phase.waiting());
         let limit = config.variables(Protocol::Pgsql).max_allowed_packet as usize;

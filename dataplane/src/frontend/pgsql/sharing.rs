@@ -203,6 +203,14 @@ impl PgsqlSession {
     /// Judges a later statement of a batch before the server plans it. The statement may have
     /// arrived after the request was judged.
     pub(super) fn judge_late(&mut self, config: &RuntimeConfig, facts: &StatementFacts) {
+        // A batch that begins with a statement under `multiplex = 2` has no verdict yet.
+        if let Some(server) = &mut self.server
+            && server.request.verdict.basis == Basis::default()
+            && server.request.multiplex != Some(Multiplex::AssumeStateless)
+            && let Some(view) = (self.identity).view(&self.ctx, config, server.conn.hostgroup())
+        {
+            server.request.verdict.basis = view.basis();
+        }
         if !self.identity.sharing.has_no_hidden_code()
             && let Some(server) = &mut self.server
             && server.request.multiplex != Some(Multiplex::AssumeStateless)
