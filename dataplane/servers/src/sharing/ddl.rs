@@ -104,12 +104,12 @@ mod tests {
         let tables = [
             "CREATE TABLE t (id serial, name varchar(9), at timestamptz DEFAULT now())",
             "CREATE TEMP TABLE t (a int); CREATE TABLE u (a int)",
+            "CREATE TABLE t (a int DEFAULT f())",
             "CREATE INDEX ON t (lower(a))",
             "ALTER TABLE t ADD b int REFERENCES u ON DELETE CASCADE",
             "GRANT ALL ON t TO app",
         ];
         let code = [
-            "CREATE TABLE t (a int DEFAULT f())",
             "DROP TABLE t; CREATE VIEW t AS SELECT 1",
             "CREATE TRIGGER a BEFORE INSERT ON t EXECUTE FUNCTION f()",
             "ALTER TABLE t RENAME TO u",
