@@ -160,6 +160,11 @@ fn classify_pgsql(sender: Sender, code: &str) -> ErrorClass {
     match (sender, code.get(..2).unwrap_or_default(), code) {
         // The client has broken the protocol.
         (_, _, "08P01") => ErrorClass::Rejected,
+        // Extensions such as PostGIS report bad input as an internal error, with its values.
+        (Sender::Server, _, "XX000") => ErrorClass::Rejected,
+        // An application's own login routine has raised it. A refused server login reaches the
+        // client as the node's error.
+        (Sender::Server, "28", _) => ErrorClass::Ordinary,
         // A transaction that was lost with its server; a read-only server or a fenced node.
         (Sender::Node, _, "40001") | (_, _, "25006")
         // Connections, logins, resources, the server's system, and its internal errors.
@@ -187,6 +192,10 @@ mod tests {
             (Server, "1290", "25006", Outage),
             (Server, "1114", "53100", Outage),
             (Server, "1146", "42P01", Rejected),
+            (Server, "3037", "XX000", Rejected),
+            (Server, "1030", "XX001", Outage),
+            (Server, "1644", "28P01", Ordinary),
+            (Node, "9002", "28P01", Outage),
             (Node, "9030", "57014", Rejected),
             (Server, "", "é", Rejected),
         ] {
