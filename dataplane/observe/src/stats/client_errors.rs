@@ -165,8 +165,8 @@ fn classify_pgsql(sender: Sender, code: &str) -> ErrorClass {
         // An application's own login routine has raised it. A refused server login reaches the
         // client as the node's error.
         (Sender::Server, "28", _) => ErrorClass::Ordinary,
-        // A transaction that was lost with its server; a read-only server or a fenced node.
-        (Sender::Node, _, "40001") | (_, _, "25006")
+        // A transaction or session that was lost with its server; a read-only server or a fenced node.
+        (Sender::Node, _, "40001" | "57P01") | (_, _, "25006")
         // Connections, logins, resources, the server's system, and its internal errors.
         | (_, "08" | "28" | "53" | "58" | "XX", _)
         | (_, _, "57P02" | "57P03") => ErrorClass::Outage,
@@ -187,6 +187,7 @@ mod tests {
         for (sender, mysql, pgsql, expected) in [
             (Node, "9001", "08001", Outage),
             (Node, "1213", "40001", Outage),
+            (Node, "2013", "57P01", Outage),
             (Server, "1213", "40001", Ordinary),
             (Server, "1062", "23505", Ordinary),
             (Server, "1290", "25006", Outage),

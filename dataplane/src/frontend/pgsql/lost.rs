@@ -103,6 +103,8 @@ impl PgsqlSession {
         }
         if server.conn.scanner.pending() > 0 {
             // A row that was begun cannot be finished, so that no error can be told.
+            let text = "Lost connection to PostgreSQL server within a row";
+            (self.log()).note_client_error(Sender::Node, &sqlstate::CONNECTION_FAILURE, text);
             return Err(End::Quiet);
         }
         let unfinished = server.conn.due.unfinished();
@@ -117,6 +119,10 @@ impl PgsqlSession {
                 "connection to server lost together with connection state ({})",
                 server.pins.reasons()
             );
+            // `log_close` does not count this code, which also ends idle sessions.
+            if unfinished.is_some() {
+                (self.log()).note_client_error(Sender::Node, &sqlstate::ADMIN_SHUTDOWN, &text);
+            }
             return Err(End::Fatal(
                 ErrorFields::fatal(sqlstate::ADMIN_SHUTDOWN, text).detail(cause),
             ));
