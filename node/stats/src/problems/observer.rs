@@ -245,6 +245,12 @@ impl Observer {
                 candidates.insert(hostgroup, members.collect());
             }
         }
+        // A hostgroup whose last row was deleted shows only by the clients that wait for it.
+        for (id, waits) in &window.now.waits[protocol.index()] {
+            if waits.waiting > 0 || window.failed_waits(protocol, *id) > 0 {
+                candidates.entry(*id).or_default();
+            }
+        }
         for server in placement.servers(protocol) {
             let answers = seen
                 .server(protocol, &server.address)

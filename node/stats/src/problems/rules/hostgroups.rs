@@ -35,10 +35,15 @@ fn finding(seen: &Observations, hostgroup: &EmptyHostgroup) -> Option<Finding> {
     let mut servers = Vec::from_iter(servers.filter_map(|it| seen.server(protocol, it)));
     servers.sort_by_key(|server| !server.was_primary);
     let states = servers.iter().take(MAX_NAMED).map(|server| state(server));
+    let cause = if servers.is_empty() {
+        format!("It has no row in runtime_{}_servers.", prefix(protocol))
+    } else {
+        format!("{}.", Vec::from_iter(states).join("; "))
+    };
     let subject = Subject::Hostgroup(protocol, writer);
     Some(Finding {
         summary: format!("{subject} has {harm}."),
-        cause: format!("{}.", Vec::from_iter(states).join("; ")),
+        cause,
         action: action(&servers, seen.domain(DomainId { protocol, writer })),
         ..Finding::new(kind, Critical, subject)
     })
@@ -61,6 +66,11 @@ fn state(server: &ServerState) -> String {
 
 /// `domain` is set for the writer hostgroup of a domain.
 fn action(servers: &[&ServerState], domain: Option<&DomainState>) -> String {
+    if servers.is_empty() {
+        return "Add a server to the hostgroup, or point the users and rules that name it at \
+                another."
+            .into();
+    }
     let could_serve = |server: &&&ServerState| {
         server.answers != Some(false) && (domain.is_none() || server.read_only != Some(true))
     };
