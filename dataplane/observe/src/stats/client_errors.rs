@@ -160,8 +160,13 @@ fn classify_pgsql(sender: Sender, code: &str) -> ErrorClass {
     match (sender, code.get(..2).unwrap_or_default(), code) {
         // The client has broken the protocol.
         (_, _, "08P01") => ErrorClass::Rejected,
-        // A transaction that was lost with its server; a read-only server or a fenced node.
-        (Sender::Node, _, "40001") | (_, _, "25006")
+        // Extensions such as PostGIS report bad input as an internal error, with its values.
+        (Sender::Server, _, "XX000") => ErrorClass::Rejected,
+        // An application's own login routine has raised it. A refused server login reaches the
+        // client as the node's error.
+        (Sender::Server, "28", _) => ErrorClass::Ordinary,
+        // A transaction or session that was lost with its server; a read-only server or a fenced node.
+        (Sender::Node, _, "40001" | "57P01") | (_, _, "25006")
         // Connections, logins, resources, the server's system, and its internal errors.
         | (_, "08" | "28" | "53" | "58" | "XX", _)
         | (_, _, "57P02" | "57P03") => ErrorClass::Outage,
@@ -182,11 +187,16 @@ mod tests {
         for (sender, mysql, pgsql, expected) in [
             (Node, "9001", "08001", Outage),
             (Node, "1213", "40001", Outage),
+            (Node, "2013", "57P01", Outage),
             (Server, "1213", "40001", Ordinary),
             (Server, "1062", "23505", Ordinary),
             (Server, "1290", "25006", Outage),
             (Server, "1114", "53100", Outage),
             (Server, "1146", "42P01", Rejected),
+            (Server, "3037", "XX000", Rejected),
+            (Server, "1030", "XX001", Outage),
+            (Server, "1644", "28P01", Ordinary),
+            (Node, "9002", "28P01", Outage),
             (Node, "9030", "57014", Rejected),
             (Server, "", "é", Rejected),
         ] {
