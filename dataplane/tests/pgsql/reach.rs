@@ -35,6 +35,9 @@ const SCHEMA: &str = r#"
     CREATE TABLE guarded AS SELECT 1 AS v; ALTER TABLE guarded ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
     CREATE POLICY p ON guarded USING (EXISTS (TABLE nested));
     CREATE FUNCTION opens() RETURNS void LANGUAGE plpgsql AS $$ BEGIN INSERT INTO outlets DEFAULT VALUES; END $$;
+    CREATE FUNCTION locks() RETURNS int LANGUAGE sql AS $$ SELECT 1 FROM pg_advisory_lock_shared(1) $$;
+    CREATE MATERIALIZED VIEW locked AS SELECT locks();
+    CREATE FUNCTION refreshes() RETURNS void LANGUAGE plpgsql AS $$ BEGIN REFRESH MATERIALIZED VIEW locked; END $$;
     CREATE FUNCTION opens_atomic() RETURNS void BEGIN ATOMIC INSERT INTO shops DEFAULT VALUES; END;
     CREATE FUNCTION fills(t text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('INSERT INTO %I DEFAULT VALUES', t); END $$;
     CREATE FUNCTION visits() RETURNS void LANGUAGE sql AS $$ INSERT INTO visits DEFAULT VALUES $$;
@@ -59,6 +62,8 @@ const REACHING: &[&str] = &[
     "SELECT query_to_xml('TABLE nested', true, true, '')",
     "TABLE exported",
     "SELECT opens()",
+    "SELECT refreshes(), set_config('app.mark', 'yes', false)",
+    "CREATE TEMP TABLE t (v int DEFAULT mark()); INSERT INTO t DEFAULT VALUES; DROP TABLE t",
     "SELECT opens_atomic()",
     "SELECT fills('sh' || 'ops')",
     "SELECT k.badge FROM kinds k",

@@ -157,7 +157,14 @@ impl Product {
         let (database, account) = (self.identifier(database), self.account(name, "%"));
         match self {
             Self::Postgresql => format!("GRANT CONNECT ON DATABASE {database} TO {account};"),
-            _ => format!("GRANT ALL ON {database}.* TO {account};"),
+            // A schema's name is a LIKE pattern here.
+            _ => {
+                let escaped = database.replace('\\', r"\\").replace('_', r"\_");
+                format!(
+                    "GRANT ALL ON {}.* TO {account};",
+                    escaped.replace('%', r"\%")
+                )
+            }
         }
     }
 

@@ -32,6 +32,9 @@ pub struct Catalog {
     routine_causes: HashMap<Box<str>, String>,
     /// The code that statements run without calling it.
     reach: Reach,
+    /// The routines with effects, for DDL: it can name one in a default or a view that the catalog
+    /// never shows, because the object is temporary or its transaction is still open.
+    routines_by_name: Reach,
     /// The objects in `reach` that pin sessions, by their index, each with its label and reason.
     implicit_causes: HashMap<u32, String>,
     /// A routine leaves state that the server can neither show nor reset.
@@ -124,6 +127,11 @@ impl Catalog {
         if let Some(key) = &object.key {
             let known = self.routines.entry(key.clone()).or_default();
             *known = known.with(effects);
+            let reached = Reached {
+                effects: effects.implicit(),
+                cause: None,
+            };
+            (self.routines_by_name).add(&object.schema, &object.behind, Runs::Always, reached);
             schema.routines.extend(told.clone());
             (self.routine_causes).extend(told.clone().map(|told| (key.clone(), told)));
         }
@@ -148,6 +156,7 @@ impl Catalog {
             routines: HashMap::new(),
             routine_causes: HashMap::new(),
             reach: self.reach.without_names(),
+            routines_by_name: Reach::default(),
             implicit_causes: self.implicit_causes.clone(),
             is_read: false,
             account: self.account.clone(),
@@ -299,7 +308,12 @@ impl Catalog {
 
     fn reached(&self, schema: &str, facts: &StatementFacts) -> Reached {
         let schema = schema_key(schema);
-        (self.reach).of((&schema, &facts.qualifiers), &facts.names, runs_in(facts))
+        let of = |reach: &Reach, runs| reach.of((&schema, &facts.qualifiers), &facts.names, runs);
+        let reached = of(&self.reach, runs_in(facts));
+        if facts.has_ddl && self.reach.pins(&schema).is_some() {
+            return reached.with(of(&self.routines_by_name, Runs::Always));
+        }
+        reached
     }
 
     /// The object for which a statement in `schema` gets the pin `reason`, and what that object

@@ -140,7 +140,10 @@ impl Reach {
     /// What the code of `object` reaches, without the routines that it calls.
     pub(super) fn of_object(&self, object: &Object) -> Reached {
         let code = &object.code;
-        let runs = if code.writes || code.is_dynamic {
+        let refreshes = |keys: &[NameKey]| keys.contains(&NameKey::of(b"refresh"));
+        let runs = if code.writes && code.names.keys().is_some_and(refreshes) {
+            Runs::OnDdl
+        } else if code.writes || code.is_dynamic {
             Runs::OnWrite
         } else {
             Runs::Always

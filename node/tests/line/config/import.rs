@@ -99,8 +99,7 @@ pub(super) async fn users_of_pgbouncer_reach_their_database(cluster: &Cluster, s
         .join("data/import")
         .display()
         .to_string();
-    let settings =
-        "[pgbouncer]\nauth_file = users.txt\npool_mode = transaction\nmax_db_client_connections = 5";
+    let settings = "[pgbouncer]\nauth_file = users.txt\npool_mode = transaction\nmax_db_client_connections = 5";
     let ini = format!(
         "[databases]\ndemo = host={host} port={port} connect_query='SET work_mem = 777'\n{settings}"
     );
