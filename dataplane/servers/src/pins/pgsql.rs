@@ -134,6 +134,16 @@ impl PinSet {
         Self(made.fold(0, |all, (_, pin)| all | pin.bit()))
     }
 
+    /// Like [`Self::of`], on a connection that its session keeps anyway. The only hidden effect of
+    /// a read is `pg_backend_pid()`, whose result stays valid there and leaves nothing to clean.
+    pub fn on_reserved(facts: &StatementFacts) -> Self {
+        if facts.class == StatementClass::Read && !facts.writes && facts.statements == 1 {
+            Self::of(facts.effects.without(Effects::HIDDEN))
+        } else {
+            Self::of(facts.effects)
+        }
+    }
+
     /// A list of SQL expressions, one for each pin that the server can be asked about: its number
     /// if its cause exists, else NULL.
     pub(crate) fn askable_numbers() -> String {
@@ -151,16 +161,6 @@ impl PinSet {
                 .find(|(pin, _)| number.parse() == Ok(pin.number()))?;
             Some(Self(all.0 | pin.bit()))
         })
-    }
-
-    /// Like [`Self::of`], on a connection that its session keeps anyway. The only hidden effect of
-    /// a read is `pg_backend_pid()`, whose result stays valid there and leaves nothing to clean.
-    pub fn on_reserved(facts: &StatementFacts) -> Self {
-        if facts.class == StatementClass::Read && !facts.writes && facts.statements == 1 {
-            Self::of(facts.effects.without(Effects::HIDDEN))
-        } else {
-            Self::of(facts.effects)
-        }
     }
 
     /// Whether the set is empty.
