@@ -144,7 +144,7 @@ groups:
         expr: max by (job, severity, kind, subject) (quorumsql_problem{kind="pool_full"}) > 0
         for: 15s
         annotations:
-          summary: "Clients wait for a connection to {{ $labels.subject }}."
+          summary: "Clients wait for a connection: {{ $labels.subject }}."
       - alert: QuorumsqlPoolNearLimit
         expr: >-
           sum without (status) (quorumsql_pool_connections{status="used"}) /

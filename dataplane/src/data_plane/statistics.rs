@@ -18,7 +18,8 @@ use quorumsql_observe::stats::inventory::{
 };
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_observe::stats::{
-    CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, Stats, commands,
+    CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, LimitRow, Stats,
+    commands,
 };
 use quorumsql_policy::firewall::{self, UnlistedRow};
 
@@ -185,6 +186,12 @@ impl DataPlane {
             }
         }
         sums
+    }
+
+    /// The limits of `pgsql_pools` at which clients wait or have ever timed out.
+    #[must_use]
+    pub fn reached_limits(&self) -> Vec<LimitRow> {
+        self.plane.shared.rows.reached_limits()
     }
 
     /// The addresses with failed logins. With `take`, they are forgotten, and none stays blocked.

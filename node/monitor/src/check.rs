@@ -29,6 +29,8 @@ pub(super) enum CheckAnswer {
     Ping(Duration),
     /// Seconds; 0 for a server that is no replica, `None` for NULL.
     Lag(Option<u64>),
+    /// Seconds, of a standby without positions. They also grow while its primary is idle.
+    LagAtMost(u64),
     Connected,
 }
 

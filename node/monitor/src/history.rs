@@ -146,6 +146,7 @@ impl Reading {
             (Ok(CheckAnswer::Role(ServerFacts::Group(facts), _)), _) => Self::of_group(facts),
             (Ok(CheckAnswer::Role(facts, _)), _) => Self::Number(facts.read_only().map(u64::from)),
             (Ok(CheckAnswer::Lag(lag)), _) => Self::Number(*lag),
+            (Ok(CheckAnswer::LagAtMost(lag)), _) => Self::Number(Some(*lag)),
             (_, Check::Role(RoleCheck::Galera)) => Self::of_galera(&GaleraFacts {
                 read_only: true,
                 ..GaleraFacts::default()

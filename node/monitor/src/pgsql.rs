@@ -96,9 +96,11 @@ impl Recovery {
 
     pub(super) async fn lag(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
         let answer = self.parts.query(server, statement).await?;
-        Ok(CheckAnswer::Lag(
-            self.read(ProbeRow::first(&answer)?, Instant::now())?.1,
-        ))
+        let (facts, lag) = self.read(ProbeRow::first(&answer)?, Instant::now())?;
+        Ok(match lag {
+            Some(most) if facts.in_recovery && facts.lag.is_none() => CheckAnswer::LagAtMost(most),
+            _ => CheckAnswer::Lag(lag),
+        })
     }
 
     /// The facts, and the lag in seconds.

@@ -54,6 +54,8 @@ pub(super) struct Record {
     /// The newest first.
     pings: VecDeque<Duration>,
     lags: VecDeque<Option<u64>>,
+    /// The newest lag is only an upper bound: enough to keep reads away, but not to report.
+    is_lag_bound: bool,
     applier_queues: VecDeque<u64>,
     last_sources: Vec<ReplicationSource>,
 }
@@ -81,13 +83,12 @@ impl Record {
                 remember(&mut self.pings, took, PINGS, ObservedChange::Latency)
             }
             Ok(CheckAnswer::Lag(lag)) => {
-                self.lag_error = None;
-                remember(
-                    &mut self.lags,
-                    lag,
-                    target.settings.lag.tolerated as usize,
-                    ObservedChange::Lag,
-                )
+                self.is_lag_bound = false;
+                self.on_lag(target, lag)
+            }
+            Ok(CheckAnswer::LagAtMost(lag)) => {
+                self.is_lag_bound = true;
+                self.on_lag(target, Some(lag))
             }
             Err(failure) if result.check == Check::Lag && self.vote() == Some(Vote::Up) => {
                 self.lag_error = Some(format!("cannot read the replication lag: {}", failure.text));
@@ -373,10 +374,17 @@ impl Record {
         }
     }
 
+    fn on_lag(&mut self, target: &Target, lag: Option<u64>) -> ObservedChange {
+        self.lag_error = None;
+        let count = target.settings.lag.tolerated as usize;
+        remember(&mut self.lags, lag, count, ObservedChange::Lag)
+    }
+
     /// The role check runs more often than the lag check, but does not read the heartbeat table.
     fn newest_lag(&self, target: &Target) -> Option<u64> {
         self.vote().filter(|vote| *vote == Vote::Up)?;
-        let checked = (self.lags.front().copied().flatten()).filter(|_| self.lag_error.is_none());
+        let checked = (self.lags.front().copied().flatten())
+            .filter(|_| self.lag_error.is_none() && !self.is_lag_bound);
         let Some((facts, _)) = &self.facts else {
             return checked;
         };

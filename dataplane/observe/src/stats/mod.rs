@@ -40,6 +40,27 @@ pub struct ConnectionWaits {
     pub abandoned: u64,
 }
 
+/// A limit of `pgsql_pools` at which clients wait or have timed out.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct LimitRow {
+    /// The hostgroup whose connections it counts; `None` = all.
+    pub hostgroup: Option<HostgroupId>,
+    /// Its column in `pgsql_pools`.
+    pub column: &'static str,
+    /// The column with the user and the database, for people.
+    pub name: String,
+    /// The limit, without its reserve.
+    pub max: u32,
+    /// The connections under it, idle or in use.
+    pub held: u32,
+    /// Sessions in its queue.
+    pub queued: u64,
+    /// Waits that have ended with a connection or the right to open one.
+    pub served: u64,
+    /// Waits that have timed out.
+    pub timeouts: u64,
+}
+
 /// A row of `stats_*_connection_pool`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PoolRow {

@@ -19,7 +19,7 @@ const MAX_OBJECT: usize = 150;
 pub(super) struct Advice {
     /// The most common reasons with their numbers of sessions, and the object of the first.
     pub(super) causes: String,
-    /// What ends the most common reason.
+    /// What ends the most common reason, without a full stop.
     pub(super) cure: &'static str,
 }
 
@@ -109,40 +109,28 @@ fn table_of(protocol: Protocol) -> &'static str {
 fn cure(protocol: Protocol, reason: &str) -> &'static str {
     match (protocol, reason) {
         (_, ROUTINE | STORED_CODE) => {
-            "Change the code to leave no session state, add a query rule with multiplex=2 if it leaves none, or raise max_connections."
+            "Change the code to leave no session state, add a query rule with multiplex=2 if it leaves none"
         }
-        (_, DYNAMIC_SQL) => {
-            "Use SET LOCAL in dynamic SQL, let init_connect only set parameters, or raise max_connections."
-        }
-        (_, USER) => "Remove the user's attribute sharing=never, or raise max_connections.",
-        (_, "rule") => "Remove multiplex=0 from the query rule, or raise max_connections.",
+        (_, DYNAMIC_SQL) => "Use SET LOCAL in dynamic SQL, let init_connect only set parameters",
+        (_, USER) => "Remove the user's attribute sharing=never",
+        (_, "rule") => "Remove multiplex=0 from the query rule",
         (Protocol::Pgsql, "temporary table") => {
-            "Drop temporary objects after use or create them ON COMMIT DROP, or raise max_connections."
+            "Drop temporary objects after use or create them ON COMMIT DROP"
         }
-        (Protocol::Pgsql, "advisory lock") => {
-            "Release the locks or use pg_advisory_xact_lock(), or raise max_connections."
-        }
-        (Protocol::Pgsql, "LISTEN") => {
-            "UNLISTEN when done or listen in fewer sessions, or raise max_connections."
-        }
-        (Protocol::Pgsql, "SET") => "Use SET LOCAL, or raise max_connections.",
-        (Protocol::Pgsql, "sequence state") => {
-            "Use RETURNING instead of currval() and lastval(), or raise max_connections."
-        }
-        (_, "PREPARE") => {
-            "Use the driver's prepared statements instead of SQL PREPARE, or raise max_connections."
-        }
-        (_, "WITH HOLD cursor" | "cursor") => "Close cursors after use, or raise max_connections.",
-        (_, "temporary table") => "Run DROP TEMPORARY TABLE after use, or raise max_connections.",
-        (_, "GET_LOCK") => "Run RELEASE_LOCK() sooner, or raise max_connections.",
-        (_, "LOCK TABLES") => "Run UNLOCK TABLES sooner, or raise max_connections.",
+        (Protocol::Pgsql, "advisory lock") => "Release the locks or use pg_advisory_xact_lock()",
+        (Protocol::Pgsql, "LISTEN") => "UNLISTEN when done or listen in fewer sessions",
+        (Protocol::Pgsql, "SET") => "Use SET LOCAL",
+        (Protocol::Pgsql, "sequence state") => "Use RETURNING instead of currval() and lastval()",
+        (_, "PREPARE") => "Use the driver's prepared statements instead of SQL PREPARE",
+        (_, "WITH HOLD cursor" | "cursor") => "Close cursors after use",
+        (_, "temporary table") => "Run DROP TEMPORARY TABLE after use",
+        (_, "GET_LOCK") => "Run RELEASE_LOCK() sooner",
+        (_, "LOCK TABLES") => "Run UNLOCK TABLES sooner",
         (_, "user variable") => {
-            "Pass the value as a parameter instead, reset the session after use, or raise max_connections."
+            "Pass the value as a parameter instead, reset the session after use"
         }
-        (_, "sequence state") => {
-            "Add a query rule with multiplex=2 if nothing reads LASTVAL(), or raise max_connections."
-        }
-        _ => "Avoid the statement, reset or close the session after it, or raise max_connections.",
+        (_, "sequence state") => "Add a query rule with multiplex=2 if nothing reads LASTVAL()",
+        _ => "Avoid the statement, reset or close the session after it",
     }
 }
 
@@ -154,6 +142,7 @@ mod tests {
 
     use super::super::{PinCauses, PinTickets, PinnedSession};
     use super::*;
+    use crate::pool::{AcquireError, KeyParts, PoolKey, Scope};
 
     fn origin(user: &str, database: &str) -> Arc<Origin> {
         Arc::new(Origin {
@@ -167,6 +156,11 @@ mod tests {
     fn the_commonest_object_is_named_to_those_who_may_see_it() {
         let (causes, stats) = (PinCauses::default(), ProtocolCells::default());
         let (protocol, hostgroup, ann) = (Protocol::Pgsql, HostgroupId(1), origin("ann", "shop"));
+        let key = PoolKey::new(KeyParts {
+            user: "ann".into(),
+            database: "shop".into(),
+            ..KeyParts::default()
+        });
         let pin = |reason, digest, object: Option<&str>| {
             let facts = StatementFacts {
                 digest,
@@ -177,6 +171,7 @@ mod tests {
                 protocol,
                 hostgroup,
                 origin: &ann,
+                key: Some(&key),
             };
             let mut tickets = PinTickets::default();
             let object = |_| object.map(str::to_owned);
@@ -190,7 +185,7 @@ mod tests {
             tickets
         };
         let told = |user, database| {
-            let tickets = causes.tickets(protocol, hostgroup);
+            let tickets = causes.tickets(protocol, hostgroup, None);
             advise(protocol, &tickets, &origin(user, database)).map(|advice| advice.causes)
         };
         let listeners = [pin("LISTEN", 1, None), pin("LISTEN", 1, None)];
@@ -213,6 +208,19 @@ mod tests {
             Some(format!("{of_listen}, statement LISTEN news"))
         );
         assert_eq!(told("bob", "shop"), Some(format!("{of_listen}, {hidden}")));
+        let cure_at = |scope: Scope| {
+            let mut error = AcquireError::Timeout {
+                hostgroup,
+                waited: std::time::Duration::ZERO,
+                cause: String::new(),
+                limit: Some(Box::new(scope)),
+            };
+            causes.explain(protocol, &ann, &mut error)
+        };
+        let cure = cure_at(Scope::Pair(hostgroup, "ann".into(), "shop".into())).unwrap();
+        assert!(cure.starts_with("UNLISTEN") && cure.ends_with("raise pool_size in pgsql_pools."));
+        assert_eq!(cure_at(Scope::Database(hostgroup, "blog".into())), None);
+        assert_eq!(cure_at(Scope::User("bob".into())), None);
         drop(listeners);
         assert_eq!(told("ann", "shop"), None);
     }

@@ -20,7 +20,7 @@ use quorumsql_observe::stats::ProtocolCells;
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_wire::sql::StatementFacts;
 
-use crate::pool::AcquireError;
+use crate::pool::{AcquireError, PoolKey, Scope};
 
 /// The reason of a pin by a routine that a statement calls.
 pub const ROUTINE: &str = "routine that may leave state";
@@ -76,6 +76,7 @@ struct Ticket {
     protocol: Protocol,
     hostgroup: HostgroupId,
     origin: Arc<Origin>,
+    key: Option<PoolKey>,
     /// The trigger, routine or other stored object that caused the pin, and what it does.
     object: Option<String>,
 }
@@ -93,6 +94,8 @@ pub struct PinnedSession<'a> {
     pub hostgroup: HostgroupId,
     /// The session's user and database.
     pub origin: &'a Arc<Origin>,
+    /// The connection's key, if limits of `pgsql_pools` can count it.
+    pub key: Option<&'a PoolKey>,
 }
 
 impl PinCauses {
@@ -156,30 +159,53 @@ impl PinCauses {
         all.push(Arc::downgrade(ticket));
     }
 
-    fn tickets(&self, protocol: Protocol, hostgroup: HostgroupId) -> Vec<Arc<Ticket>> {
+    /// The pins of the connections under `limit`, or else of those in `hostgroup`.
+    fn tickets(
+        &self,
+        protocol: Protocol,
+        hostgroup: HostgroupId,
+        limit: Option<&Scope>,
+    ) -> Vec<Arc<Ticket>> {
         let all = self.tickets.lock();
         (all.iter().filter_map(Weak::upgrade))
-            .filter(|ticket| (ticket.protocol, ticket.hostgroup) == (protocol, hostgroup))
+            .filter(|ticket| ticket.protocol == protocol)
+            .filter(|ticket| match limit {
+                Some(scope) => {
+                    (ticket.key.as_ref()).is_some_and(|key| scope.counts(key, ticket.hostgroup))
+                }
+                None => ticket.hostgroup == hostgroup,
+            })
             .collect()
     }
 
-    /// Adds the hostgroup's main pin causes to a pool timeout of `client`, and returns the cure for
-    /// the most common one.
+    /// Adds the main pin causes of the full hostgroup or limit to a pool timeout of `client`, and
+    /// returns the cure for the most common one.
     pub fn explain(
         &self,
         protocol: Protocol,
         client: &Origin,
         error: &mut AcquireError,
-    ) -> Option<&'static str> {
+    ) -> Option<String> {
         let AcquireError::Timeout {
-            hostgroup, cause, ..
+            hostgroup,
+            cause,
+            limit,
+            ..
         } = error
         else {
             return None;
         };
-        let advice = advice::advise(protocol, &self.tickets(protocol, *hostgroup), client)?;
+        let limit: Option<&Scope> = limit.as_deref();
+        let advice = advice::advise(protocol, &self.tickets(protocol, *hostgroup, limit), client)?;
         *cause += &format!("; {}", advice.causes);
-        Some(advice.cure)
+        Some(match limit {
+            Some(scope) => format!(
+                "{}, or raise {} in pgsql_pools.",
+                advice.cure,
+                scope.column()
+            ),
+            None => format!("{}, or raise max_connections.", advice.cure),
+        })
     }
 }
 
@@ -199,6 +225,7 @@ impl PinTickets {
             protocol,
             hostgroup,
             origin,
+            key,
         } = session;
         self.retain(reasons.clone());
         for reason in reasons {
@@ -210,6 +237,7 @@ impl PinTickets {
                     protocol,
                     hostgroup,
                     origin: Arc::clone(origin),
+                    key: key.cloned(),
                     object: is_stored.then(|| object_of(reason)).flatten(),
                 });
                 causes.register(&ticket);

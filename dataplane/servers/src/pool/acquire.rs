@@ -171,10 +171,18 @@ impl<D: Dialect> Pool<D> {
         stats.acquire_timeouts.add(u64::from(found.is_err()));
         self.count_wait(request.hostgroup, started, !matches!(found, Ok(Ok(_))));
         let timeout = |_| {
+            let reached = match &*cause.borrow() {
+                Cause::Limit(_, scope) => {
+                    self.limits().count_timeout(scope);
+                    Some(Box::new(scope.clone()))
+                }
+                _ => None,
+            };
             Err(AcquireError::Timeout {
                 hostgroup: request.hostgroup,
                 waited: started.elapsed(),
                 cause: self.timeout_cause(request.hostgroup, cause.borrow().to_string()),
+                limit: reached,
             })
         };
         Ok(PooledConnection::new(

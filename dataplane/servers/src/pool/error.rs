@@ -135,6 +135,8 @@ pub enum AcquireError {
         waited: Duration,
         /// What the statement was waiting for, for logs.
         cause: String,
+        /// The limit of `pgsql_pools` at which it was waiting, if any.
+        limit: Option<Box<Scope>>,
     },
     /// The pool gave up connecting, and has no error from a server to pass on (9002/HY000, 08001).
     #[error("Max connect failure while reaching hostgroup {}", hostgroup.0)]

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use quorumsql_config::{ANY_NAME, HostgroupId, Pools};
 use quorumsql_io::Ticker;
+use quorumsql_observe::stats::LimitRow;
 
 use super::key::PoolKey;
 use super::permits::{Limit, Permit};
@@ -24,9 +25,12 @@ const KEEP_UNUSED: usize = 1024;
 /// The connections that one limit counts. A user is an account on the servers, and a database has
 /// the name that clients use.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Scope {
+pub enum Scope {
+    /// Those of a user to a database.
     Pair(HostgroupId, String, String),
+    /// Those of all users to a database.
     Database(HostgroupId, String),
+    /// Those of a user, in all hostgroups.
     User(String),
 }
 
@@ -52,6 +56,30 @@ pub(super) struct FullLimit {
 }
 
 impl Scope {
+    /// The limit's column in `pgsql_pools`.
+    pub(crate) fn column(&self) -> &'static str {
+        match self {
+            Self::Pair(..) => "pool_size",
+            Self::Database(..) => "max_db_connections",
+            Self::User(_) => "max_user_connections",
+        }
+    }
+
+    /// Whether the limit counts a connection with `key` in `hostgroup`.
+    pub(crate) fn counts(&self, key: &PoolKey, hostgroup: HostgroupId) -> bool {
+        Self::all_of(key, hostgroup).contains(self)
+    }
+
+    /// The limits that count a connection, narrowest first.
+    fn all_of(key: &PoolKey, hostgroup: HostgroupId) -> [Self; 3] {
+        let (user, database) = (&key.parts().user, key.client().1);
+        [
+            Self::Pair(hostgroup, user.clone(), database.into()),
+            Self::Database(hostgroup, database.into()),
+            Self::User(user.clone()),
+        ]
+    }
+
     /// The limit and its reserve.
     fn size(&self, pools: &Pools) -> (u32, u32) {
         let (max, reserve) = match self {
@@ -117,12 +145,7 @@ impl Limits {
         if !self.is_on() {
             return Ok(());
         }
-        let (user, database) = (&key.parts().user, key.client().1);
-        let scopes = [
-            Scope::Pair(hostgroup, user.clone(), database.into()),
-            Scope::Database(hostgroup, database.into()),
-            Scope::User(user.clone()),
-        ];
+        let scopes = Scope::all_of(key, hostgroup);
         let limits = {
             let mut state = self.state.lock();
             scopes.each_ref().map(|scope| state.find(scope))
@@ -137,6 +160,36 @@ impl Limits {
             permits.push(permit);
         }
         Ok(())
+    }
+
+    /// Records that a session has timed out at the limit of `scope`.
+    pub(super) fn count_timeout(&self, scope: &Scope) {
+        let limit = self.state.lock().find(scope);
+        limit.timeouts.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The limits at which sessions wait or have ever timed out.
+    pub(super) fn reached(&self) -> Vec<LimitRow> {
+        let (state, mut rows) = (self.state.lock(), Vec::new());
+        for (scope, limit) in &state.all {
+            let (queued, timeouts) = (limit.queued(), limit.timeouts.load(Ordering::Relaxed));
+            if queued > 0 || timeouts > 0 {
+                rows.push(LimitRow {
+                    hostgroup: match scope {
+                        Scope::Pair(id, ..) | Scope::Database(id, _) => Some(*id),
+                        Scope::User(_) => None,
+                    },
+                    column: scope.column(),
+                    name: scope.to_string(),
+                    max: limit.max(),
+                    held: limit.held(),
+                    queued,
+                    served: limit.served.load(Ordering::Relaxed),
+                    timeouts,
+                });
+            }
+        }
+        rows
     }
 
     /// Whether the connection with these permits must be closed: a limit was lowered below its

@@ -90,6 +90,7 @@ pub use failover::{AvoidedServer, ROLLED_BACK};
 pub use gate::{DatabaseUse, Gate};
 pub use key::{KeyParts, PoolKey};
 pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
+pub use limits::Scope;
 pub(crate) use progress::Progress;
 pub use resources::WorkerResources;
 pub use row::ServerRow;

@@ -28,6 +28,9 @@ pub(crate) struct Limit {
     peak: AtomicU32,
     /// Length of the queue.
     waiting: AtomicU64,
+    /// Waits that were served, and that timed out. Only limits of `pgsql_pools` count them.
+    pub(super) served: AtomicU64,
+    pub(super) timeouts: AtomicU64,
     /// A bit for each worker that may have idle connections under the limit. Rows count theirs
     /// instead.
     idle_on: AtomicU64,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorumsql_config::{HostgroupId, Protocol, RuntimeState, Server, ServerAddress, ServerStatus};
-use quorumsql_observe::stats::PoolRow;
+use quorumsql_observe::stats::{LimitRow, PoolRow};
 use tokio::sync::{Notify, broadcast};
 
 use super::gate::Gate;
@@ -90,6 +90,11 @@ impl ServerRows {
             holds: Mutex::default(),
             suspects: broadcast::Sender::new(MAX_PENDING_SUSPECTS),
         }
+    }
+
+    /// The limits of `pgsql_pools` at which sessions wait or have ever timed out.
+    pub fn reached_limits(&self) -> Vec<LimitRow> {
+        self.limits[Protocol::Pgsql.index()].reached()
     }
 
     /// Asks the workers other than `worker` to offer their idle connections, if they have any that

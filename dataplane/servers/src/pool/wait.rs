@@ -135,7 +135,9 @@ impl<D: Dialect> Pool<D> {
             .map(|one| (one.row.id, Arc::clone(&one.server)));
         let place = self.join(limit, servers.collect(), request);
         self.ask_for_idle(limit.take_idle_workers());
-        self.await_grant(place, request).await
+        let granted = self.await_grant(place, request).await?;
+        limit.served.fetch_add(1, Ordering::Relaxed);
+        Some(granted)
     }
 
     fn ask_for_idle(&self, has_idle: impl Fn(usize) -> bool) {

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use super::{ConnectionRequest, Dialect, PooledConnection};
+use super::{ConnectionRequest, Dialect, PoolKey, PooledConnection};
 
 impl<D: Dialect> PooledConnection<D> {
     pub(crate) fn set_withheld(&mut self, is_withheld: bool) {
@@ -34,6 +34,10 @@ impl<D: Dialect> PooledConnection<D> {
             && self.inner().key == *request.key
             && request.avoid.is_none_or(|avoid| avoid.row != self.row().id)
             && !self.pool.is_paused(request.key)
+    }
+
+    pub(crate) fn pool_key(&self) -> &PoolKey {
+        &self.inner().key
     }
 
     /// Whether the idle socket is still open.

@@ -362,6 +362,7 @@ impl<D: Dialect> Aside<D> {
                     protocol: D::PROTOCOL,
                     hostgroup: connection.hostgroup(),
                     origin: &record.origin,
+                    key: Some(connection.pool_key()),
                 },
                 std::iter::once(reason),
                 &statement,

@@ -295,6 +295,7 @@ impl MysqlSession {
                 protocol,
                 hostgroup,
                 origin: &self.state.origin,
+                key: None,
             },
             reasons.iter().copied(),
             &request.facts,

@@ -108,7 +108,7 @@ impl PgsqlSession {
                 };
                 self.ctx.stats(Protocol::Pgsql).acquire_failed.add(1);
                 self.fail_front(&ErrorFields {
-                    hint: cure.map(str::to_owned),
+                    hint: cure,
                     ..acquire_error(&error)
                 });
             }

@@ -428,6 +428,7 @@ impl AttachedServer {
                 protocol,
                 hostgroup,
                 origin: &identity.origin,
+                key: Some(&identity.account.key),
             },
             self.pins.names(),
             text,

@@ -74,6 +74,8 @@ pub(super) enum Subject {
     Hostgroup(Protocol, HostgroupId),
     Server(Protocol, ServerAddress),
     Pool(Protocol, HostgroupId, ServerAddress),
+    /// A limit of `pgsql_pools`.
+    Limit(Option<HostgroupId>, String),
     Breaker(Protocol, String),
 }
 
@@ -81,6 +83,7 @@ impl Subject {
     pub(super) fn protocol(&self) -> Option<Protocol> {
         match self {
             Self::Cluster | Self::Node(_) => None,
+            Self::Limit(..) => Some(Protocol::Pgsql),
             Self::Clients(protocol)
             | Self::Hostgroup(protocol, _)
             | Self::Server(protocol, _)
@@ -92,6 +95,7 @@ impl Subject {
     pub(super) fn hostgroup(&self) -> Option<HostgroupId> {
         match self {
             Self::Hostgroup(_, hostgroup) | Self::Pool(_, hostgroup, _) => Some(*hostgroup),
+            Self::Limit(hostgroup, _) => *hostgroup,
             _ => None,
         }
     }
@@ -113,6 +117,8 @@ impl fmt::Display for Subject {
             Self::Hostgroup(protocol, id) => write!(f, "{} hostgroup {}", product(*protocol), id.0),
             Self::Server(_, server) => write!(f, "{server}"),
             Self::Pool(_, id, server) => write!(f, "{server} in hostgroup {}", id.0),
+            Self::Limit(Some(id), name) => write!(f, "{name} in hostgroup {}", id.0),
+            Self::Limit(None, name) => f.write_str(name),
             Self::Breaker(_, id) => write!(f, "Breaker {id}"),
         }
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_host::lifecycle::Stage;
+use quorumsql_observe::stats::LimitRow;
 use quorumsql_proto::admin::Alert;
 use quorumsql_raft::MemberStatus;
 use quorumsql_topology::{DomainId, DomainKind};
@@ -24,6 +25,7 @@ pub(super) struct Observations {
     pub(super) empty_hostgroups: Vec<EmptyHostgroup>,
     pub(super) servers: Vec<ServerState>,
     pub(super) pools: Vec<PoolState>,
+    pub(super) limits: Vec<LimitState>,
     /// By protocol.
     pub(super) clients: [ClientActivity; 2],
     pub(super) breakers: Vec<BreakerState>,
@@ -117,6 +119,15 @@ pub(super) struct PoolState {
     /// Recent logins that the server has refused.
     pub(super) refused: u64,
     pub(super) last_error: String,
+}
+
+/// A limit of `pgsql_pools` on this node.
+#[derive(Debug, Default)]
+pub(super) struct LimitState {
+    pub(super) row: LimitRow,
+    /// Its queue has served nobody for some seconds.
+    pub(super) is_stuck: bool,
+    pub(super) recent_timeouts: u64,
 }
 
 /// What the clients of one protocol have recently met.

@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress, ServerStatus};
 use quorumsql_host::lifecycle::Stage;
 use quorumsql_observe::stats::client_errors::{ClientErrors, RefusedLogin, StatementError, Tally};
-use quorumsql_observe::stats::{ConnectionWaits, PoolRow, SessionStats};
+use quorumsql_observe::stats::{ConnectionWaits, LimitRow, PoolRow, SessionStats};
 use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_store::command::now_ms;
 use quorumsql_store::tables::newest_level;
 use quorumsql_topology::{Domain, DomainId, Phase};
 
 use super::observations::{
-    BreakerState, ClientActivity, DomainState, EmptyHostgroup, NodeState, Observations, PoolState,
-    Purpose, WINDOW, WriterChange,
+    BreakerState, ClientActivity, DomainState, EmptyHostgroup, LimitState, NodeState, Observations,
+    PoolState, Purpose, WINDOW, WriterChange,
 };
 use super::writers;
 use crate::masking::mask_quoted;
@@ -47,6 +47,7 @@ struct Sample {
     errors: [ClientErrors; 2],
     waits: [BTreeMap<HostgroupId, ConnectionWaits>; 2],
     pools: BTreeMap<PoolKey, PoolRow>,
+    limits: BTreeMap<(Option<HostgroupId>, String), LimitRow>,
 }
 
 /// The samples at both ends of the window, and the one that is [`STUCK_AFTER`] old.
@@ -64,6 +65,19 @@ impl Window<'_> {
 
     fn of_pool(self, key: &PoolKey, counter: fn(&PoolRow) -> u64) -> u64 {
         self.growth(|sample| sample.pools.get(key).map_or(0, counter))
+    }
+
+    fn limits(self) -> Vec<LimitState> {
+        let mut limits = Vec::new();
+        for (key, row) in &self.now.limits {
+            let lately = self.lately.limits.get(key);
+            limits.push(LimitState {
+                row: row.clone(),
+                is_stuck: lately.is_some_and(|it| it.queued > 0 && it.served == row.served),
+                recent_timeouts: self.growth(|it| it.limits.get(key).map_or(0, |it| it.timeouts)),
+            });
+        }
+        limits
     }
 
     fn failed_waits(self, protocol: Protocol, hostgroup: HostgroupId) -> u64 {
@@ -112,6 +126,7 @@ impl Observer {
             empty_hostgroups: Vec::new(),
             servers: self.statistics.servers(&effective),
             pools: self.pools(window),
+            limits: window.limits(),
             clients: PROTOCOLS.map(|protocol| self.clients(protocol, window)),
             breakers: self.breakers(),
         };
@@ -132,6 +147,9 @@ impl Observer {
             errors: PROTOCOLS.map(|protocol| dataplane.client_errors(protocol)),
             waits: PROTOCOLS.map(|protocol| dataplane.connection_waits(protocol)),
             pools: traffic.pool.into_iter().map(keyed).collect(),
+            limits: (dataplane.reached_limits().into_iter())
+                .map(|row| ((row.hostgroup, row.name.clone()), row))
+                .collect(),
         }
     }
 

@@ -61,6 +61,10 @@ fn a_full_pair_keeps_out_no_other_and_passes_its_connection_between_workers() {
                 .cause()
                 .contains(r#"pool_size of user "ann" and database "shop""#)
         );
+        assert!(matches!(
+            error,
+            AcquireError::Timeout { limit: Some(_), .. }
+        ));
     });
 }
 

@@ -6,7 +6,7 @@ use crate::PROTOCOLS;
 use crate::problems::finding::Severity::{Critical, Warning};
 use crate::problems::finding::{Finding, Kind, Severity, Subject, prefix, product};
 use crate::problems::observations::{
-    BreakerState, ClientActivity, Observations, PoolState, WINDOW,
+    BreakerState, ClientActivity, LimitState, Observations, PoolState, WINDOW,
 };
 
 /// So many failures within the window are no accident. libpq tries a mistyped password twice.
@@ -23,6 +23,14 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
             all.extend(full_pool(pool, node));
         }
         all.extend(refused_by_server(pool, &recently));
+    }
+    for limit in &seen.limits {
+        // Logins that hang on a dead server fill a limit too, and a higher one would not help.
+        let lacks_server = (seen.empty_hostgroups.iter())
+            .any(|it| it.protocol == Protocol::Pgsql && Some(it.id) == limit.row.hostgroup);
+        if !lacks_server {
+            all.extend(full_limit(limit, node));
+        }
     }
     for (protocol, clients) in PROTOCOLS.into_iter().zip(&seen.clients) {
         all.extend(refused_by_node(protocol, clients, &recently));
@@ -75,6 +83,36 @@ fn full_pool(pool: &PoolState, node: &str) -> Option<Finding> {
              in {prefix}_servers."
         ),
         ..Finding::new(Kind::PoolFull, severity(is_critical), subject(pool))
+    })
+}
+
+/// Like [`full_pool`], for a limit of `pgsql_pools`, which has its own queue.
+fn full_limit(limit: &LimitState, node: &str) -> Option<Finding> {
+    let row = &limit.row;
+    let has_failures = limit.recent_timeouts > 0 && row.held >= row.max;
+    if row.queued == 0 && !has_failures {
+        return None;
+    }
+    let is_critical = limit.is_stuck || has_failures;
+    let harm = if is_critical {
+        "wait and time out"
+    } else {
+        "wait"
+    };
+    let subject = Subject::Limit(row.hostgroup, row.name.clone());
+    Some(Finding {
+        summary: format!("The {subject} is reached: PostgreSQL clients {harm}."),
+        cause: format!(
+            "On {node}, {} connections are open, {} is {}, and the queue has {} waiting.",
+            row.held, row.column, row.max, row.queued
+        ),
+        action: format!(
+            "stats_pgsql_connection_holders shows who holds the connections: KILL idle \
+             transactions and slow statements. If the server can take more, raise {} in \
+             pgsql_pools.",
+            row.column
+        ),
+        ..Finding::new(Kind::PoolFull, severity(is_critical), subject)
     })
 }
 

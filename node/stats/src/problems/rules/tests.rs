@@ -9,7 +9,8 @@ use quorumsql_topology::{CheckType, DomainId, DomainKind};
 
 use super::findings;
 use crate::problems::observations::{
-    DomainState, EmptyHostgroup, NodeState, Observations, PoolState, Purpose, WriterChange,
+    DomainState, EmptyHostgroup, LimitState, NodeState, Observations, PoolState, Purpose,
+    WriterChange,
 };
 use crate::servers::{Exclusion, ServerState};
 
@@ -101,6 +102,15 @@ fn raise(seen: &mut Observations, name: &str) {
     seen.domains[0].alerts.push(Alert { name, message });
 }
 
+/// Adds a `pool_size` that is used up, with `queued` waiters.
+fn limit(seen: &mut Observations, queued: u64) -> &mut LimitState {
+    let mut limit = LimitState::default();
+    (limit.row.hostgroup, limit.row.column) = (Some(DOMAIN.writer), "pool_size");
+    (limit.row.max, limit.row.held, limit.row.queued) = (2, 2, queued);
+    seen.limits.push(limit);
+    &mut seen.limits[0]
+}
+
 const fn seconds(count: u64) -> Option<Duration> {
     Some(Duration::from_secs(count))
 }
@@ -129,6 +139,11 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| (it.pools[0].queued, it.pools[0].is_stuck) = (1, true), "critical pool_full"),
         (|it| it.pools[0].failed_waits = 1, "critical pool_full"),
         (|it| it.pools[0].is_stuck = true, ""),
+        (|it| { limit(it, 0); }, ""),
+        (|it| { limit(it, 1); }, "warning pool_full"),
+        (|it| limit(it, 1).is_stuck = true, "critical pool_full"),
+        (|it| limit(it, 0).recent_timeouts = 1, "critical pool_full"),
+        (|it| { limit(it, 1); kill_primary(it); }, "critical no_writer"),
         (|it| it.pools[0].refused = 3, "critical server_logins_refused"),
         (|it| (it.pools[0].refused, it.pools[0].opened) = (3, 1), "warning server_logins_refused"),
         (|it| it.clients[1].refused_logins = 2, ""),
