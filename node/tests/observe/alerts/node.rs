@@ -72,7 +72,7 @@ async fn lost_records(lab: &Lab, recording: &mut Recording) {
 }
 
 async fn agents(lab: &Lab, recording: &mut Recording) {
-    lab.admin("UPDATE mcp_auth_profiles SET db_password = 'wrong'; LOAD MCP PROFILES TO RUNTIME")
+    lab.admin("UPDATE mcp_auth_profiles SET db_username = 'nobody'; LOAD MCP PROFILES TO RUNTIME")
         .await;
     (recording.fires(lab, &["McpTargetUnusable", "RetrievalSourceFails"])).await;
 

@@ -178,6 +178,8 @@ fn all_other_pages_work_as_printed_against_the_demo() {
     pages.retain(|page| RUNBOOKS.iter().all(|(name, _)| page.name != *name));
     // chaos/tests/scenarios.rs runs the commands of its own page.
     pages.retain(|page| page.name != "chaos/README.md");
+    // node/tests/package/three_nodes.rs runs this one, under systemd.
+    pages.retain(|page| page.name != "docs/start/three-nodes.md");
     pages.retain(|page| !page.blocks().is_empty());
     assert!(pages.iter().any(|page| page.name == "README.md"));
 
