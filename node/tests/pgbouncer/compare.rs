@@ -104,7 +104,8 @@ impl Pooler {
         for (user, database, expected) in [
             ("ann", "shop", "ann in demo"),
             ("ann", "Shop", "ann in sbtest"),
-            ("ann", "SHOP", "refused"),
+            // A looked-up user would wait at PgBouncer for two minutes.
+            ("demo", "SHOP", "refused"),
             // PgBouncer 1.18 would log in there with the SCRAM keys of a looked-up client.
             ("far", "forced", "keeper in demo"),
             ("keeper", "shop", "keeper in demo"),

@@ -151,6 +151,12 @@ async fn what_is_not_a_plain_read_is_not_cached(lab: &Lab) {
         "no write is lost"
     );
     client.query("DROP FUNCTION take").await.unwrap();
+    let lookups = figure(lab, "count_GET").await;
+    eventually("the cache, which rests until the new verdict", async || {
+        lab.client(1).await.values(Form::Text, READ).await;
+        figure(lab, "count_GET").await > lookups
+    })
+    .await;
 }
 
 async fn equal_statements_run_once(lab: &Lab) {

@@ -9,7 +9,7 @@ use crate::client::{Answer, PATIENCE, Rest, admin, api, curl};
 
 const PASSWORD: &str = "hunter2-of-the-test";
 /// All that a stats account may call. None of it changes anything but its own session.
-const FOR_STATS: [&str; 15] = [
+const FOR_STATS: [&str; 16] = [
     "GetDescription",
     "GetAccount",
     "LogOut",
@@ -17,6 +17,7 @@ const FOR_STATS: [&str; 15] = [
     "GetView",
     "Sql_Execute",
     "ClusterAdmin_Status",
+    "ClusterAdmin_ListProblems",
     "Failover_GetStatus",
     "Failover_ListVerdicts",
     "Failover_ListLocks",
