@@ -8,7 +8,7 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::bytes::{NO_VALUES, Raw, run_prepared, run_unnamed};
-use crate::support::{Setup, WRITER, in_front_of_server, one, run};
+use crate::support::{Setup, WRITER, in_front_of_server, one, run, until};
 
 /// An INSERT of `value` in a batch without Sync, all of which is answered.
 async fn insert_and_flush(raw: &mut Raw, value: u8) {
@@ -240,28 +240,24 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         ("SELECT pg_advisory_lock(1)", true),
         ("SELECT 1", false),
     ] {
+        // A DO block may be DDL, after which the connection waits for the catalog's verdict.
+        let is_released = || until(hidden, || plane.used() == 0);
         raw.send(|out| {
             run_unnamed(out, "SELECT 1/0");
             run_unnamed(out, hidden);
             frontend::sync(out);
         })
         .await;
-        assert_eq!(
-            (raw.tags().await, plane.used()),
-            ("1EZI".into(), 0),
-            "{hidden}: skipped"
-        );
+        assert_eq!(raw.tags().await, "1EZI", "{hidden}: skipped");
+        is_released().await;
         raw.send(|out| {
             run_unnamed(out, "SELECT 1/0");
             frontend::query(out, hidden.as_bytes());
             frontend::sync(out);
         })
         .await;
-        assert_eq!(
-            (raw.tags().await, plane.used()),
-            ("1EZI".into(), 0),
-            "{hidden}: skipped as a Query"
-        );
+        assert_eq!(raw.tags().await, "1EZI", "{hidden}: skipped as a Query");
+        is_released().await;
         raw.send(|out| {
             frontend::parse(out, b"", hidden.as_bytes(), b"");
             frontend::describe(out, Target::Statement, b"");
@@ -281,11 +277,8 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         // What the node asks the server behind that answer is answered before this is.
         assert_eq!(raw.ask("SELECT 1").await, "TDCZI", "{hidden}");
         assert_eq!(plane.used(), u64::from(makes), "{hidden}: run");
-        assert_eq!(
-            (raw.ask("DISCARD ALL").await, plane.used()),
-            ("CZI".into(), 0),
-            "{hidden}"
-        );
+        assert_eq!(raw.ask("DISCARD ALL").await, "CZI", "{hidden}");
+        is_released().await;
     }
     // What comes behind DISCARD ALL, and in a second batch that is sent before the first is answered.
     raw.send(|out| {

@@ -111,6 +111,8 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     let create = "CREATE FUNCTION locks(n int) RETURNS void LANGUAGE sql
         AS 'SELECT pg_advisory_lock(n)'";
     run(&other, create).await;
+    // Beside the trigger, defining a function has pinned its author.
+    drop(other);
     run(&b, block).await;
     run(&caller, "SELECT locks(2)").await;
     raw.send(|out| {

@@ -63,7 +63,7 @@ const REACHING: &[&str] = &[
     "TABLE exported",
     "SELECT opens()",
     "SELECT refreshes(), set_config('app.mark', 'yes', false)",
-    "CREATE TEMP TABLE t (v int DEFAULT mark()); INSERT INTO t DEFAULT VALUES; DROP TABLE t",
+    "CREATE TEMP TABLE t (v int DEFAULT mark()) ON COMMIT DROP; INSERT INTO t DEFAULT VALUES",
     "SELECT opens_atomic()",
     "SELECT fills('sh' || 'ops')",
     "SELECT k.badge FROM kinds k",
