@@ -165,8 +165,9 @@ impl Subject<'_> {
         let login = |message: String| Finding::error(Check::Login, message);
         let mut finding = match refusal.cause {
             Cause::Unreachable => Finding::error(Check::Connection, "no connection").action(
-                "Check the host, the port and the protocol, that the server runs and listens on \
-                 an address that the nodes reach (listen_addresses, bind-address), and firewalls.",
+                "Check the host, the port and the protocol, that the server listens on an address \
+                 that the nodes reach (listen_addresses, bind-address), and firewalls. If it is a \
+                 former primary, rewind or rebuild it as a replica before it runs again.",
             ),
             Cause::Hba(address) => {
                 // The monitor reads the catalog of each database that clients use.

@@ -151,7 +151,7 @@ pub(crate) fn describe(tables: Tables<'_>, user: &str, layout: &Layout) -> Strin
              connection of a pool and any node.\nCost: each read first waits for the node to compare \
              the writer's position with a replica's. That adds about two round trips to the \
              servers, and up to 0.2 s while the replica catches up. While all replicas lag by more \
-             than 50 ms, reads run on the writer."
+             than 50 ms, reads run on the writer. Without a writer, reads fail too."
         ),
         level => format!("{place}, with {CONSISTENCY} {level}, as you have set it."),
     }

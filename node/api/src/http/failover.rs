@@ -138,7 +138,9 @@ fn domains(out: &mut Exposition, facts: &HealthFacts) {
         MetricKind::Gauge,
         "1 for the phase that a domain is in; open = it has a writer that this node can use",
     );
-    for id in domains.clone().map(|domain| domain.id) {
+    // A domain without servers has no writer to lose, and must raise no alert.
+    let with_servers = domains.clone().filter(|domain| !domain.members.is_empty());
+    for id in with_servers.map(|domain| domain.id) {
         let Some(record) = effective.states.record(id) else {
             continue;
         };

@@ -165,7 +165,7 @@ impl<'a> Judge<'a> {
     }
 
     fn no_writer(&mut self) {
-        if self.is_complete {
+        if self.is_complete && !self.group.servers.is_empty() {
             let message = format!(
                 "no server of hostgroup {} is writable",
                 self.group.hostgroups[0]

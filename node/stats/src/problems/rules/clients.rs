@@ -56,7 +56,7 @@ fn full_pool(pool: &PoolState, node: &str) -> Option<Finding> {
         return None;
     }
     let (prefix, is_critical) = (prefix(pool.protocol), pool.is_stuck || has_failures);
-    let harm = if is_critical {
+    let harm = if has_failures {
         "wait and time out"
     } else {
         "wait"
@@ -94,7 +94,7 @@ fn full_limit(limit: &LimitState, node: &str) -> Option<Finding> {
         return None;
     }
     let is_critical = limit.is_stuck || has_failures;
-    let harm = if is_critical {
+    let harm = if has_failures {
         "wait and time out"
     } else {
         "wait"
