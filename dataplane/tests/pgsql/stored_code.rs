@@ -377,6 +377,7 @@ async fn a_value_that_an_extension_refuses_later_is_dropped() {
         "SET plpgsql.print_strict_params = on; DO $$ BEGIN END $$; RESET ALL",
     )
     .await;
+    until("the block's connection is free", || plane.used() == 0).await;
     assert_eq!(one(&a, "SHOW plpgsql.print_strict_params").await, "off");
 
     // A text that begins with ROLLBACK ends a transaction that was lost with its connection.
