@@ -50,11 +50,13 @@ async fn what_harms_clients_is_listed_until_it_ends() {
     expect(&lab, &["critical no_writer pgsql"]).await;
 }
 
-/// Runs admin statements for each protocol.
+/// Runs admin statements for each protocol, and waits until the clients' node follows them.
 async fn both(lab: &Lab, statements: &str) {
     for protocol in Protocol::BOTH {
         lab.admin(&protocol.expand(statements)).await;
     }
+    let revision = |node| lab.metric_of(node, "quorumsql_revision");
+    eventually("the change on node 2", async || revision(2) >= revision(1)).await;
 }
 
 /// Severity, kind and protocol of each problem.
