@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorumsql_config::ServerAddress;
 use quorumsql_proto::log::{self as pb, decision::Effect};
 use quorumsql_topology::decide::{Decision, Plan, WriterCandidate};
+use quorumsql_topology::promotion::Promotion;
 use quorumsql_topology::{Assignment, DomainId, Position};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -80,7 +81,8 @@ pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) ->
         writer_hostgroup: view.domain.id.writer.0,
         token: view.record.lock.map_or(0, |lock| lock.token),
         expected_role_version: view.record.role_version,
-        by_operator,
+        // An operator's promotion goes on in a frozen domain.
+        by_operator: by_operator || view.state.promotion.by_operator,
         action: action.into(),
         reason: reason.into(),
         evidence: bounded(evidence),
@@ -162,6 +164,20 @@ fn role_change(decision: Decision) -> pb::RoleChange {
         cluster_identity: decision.identity,
         highest_timeline: decision.highest_timeline,
         counts_as_opening: decision.counts_as_opening,
+        promotion: decision.promotion.map(promotion),
+    }
+}
+
+fn promotion(state: Promotion) -> pb::Promotion {
+    pb::Promotion {
+        protected: state.protected,
+        ackers: state.ackers.iter().map(ToString::to_string).collect(),
+        step: state.step.map(|step| step.to_string()),
+        old_writer: state.old_writer.map(|server| server.to_string()),
+        target: state.target.map(|server| server.to_string()),
+        position: state.position.map(|position| json!(position).to_string()),
+        by_operator: state.by_operator,
+        forced: state.forced,
     }
 }
 

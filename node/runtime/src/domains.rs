@@ -204,7 +204,7 @@ impl Policies {
 }
 
 fn policy(row: &Row<'_>, default: &Policy) -> Result<(DomainId, Policy), String> {
-    let policy = Policy {
+    let mut policy = Policy {
         active: default.active && row.flag("active")?,
         writers: row.optional_word("writers")?.unwrap_or(default.writers),
         minority: row
@@ -221,7 +221,13 @@ fn policy(row: &Row<'_>, default: &Policy) -> Result<(DomainId, Policy), String>
         role_attributes: row.word("role_attributes")?,
         segment: row.number("segment")?,
         segment_policy: row.word("segment_policy")?,
+        ..Policy::default()
     };
+    if row.has("executor") {
+        policy.executor = row.word("executor")?;
+        policy.min_copies = row.number("min_copies")?;
+        policy.replication_options = row.text("replication_options")?;
+    }
     Ok((
         DomainId {
             protocol: protocol(row)?,

@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 
 use quorumsql_config::ServerAddress;
 use quorumsql_store::failover::{self, DomainRecord, Records};
-use quorumsql_topology::{Assignment, Domain, DomainId, DomainState};
+use quorumsql_topology::promotion::Promotion;
+use quorumsql_topology::{Assignment, Domain, DomainId, DomainState, Position};
 use rusqlite::Connection;
 
 use super::source::SourceError;
@@ -86,13 +87,42 @@ fn parse(record: &DomainRecord) -> Result<DomainState, String> {
         blocked: record.blocked,
         identity: record.cluster_identity.clone(),
         highest_timeline: record.highest_timeline,
-        last_position: record
-            .last_position
-            .as_deref()
-            .map(serde_json::from_str)
-            .transpose()
-            .map_err(|error| error.to_string())?,
+        last_position: position(record.last_position.as_deref())?,
+        promotion: promotion(record)?,
         roles: roles.collect::<Result<_, String>>()?,
         downtimes: record.downtimes.keys().map(address).collect(),
     })
+}
+
+fn promotion(record: &DomainRecord) -> Result<Promotion, String> {
+    let stored = &record.promotion;
+    let address = |text: &String| {
+        let parts = text.rsplit_once(':');
+        let address = parts.and_then(|(host, port)| {
+            Some(ServerAddress {
+                host: host.into(),
+                port: port.parse().ok()?,
+            })
+        });
+        address.ok_or_else(|| format!("`{text}` is not host:port"))
+    };
+    Ok(Promotion {
+        protected: stored.protected,
+        ackers: stored
+            .ackers
+            .iter()
+            .map(address)
+            .collect::<Result<_, _>>()?,
+        step: stored.step.as_deref().map(str::parse).transpose()?,
+        old_writer: stored.old_writer.as_ref().map(address).transpose()?,
+        target: stored.target.as_ref().map(address).transpose()?,
+        position: position(stored.position.as_deref())?,
+        by_operator: stored.by_operator,
+        forced: stored.forced,
+    })
+}
+
+fn position(json: Option<&str>) -> Result<Option<Position>, String> {
+    let parsed = json.map(serde_json::from_str).transpose();
+    parsed.map_err(|error| error.to_string())
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::tls::ServerTls;
-use quorumsql_config::{HostgroupId, ProbeAccount, Protocol, ServerStatus};
+use quorumsql_config::{HostgroupId, ProbeAccount, Protocol, ServerAddress, ServerStatus};
 use quorumsql_topology::{CheckType, Domain, DomainId, DomainKind, ServerId};
 
 use super::Effective;
@@ -119,6 +119,37 @@ pub(crate) fn monitor_account(
 ) -> Option<Arc<ProbeAccount>> {
     let is_enabled = variables.of(protocol).flag("monitor_enabled", true);
     is_enabled.then(|| MonitorSettings::read(variables, protocol).account)
+}
+
+impl Effective {
+    /// The account of `*-executor_username`, unless that is empty.
+    pub fn executor_account(&self, protocol: Protocol) -> Option<ProbeAccount> {
+        let from = self.committed.variables.of(protocol);
+        let user = from
+            .text("executor_username")
+            .filter(|user| !user.is_empty())?;
+        Some(ProbeAccount {
+            user: user.into(),
+            password: from.text("executor_password").unwrap_or_default().into(),
+            // Grants on functions hold for one database.
+            database: "postgres".into(),
+        })
+    }
+
+    /// How the node's own connections to a server are protected. One whose rows were deleted gets
+    /// TLS if any server does.
+    pub fn tls_of(&self, protocol: Protocol, server: &ServerAddress) -> ServerTls {
+        let rows = &self.committed.side(protocol).servers.rows;
+        let has_row = rows.iter().any(|row| row.address == *server);
+        if rows
+            .iter()
+            .any(|row| row.use_ssl && (!has_row || row.address == *server))
+        {
+            self.server_tls[protocol.index()].of(server)
+        } else {
+            ServerTls::DISABLE
+        }
+    }
 }
 
 fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, Target> {

@@ -69,6 +69,7 @@ impl VariableMap {
             burst_min: from.millis("burst_min_ms", d.burst_min),
             openings_window: from.millis("openings_window_ms", d.openings_window),
             write_stall: from.millis("write_stall_ms", d.write_stall),
+            executor_timeout: from.millis("executor_timeout_ms", d.executor_timeout),
         }
     }
 

@@ -76,6 +76,13 @@ impl Domain {
             .map(|at| &self.members[at])
     }
 
+    /// Whether the cluster promotes its replicas. LOAD refuses that for the kinds that it excludes.
+    pub fn is_managed(&self) -> bool {
+        self.policy.executor == Executor::Managed
+            && self.kind.group().is_none()
+            && self.policy.writers == Writers::Single
+    }
+
     /// Whether it is a pair with `writers=many`, whose servers are not compared with one another.
     pub fn has_independent_writers(&self) -> bool {
         self.kind.group().is_none() && self.policy.writers == Writers::Many
@@ -231,6 +238,12 @@ pub struct Policy {
     pub segment: u32,
     /// Whether writers are chosen from the main segment.
     pub segment_policy: SegmentPolicy,
+    /// Who promotes a replica.
+    pub executor: Executor,
+    /// With 2, commits wait while no replica answers. With 1 they go on unprotected.
+    pub min_copies: u8,
+    /// Appended to the replicas' connection settings.
+    pub replication_options: String,
 }
 
 impl Default for Policy {
@@ -248,7 +261,18 @@ impl Default for Policy {
             role_attributes: RoleAttributes::Own,
             segment: 0,
             segment_policy: SegmentPolicy::Prefer,
+            executor: Executor::None,
+            min_copies: 2,
+            replication_options: String::new(),
         }
+    }
+}
+
+words! {
+    /// Who promotes a replica: somebody else, or the cluster.
+    Executor {
+        None = "none",
+        Managed = "managed",
     }
 }
 
@@ -306,6 +330,8 @@ pub struct FailoverVariables {
     pub openings_window: Duration,
     /// How long a writer may answer no write before it counts as stalled.
     pub write_stall: Duration,
+    /// How long the executor waits for a server before it acts without it, or raises an alert.
+    pub executor_timeout: Duration,
 }
 
 impl Default for FailoverVariables {
@@ -315,6 +341,7 @@ impl Default for FailoverVariables {
             burst_min: Duration::from_millis(200),
             openings_window: Duration::from_secs(300),
             write_stall: Duration::from_secs(5),
+            executor_timeout: Duration::from_secs(3),
         }
     }
 }

@@ -8,6 +8,7 @@ mod domain;
 mod facts;
 mod fault;
 mod position;
+pub mod promotion;
 mod roles;
 pub mod verdict;
 mod vote;

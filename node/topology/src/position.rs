@@ -44,6 +44,21 @@ impl Position {
             .all(|(origin, runs)| runs.iter().all(|run| has(origin, *run)))
     }
 
+    /// Whether this history has led through `other`. Two servers of MariaDB give different
+    /// transactions the same number, so there the `server_id` must agree too, and `self` must have
+    /// the last transaction of each.
+    pub fn includes(&self, other: &Self) -> bool {
+        if !matches!(other, Self::GtidList(_)) {
+            return self.contains(other);
+        }
+        other.gtids().all(|wanted| {
+            self.gtids().any(|own| {
+                (own.domain, own.server_id) == (wanted.domain, wanted.server_id)
+                    && own.sequence >= wanted.sequence
+            })
+        })
+    }
+
     /// Transactions or bytes so far: orders the servers of one cluster, and grows when one advances.
     pub fn progress(&self) -> u64 {
         self.runs()

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_types::ServerAddress;
 
+use super::promotion::Promotion;
 use super::{Domain, DomainMember, Position, ServerFacts, words};
 
 /// The committed state of one domain. The default is a domain about which nothing has been decided.
@@ -27,6 +28,8 @@ pub struct DomainState {
     pub roles: BTreeMap<ServerAddress, Assignment>,
     /// Servers in a downtime.
     pub downtimes: BTreeSet<ServerAddress>,
+    /// The executor's state; the default unless the domain is managed.
+    pub promotion: Promotion,
 }
 
 impl DomainState {
@@ -44,6 +47,14 @@ impl DomainState {
             .members
             .iter()
             .any(|member| self.roles.contains_key(&member.address))
+    }
+
+    /// Whether only the executor may move the writer role. The first writer is found as in any
+    /// domain, and so is one that follows a restore, a quarantine or the deletion of the last.
+    pub fn is_managed(&self, domain: &Domain) -> bool {
+        let has_writer = self.phase == Phase::Open
+            && self.writers().any(|writer| domain.member(writer).is_some());
+        domain.is_managed() && (has_writer || self.promotion.step.is_some())
     }
 
     /// The cluster identity and the timeline against which members are checked.
@@ -177,6 +188,12 @@ words! {
         New = "new",
         Downtime = "downtime",
         Starting = "starting",
+        /// The executor has made it the primary.
+        Promoted = "promoted",
+        /// A promotion was given up.
+        WentBack = "went_back",
+        /// The executor keeps the domain protected.
+        Upkeep = "upkeep",
     }
 }
 
@@ -217,6 +234,9 @@ impl Reason {
             Self::New => "there is no verdict on it yet",
             Self::Downtime => "it is in a downtime",
             Self::Starting => "it is starting, joining or shutting down",
+            Self::Promoted => "it was promoted",
+            Self::WentBack => "it was the writer, and its replacement was given up",
+            Self::Upkeep => "the replicas that confirm commits have changed",
         }
     }
 }

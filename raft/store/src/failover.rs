@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_proto::log::Promotion;
 use rusqlite::types::{FromSql, FromSqlError, FromSqlResult, ValueRef};
 use rusqlite::{Connection, OptionalExtension, Row, ToSql};
 
@@ -10,6 +11,9 @@ use crate::integer::unsigned;
 
 /// The feature level that introduced failover.
 pub const LEVEL: u32 = 3;
+
+/// The feature level that introduced managed domains.
+pub const PROMOTION_LEVEL: u32 = 6;
 
 /// The tables of the failover state. Admin sessions may read them.
 pub const TABLES: [&str; 5] = [
@@ -53,6 +57,8 @@ pub struct DomainRecord {
     /// An opening was refused because of `failover-openings_max`, and no operator has acknowledged
     /// the refusal.
     pub blocked: bool,
+    /// The executor's state; the default unless the domain is managed.
+    pub promotion: Promotion,
     /// While a freeze is set, automatic role changes are refused.
     pub freeze: Option<Pause>,
     /// The domain's lock; `None` until a leader takes it.
@@ -265,6 +271,9 @@ fn state(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
     domain.last_position = row.get("last_position")?;
     domain.openings_in_window = row.get("openings_in_window")?;
     domain.blocked = row.get("blocked")?;
+    if row.as_ref().column_index("protected").is_ok() {
+        domain.promotion = promotion(row)?;
+    }
     if row.get("frozen")? {
         domain.freeze = Some(pause(
             row,
@@ -272,6 +281,20 @@ fn state(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
         )?);
     }
     Ok(())
+}
+
+fn promotion(row: &Row<'_>) -> rusqlite::Result<Promotion> {
+    let ackers = serde_json::from_str(&row.get::<_, String>("ackers")?);
+    Ok(Promotion {
+        protected: row.get("protected")?,
+        ackers: ackers.map_err(|error| FromSqlError::Other(error.into()))?,
+        step: row.get("step")?,
+        old_writer: row.get("old_writer")?,
+        target: row.get("target")?,
+        position: row.get("position")?,
+        by_operator: row.get("by_operator")?,
+        forced: row.get("forced")?,
+    })
 }
 
 fn role(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerStatus};
+use quorumsql_topology::promotion::SWITCHED_OVER;
 use quorumsql_topology::{
     Assignment, Domain, DomainKind, DomainMember, DomainState, MinorityPolicy, Observation,
     Observations, Readers, Reason, Role, RoleAttributes, ServerFacts,
@@ -214,7 +215,7 @@ fn may_drain(assignment: Assignment) -> bool {
         assignment.reason,
         Maintenance | Desynced | Donor | QueueTooLong | Diverged | TwoWritable | New
     );
-    assignment.role.serves() || harmless && !assignment.latched
+    assignment.role.serves() || harmless && !assignment.latched || assignment == SWITCHED_OVER
 }
 
 /// The time for work that is left on a former writer. A member of a group that stays writable could commit it after the next writer
@@ -222,7 +223,9 @@ fn may_drain(assignment: Assignment) -> bool {
 fn drain(domain: &Domain, assignment: Assignment) -> Duration {
     let stays_writable = domain.kind.group().is_some() && assignment.role != Role::Reader;
     let fenced = stays_writable && domain.policy.minority != MinorityPolicy::ServeLastKnown;
-    if may_drain(assignment) && !fenced {
+    // Its reads may finish, but no replica would confirm a write.
+    let is_revoked = assignment == SWITCHED_OVER;
+    if may_drain(assignment) && !fenced && !is_revoked {
         domain.policy.drain
     } else {
         Duration::ZERO

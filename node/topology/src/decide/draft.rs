@@ -73,6 +73,16 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Whether only the executor may move the writer role.
+    pub(super) fn is_managed(&self) -> bool {
+        self.state.is_managed(self.domain)
+    }
+
+    /// Whether the executor is moving it now.
+    pub(super) fn is_promoting(&self) -> bool {
+        self.is_managed() && self.state.promotion.step.is_some()
+    }
+
     /// The servers that pass `test`, best first.
     pub(super) fn select(&self, test: impl Fn(&DraftServer<'a>) -> bool) -> Vec<usize> {
         (0..self.servers.len())

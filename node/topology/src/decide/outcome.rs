@@ -2,17 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_types::Protocol;
+
 use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::{Action, Decision, Plan, WriterCandidate};
 use super::server::DraftServer;
 use super::{alerts, pair, replicas};
+use crate::promotion::Promotion;
 use crate::verdict::Verdict;
 use crate::{MinorityPolicy, Phase, Reason, Role};
 
 /// The plan of the holder itself.
 pub(super) fn automatic(mut draft: Draft<'_>) -> Plan {
-    let veto = if !draft.domain.policy.active {
+    let veto = if draft.is_promoting() {
+        Some("a promotion is under way")
+    } else if !draft.domain.policy.active {
         Some(
             "automatic decisions are off (failover_domains.active, failover-enabled or monitor_enabled)",
         )
@@ -172,7 +177,9 @@ fn entry(draft: &Draft<'_>) -> Option<Decision> {
         state.phase != Phase::Closed || !server.was_writer() || answers
     };
     let mut writers = draft.servers.iter().filter(|server| server.is_writer());
-    let phase = if writers.any(is_confirmed) {
+    let phase = if draft.is_promoting() {
+        Phase::Moving
+    } else if writers.any(is_confirmed) {
         Phase::Open
     } else {
         Phase::Closed
@@ -215,7 +222,27 @@ fn entry(draft: &Draft<'_>) -> Option<Decision> {
         after_fence: action == Action::Open
             && (state.phase == Phase::Moving || fences(draft) && !draft.first),
         counts_as_opening: opened.iter().any(|at| draft.counts_as_opening(*at)),
+        promotion: (draft.domain.is_managed()
+            && !matches!(action, Action::Place | Action::Quarantine))
+        .then(|| unprotected(draft, &opened)),
     })
+}
+
+/// The executor's state after a change of the writer that it did not make. A semi-synchronous
+/// replica can confirm for any source, so it stays an acker. A standby cannot, and its LSN may
+/// belong to another timeline.
+fn unprotected(draft: &Draft<'_>, opened: &[usize]) -> Promotion {
+    let mut ackers = draft.state.promotion.ackers.clone();
+    ackers.retain(|acker| {
+        draft.domain.id.protocol == Protocol::Mysql
+            && opened
+                .iter()
+                .all(|at| draft.servers[*at].address() != acker)
+    });
+    Promotion {
+        ackers,
+        ..Promotion::default()
+    }
 }
 
 fn plan(mut draft: Draft<'_>, decision: Option<Decision>) -> Plan {

@@ -19,6 +19,22 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
         return follow_each(draft);
     }
     replicas::quarantine_faulty(draft);
+    if !draft.is_managed() {
+        follow_writer(draft);
+    }
+    if let Some(at) = draft
+        .writer()
+        .filter(|at| draft.servers[*at].is_writable() && draft.fault(*at).is_none())
+    {
+        draft.highest_timeline = draft
+            .highest_timeline
+            .max(draft.servers[at].timeline().unwrap_or(0));
+    }
+    replicas::assign(draft);
+}
+
+/// Keeps, closes or replaces the one writer.
+fn follow_writer(draft: &mut Draft<'_>) {
     machines::follow_names(draft);
     overrides::weigh(draft);
     // Left over from `writers=many`.
@@ -35,15 +51,6 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
         Some(writer) => review(draft, writer, &candidates),
         None => replace(draft, &candidates),
     }
-    if let Some(at) = draft
-        .writer()
-        .filter(|at| draft.servers[*at].is_writable() && draft.fault(*at).is_none())
-    {
-        draft.highest_timeline = draft
-            .highest_timeline
-            .max(draft.servers[at].timeline().unwrap_or(0));
-    }
-    replicas::assign(draft);
 }
 
 /// With `writers=many`, every writable server is a writer.

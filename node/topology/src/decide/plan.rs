@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorumsql_types::ServerAddress;
 
+use crate::promotion::Promotion;
 use crate::verdict::Verdict;
 use crate::{Assignment, Phase, Position, Reason, words};
 
@@ -43,6 +44,8 @@ pub struct Decision {
     pub after_fence: bool,
     /// It counts against the opening budget.
     pub counts_as_opening: bool,
+    /// The executor's state afterwards; `None` = it stays.
+    pub promotion: Option<Promotion>,
 }
 
 words! {
@@ -55,6 +58,16 @@ words! {
         Quarantine = "quarantine",
         /// Writers stay, other roles change.
         Place = "place",
+        /// The steps of a promotion, which ends with `Open`.
+        Drain = "drain",
+        Revoke = "revoke",
+        Promote = "promote",
+        /// A managed domain becomes protected, or ceases to be.
+        Protect = "protect",
+        Unprotect = "unprotect",
+        /// Its ackers change.
+        AddAcker = "add_acker",
+        RemoveAcker = "remove_acker",
     }
 }
 
@@ -125,6 +138,13 @@ words! {
         /// No node reaches a server that is not the writer.
         ReplicaDown = "replica_down",
         ReplicaStopped = "replica_stopped",
+        /// A server of a managed domain lacks a grant or a setting.
+        Unprepared = "unprepared",
+        /// The writer of a managed domain could not be replaced now.
+        Unprotected = "unprotected",
+        PromotionRefused = "promotion_refused",
+        PromotionWaits = "promotion_waits",
+        NeedsRejoin = "needs_rejoin",
     }
 }
 

@@ -17,7 +17,8 @@ const TIME_TO_FOLLOW: Duration = Duration::from_secs(30);
 
 /// Quarantines servers of another cluster and primaries of an old timeline.
 pub(super) fn quarantine_faulty(draft: &mut Draft<'_>) {
-    for at in draft.select(|server| !server.is_exempt()) {
+    let keeps_role = |server: &DraftServer<'_>| server.was_writer() && draft.is_managed();
+    for at in draft.select(|server| !server.is_exempt() && !keeps_role(server)) {
         if let Some(reason) = draft.confirmed_fault(at) {
             draft.quarantine(at, reason, reason == Reason::StaleTimeline);
         }

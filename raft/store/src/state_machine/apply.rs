@@ -99,6 +99,9 @@ pub fn level_of(op: &pb::log_entry::Op) -> u32 {
         Op::NodeUpsert(op) if op.replaces.is_some() || op.cert_sha256().len() > 32 => 4,
         Op::NodeOverride(op) if crate::pauses::is_pause(op) => crate::pauses::LEVEL,
         Op::NodeAlloc(_) | Op::NodeUpsert(_) | Op::NodeRemove(_) | Op::NodeOverride(_) => 1,
+        Op::Decision(op) if failover::promotion::of(op).is_some() => {
+            crate::failover::PROMOTION_LEVEL
+        }
         Op::LockAcquire(_) | Op::Decision(_) => crate::failover::LEVEL,
         Op::FeedAppend(_) | Op::FeedCut(_) | Op::Curate(_) => crate::feeds::LEVEL,
         Op::McpToken(_) => crate::mcp_tokens::LEVEL,

@@ -62,6 +62,9 @@ pub fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
             "UPDATE failover_state SET phase = 'closed' WHERE phase = 'open'",
             [],
         )?;
+        if meta.schema_version >= crate::failover::PROMOTION_LEVEL {
+            super::failover::promotion::unprotect_all(&transaction)?;
+        }
         hash::rehash_failover(&transaction)?;
     }
     if meta.schema_version >= crate::mcp_tokens::LEVEL {

@@ -9,7 +9,7 @@ use crate::tables::{Schema, TableDescription, newest_level};
 
 /// The DDL of the internal tables, by the schema version that added or changed them. The DDL of a
 /// released version must never change.
-static INTERNAL: [(u32, &str); 5] = [
+static INTERNAL: [(u32, &str); 6] = [
     (
         2,
         r#"
@@ -98,6 +98,19 @@ CREATE INDEX config_audit_by_index ON config_audit (log_index);
 CREATE TABLE mcp_tokens (
     token_id TEXT PRIMARY KEY, user_name TEXT NOT NULL, sha256 BLOB NOT NULL, created_at INTEGER NOT NULL, expires_at INTEGER NOT NULL,
     active INTEGER NOT NULL, comment TEXT NOT NULL, author TEXT NOT NULL) WITHOUT ROWID;
+"#,
+    ),
+    (
+        failover::PROMOTION_LEVEL,
+        r#"
+ALTER TABLE failover_state ADD COLUMN protected INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE failover_state ADD COLUMN ackers TEXT NOT NULL DEFAULT '[]';
+ALTER TABLE failover_state ADD COLUMN step TEXT;
+ALTER TABLE failover_state ADD COLUMN target TEXT;
+ALTER TABLE failover_state ADD COLUMN old_writer TEXT;
+ALTER TABLE failover_state ADD COLUMN position TEXT;
+ALTER TABLE failover_state ADD COLUMN by_operator INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE failover_state ADD COLUMN forced INTEGER NOT NULL DEFAULT 0;
 "#,
     ),
 ];

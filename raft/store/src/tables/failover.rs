@@ -69,6 +69,24 @@ pub(super) static FAILOVER_DOMAINS: TableDescription = TableDescription {
             "CHECK (segment_policy IN ('prefer','require','ignore')) NOT NULL DEFAULT 'prefer'",
         ),
         COMMENT,
+        column(
+            "executor",
+            "VARCHAR",
+            "CHECK (executor IN ('none','managed')) NOT NULL DEFAULT 'none'",
+        )
+        .since(6),
+        column(
+            "min_copies",
+            "INT",
+            "CHECK (min_copies IN (1,2)) NOT NULL DEFAULT 2",
+        )
+        .since(6),
+        column(
+            "replication_options",
+            "VARCHAR",
+            "CHECK (length(replication_options)<=1024) NOT NULL DEFAULT ''",
+        )
+        .since(6),
     ],
     primary_key: &["protocol", "writer_hostgroup"],
     ..PLAIN

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use quorumsql_proto::log::{self as pb, decision::Effect};
 use rusqlite::{OptionalExtension, ToSql, params, params_from_iter};
 
+use super::promotion;
 use crate::failover::{self, DecisionResult, DomainRecord};
 use crate::integer::signed;
 use crate::state_machine::StorageError;
@@ -33,12 +34,16 @@ pub(crate) fn apply(
         .ok_or_else(|| context.damaged("a decision without an effect"))?;
     let read = || failover::read_domain(context.connection, &op.protocol, op.writer_hostgroup);
     let before = read()?;
-    let result = check(
-        op,
-        &before,
-        context.term,
-        limit(context, "failover-openings_max")?,
-    );
+    let result = if promotion::of(op).is_some() && !promotion::is_managed(context.connection, op)? {
+        DecisionResult::VersionConflict
+    } else {
+        check(
+            op,
+            &before,
+            context.term,
+            limit(context, "failover-openings_max")?,
+        )
+    };
     match result {
         DecisionResult::Committed => apply_effect(context, op, effect, &before)?,
         DecisionResult::Blocked => update_state(context, op, "blocked = 1", &[])?,
@@ -169,6 +174,9 @@ fn change_roles(
             sql,
             params![hostname, port, role, reason, signed(version), latched],
         )?;
+    }
+    if let Some(state) = &change.promotion {
+        promotion::store(context.connection, op, state)?;
     }
     let columns = "role_version = ?3, phase = ?4, cluster_identity = ?5, highest_timeline = ?6, \
                    openings_in_window = openings_in_window + ?7";

@@ -2,13 +2,14 @@
 //! [`decision`].
 
 pub(super) mod decision;
+pub(super) mod promotion;
 
 use quorumsql_proto::log as pb;
 
 use super::apply::Context;
 use super::result::ApplyResult;
 use super::{ApplyOutcome, StorageError};
-use crate::failover::LEVEL;
+use crate::failover::{LEVEL, PROMOTION_LEVEL};
 use crate::integer::{signed, unsigned};
 
 /// Protocol, writer hostgroup and kind of every domain in RUNTIME.
@@ -40,8 +41,10 @@ pub(super) fn sync_with_runtime(context: &mut Context<'_>) -> Result<(), Storage
     let added = execute(format!(
         "INSERT OR IGNORE INTO failover_state (protocol, writer_hostgroup, kind) {CONFIGURED}"
     ))?;
+    let is_cleared = context.meta.schema_version >= PROMOTION_LEVEL
+        && promotion::clear_unmanaged(context.connection)? > 0;
     // The entry that creates the tables counts as their first change.
-    if deleted + added > 0 || context.meta.failover_index == 0 {
+    if deleted + added > 0 || is_cleared || context.meta.failover_index == 0 {
         context.meta.failover_index = context.index;
     }
     Ok(())

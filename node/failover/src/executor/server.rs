@@ -1,0 +1,37 @@
+//! The executor's connection to one server: one trait, with SQL for each protocol.
+
+use std::collections::BTreeSet;
+
+use quorumsql_config::{ProbeAccount, ServerAddress};
+use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
+use quorumsql_topology::promotion::{Inspection, Lack, Operation};
+
+/// How the executor reaches a server, and how the server reaches its source.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Login {
+    pub(crate) server: ProbedServer,
+    pub(crate) account: ProbeAccount,
+    /// `failover_domains.replication_options`.
+    pub(crate) replication_options: String,
+}
+
+/// What the executor does to a server. No method has a deadline: the caller drops the future, and
+/// the value with it. An error is a clause for the operator, and never shows the password.
+pub(crate) trait Server {
+    /// Takes a connection that is logged in as `login` says, and sends nothing.
+    fn new(connection: ProbeConnection, login: Login) -> Self;
+
+    /// Ends the account's other sessions, except those of replication, `pg_rewind` and barriers,
+    /// and returns when they are gone. Whatever a former holder has sent is then over.
+    async fn end_other_sessions(&mut self) -> Result<(), String>;
+
+    /// The grants and settings that the server lacks. Changes nothing, and needs no privilege.
+    async fn lacks(&mut self) -> Result<Vec<Lack>, String>;
+
+    /// Reads the state of replication, with `lacks` left empty. The names of standbys are looked up
+    /// among `known`.
+    async fn inspect(&mut self, known: &BTreeSet<ServerAddress>) -> Result<Inspection, String>;
+
+    /// Carries out one operation. `connector` opens the connection of a barrier.
+    async fn run(&mut self, operation: &Operation, connector: &ProbeConnector) -> Result<(), String>;
+}

@@ -1,0 +1,122 @@
+//! What the executor reads from a server, in words that fit all three products.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorumsql_types::ServerAddress;
+
+use crate::Position;
+
+/// One round of inspections; an error says why the server gave none. The writer, or in step
+/// `promote` the target, is inspected after all others.
+pub type Inspections = BTreeMap<ServerAddress, Result<Inspection, String>>;
+
+/// The state of one server's replication.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Inspection {
+    /// `read_only` is off, or PostgreSQL is not in recovery.
+    pub is_writable: bool,
+    /// It is not writable, and the executor has not made it so. MySQL and MariaDB: the process
+    /// lacks the semi-sync timeout that every [`Require`](super::Operation::Require) sets.
+    pub has_restarted: bool,
+    /// Its own commits may be gone: MariaDB has restarted with `init_rpl_role=SLAVE`, or
+    /// PostgreSQL is in recovery.
+    pub may_lack_commits: bool,
+    /// What it has written or applied, commits that wait for a replica included. PostgreSQL: the
+    /// flushed LSN of a primary, the replayed LSN of a standby.
+    pub applied: Position,
+    /// `applied`, but for MariaDB with the last transaction of every `server_id`.
+    pub history: Position,
+    /// `applied` and what it has yet to apply. A standby that has replayed all that it can gives
+    /// its replayed LSN: the rest is a torn record, of which no client was told.
+    pub received: Position,
+    /// Whether `received` is applied.
+    pub backlog: Backlog,
+    /// The server that it is set to replicate from.
+    pub source: Option<Source>,
+    /// It is proven to receive nothing until it is attached again. Never true of a writable server.
+    pub is_revoked: bool,
+    /// Its connection to its source confirms commits: semi-sync is in use on it, or the standby has
+    /// the name that the executor gives it. Only meaningful while it receives.
+    pub confirms: bool,
+    /// It has all that it ever confirmed. MySQL and MariaDB: the semi-sync flag is on, and SQL has
+    /// set it since the start of the process. PostgreSQL: always.
+    pub remembers: bool,
+    /// What its own commits wait for.
+    pub waiting: Waiting,
+    /// The replicas' connections that can confirm its commits.
+    pub confirmers: usize,
+    /// Some commit is waiting for a replica.
+    pub commits_wait: bool,
+    /// Changes whenever a replica confirms a commit.
+    pub confirmations: u64,
+    /// The grants and settings that it lacks.
+    pub lacks: Vec<Lack>,
+}
+
+/// What becomes of the changes that a replica has received.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Backlog {
+    /// All are applied. PostgreSQL: the startup process waits for more.
+    Applied,
+    /// Some are left, or that cannot be ruled out.
+    Applying,
+    /// Some are left that it cannot apply, for this reason: an error of the SQL thread, or MariaDB
+    /// has both threads stopped and would drop them at the next start.
+    Stuck(String),
+}
+
+/// A replica's connection to its source.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Source {
+    /// As the replica names it.
+    pub address: ServerAddress,
+    /// It receives or keeps trying, and applies: no thread is stopped.
+    pub is_running: bool,
+    /// It is connected.
+    pub is_receiving: bool,
+    /// The last error of its IO thread.
+    pub error: Option<String>,
+}
+
+/// What the commits of a server wait for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Waiting {
+    /// Nothing.
+    Off,
+    /// MySQL and MariaDB: any semi-synchronous replica, for ever, before the commit is visible.
+    ForAny,
+    /// PostgreSQL: any one of these; none = `quorumsql_none`.
+    For(BTreeSet<ServerAddress>),
+    /// Something that the executor has not set, or that does not protect. The text is a clause,
+    /// such as "rpl_semi_sync_master_timeout is 10000".
+    Otherwise(String),
+}
+
+/// A grant or setting that a server lacks: a row of `FAILOVER PREPARE`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Lack {
+    /// What is wrong, as a clause about the server.
+    pub problem: String,
+    /// The statement or setting that mends it.
+    pub remedy: String,
+    /// The executor must not rely on the server meanwhile. False for what only a later `rejoin` or
+    /// restart needs.
+    pub blocks: bool,
+}
+
+impl Inspection {
+    /// Whether it lacks nothing that the executor relies on.
+    pub fn is_prepared(&self) -> bool {
+        self.lacks.iter().all(|lack| !lack.blocks)
+    }
+
+    /// Its connection to `writer`, if that is its source.
+    pub(super) fn link_to(&self, writer: &ServerAddress) -> Option<&Source> {
+        (self.source.as_ref()).filter(|source| source.address == *writer)
+    }
+
+    /// Whether it is connected to `writer`.
+    pub(super) fn receives_from(&self, writer: &ServerAddress) -> bool {
+        self.link_to(writer).is_some_and(|link| link.is_receiving)
+    }
+}

@@ -1,0 +1,138 @@
+//! What the rules ask of the executor: operations on servers, and entries for the log.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use quorumsql_types::ServerAddress;
+
+use super::Promotion;
+use crate::decide::{Action, Alert, Decision, Plan};
+use crate::{Assignment, DomainState, Phase, Position, Reason};
+
+/// The result of one round of the rules.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Next {
+    /// What to do; `None` = wait.
+    pub work: Option<Work>,
+    /// Everything that needs attention now.
+    pub alerts: Vec<Alert>,
+}
+
+/// Stages run one after the other, and the operations of a stage at once. A failure ends the work
+/// after its stage. The entry is committed if all have succeeded.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Work {
+    /// The operations, each with its server.
+    pub stages: Vec<Vec<(ServerAddress, Operation)>>,
+    /// What to commit afterwards.
+    pub entry: Option<Entry>,
+}
+
+/// A change of one server. Each can be repeated, also after it was interrupted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Operation {
+    /// Makes it read-only, and fails if a commit still waits. Nothing on PostgreSQL.
+    StopWrites,
+    /// Cuts it off from its source, and lets it apply what it has. It does not wait for that: an
+    /// inspection brings the proof.
+    Revoke,
+    /// Waits until it has applied this position.
+    Await(Position),
+    /// Makes commits wait for one of these ackers, also if there is none; `None` ends the waiting.
+    /// Afterwards no other standby of PostgreSQL can confirm.
+    Require(Option<BTreeSet<ServerAddress>>),
+    /// Makes it a primary without a source. [`Self::Require`] comes before it takes writes.
+    Promote(Option<BTreeSet<ServerAddress>>),
+    /// Makes it a read-only replica.
+    Attach {
+        /// Its new source.
+        source: ServerAddress,
+        /// Whether MySQL and MariaDB get the semi-sync flag. A standby always gets its name.
+        confirms: bool,
+        /// The source's history. It fails if, once stopped, the server has applied anything else.
+        within: Option<Position>,
+    },
+    /// MySQL and MariaDB: clears the semi-sync flag and restarts a running IO thread.
+    Dismiss,
+    /// MySQL and MariaDB: ends the connections of its replicas, of which the living return.
+    Disconnect,
+    /// Waits until one of these ackers has confirmed all that it has committed so far.
+    Barrier(BTreeSet<ServerAddress>),
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::StopWrites => f.write_str("stop writes"),
+            Self::Revoke => f.write_str("revoke"),
+            Self::Await(position) => write!(f, "await {position}"),
+            Self::Require(Some(_)) => f.write_str("require a replica's confirmation"),
+            Self::Require(None) => f.write_str("stop requiring confirmations"),
+            Self::Promote(_) => f.write_str("promote"),
+            Self::Attach { source, .. } => write!(f, "attach to {source}"),
+            Self::Dismiss => f.write_str("stop confirming"),
+            Self::Disconnect => f.write_str("disconnect replicas"),
+            Self::Barrier(_) => f.write_str("await a confirmation"),
+        }
+    }
+}
+
+/// One log entry of the executor.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Entry {
+    /// Its name in the history.
+    pub action: Action,
+    /// Why it is made.
+    pub reason: Reason,
+    /// One sentence for the operator.
+    pub summary: String,
+    /// The roles that change.
+    pub roles: Vec<(ServerAddress, Assignment)>,
+    /// The executor's state afterwards.
+    pub promotion: Promotion,
+    /// It begins a failover.
+    pub counts_as_opening: bool,
+    /// It opens a writer while the old one may still acknowledge writes.
+    pub after_fence: bool,
+}
+
+impl Entry {
+    /// The entry as a decision on `state`.
+    pub fn decision(&self, state: &DomainState) -> Decision {
+        let roles = self.roles.iter().cloned();
+        Decision {
+            action: self.action,
+            reason: self.reason,
+            changes: roles.map(|(server, role)| (server, Some(role))).collect(),
+            phase: (self.promotion.step).map_or(Phase::Open, |_| Phase::Moving),
+            identity: state.identity.clone(),
+            highest_timeline: state.highest_timeline,
+            after_fence: self.after_fence,
+            counts_as_opening: self.counts_as_opening,
+            promotion: Some(self.promotion.clone()),
+        }
+    }
+
+    /// The entry as a plan, with the observations of the `automatic` one as its evidence.
+    pub fn plan(&self, state: &DomainState, automatic: &Plan) -> Plan {
+        let mut plan = Plan {
+            decision: Some(self.decision(state)),
+            summary: self.summary.clone(),
+            ..automatic.clone()
+        };
+        for candidate in &mut plan.candidates {
+            let server = &candidate.server;
+            let changed = self.roles.iter().find(|(one, _)| one == server);
+            if let Some((_, assignment)) = changed {
+                candidate.assignment = *assignment;
+                candidate.why = assignment.reason.explanation().into();
+            } else if let Some(assignment) = state.roles.get(server) {
+                candidate.assignment = *assignment;
+            }
+            if self.promotion.target.as_ref() == Some(server) {
+                candidate.why = "it is opened next".into();
+            }
+        }
+        plan
+    }
+}
