@@ -17,7 +17,8 @@
 //! Nothing but the log outlasts a holder, so each rule starts from what the servers show.
 
 mod inspection;
+mod options;
 mod state;
 mod work;
 
-pub use self::{inspection::*, state::*, work::*};
+pub use self::{inspection::*, options::*, state::*, work::*};

@@ -1,0 +1,165 @@
+//! A connection of the executor: known session settings, rows by column name, and errors as clauses
+//! for the operator.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::time::Duration;
+
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::{ProbeConnection, QueryRows};
+use quorumsql_topology::promotion::Lack;
+
+/// The pause between two looks at something that a server is about to do.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+pub(super) struct Connection {
+    probe: ProbeConnection,
+    /// The statement that overrides the account's and the server's defaults, until it has run.
+    setup: Option<&'static str>,
+}
+
+/// Values by their names in lower case. NULL is absent.
+#[derive(Clone, Default)]
+pub(super) struct Row(BTreeMap<String, String>);
+
+impl Connection {
+    /// `setup` runs before the first statement.
+    pub(super) fn new(probe: ProbeConnection, setup: &'static str) -> Self {
+        let setup = Some(setup);
+        Self { probe, setup }
+    }
+
+    pub(super) async fn try_rows(&mut self, sql: &str) -> Result<Vec<Row>, ConnectError> {
+        if let Some(setup) = self.setup {
+            self.probe.query(setup).await?;
+            self.setup = None;
+        }
+        let QueryRows { columns, rows } = self.probe.query(sql).await?;
+        let named = |values: Vec<Option<String>>| {
+            let pairs = columns.iter().zip(values);
+            (pairs.filter_map(|(name, value)| Some((name, value?)))).collect()
+        };
+        Ok(rows.into_iter().map(named).collect())
+    }
+
+    pub(super) async fn rows(&mut self, sql: &str) -> Result<Vec<Row>, String> {
+        self.try_rows(sql).await.map_err(|error| error.to_string())
+    }
+
+    pub(super) async fn row(&mut self, sql: &str) -> Result<Row, String> {
+        let row = self.rows(sql).await?.pop();
+        row.ok_or_else(|| "the server answered with no row".into())
+    }
+
+    /// Runs a statement that holds no secret, and names the statement in its error.
+    pub(super) async fn execute(&mut self, sql: &str) -> Result<(), String> {
+        let rows = self.rows(sql).await;
+        rows.map(drop).map_err(|error| format!("{sql}: {error}"))
+    }
+
+    /// Runs a statement that may hold `password`. An error calls the statement `title`.
+    pub(super) async fn execute_secret(
+        &mut self,
+        title: &str,
+        sql: &str,
+        password: &str,
+    ) -> Result<(), String> {
+        let rows = self.rows(sql).await;
+        (rows.map(drop)).map_err(|error| format!("{title}: {}", redact(&error, password)))
+    }
+}
+
+impl Row {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// The value, or the empty text for NULL.
+    pub(super) fn text(&self, name: &str) -> &str {
+        self.get(name).unwrap_or_default()
+    }
+
+    pub(super) fn required(&self, name: &str) -> Result<&str, String> {
+        (self.get(name)).ok_or_else(|| format!("the server does not show {name}"))
+    }
+
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<T, String> {
+        let text = self.required(name)?;
+        (text.parse()).map_err(|_| format!("the server shows {name} as {text}, not as a number"))
+    }
+
+    /// Whether the value is true, in any of the servers' spellings.
+    pub(super) fn is_on(&self, name: &str) -> bool {
+        matches!(self.text(name), "t" | "on" | "ON" | "1" | "Yes")
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        (self.0.iter()).map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+}
+
+impl<N: AsRef<str>, V: Into<String>> FromIterator<(N, V)> for Row {
+    fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
+        let entry = |(name, value): (N, V)| (name.as_ref().to_ascii_lowercase(), value.into());
+        Self(pairs.into_iter().map(entry).collect())
+    }
+}
+
+pub(super) async fn pause() {
+    tokio::time::sleep(POLL_INTERVAL).await;
+}
+
+/// A lack that keeps the executor from relying on the server.
+pub(super) fn blocking(problem: impl Into<String>, remedy: impl Into<String>) -> Lack {
+    Lack {
+        problem: problem.into(),
+        remedy: remedy.into(),
+        blocks: true,
+    }
+}
+
+/// A lack that the executor can work with.
+pub(super) fn advisory(problem: impl Into<String>, remedy: impl Into<String>) -> Lack {
+    Lack {
+        blocks: false,
+        ..blocking(problem, remedy)
+    }
+}
+
+/// The lack of a server that is configured by its Unix socket.
+pub(super) fn unreachable_socket() -> Lack {
+    blocking(
+        "its address is a Unix socket, where replicas cannot reach it",
+        "configure the server with a host and a port",
+    )
+}
+
+/// Cuts a message off at its first quotation. Servers quote pieces of a statement, so a search for
+/// the whole password would miss some.
+fn redact(message: &str, password: &str) -> String {
+    let quotes = ['\'', '"', '`', '«', '»', '„', '“'];
+    let quotation = message.find(quotes);
+    let bare = message.find(password).filter(|_| !password.is_empty());
+    match quotation.into_iter().chain(bare).min() {
+        Some(end) => format!("{}…", &message[..end]),
+        None => message.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_piece_of_a_password_is_left_in_an_error() {
+        for (message, expected) in [
+            ("syntax error near 'ter2', PORT=1'", "syntax error near …"),
+            ("String 'hunt...' is too long", "String …"),
+            ("Syntaxfehler bei »hunt«", "Syntaxfehler bei …"),
+            ("bad value hunter2", "bad value …"),
+            ("Access denied", "Access denied"),
+        ] {
+            assert_eq!(redact(message, "hunter2"), expected);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The privileges of the executor's account, which also serves replication.
+
+use quorumsql_config::Protocol;
+
+pub(super) const PGSQL_ROLES: [&str; 2] = ["pg_monitor", "pg_checkpoint"];
+
+pub(super) const PGSQL_PARAMETERS: [&str; 2] = ["primary_conninfo", "synchronous_standby_names"];
+
+/// The functions that the executor calls. It reads the WAL to recognise a torn record.
+pub(super) const PGSQL_FUNCTIONS: [&str; 3] = [
+    "pg_reload_conf()",
+    "pg_promote(boolean, integer)",
+    "pg_read_binary_file(text, bigint, bigint, boolean)",
+];
+
+/// The further functions that `pg_rewind` calls.
+pub(super) const PGSQL_REWIND_FUNCTIONS: [&str; 3] = [
+    "pg_ls_dir(text, boolean, boolean)",
+    "pg_stat_file(text, boolean)",
+    "pg_read_binary_file(text)",
+];
+
+/// The statements that give an existing account all that the executor needs. They are run on the
+/// writer, for PostgreSQL in the database `postgres`. MySQL's account is `user@'%'`.
+pub fn grants(protocol: Protocol, is_mariadb: bool, user: &str) -> Vec<String> {
+    if protocol == Protocol::Mysql {
+        let privileges = mysql_privileges(is_mariadb).join(", ");
+        let account = mysql_account(user, "%");
+        return vec![format!("GRANT {privileges} ON *.* TO {account}")];
+    }
+    let role = pgsql_identifier(user);
+    let (roles, parameters) = (PGSQL_ROLES.join(", "), PGSQL_PARAMETERS.join(", "));
+    let functions = [PGSQL_FUNCTIONS, PGSQL_REWIND_FUNCTIONS].concat();
+    let functions = functions.join(", ");
+    vec![
+        format!("ALTER ROLE {role} REPLICATION"),
+        format!("GRANT {roles} TO {role}"),
+        format!("GRANT ALTER SYSTEM ON PARAMETER {parameters} TO {role}"),
+        format!("GRANT EXECUTE ON FUNCTION {functions} TO {role}"),
+    ]
+}
+
+pub(super) fn mysql_privileges(is_mariadb: bool) -> &'static [&'static str] {
+    if is_mariadb {
+        &[
+            "REPLICATION SLAVE",
+            "REPLICATION SLAVE ADMIN",
+            "REPLICATION MASTER ADMIN",
+            "REPLICA MONITOR",
+            "READ_ONLY ADMIN",
+            "RELOAD",
+        ]
+    } else {
+        &[
+            "REPLICATION SLAVE",
+            "REPLICATION CLIENT",
+            "REPLICATION_SLAVE_ADMIN",
+            "SYSTEM_VARIABLES_ADMIN",
+            "RELOAD",
+        ]
+    }
+}
+
+/// An account in backticks, which mean the same in every `sql_mode`.
+pub(super) fn mysql_account(user: &str, host: &str) -> String {
+    let [user, host] = [user, host].map(|name| name.replace('`', "``"));
+    format!("`{user}`@`{host}`")
+}
+
+pub(super) fn pgsql_identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_the_account_stays_a_name() {
+        let mysql = grants(Protocol::Mysql, true, r"a`b\");
+        assert!(mysql[0].ends_with(r" ON *.* TO `a``b\`@`%`"), "{mysql:?}");
+        let pgsql = grants(Protocol::Pgsql, false, "a\"b");
+        assert_eq!(pgsql[0], r#"ALTER ROLE "a""b" REPLICATION"#);
+    }
+}

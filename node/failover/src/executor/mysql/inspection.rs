@@ -1,0 +1,378 @@
+//! Reads the state of a MySQL or MariaDB server's replication.
+
+use std::collections::BTreeMap;
+
+use quorumsql_config::ServerAddress;
+use quorumsql_topology::Position;
+use quorumsql_topology::promotion::{Backlog, Inspection, Source, Waiting};
+
+use super::dialect::{Dialect, common_name, literal};
+use super::{FOR_EVER, Mysql};
+use crate::executor::connection::Row;
+
+pub(super) const SOURCE_FLAG: &str = "rpl_semi_sync_source_enabled";
+pub(super) const REPLICA_FLAG: &str = "rpl_semi_sync_replica_enabled";
+pub(super) const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
+
+/// The values with which commits wait for one replica, for ever, before they are visible. MariaDB
+/// has no count of replicas.
+pub(super) const PROTECTING: [(&str, &str); 4] = [
+    (TIMEOUT, FOR_EVER),
+    ("rpl_semi_sync_source_wait_point", "AFTER_SYNC"),
+    ("rpl_semi_sync_source_wait_no_replica", "ON"),
+    ("rpl_semi_sync_source_wait_for_replica_count", "1"),
+];
+
+/// Global variables by their names in MySQL's words.
+pub(super) struct Variables {
+    pub(super) values: Row,
+    origins: Row,
+}
+
+/// The counters of semi-synchronous replication, by their names in MySQL's words.
+pub(super) struct Status(Row);
+
+/// A row of `SHOW REPLICA STATUS`, with columns in MySQL's words.
+pub(super) struct Channel(pub(super) Row);
+
+/// The fields of the same names in an [`Inspection`].
+pub(super) struct Positions {
+    pub(super) applied: Position,
+    history: Position,
+    pub(super) received: Position,
+}
+
+impl Variables {
+    /// Whether a statement has set the variable since the start of the process.
+    pub(super) fn is_set_by_sql(&self, name: &str) -> bool {
+        matches!(self.origins.text(name), "SQL" | "DYNAMIC")
+    }
+
+    /// Later versions of MariaDB have several values of `read_only` that mean on.
+    pub(super) fn is_writable(&self) -> bool {
+        self.values.text("read_only") == "OFF"
+    }
+
+    /// Whether the replica's flag is on, and has been set since the start of the process.
+    pub(super) fn has_flag(&self) -> bool {
+        self.values.is_on(REPLICA_FLAG) && self.is_set_by_sql(REPLICA_FLAG)
+    }
+
+    fn waiting(&self, status: &Status, dialect: Dialect) -> Waiting {
+        if !self.values.is_on(SOURCE_FLAG) {
+            return Waiting::Off;
+        }
+        for (name, good) in PROTECTING {
+            if let Some(value) = self.values.get(name).filter(|value| *value != good) {
+                return Waiting::Otherwise(format!("{} is {value}", dialect.variable(name)));
+            }
+        }
+        if !status.is_waiting() {
+            return Waiting::Otherwise("semi-synchronous replication has timed out".into());
+        }
+        Waiting::ForAny
+    }
+}
+
+impl Status {
+    /// Whether new commits wait for a replica.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.0.is_on("rpl_semi_sync_source_status")
+    }
+
+    pub(super) fn commits_wait(&self) -> bool {
+        (self.0.get("rpl_semi_sync_source_wait_sessions")).is_some_and(|count| count != "0")
+    }
+
+    pub(super) fn confirms(&self) -> bool {
+        self.0.is_on("rpl_semi_sync_replica_status")
+    }
+}
+
+impl Channel {
+    /// Whether the IO thread is connected or tries to connect.
+    pub(super) fn io_runs(&self) -> bool {
+        self.0.text("replica_io_running") != "No"
+    }
+
+    pub(super) fn sql_runs(&self) -> bool {
+        self.0.is_on("replica_sql_running")
+    }
+
+    pub(super) fn uses_gtids(&self) -> bool {
+        self.0.is_on("auto_position") || self.0.get("using_gtid").is_some_and(|mode| mode != "No")
+    }
+
+    /// The name of a further source; empty for the default one.
+    pub(super) fn name(&self) -> &str {
+        (self.0.get("channel_name")).unwrap_or_else(|| self.0.text("connection_name"))
+    }
+
+    fn error(&self, column: &str) -> Option<String> {
+        Some(self.0.text(column).to_owned()).filter(|error| !error.is_empty())
+    }
+
+    pub(super) fn source(&self) -> Source {
+        Source {
+            address: ServerAddress {
+                host: self.0.text("source_host").into(),
+                port: self.0.number("source_port").unwrap_or(0),
+            },
+            is_running: self.io_runs() && self.sql_runs(),
+            is_receiving: self.0.is_on("replica_io_running"),
+            error: self.error("last_io_error"),
+        }
+    }
+
+    pub(super) fn backlog(&self, positions: &Positions, dialect: Dialect) -> Backlog {
+        let is = |read, executed| self.0.get(read) == self.0.get(executed);
+        // A MariaDB that replicates by file and offset does not note the GTIDs that it receives.
+        let is_known = dialect == Dialect::Mysql
+            || self.uses_gtids()
+            || (is("source_log_file", "relay_source_log_file")
+                && is("read_source_log_pos", "exec_source_log_pos"));
+        if is_known && positions.applied.contains(&positions.received) {
+            return Backlog::Applied;
+        }
+        if self.sql_runs() {
+            return Backlog::Applying;
+        }
+        match self.error("last_sql_error") {
+            Some(error) => Backlog::Stuck(error),
+            None if dialect == Dialect::Mariadb && !self.io_runs() => Backlog::Stuck(
+                "both replication threads are stopped, and a start would drop its relay log".into(),
+            ),
+            None => Backlog::Applying,
+        }
+    }
+}
+
+impl Mysql {
+    /// Reads `read_only`, the variables of semi-sync and `others`. Needs no privilege, and on MySQL
+    /// works with `performance_schema` off.
+    pub(super) async fn variables(&mut self, others: &[&str]) -> Result<Variables, String> {
+        let always = ["read_only", SOURCE_FLAG, REPLICA_FLAG];
+        let names = (always.iter().chain(others)).chain(PROTECTING.iter().map(|(name, _)| name));
+        let names: Vec<_> = (names.map(|name| literal(&self.dialect.variable(name)))).collect();
+        let select = match self.dialect {
+            Dialect::Mysql => {
+                "SELECT variable_name, variable_value AS value, variable_source AS origin \
+                 FROM performance_schema.global_variables \
+                 JOIN performance_schema.variables_info USING (variable_name)"
+            }
+            Dialect::Mariadb => {
+                "SELECT variable_name, global_value AS value, global_value_origin AS origin \
+                 FROM information_schema.system_variables"
+            }
+        };
+        let sql = format!("{select} WHERE variable_name IN ({})", names.join(", "));
+        let rows = self.connection.rows(&sql).await?;
+        let values = by_name(&rows, "value");
+        values.required("read_only")?;
+        let origins = by_name(&rows, "origin");
+        Ok(Variables { values, origins })
+    }
+
+    pub(super) async fn status(&mut self) -> Result<Status, String> {
+        let sql = "SHOW GLOBAL STATUS LIKE 'Rpl%'";
+        Ok(Status(by_name(&self.connection.rows(sql).await?, "value")))
+    }
+
+    pub(super) async fn channels(&mut self) -> Result<Vec<Channel>, String> {
+        let sql = match self.dialect {
+            Dialect::Mysql => "SHOW REPLICA STATUS",
+            Dialect::Mariadb => "SHOW ALL REPLICAS STATUS",
+        };
+        let channel = |row: &Row| {
+            let columns = row.iter().map(|(name, value)| (common_name(name), value));
+            Channel(columns.collect())
+        };
+        Ok((self.connection.rows(sql).await?.iter().map(channel)).collect())
+    }
+
+    /// The replica's only source. No operation is safe on a server that has further ones.
+    pub(super) async fn channel(&mut self) -> Result<Option<Channel>, String> {
+        let mut channels = self.channels().await?;
+        match channels.iter().find(|channel| !channel.name().is_empty()) {
+            Some(named) => Err(format!("it has the replication channel '{}'", named.name())),
+            None => Ok(channels.pop()),
+        }
+    }
+
+    /// Neither product counts a transaction as received before its last event has arrived.
+    pub(super) async fn positions(
+        &mut self,
+        channel: Option<&Channel>,
+    ) -> Result<Positions, String> {
+        let column = |name| channel.map_or("", |channel| channel.0.text(name));
+        if self.dialect == Dialect::Mariadb {
+            let sql = "SELECT @@global.gtid_binlog_pos AS logged, \
+                @@global.gtid_slave_pos AS replicated, @@global.gtid_binlog_state AS state";
+            return mariadb_positions(&self.connection.row(sql).await?, column("gtid_io_pos"));
+        }
+        // A commit that waits for a replica owns its GTID, and is read first because it moves on to
+        // gtid_executed. An applier also owns a transaction of which it has only a part.
+        let owned = if channel.is_some_and(Channel::sql_runs) {
+            "''"
+        } else {
+            "REGEXP_REPLACE(@@global.gtid_owned, '#[0-9]+', '')"
+        };
+        // GTID_SUBTRACT merges adjacent intervals.
+        let applied = format!("{owned}, ',', @@global.gtid_executed");
+        let retrieved = literal(column("retrieved_gtid_set"));
+        let sql = format!(
+            "SELECT GTID_SUBTRACT(CONCAT({applied}), '') AS applied, \
+             GTID_SUBTRACT(CONCAT({applied}, ',', {retrieved}), '') AS received"
+        );
+        let row = self.connection.row(&sql).await?;
+        let set = |name| (row.required(name)).map(|set| Position::GtidSet(set.replace('\n', "")));
+        Ok(Positions {
+            applied: set("applied")?,
+            history: set("applied")?,
+            received: set("received")?,
+        })
+    }
+
+    pub(super) async fn inspection(&mut self) -> Result<Inspection, String> {
+        // The positions are read last, so those of a read-only or revoked server are final.
+        let variables = self.variables(&[]).await?;
+        let status = self.status().await?;
+        let channel = self.channel().await?;
+        let positions = self.positions(channel.as_ref()).await?;
+        Ok(inspection(self.dialect, &variables, &status, channel.as_ref(), positions))
+    }
+}
+
+fn inspection(
+    dialect: Dialect,
+    variables: &Variables,
+    status: &Status,
+    channel: Option<&Channel>,
+    positions: Positions,
+) -> Inspection {
+    let is_writable = variables.is_writable();
+    let is_new = variables.values.text(TIMEOUT) != FOR_EVER || !variables.is_set_by_sql(TIMEOUT);
+    // Earlier releases of MariaDB 10.11 also drop commits if they start with the replica's flag.
+    let has_started_as_replica = status.0.text("rpl_status") != "AUTH_MASTER"
+        || (variables.values.is_on(REPLICA_FLAG) && !variables.has_flag());
+    let backlog = channel.map_or(Backlog::Applied, |one| one.backlog(&positions, dialect));
+    // Revoking includes the start of an SQL thread that has work left.
+    let is_cut_off =
+        channel.is_none_or(|one| !one.io_runs() && (one.sql_runs() || backlog != Backlog::Applying));
+    Inspection {
+        is_writable,
+        has_restarted: !is_writable && is_new,
+        may_lack_commits: dialect == Dialect::Mariadb && is_new && has_started_as_replica,
+        applied: positions.applied,
+        history: positions.history,
+        received: positions.received,
+        backlog,
+        source: channel.map(Channel::source),
+        is_revoked: !is_writable && is_cut_off,
+        confirms: status.confirms(),
+        remembers: variables.has_flag() && channel.is_none_or(Channel::uses_gtids),
+        waiting: variables.waiting(status, dialect),
+        confirmers: (status.0.number("rpl_semi_sync_source_clients")).unwrap_or(0),
+        commits_wait: status.commits_wait(),
+        confirmations: (status.0.number("rpl_semi_sync_source_yes_tx")).unwrap_or(0),
+        lacks: Vec::new(),
+    }
+}
+
+/// One column of a list of variables.
+fn by_name(rows: &[Row], column: &str) -> Row {
+    let entries = rows.iter();
+    (entries.map(|row| (common_name(row.text("variable_name")), row.text(column)))).collect()
+}
+
+/// A replica that was restored from a backup has its position only in `gtid_slave_pos`, and a
+/// former writer only in its binary log.
+fn mariadb_positions(row: &Row, fetched: &str) -> Result<Positions, String> {
+    let (logged, replicated) = (row.required("logged")?, row.required("replicated")?);
+    let by_domain = |domain, _| (domain, 0);
+    let applied = latest(&[logged, replicated], by_domain)?;
+    let history = [row.required("state")?, &applied];
+    Ok(Positions {
+        history: Position::GtidList(latest(&history, |domain, server| (domain, server))?),
+        received: Position::GtidList(latest(&[&applied, fetched], by_domain)?),
+        applied: Position::GtidList(applied),
+    })
+}
+
+/// The last GTID for each `key` of domain and server id. The earlier list wins a tie.
+fn latest(lists: &[&str], key: fn(u64, u64) -> (u64, u64)) -> Result<String, String> {
+    let mut latest = BTreeMap::new();
+    let gtids = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
+    for gtid in gtids.filter(|gtid| !gtid.is_empty()) {
+        let numbers: Option<Vec<u64>> = gtid.split('-').map(|one| one.parse().ok()).collect();
+        let Some(&[domain, server, sequence]) = numbers.as_deref() else {
+            return Err(format!("the server shows {gtid} as a GTID"));
+        };
+        let last = (latest.entry(key(domain, server))).or_insert((sequence, gtid));
+        if sequence > last.0 {
+            *last = (sequence, gtid);
+        }
+    }
+    let gtids: Vec<_> = latest.into_values().map(|(_, gtid)| gtid).collect();
+    Ok(gtids.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn positions(logged: &str, replicated: &str, state: &str, fetched: &str) -> Positions {
+        let columns = [("logged", logged), ("replicated", replicated), ("state", state)];
+        mariadb_positions(&Row::from_iter(columns), fetched).unwrap()
+    }
+
+    /// A read-only MariaDB that has applied 0-1-5, with its flag and timeout from `origin`.
+    fn replica(origin: &str, [io, sql]: [&str; 2], fetched: &str) -> Inspection {
+        let values = [("read_only", "ON"), (REPLICA_FLAG, "ON"), (TIMEOUT, FOR_EVER)];
+        let variables = Variables {
+            values: Row::from_iter(values),
+            origins: Row::from_iter(values.map(|(name, _)| (name, origin))),
+        };
+        let channel = Channel(Row::from_iter([
+            ("replica_io_running", io),
+            ("replica_sql_running", sql),
+            ("using_gtid", "Slave_Pos"),
+        ]));
+        let status = Status(Row::from_iter([("rpl_status", "AUTH_MASTER")]));
+        let positions = positions("0-1-5", "0-1-5", "0-1-5", fetched);
+        inspection(Dialect::Mariadb, &variables, &status, Some(&channel), positions)
+    }
+
+    #[test]
+    fn a_position_may_be_in_the_binary_log_or_in_gtid_slave_pos() {
+        let texts = |all: Positions| [all.applied, all.history, all.received].map(|one| one.to_string());
+        let restored = positions("", "0-1-9", "", "0-1-12");
+        assert_eq!(texts(restored), ["0-1-9", "0-1-9", "0-1-12"]);
+        let former_writer = positions("0-2-20", "0-1-9,1-1-3", "0-1-9,0-2-20", "");
+        assert_eq!(
+            texts(former_writer),
+            ["0-2-20,1-1-3", "0-1-9,0-2-20,1-1-3", "0-2-20,1-1-3"]
+        );
+    }
+
+    #[test]
+    fn settings_from_the_option_file_do_not_hide_a_restart() {
+        let managed = replica("SQL", ["Yes", "Yes"], "");
+        assert!(managed.remembers && !managed.has_restarted && !managed.may_lack_commits);
+        let restarted = replica("CONFIG", ["Yes", "Yes"], "");
+        assert!(!restarted.remembers && restarted.has_restarted && restarted.may_lack_commits);
+    }
+
+    #[test]
+    fn the_threads_decide_about_revocation_and_backlog() {
+        let state = |threads, fetched| {
+            let inspection = replica("SQL", threads, fetched);
+            (inspection.is_revoked, inspection.backlog)
+        };
+        assert_eq!(state(["Connecting", "Yes"], "0-1-5"), (false, Backlog::Applied));
+        assert_eq!(state(["Yes", "No"], "0-1-6"), (false, Backlog::Applying));
+        assert_eq!(state(["No", "Yes"], "0-1-6"), (true, Backlog::Applying));
+        assert_eq!(state(["No", "No"], "0-1-5"), (true, Backlog::Applied));
+        assert!(matches!(state(["No", "No"], "0-1-6"), (true, Backlog::Stuck(_))));
+    }
+}

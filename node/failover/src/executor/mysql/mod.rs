@@ -1,0 +1,78 @@
+//! The executor's SQL for MySQL 8.0.26 and later, and for MariaDB 10.11 and later.
+//!
+//! The code says *source* and *replica* throughout. `dialect` translates for MariaDB.
+
+mod dialect;
+mod inspection;
+mod operations;
+mod requirements;
+mod sessions;
+
+use std::collections::BTreeSet;
+
+use quorumsql_config::ServerAddress;
+use quorumsql_servers::probe::{ProbeConnection, ProbeConnector};
+use quorumsql_topology::promotion::{Inspection, Lack, Operation};
+
+use self::dialect::Dialect;
+use super::connection::Connection;
+use super::server::{Login, Server};
+
+/// The semi-sync timeout in milliseconds: 49 days, the most that every platform takes.
+const FOR_EVER: &str = "4294967295";
+
+/// A session on a MySQL or MariaDB server.
+pub(crate) struct Mysql {
+    connection: Connection,
+    login: Login,
+    dialect: Dialect,
+}
+
+impl Server for Mysql {
+    fn new(connection: ProbeConnection, login: Login) -> Self {
+        let dialect = if connection.is_mariadb() {
+            Dialect::Mariadb
+        } else {
+            Dialect::Mysql
+        };
+        Self {
+            connection: Connection::new(connection, dialect.setup()),
+            login,
+            dialect,
+        }
+    }
+
+    async fn end_other_sessions(&mut self) -> Result<(), String> {
+        self.end_sessions().await
+    }
+
+    async fn lacks(&mut self) -> Result<Vec<Lack>, String> {
+        self.requirements().await
+    }
+
+    async fn inspect(&mut self, _: &BTreeSet<ServerAddress>) -> Result<Inspection, String> {
+        self.inspection().await
+    }
+
+    async fn run(
+        &mut self,
+        operation: &Operation,
+        connector: &ProbeConnector,
+    ) -> Result<(), String> {
+        match operation {
+            Operation::StopWrites => self.stop_writes().await,
+            Operation::Revoke => self.revoke().await,
+            Operation::Await(position) => self.await_position(position).await,
+            Operation::Require(ackers) => self.require(ackers.is_some()).await,
+            Operation::Promote(ackers) => self.promote(ackers.as_ref()).await,
+            Operation::Attach {
+                source,
+                confirms,
+                within,
+            } => self.attach(source, *confirms, within.as_ref()).await,
+            Operation::Dismiss => self.dismiss().await,
+            Operation::Disconnect => self.disconnect_replicas().await,
+            Operation::Barrier(_) => self.barrier(connector).await,
+        }
+    }
+}

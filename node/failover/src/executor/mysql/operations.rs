@@ -1,0 +1,215 @@
+//! The changes of a MySQL or MariaDB server.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use quorumsql_config::ServerAddress;
+use quorumsql_topology::Position;
+use quorumsql_topology::promotion::Backlog;
+
+use super::dialect::{Dialect, literal};
+use super::inspection::{Channel, PROTECTING, REPLICA_FLAG, SOURCE_FLAG};
+use super::Mysql;
+use crate::executor::connection::pause;
+
+/// How long a promotion tries to get rid of a partial transaction with the help of one acker.
+const ROLLBACK_PATIENCE: Duration = Duration::from_millis(700);
+
+impl Mysql {
+    /// Sets global variables in the given order.
+    async fn set(&mut self, variables: &[(&str, &str)]) -> Result<(), String> {
+        let assignment = |&(name, value): &(&str, &str)| {
+            format!("GLOBAL {} = {value}", self.dialect.variable(name))
+        };
+        let assignments: Vec<_> = variables.iter().map(assignment).collect();
+        let sql = format!("SET {}", assignments.join(", "));
+        self.connection.execute(&sql).await
+    }
+
+    async fn stop_io_thread(&mut self) -> Result<(), String> {
+        if self.dialect == Dialect::Mariadb {
+            // The thread says goodbye on a new connection, which a silent source holds up.
+            (self.set(&[("rpl_semi_sync_replica_kill_conn_timeout", "1")])).await?;
+        }
+        self.connection.execute("STOP REPLICA IO_THREAD").await
+    }
+
+    async fn change_source(
+        &mut self,
+        source: &ServerAddress,
+        turns_on_gtids: bool,
+    ) -> Result<(), String> {
+        let (account, options) = (&self.login.account, &self.login.replication_options);
+        let sql = (self.dialect).change_source(source, account, options, turns_on_gtids)?;
+        let title = self.dialect.change_source_title();
+        (self.connection.execute_secret(title, &sql, &account.password)).await
+    }
+
+    /// Never ends semi-sync to get on: the clients of waiting commits would hear success.
+    pub(super) async fn stop_writes(&mut self) -> Result<(), String> {
+        let variable = match self.dialect {
+            Dialect::Mysql => "super_read_only",
+            Dialect::Mariadb => "read_only",
+        };
+        // A commit that waits makes this fail after lock_wait_timeout, unless the server is
+        // read-only already.
+        let result = self.set(&[(variable, "1")]).await;
+        if self.status().await.is_ok_and(|status| !status.commits_wait()) {
+            return result;
+        }
+        result?;
+        Err("a commit still waits for a replica".into())
+    }
+
+    pub(super) async fn revoke(&mut self) -> Result<(), String> {
+        let Some(channel) = self.channel().await? else {
+            return Ok(());
+        };
+        let start = "START REPLICA SQL_THREAD";
+        // MariaDB drops its relay log when a thread starts while both are stopped.
+        if self.dialect == Dialect::Mariadb && channel.io_runs() && !channel.sql_runs() {
+            self.connection.execute(start).await?;
+        }
+        self.stop_io_thread().await?;
+        if self.dialect == Dialect::Mysql && !channel.sql_runs() {
+            self.connection.execute(start).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn await_position(&mut self, position: &Position) -> Result<(), String> {
+        loop {
+            let channel = self.channel().await?;
+            let applied = self.positions(channel.as_ref()).await?.applied;
+            if applied.contains(position) {
+                return Ok(());
+            }
+            if !channel.as_ref().is_some_and(Channel::sql_runs) {
+                return Err(format!("its SQL thread is stopped at {applied}"));
+            }
+            pause().await;
+        }
+    }
+
+    /// Sets the timeout in either case: an inspection knows a restart by its absence.
+    pub(super) async fn require(&mut self, waits: bool) -> Result<(), String> {
+        let mut variables = PROTECTING.to_vec();
+        if self.dialect == Dialect::Mariadb {
+            variables.retain(|(name, _)| !name.ends_with("_count"));
+        }
+        // After a timeout the flag is on and no commit waits, until the flag is set anew.
+        if !waits || !self.status().await?.is_waiting() {
+            variables.push((SOURCE_FLAG, "0"));
+        }
+        if waits {
+            variables.push((SOURCE_FLAG, "1"));
+        }
+        self.set(&variables).await
+    }
+
+    pub(super) async fn promote(
+        &mut self,
+        ackers: Option<&BTreeSet<ServerAddress>>,
+    ) -> Result<(), String> {
+        if let Some(channel) = self.channel().await? {
+            if self.dialect == Dialect::Mysql && channel.sql_runs() {
+                for acker in ackers.into_iter().flatten() {
+                    self.roll_back_partial_transaction(acker).await?;
+                }
+            }
+            self.stop_io_thread().await?;
+            self.connection.execute("STOP REPLICA").await?;
+            self.connection.execute("RESET REPLICA ALL").await?;
+        }
+        self.set(&[(REPLICA_FLAG, "0")]).await?;
+        self.require(ackers.is_some()).await?;
+        self.set(&[("read_only", "0")]).await
+    }
+
+    /// MySQL's `STOP REPLICA` waits a minute for the rest of a transaction that was cut off (bug
+    /// 96400). The applier rolls such a transaction back as soon as any source greets it. An acker
+    /// can be that source, because it has nothing that this server lacks.
+    async fn roll_back_partial_transaction(&mut self, acker: &ServerAddress) -> Result<(), String> {
+        if !self.owns_transaction().await? {
+            return Ok(());
+        }
+        self.stop_io_thread().await?;
+        self.change_source(acker, false).await?;
+        self.connection.execute("START REPLICA IO_THREAD").await?;
+        let began = Instant::now();
+        while began.elapsed() < ROLLBACK_PATIENCE && self.owns_transaction().await? {
+            pause().await;
+        }
+        Ok(())
+    }
+
+    async fn owns_transaction(&mut self) -> Result<bool, String> {
+        let sql = "SELECT @@global.gtid_owned AS owned";
+        Ok(!self.connection.row(sql).await?.text("owned").is_empty())
+    }
+
+    pub(super) async fn attach(
+        &mut self,
+        source: &ServerAddress,
+        confirms: bool,
+        within: Option<&Position>,
+    ) -> Result<(), String> {
+        self.stop_writes().await?;
+        let before = self.channel().await?.map(|channel| channel.source());
+        let has_source = before.as_ref().is_some_and(|one| one.address == *source);
+        let is_acker = has_source && confirms && self.variables(&[]).await?.has_flag();
+        let is_well = before.as_ref().is_some_and(|one| one.is_running && one.is_receiving);
+        if is_acker && is_well && self.status().await?.confirms() {
+            return self.set(&[(SOURCE_FLAG, "0")]).await;
+        }
+        if is_acker {
+            // The relay log of an acker may hold the only copy of acknowledged writes.
+            self.revoke().await?;
+        } else if before.is_some() {
+            self.stop_io_thread().await?;
+        }
+
+        let channel = self.channel().await?;
+        let mut positions = self.positions(channel.as_ref()).await?;
+        let keeps_relay_log = channel.as_ref().is_some_and(|channel| {
+            let is_applied = channel.backlog(&positions, self.dialect) == Backlog::Applied;
+            let is_wanted = within.map_or(has_source || is_applied, |within| {
+                within.includes(&positions.received)
+            });
+            // MySQL changes its source while the SQL thread runs, which also spares it the wait for
+            // a partial transaction. MariaDB cannot.
+            let is_needed = self.dialect == Dialect::Mysql || (is_acker && !is_applied);
+            channel.sql_runs() && channel.uses_gtids() && (is_acker || is_wanted) && is_needed
+        });
+        if !keeps_relay_log && channel.is_some() {
+            self.connection.execute("STOP REPLICA").await?;
+            positions = self.positions(None).await?;
+        }
+        let applied = positions.applied;
+        if let Some(within) = within.filter(|within| !within.includes(&applied)) {
+            return Err(format!("it has applied {applied}, and {source} has {within}"));
+        }
+
+        self.set(&[(SOURCE_FLAG, "0")]).await?;
+        if self.dialect == Dialect::Mysql {
+            self.change_source(source, !keeps_relay_log).await?;
+        } else if !keeps_relay_log {
+            let position = literal(&applied.to_string());
+            self.set(&[("gtid_replica_pos", &position)]).await?;
+            self.change_source(source, true).await?;
+        }
+        // The IO thread reads the flag when it starts.
+        let flag = if confirms { "1" } else { "0" };
+        self.set(&[(REPLICA_FLAG, flag)]).await?;
+        self.connection.execute("START REPLICA").await
+    }
+
+    pub(super) async fn dismiss(&mut self) -> Result<(), String> {
+        self.set(&[(REPLICA_FLAG, "0")]).await?;
+        if self.channel().await?.is_some_and(|one| one.io_runs()) {
+            self.stop_io_thread().await?;
+            self.connection.execute("START REPLICA IO_THREAD").await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,248 @@
+//! The grants and settings that a MySQL or MariaDB server lacks.
+
+use std::collections::BTreeSet;
+
+use quorumsql_topology::promotion::Lack;
+
+use super::Mysql;
+use super::dialect::{Dialect, literal};
+use super::inspection::{Channel, REPLICA_FLAG, SOURCE_FLAG, Variables};
+use crate::executor::connection::{advisory, blocking, unreachable_socket};
+use crate::executor::grants::{mysql_account, mysql_privileges};
+
+type Version = [u32; 3];
+
+/// A variable, its good values with the recommended one first, and whether a change needs a
+/// restart. Each product has only some of them.
+const SETTINGS: [(&str, &[&str], bool); 6] = [
+    ("log_bin", &["ON"], true),
+    ("log_replica_updates", &["ON"], true),
+    ("gtid_mode", &["ON"], true),
+    ("gtid_strict_mode", &["ON"], false),
+    ("sync_binlog", &["1"], false),
+    ("innodb_flush_log_at_trx_commit", &["1", "3"], false),
+];
+
+/// Columns of `SHOW REPLICA STATUS`. MariaDB also has most as variables, which show on a writer.
+const FILTERS: [&str; 10] = [
+    "replicate_do_db",
+    "replicate_ignore_db",
+    "replicate_do_table",
+    "replicate_ignore_table",
+    "replicate_wild_do_table",
+    "replicate_wild_ignore_table",
+    "replicate_rewrite_db",
+    "replicate_ignore_server_ids",
+    "replicate_do_domain_ids",
+    "replicate_ignore_domain_ids",
+];
+
+impl Mysql {
+    pub(super) async fn requirements(&mut self) -> Result<Vec<Lack>, String> {
+        let dialect = self.dialect;
+        let sql = "SELECT VERSION() AS version, CURRENT_USER() AS account";
+        let identity = self.connection.row(sql).await?;
+        let version = parse_version(identity.text("version"));
+        let (product, oldest, oldest_name) = match dialect {
+            Dialect::Mysql => ("MySQL", [8, 0, 26], "8.0.26"),
+            Dialect::Mariadb => ("MariaDB", [10, 11, 0], "10.11"),
+        };
+        if version < oldest {
+            return Ok(vec![blocking(
+                format!("its version is {}", identity.text("version")),
+                format!("upgrade to {product} {oldest_name} or later"),
+            )]);
+        }
+
+        let mut lacks = Vec::new();
+        // The answer includes the privileges of active roles.
+        let grants = self.connection.rows("SHOW GRANTS").await?;
+        let lines = (grants.iter().flat_map(|row| row.iter())).map(|(_, line)| line);
+        let missing = missing_privileges(lines, dialect, version).join(", ");
+        if !missing.is_empty() {
+            let account = identity.text("account");
+            let (user, host) = account.rsplit_once('@').unwrap_or((account, "%"));
+            lacks.push(blocking(
+                format!("the account {account} lacks {missing}"),
+                format!("GRANT {missing} ON *.* TO {}", mysql_account(user, host)),
+            ));
+        }
+
+        let names = [&SETTINGS.map(|(name, ..)| name)[..], &FILTERS].concat();
+        let variables = self.variables(&names).await?;
+        lacks.extend(wrong_settings(&variables, dialect));
+        lacks.extend(wrong_start_options(&variables, dialect));
+        let channels = match self.channels().await {
+            Err(_) if !missing.is_empty() => Vec::new(),
+            channels => channels?,
+        };
+        lacks.extend(wrong_replication(&variables, &channels, dialect));
+
+        if self.login.server.address.port == 0 {
+            lacks.push(unreachable_socket());
+        }
+        let most = dialect.max_password();
+        if self.login.account.password.len() > most {
+            lacks.push(blocking(
+                format!("its replicas cannot use a password of more than {most} bytes"),
+                "give the account a shorter password, and set mysql-executor_password",
+            ));
+        }
+        Ok(lacks)
+    }
+}
+
+fn parse_version(text: &str) -> Version {
+    let mut numbers = text.split(['.', '-']).map(|one| one.parse().unwrap_or(0));
+    [(); 3].map(|()| numbers.next().unwrap_or(0))
+}
+
+/// The needed privileges that the lines of `SHOW GRANTS` do not give.
+fn missing_privileges<'a>(
+    lines: impl Iterator<Item = &'a str>,
+    dialect: Dialect,
+    version: Version,
+) -> Vec<&'static str> {
+    let global = lines.filter_map(|line| line.strip_prefix("GRANT ")?.split_once(" ON *.* TO "));
+    // A list with a quote belongs to another kind of grant, whose names contain the marker.
+    let lists = global.filter(|(list, _)| !list.contains(['`', '\'', '"']));
+    let held: BTreeSet<_> = (lists.flat_map(|(list, _)| list.split(',')).map(str::trim)).collect();
+    let is_held = |privilege: &str| {
+        let is_part_of_super = match privilege {
+            "REPLICATION SLAVE" | "RELOAD" | "READ_ONLY ADMIN" => false,
+            _ => dialect == Dialect::Mysql || version < [11, 0, 0],
+        };
+        held.contains(privilege)
+            || held.contains("ALL PRIVILEGES")
+            || (is_part_of_super && held.contains("SUPER"))
+            || (privilege == "REPLICA MONITOR" && held.contains("SLAVE MONITOR"))
+    };
+    let needed = mysql_privileges(dialect == Dialect::Mariadb).iter();
+    needed.copied().filter(|one| !is_held(one)).collect()
+}
+
+fn wrong_settings(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
+    let mut lacks = Vec::new();
+    for (name, good, needs_restart) in SETTINGS {
+        let Some(value) = (variables.values.get(name)).filter(|value| !good.contains(value)) else {
+            continue;
+        };
+        let name = dialect.variable(name);
+        let setting = match name.as_str() {
+            "log_bin" => name.clone(),
+            "gtid_mode" => "gtid_mode = ON and enforce_gtid_consistency = ON".into(),
+            _ => format!("{name} = {}", good[0]),
+        };
+        let remedy = match dialect {
+            _ if needs_restart => format!("put {setting} into the option file, and restart"),
+            Dialect::Mysql => format!("SET PERSIST {setting}"),
+            Dialect::Mariadb => format!("SET GLOBAL {setting}; -- also in the option file"),
+        };
+        lacks.push(blocking(format!("{name} is {value}"), remedy));
+    }
+    for (flag, side) in [(SOURCE_FLAG, "source"), (REPLICA_FLAG, "replica")] {
+        if variables.values.get(flag).is_none() {
+            lacks.push(blocking(
+                format!("the plugin rpl_semi_sync_{side} is not installed"),
+                format!(
+                    "INSTALL PLUGIN rpl_semi_sync_{side} SONAME 'semisync_{side}.so'; \
+                     -- with super_read_only off, and after UNINSTALL PLUGIN {} if that is installed",
+                    Dialect::Mariadb.variable(&format!("rpl_semi_sync_{side}"))
+                ),
+            ));
+        }
+    }
+    lacks
+}
+
+/// What the server would do wrong after a restart. Once a statement has set a variable, the server
+/// no longer tells the value with which it started.
+fn wrong_start_options(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
+    let mut lacks = Vec::new();
+    if variables.is_writable() && !variables.is_set_by_sql("read_only") {
+        lacks.push(advisory(
+            "it starts writable, so after a crash it would take writes that no replica confirms",
+            "put read_only = 1 into the option file; on the writer, then run SET GLOBAL read_only = 0",
+        ));
+    }
+    for flag in [SOURCE_FLAG, REPLICA_FLAG] {
+        if variables.values.is_on(flag) && !variables.is_set_by_sql(flag) {
+            let name = dialect.variable(flag);
+            lacks.push(Lack {
+                problem: format!("it starts with {name} on, which only the executor may set"),
+                remedy: format!("remove {name} from the option file, and restart"),
+                // Such a replica confirms commits without being an acker.
+                blocks: flag == REPLICA_FLAG,
+            });
+        }
+    }
+    lacks
+}
+
+fn wrong_replication(variables: &Variables, channels: &[Channel], dialect: Dialect) -> Vec<Lack> {
+    let mut lacks = Vec::new();
+    for channel in channels {
+        let delay = channel.0.text("sql_delay");
+        if !channel.name().is_empty() {
+            let name = literal(channel.name());
+            lacks.push(blocking(
+                format!("it has the replication channel {name}, and only the default one is managed"),
+                match dialect {
+                    Dialect::Mysql => {
+                        format!("STOP REPLICA FOR CHANNEL {name}; RESET REPLICA ALL FOR CHANNEL {name}")
+                    }
+                    Dialect::Mariadb => format!("STOP REPLICA {name}; RESET REPLICA {name} ALL"),
+                },
+            ));
+        } else if !matches!(delay, "" | "0") {
+            let option = dialect.variable("source_delay").to_ascii_uppercase();
+            let change = dialect.change_source_title();
+            lacks.push(blocking(
+                format!("it applies changes with a delay of {delay} s"),
+                format!("STOP REPLICA; {change} {option} = 0; START REPLICA"),
+            ));
+        }
+    }
+    for filter in FILTERS {
+        let mut rows = (channels.iter().map(|channel| &channel.0)).chain([&variables.values]);
+        if rows.any(|row| !row.text(filter).is_empty()) {
+            lacks.push(blocking(
+                format!("it has the filter {filter}, so it confirms writes that it does not keep"),
+                format!("remove {filter}, and rebuild the server if it has skipped changes"),
+            ));
+        }
+    }
+    lacks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn privileges_count_from_roles_super_and_all() {
+        let missing = |version: &str, lines: &[&str]| {
+            let dialect = if version.contains("MariaDB") {
+                Dialect::Mariadb
+            } else {
+                Dialect::Mysql
+            };
+            missing_privileges(lines.iter().copied(), dialect, parse_version(version)).join(", ")
+        };
+        let with_super = ["GRANT RELOAD, SUPER, REPLICATION SLAVE ON *.* TO `e`@`%`"];
+        assert_eq!(missing("8.0.26", &with_super), "");
+        assert_eq!(missing("10.11.19-MariaDB", &with_super), "READ_ONLY ADMIN");
+        assert!(missing("11.4.2-MariaDB", &with_super).contains("REPLICATION MASTER ADMIN"));
+        let by_role = [
+            "GRANT `admin` TO `e`@`%`",
+            "GRANT ALL PRIVILEGES ON *.* TO `admin`",
+        ];
+        assert_eq!(missing("11.4.2-MariaDB", &by_role), "");
+        let some = [
+            "GRANT ALL PRIVILEGES ON `demo`.* TO `e`@`%`",
+            "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO `e`@`%`",
+            "GRANT REPLICATION_SLAVE_ADMIN,SYSTEM_VARIABLES_ADMIN ON *.* TO `e`@`%`",
+        ];
+        assert_eq!(missing("9.6.0", &some), "RELOAD");
+    }
+}

@@ -1,0 +1,214 @@
+//! Reads the state of a PostgreSQL server's replication.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorumsql_config::ServerAddress;
+use quorumsql_topology::Position;
+use quorumsql_topology::promotion::{Backlog, Inspection, Source, Waiting};
+
+use super::settings::{self, NOBODY, standby_name};
+use super::{Pgsql, wal};
+use crate::executor::connection::Row;
+
+/// The WAL receiver's `conninfo` has its password masked.
+const STATE: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
+    current_setting('primary_conninfo') AS conninfo, \
+    current_setting('synchronous_standby_names') AS standby_names, \
+    current_setting('synchronous_commit') AS synchronous_commit, \
+    (SELECT min(wait_event) FROM pg_stat_activity WHERE backend_type = 'startup') AS startup_wait, \
+    EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS commits_wait, \
+    pg_has_role('pg_read_all_stats', 'USAGE') AS sees_all, \
+    r.pid AS receiver, r.status, r.sender_host, r.sender_port, r.conninfo AS receiver_conninfo \
+    FROM (SELECT) AS one LEFT JOIN pg_stat_wal_receiver AS r ON true";
+
+const POSITIONS: &str = "SELECT in_recovery, pg_last_wal_receive_lsn() - '0/0' AS received, \
+    CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END \
+    - '0/0' AS applied FROM pg_is_in_recovery() AS in_recovery";
+
+/// PostgreSQL ignores case when it compares the names of standbys.
+const STANDBYS: &str = "SELECT lower(application_name) AS name, client_addr, state, \
+    sync_priority > 0 AS is_listed, flush_lsn - '0/0' AS flushed \
+    FROM pg_stat_replication WHERE state <> 'backup'";
+
+/// The startup process sleeps here when no source has WAL. It has ended the WAL receiver before.
+const NO_SOURCE: &str = "RecoveryRetrieveRetryInterval";
+/// The startup process waits here for the WAL receiver.
+const AWAITS_STREAM: &str = "RecoveryWalStream";
+
+/// How far a server has come, as LSNs.
+pub(super) struct Progress {
+    pub(super) in_recovery: bool,
+    pub(super) applied: u64,
+    received: u64,
+}
+
+impl Pgsql {
+    pub(super) async fn progress(&mut self) -> Result<Progress, String> {
+        let row = self.connection.row(POSITIONS).await?;
+        let (in_recovery, applied) = (row.is_on("in_recovery"), row.number("applied")?);
+        let received = match row.get("received") {
+            Some(_) if in_recovery => row.number("received")?,
+            _ => applied,
+        };
+        Ok(Progress {
+            in_recovery,
+            applied,
+            received: received.max(applied),
+        })
+    }
+
+    pub(super) async fn inspection(
+        &mut self,
+        known: &BTreeSet<ServerAddress>,
+    ) -> Result<Inspection, String> {
+        // The positions are read after the state, so those of a revoked standby are final.
+        let (state, mut progress) = loop {
+            let state = self.connection.row(STATE).await?;
+            let progress = self.progress().await?;
+            if progress.in_recovery == state.is_on("in_recovery") {
+                break (state, progress);
+            }
+        };
+        if !state.is_on("sees_all") {
+            return Err("the executor's account is no member of pg_monitor".into());
+        }
+        let in_recovery = progress.in_recovery;
+        let (backlog, standbys) = if in_recovery {
+            (self.backlog(&state, &mut progress).await?, Vec::new())
+        } else {
+            (Backlog::Applied, self.connection.rows(STANDBYS).await?)
+        };
+        let confirming = standbys.iter().filter(|standby| {
+            standby.is_on("is_listed") && matches!(standby.text("state"), "streaming" | "stopping")
+        });
+        let confirmers: BTreeSet<_> = confirming.clone().map(|one| one.text("name")).collect();
+        let flushed = confirming.filter_map(|standby| standby.number("flushed").ok());
+        let own_name = format!("application_name={}", standby_name(&self.login.server.address));
+        Ok(Inspection {
+            is_writable: !in_recovery,
+            has_restarted: in_recovery,
+            may_lack_commits: in_recovery,
+            applied: Position::Lsn(progress.applied),
+            history: Position::Lsn(progress.applied),
+            received: Position::Lsn(progress.received),
+            backlog,
+            source: source(&state).filter(|_| in_recovery),
+            is_revoked: in_recovery
+                && state.text("conninfo").is_empty()
+                && state.get("receiver").is_none()
+                && state.text("startup_wait") == NO_SOURCE,
+            confirms: (state.text("receiver_conninfo").split(' ')).any(|pair| pair == own_name),
+            remembers: true,
+            waiting: waiting(&state, &standbys, known),
+            confirmers: confirmers.len(),
+            commits_wait: state.is_on("commits_wait"),
+            confirmations: flushed.max().unwrap_or(0),
+            lacks: Vec::new(),
+        })
+    }
+
+    /// Judges a standby's backlog, and takes a torn record off `progress`.
+    async fn backlog(&mut self, state: &Row, progress: &mut Progress) -> Result<Backlog, String> {
+        let wait = state.text("startup_wait");
+        if ![NO_SOURCE, AWAITS_STREAM].contains(&wait) {
+            return Ok(Backlog::Applying);
+        }
+        let (applied, received) = (progress.applied, progress.received);
+        if received == applied || wal::is_torn(&mut self.connection, applied, received).await? {
+            progress.received = applied;
+            return Ok(Backlog::Applied);
+        }
+        if wait == NO_SOURCE {
+            // A reload ends the sleep of the startup process, which then finds the records.
+            self.connection.execute("SELECT pg_reload_conf()").await?;
+        }
+        Ok(Backlog::Applying)
+    }
+}
+
+/// A standby's source. While replay is stuck, the WAL receiver outlasts a change of the setting.
+fn source(state: &Row) -> Option<Source> {
+    let sender = state.get("sender_host").and_then(|host| {
+        let (host, port) = (host.into(), state.number("sender_port").ok()?);
+        Some(ServerAddress { host, port })
+    });
+    let conninfo = state.text("conninfo");
+    let address = match settings::source_address(conninfo).or_else(|| sender.clone()) {
+        Some(address) => address,
+        None if conninfo.is_empty() => return None,
+        None => ServerAddress {
+            host: "unknown".into(),
+            port: 0,
+        },
+    };
+    Some(Source {
+        is_running: !conninfo.is_empty(),
+        is_receiving: state.text("status") == "streaming" && sender.as_ref() == Some(&address),
+        address,
+        error: None,
+    })
+}
+
+fn waiting(state: &Row, standbys: &[Row], known: &BTreeSet<ServerAddress>) -> Waiting {
+    let waiting = settings::waiting(state.text("standby_names"), known);
+    if !matches!(waiting, Waiting::For(_)) {
+        return waiting;
+    }
+    let level = state.text("synchronous_commit");
+    if !matches!(level, "on" | "remote_apply") {
+        return Waiting::Otherwise(format!("synchronous_commit is {level}"));
+    }
+    // A copy of a standby has the standby's name, and confirms in its place.
+    let mut clients = BTreeMap::new();
+    for standby in standbys.iter().filter(|standby| standby.is_on("is_listed")) {
+        let (name, client) = (standby.text("name"), standby.text("client_addr"));
+        if name == NOBODY {
+            return Waiting::Otherwise(format!("the standby at {client} is named {NOBODY}"));
+        }
+        if let Some(other) = clients.insert(name, client).filter(|other| *other != client) {
+            let clause = format!("the standbys at {other} and {client} are both named {name}");
+            return Waiting::Otherwise(clause);
+        }
+    }
+    waiting
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_standby_with_an_ackers_name_ends_the_protection() {
+        let (host, port) = ("db".into(), 5432);
+        let address = ServerAddress { host, port };
+        let name = standby_name(&address);
+        let names = settings::any_of(std::slice::from_ref(&name));
+        let known = BTreeSet::from([address]);
+        let protects = |level, clients: [&str; 2]| {
+            let state = Row::from_iter([("standby_names", &*names), ("synchronous_commit", level)]);
+            let standby = |client| [("name", &*name), ("client_addr", client), ("is_listed", "t")];
+            let standbys = clients.map(|client| Row::from_iter(standby(client)));
+            waiting(&state, &standbys, &known) == Waiting::For(known.clone())
+        };
+        assert!(protects("on", ["10.0.0.1", "10.0.0.1"]));
+        assert!(!protects("on", ["10.0.0.1", "10.0.0.2"]));
+        assert!(!protects("remote_write", ["10.0.0.1", "10.0.0.1"]));
+    }
+
+    #[test]
+    fn a_receiver_that_outlasts_its_setting_is_not_taken_for_the_new_one() {
+        let link = |conninfo| {
+            let source = source(&Row::from_iter([
+                ("conninfo", conninfo),
+                ("status", "streaming"),
+                ("sender_host", "old"),
+                ("sender_port", "5432"),
+            ]));
+            source.map(|one| (one.address.to_string(), one.is_running, one.is_receiving))
+        };
+        assert_eq!(link("host=old"), Some(("old:5432".into(), true, true)));
+        assert_eq!(link("host=new"), Some(("new:5432".into(), true, false)));
+        assert_eq!(link(""), Some(("old:5432".into(), false, true)));
+        assert_eq!(source(&Row::default()), None);
+    }
+}

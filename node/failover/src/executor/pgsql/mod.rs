@@ -1,0 +1,85 @@
+//! The executor's SQL for PostgreSQL 15 and later.
+
+mod inspection;
+mod operations;
+mod requirements;
+mod settings;
+mod wal;
+
+use std::collections::BTreeSet;
+
+use quorumsql_config::ServerAddress;
+use quorumsql_servers::probe::{ProbeConnection, ProbeConnector};
+use quorumsql_topology::promotion::{Inspection, Lack, Operation};
+
+use super::connection::{Connection, pause};
+use super::server::{Login, Server};
+
+/// Overrides the defaults of the server, the database and the role. `transaction_timeout` exists
+/// only from version 17 on.
+const SETUP: &str = "SET statement_timeout = 0; SET lock_timeout = 0; \
+    SET search_path = pg_catalog, pg_temp; SET client_encoding = 'UTF8'; \
+    SET default_transaction_read_only = off; SET default_transaction_isolation = 'read committed'; \
+    SET application_name = 'quorumsql-executor'; COMMIT; \
+    SELECT set_config(name, '0', false) FROM pg_settings \
+    WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
+
+/// The other sessions that an executor may have opened. Each has the name of a probe until its
+/// first statement. Replication and `pg_rewind` have other names.
+const OTHER_SESSIONS: &str = "FROM pg_stat_activity \
+    WHERE usename = session_user AND pid <> pg_backend_pid() AND backend_type = 'client backend' \
+    AND application_name IN ('quorumsql-executor', 'quorumsql-monitor')";
+
+/// A session on a PostgreSQL server.
+pub(crate) struct Pgsql {
+    connection: Connection,
+    login: Login,
+    /// The server's processes have been told of every `ALTER SYSTEM`. A former holder may have been
+    /// stopped before its reload.
+    is_reloaded: bool,
+}
+
+impl Server for Pgsql {
+    fn new(connection: ProbeConnection, login: Login) -> Self {
+        Self {
+            connection: Connection::new(connection, SETUP),
+            login,
+            is_reloaded: false,
+        }
+    }
+
+    async fn end_other_sessions(&mut self) -> Result<(), String> {
+        // A session that begins after this list has yet to confirm the lock, so it is left alone.
+        let list = format!("SELECT string_agg(pid::text, ',') AS pids {OTHER_SESSIONS}");
+        if let Some(pids) = self.connection.row(&list).await?.get("pids") {
+            let end = format!("SELECT pg_terminate_backend(pid) {OTHER_SESSIONS} AND pid IN ({pids})");
+            while !self.connection.rows(&end).await?.is_empty() {
+                pause().await;
+            }
+        }
+        self.is_reloaded = false;
+        Ok(())
+    }
+
+    async fn lacks(&mut self) -> Result<Vec<Lack>, String> {
+        requirements::lacks(&mut self.connection, &self.login).await
+    }
+
+    async fn inspect(&mut self, known: &BTreeSet<ServerAddress>) -> Result<Inspection, String> {
+        self.reload_if_due().await?;
+        self.inspection(known).await
+    }
+
+    async fn run(&mut self, operation: &Operation, _: &ProbeConnector) -> Result<(), String> {
+        self.reload_if_due().await?;
+        match operation {
+            Operation::StopWrites | Operation::Dismiss | Operation::Disconnect => Ok(()),
+            Operation::Revoke => self.revoke().await,
+            Operation::Await(position) => self.await_position(position).await,
+            Operation::Require(ackers) => self.require(ackers.as_ref()).await,
+            Operation::Promote(ackers) => self.promote(ackers.as_ref()).await,
+            Operation::Attach { source, within, .. } => self.attach(source, within.as_ref()).await,
+            Operation::Barrier(ackers) => self.barrier(ackers).await,
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! The changes of a PostgreSQL server.
+
+use std::collections::BTreeSet;
+
+use quorumsql_config::ServerAddress;
+use quorumsql_topology::Position;
+
+use super::Pgsql;
+use super::settings::{self, NOBODY, PENDING, any_of, literal, standby_name};
+use crate::executor::connection::pause;
+
+const CONNINFO: &str = "primary_conninfo";
+const STANDBY_NAMES: &str = "synchronous_standby_names";
+
+/// The time of this session's last reload, in a form that no setting changes.
+const LOADED: &str = "extract(epoch FROM pg_conf_load_time()) AS loaded";
+
+/// The checkpointer reads the configuration before either of these waits.
+const CHECKPOINTER_RESTS: &str = "SELECT 1 FROM pg_stat_activity \
+    WHERE backend_type = 'checkpointer' \
+    AND wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')";
+
+type Ackers = BTreeSet<ServerAddress>;
+
+impl Pgsql {
+    /// Returns when every process of the server has been told to read the configuration files.
+    pub(super) async fn reload_if_due(&mut self) -> Result<(), String> {
+        if self.is_reloaded {
+            return Ok(());
+        }
+        // The postmaster signals its children one by one. When this session gets the second signal,
+        // all of them have the first.
+        let (reload, look) = (
+            format!("SELECT {LOADED}, pg_reload_conf()"),
+            format!("SELECT {LOADED}"),
+        );
+        for _ in 0..2 {
+            let before = self.connection.row(&reload).await?;
+            while self.connection.row(&look).await?.get("loaded") == before.get("loaded") {
+                pause().await;
+            }
+        }
+        self.is_reloaded = true;
+        Ok(())
+    }
+
+    async fn setting(&mut self, name: &str) -> Result<String, String> {
+        let row = self.connection.row(&format!("SHOW {name}")).await?;
+        Ok(row.required(name)?.into())
+    }
+
+    /// Changes the settings that differ, and puts them in force.
+    async fn set(&mut self, settings: &[(&str, &str)]) -> Result<(), String> {
+        let mut changed = Vec::new();
+        for &(name, value) in settings {
+            if self.setting(name).await? != value {
+                let title = format!("ALTER SYSTEM SET {name}");
+                let sql = format!("{title} = {}", literal(value));
+                self.is_reloaded = false;
+                let password = &self.login.account.password;
+                (self.connection.execute_secret(&title, &sql, password)).await?;
+                changed.push((name, value));
+            }
+        }
+        for (name, value) in changed {
+            self.reload_if_due().await?;
+            if self.setting(name).await? != value {
+                return Err(format!("ALTER SYSTEM has no effect on {name}"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn await_row(&mut self, sql: &str) -> Result<(), String> {
+        while self.connection.rows(sql).await?.is_empty() {
+            pause().await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn revoke(&mut self) -> Result<(), String> {
+        self.set(&[(CONNINFO, "")]).await
+    }
+
+    pub(super) async fn await_position(&mut self, position: &Position) -> Result<(), String> {
+        let wanted = lsn(position)?;
+        while self.progress().await?.applied < wanted {
+            pause().await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn require(&mut self, ackers: Option<&Ackers>) -> Result<(), String> {
+        self.require_with(ackers, &[]).await
+    }
+
+    /// Requires `ackers`, and changes `others` with the same reload.
+    async fn require_with(
+        &mut self,
+        ackers: Option<&Ackers>,
+        others: &[(&str, &str)],
+    ) -> Result<(), String> {
+        let Some(ackers) = ackers else {
+            return self.set(&[others, &[(STANDBY_NAMES, "")]].concat()).await;
+        };
+        let names: Vec<_> = ackers.iter().map(standby_name).collect();
+        // Commits begin to wait only when the checkpointer has seen a list. The marker keeps an
+        // inspection from trusting the list before that, also if this session ends.
+        let before = self.setting(STANDBY_NAMES).await?;
+        if before.is_empty() {
+            let marked = any_of(&[&names[..], &[PENDING.into()]].concat());
+            self.set(&[(STANDBY_NAMES, &marked)]).await?;
+            self.connection.execute("CHECKPOINT").await?;
+        } else if before.contains(PENDING) {
+            // On a busy server, a further checkpoint would outlast the deadline as the first did.
+            self.await_row(CHECKPOINTER_RESTS).await?;
+        }
+        let list = any_of(&names);
+        let settings = [others, &[(STANDBY_NAMES, &list)]].concat();
+        self.set(&settings).await?;
+        // A WAL sender confirms until it has read the new list.
+        self.await_row(&format!(
+            "SELECT 1 WHERE NOT EXISTS (SELECT FROM pg_stat_replication \
+             WHERE sync_priority > 0 AND lower(application_name) <> ALL ({}))",
+            array(&names)
+        ))
+        .await
+    }
+
+    pub(super) async fn promote(&mut self, ackers: Option<&Ackers>) -> Result<(), String> {
+        self.require_with(ackers, &[(CONNINFO, "")]).await?;
+        let promote = "SELECT pg_promote(false) WHERE pg_is_in_recovery()";
+        self.connection.execute(promote).await?;
+        (self.await_row("SELECT 1 WHERE NOT pg_is_in_recovery()")).await
+    }
+
+    pub(super) async fn attach(
+        &mut self,
+        source: &ServerAddress,
+        within: Option<&Position>,
+    ) -> Result<(), String> {
+        let login = &self.login;
+        let options = &login.replication_options;
+        let conninfo = settings::conninfo(&login.server.address, source, &login.account, options)?;
+        if !self.progress().await?.in_recovery {
+            return Err("it is a primary, which only quorumsql rejoin makes a standby".into());
+        }
+        let present = settings::source_address(&self.setting(CONNINFO).await?);
+        // A standby that follows the source already may rightly have passed `within`.
+        if let Some(within) = within.filter(|_| present.as_ref() != Some(source)) {
+            self.revoke().await?;
+            let applied = Position::Lsn(self.progress().await?.applied);
+            if !within.includes(&applied) {
+                return Err(format!("it has replayed {applied}, and {source} has {within}"));
+            }
+        }
+        (self.set(&[(STANDBY_NAMES, NOBODY), (CONNINFO, &conninfo)])).await
+    }
+
+    pub(super) async fn barrier(&mut self, ackers: &Ackers) -> Result<(), String> {
+        let progress = self.progress().await?;
+        if progress.in_recovery || self.setting(STANDBY_NAMES).await?.is_empty() {
+            return Err("its commits do not wait for a standby".into());
+        }
+        if ackers.is_empty() {
+            return Err("it has no standby that could confirm".into());
+        }
+        let names: Vec<_> = ackers.iter().map(standby_name).collect();
+        self.await_row(&format!(
+            "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'quorum' \
+             AND application_name = ANY ({}) AND flush_lsn >= '{}'",
+            array(&names),
+            Position::Lsn(progress.applied)
+        ))
+        .await
+    }
+}
+
+fn lsn(position: &Position) -> Result<u64, String> {
+    match position {
+        Position::Lsn(lsn) => Ok(*lsn),
+        other => Err(format!("{other} is no position of PostgreSQL")),
+    }
+}
+
+/// The names of standbys as an array. They consist of letters, digits and underscores.
+fn array(names: &[String]) -> String {
+    format!("'{{{}}}'::text[]", names.join(","))
+}

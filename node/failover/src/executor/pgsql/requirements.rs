@@ -1,0 +1,209 @@
+//! The grants and settings that a PostgreSQL server lacks. Any role may run these statements.
+
+use quorumsql_topology::promotion::Lack;
+
+use super::settings;
+use crate::executor::connection::{Connection, Row, advisory, blocking, unreachable_socket};
+use crate::executor::grants::{
+    PGSQL_FUNCTIONS, PGSQL_PARAMETERS, PGSQL_REWIND_FUNCTIONS, PGSQL_ROLES, pgsql_identifier,
+};
+use crate::executor::server::Login;
+
+const MIN_VERSION: u32 = 150_000;
+
+const SETTINGS: &str = "SELECT name, setting, source FROM pg_settings WHERE name IN (\
+    'allow_alter_system', 'data_checksums', 'fsync', 'full_page_writes', 'hot_standby', \
+    'max_wal_senders', 'primary_conninfo', 'primary_slot_name', 'recovery_min_apply_delay', \
+    'recovery_target_timeline', 'server_version', 'server_version_num', 'synchronous_commit', \
+    'synchronous_standby_names', 'wal_keep_size', 'wal_log_hints')";
+
+/// The roles and databases whose commits do not wait for a standby's disk.
+const WEAK_DEFAULTS: &str = "SELECT rolname, datname, split_part(entry, '=', 2) AS level \
+    FROM pg_db_role_setting CROSS JOIN unnest(setconfig) AS entry \
+    LEFT JOIN pg_roles AS r ON r.oid = setrole LEFT JOIN pg_database AS d ON d.oid = setdatabase \
+    WHERE entry ~* '^synchronous_commit=' AND entry !~* '=(on|true|yes|1|remote_apply)$' \
+    ORDER BY 1, 2 LIMIT 20";
+
+/// Values and origins of settings, by name.
+struct Settings {
+    values: Row,
+    sources: Row,
+}
+
+pub(super) async fn lacks(connection: &mut Connection, login: &Login) -> Result<Vec<Lack>, String> {
+    let rows = connection.rows(SETTINGS).await?;
+    let column = |column| (rows.iter().map(|row| (row.text("name"), row.text(column)))).collect();
+    let (values, sources): (Row, Row) = (column("setting"), column("source"));
+    if values.number::<u32>("server_version_num")? < MIN_VERSION {
+        let problem = format!("it is PostgreSQL {}", values.text("server_version"));
+        return Ok(vec![blocking(problem, "upgrade to PostgreSQL 15 or later")]);
+    }
+    let mut lacks = missing_grants(&connection.row(&privileges_query()).await?);
+    lacks.extend(Settings { values, sources }.lacks());
+    let weak_defaults = connection.rows(WEAK_DEFAULTS).await?;
+    lacks.extend(weak_defaults.iter().map(weak_default));
+    let address = &login.server.address;
+    if address.port == 0 {
+        lacks.push(unreachable_socket());
+    }
+    let options = &login.replication_options;
+    if let Err(problem) = settings::conninfo(address, address, &login.account, options) {
+        let remedy = "change pgsql-executor_password or replication_options";
+        lacks.push(blocking(problem, remedy));
+    }
+    Ok(lacks)
+}
+
+/// One row, with a column that is named like each role, parameter and function.
+fn privileges_query() -> String {
+    let column = |test: &str, name: &str, privilege: &str| {
+        format!("{test}('{name}', '{privilege}') AS \"{name}\"")
+    };
+    let roles = PGSQL_ROLES.map(|name| column("pg_has_role", name, "USAGE"));
+    let parameters =
+        PGSQL_PARAMETERS.map(|name| column("has_parameter_privilege", name, "ALTER SYSTEM"));
+    let functions = (PGSQL_FUNCTIONS.iter().chain(&PGSQL_REWIND_FUNCTIONS))
+        .map(|name| column("has_function_privilege", name, "EXECUTE"));
+    let columns: Vec<_> = (roles.into_iter().chain(parameters).chain(functions)).collect();
+    format!(
+        "SELECT rolname, rolinherit, rolreplication OR rolsuper AS replicates, \
+         current_database() AS datname, {} FROM pg_roles WHERE rolname = session_user",
+        columns.join(", ")
+    )
+}
+
+fn missing_grants(held: &Row) -> Vec<Lack> {
+    let (role, database) = (pgsql_identifier(held.text("rolname")), held.text("datname"));
+    let missing = |names: &[&str]| {
+        let names = names.iter().filter(|name| !held.is_on(name));
+        Some(names.copied().collect::<Vec<_>>().join(", ")).filter(|list| !list.is_empty())
+    };
+    let mut lacks = Vec::new();
+    if !held.is_on("replicates") {
+        lacks.push(blocking(
+            format!("the role {role} may not replicate"),
+            format!("ALTER ROLE {role} REPLICATION"),
+        ));
+    }
+    if let Some(roles) = missing(&PGSQL_ROLES) {
+        if !held.is_on("rolinherit") {
+            lacks.push(blocking(
+                format!("the role {role} inherits no privileges"),
+                format!("ALTER ROLE {role} INHERIT"),
+            ));
+        }
+        lacks.push(blocking(
+            format!("the role {role} lacks the privileges of {roles}"),
+            format!("GRANT {roles} TO {role}"),
+        ));
+    }
+    if let Some(parameters) = missing(&PGSQL_PARAMETERS) {
+        lacks.push(blocking(
+            format!("the role {role} may not change {parameters}"),
+            format!("GRANT ALTER SYSTEM ON PARAMETER {parameters} TO {role}"),
+        ));
+    }
+    for (functions, blocks, note) in [
+        (PGSQL_FUNCTIONS, true, ""),
+        (PGSQL_REWIND_FUNCTIONS, false, ", as quorumsql rejoin does"),
+    ] {
+        lacks.extend(missing(&functions).map(|functions| Lack {
+            problem: format!("the role {role} may not call {functions} in the database {database}{note}"),
+            remedy: format!("GRANT EXECUTE ON FUNCTION {functions} TO {role}"),
+            blocks,
+        }));
+    }
+    lacks
+}
+
+impl Settings {
+    fn lacks(&self) -> Vec<Lack> {
+        let mut lacks = Vec::new();
+        let is = |name, value| self.values.text(name) == value;
+        // A setting, its good values with the recommended one first, and what a bad one does.
+        let needed: [(_, &[_], _); 6] = [
+            ("synchronous_commit", &["on", "remote_apply"], "commits do not wait for a standby's disk"),
+            ("fsync", &["on"], "it can lose what it has confirmed"),
+            ("allow_alter_system", &["on"], "the executor cannot change its settings"),
+            ("primary_slot_name", &[""], "it cannot follow a primary that lacks the slot"),
+            ("recovery_min_apply_delay", &["0"], "its promotion would wait for the delay"),
+            ("recovery_target_timeline", &["latest"], "it would not follow a promoted server"),
+        ];
+        for (name, good, effect) in needed {
+            if (self.values.get(name)).is_some_and(|value| !good.contains(&value)) {
+                lacks.push(self.wrong(name, good[0], effect));
+            }
+        }
+        if is("max_wal_senders", "0") {
+            lacks.push(self.wrong("max_wal_senders", "10", "no standby can connect"));
+        }
+        for name in PGSQL_PARAMETERS {
+            if self.is_on_command_line(name) {
+                lacks.push(blocking(
+                    format!("its command line sets {name}, so ALTER SYSTEM has no effect"),
+                    format!("restart the server without {name} on its command line"),
+                ));
+            }
+        }
+        let source = self.sources.text("synchronous_commit");
+        if matches!(source, "global" | "database" | "user" | "database user") {
+            lacks.push(blocking(
+                "the executor's role or database has its own synchronous_commit, which hides the server's",
+                "RESET synchronous_commit by ALTER ROLE or ALTER DATABASE; psql's \\drds shows where it is set",
+            ));
+        }
+        let has_few_senders = is("max_wal_senders", "1") || is("max_wal_senders", "2");
+        let has_no_hints = is("wal_log_hints", "off") && is("data_checksums", "off");
+        let no_rewind = "quorumsql rejoin cannot rewind it";
+        for (is_lacking, name, good, effect) in [
+            (has_few_senders, "max_wal_senders", "10", "a standby may find no free connection"),
+            (has_no_hints, "wal_log_hints", "on", no_rewind),
+            (is("full_page_writes", "off"), "full_page_writes", "on", no_rewind),
+            (is("wal_keep_size", "0"), "wal_keep_size", "1GB", "it may remove WAL that a standby or quorumsql rejoin needs"),
+            (is("hot_standby", "off"), "hot_standby", "on", "it would accept no connection as a standby"),
+        ] {
+            if is_lacking {
+                let Lack { problem, remedy, .. } = self.wrong(name, good, effect);
+                lacks.push(advisory(problem, remedy));
+            }
+        }
+        lacks
+    }
+
+    fn is_on_command_line(&self, name: &str) -> bool {
+        self.sources.text(name) == "command line"
+    }
+
+    fn wrong(&self, name: &str, good: &str, effect: &str) -> Lack {
+        let change = format!("ALTER SYSTEM SET {name} = '{good}'");
+        let remedy = match name {
+            _ if self.is_on_command_line(name) => {
+                format!("restart the server with -c {name}='{good}' on its command line")
+            }
+            "allow_alter_system" => format!("set {name} = {good} in postgresql.conf, and reload"),
+            "hot_standby" | "max_wal_senders" | "recovery_target_timeline" | "wal_log_hints" => {
+                format!("{change}; -- then restart the server")
+            }
+            _ => format!("{change}; SELECT pg_reload_conf()"),
+        };
+        let value = self.values.text(name);
+        blocking(format!("{name} is {value}, so {effect}"), remedy)
+    }
+}
+
+/// Does not block, because such commits are exempt by choice, like those of a client that turns
+/// `synchronous_commit` off.
+fn weak_default(row: &Row) -> Lack {
+    let [role, database] = ["rolname", "datname"].map(|name| row.get(name).map(pgsql_identifier));
+    let owner = match (role, database) {
+        (Some(role), Some(database)) => format!("ROLE {role} IN DATABASE {database}"),
+        (Some(role), None) => format!("ROLE {role}"),
+        (None, Some(database)) => format!("DATABASE {database}"),
+        (None, None) => "ROLE ALL".into(),
+    };
+    let level = row.text("level");
+    advisory(
+        format!("synchronous_commit is {level} for {owner}, whose commits a failover can lose"),
+        format!("ALTER {owner} RESET synchronous_commit"),
+    )
+}

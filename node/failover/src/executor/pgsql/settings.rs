@@ -1,0 +1,148 @@
+//! The texts of `synchronous_standby_names` and `primary_conninfo`.
+
+use std::collections::BTreeSet;
+
+use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
+use quorumsql_topology::promotion::{Waiting, parse_conninfo, replication_options};
+use sha2::{Digest, Sha256};
+
+/// The name that no standby has: commits wait, and nobody can confirm them.
+pub(super) const NOBODY: &str = "quorumsql_none";
+
+/// Stands in the list until the checkpointer is known to have put the list in force.
+pub(super) const PENDING: &str = "quorumsql_pending";
+
+/// The WAL receiver cuts off a longer `primary_conninfo`.
+const MAX_CONNINFO: usize = 1023;
+
+/// A string constant that means the same for either value of `standard_conforming_strings`.
+pub(super) fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
+}
+
+/// The `application_name` of the standby at `address`.
+pub(super) fn standby_name(address: &ServerAddress) -> String {
+    let hash = Sha256::digest(address.to_string());
+    let digits: Vec<_> = hash[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("quorumsql_{}", digits.concat())
+}
+
+/// The `synchronous_standby_names` that waits for one of `names`.
+pub(super) fn any_of(names: &[String]) -> String {
+    if names.is_empty() {
+        return NOBODY.into();
+    }
+    format!("ANY 1 ({})", names.join(", "))
+}
+
+/// What commits wait for under this `synchronous_standby_names`.
+pub(super) fn waiting(setting: &str, known: &BTreeSet<ServerAddress>) -> Waiting {
+    let ackers = || {
+        let names = setting.strip_prefix("ANY 1 (")?.strip_suffix(')')?;
+        let find = |name| known.iter().find(|one| standby_name(one) == name).cloned();
+        names.split(", ").map(find).collect()
+    };
+    match setting {
+        "" => Waiting::Off,
+        NOBODY => Waiting::For(BTreeSet::new()),
+        _ if setting.contains(PENDING) => {
+            Waiting::Otherwise("synchronous_standby_names is not in force yet".into())
+        }
+        _ => ackers().map_or_else(
+            || Waiting::Otherwise(format!("synchronous_standby_names is '{setting}'")),
+            Waiting::For,
+        ),
+    }
+}
+
+/// The `primary_conninfo` with which `standby` follows `source`.
+pub(super) fn conninfo(
+    standby: &ServerAddress,
+    source: &ServerAddress,
+    account: &ProbeAccount,
+    options: &str,
+) -> Result<String, String> {
+    let options = replication_options(Protocol::Pgsql, options)?;
+    let (port, name) = (source.port.to_string(), standby_name(standby));
+    let mut pairs = vec![
+        ("host", &*source.host),
+        ("port", &port),
+        ("application_name", &name),
+        ("user", &account.user),
+    ];
+    if !options.iter().any(|option| option.name == "passfile") {
+        pairs.push(("password", &account.password));
+    }
+    pairs.extend((options.iter()).map(|option| (&*option.name, &*option.value)));
+    let pair = |(name, value): (&str, &str)| {
+        let value = value.replace('\\', r"\\").replace('\'', r"\'");
+        format!("{name}='{value}'")
+    };
+    let text = pairs.into_iter().map(pair).collect::<Vec<_>>().join(" ");
+    if text.contains(['\0', '\n']) {
+        return Err("primary_conninfo cannot hold a line break or a zero byte".into());
+    }
+    if text.len() > MAX_CONNINFO {
+        return Err(format!("primary_conninfo would exceed {MAX_CONNINFO} bytes"));
+    }
+    Ok(text)
+}
+
+/// The server that a `primary_conninfo` names; `None` if it is not one host with a port.
+pub(super) fn source_address(conninfo: &str) -> Option<ServerAddress> {
+    let options = parse_conninfo(conninfo)?;
+    let value = |name: &str| {
+        let last = options.iter().rfind(|option| option.name == name);
+        last.map(|option| option.value.as_str())
+    };
+    Some(ServerAddress {
+        host: value("host").or_else(|| value("hostaddr"))?.into(),
+        port: value("port").unwrap_or("5432").parse().ok()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(port: u16) -> ServerAddress {
+        let host = "db".into();
+        ServerAddress { host, port }
+    }
+
+    #[test]
+    fn only_the_executors_own_lists_protect() {
+        let known = BTreeSet::from([address(1), address(2)]);
+        let [one, two, three] = [1, 2, 3].map(|port| standby_name(&address(port)));
+        let both = any_of(&[one.clone(), two]);
+        assert_eq!(waiting(&both, &known), Waiting::For(known.clone()));
+        assert_eq!(waiting(&any_of(&[]), &known), Waiting::For(BTreeSet::new()));
+        assert_eq!(waiting("", &known), Waiting::Off);
+        for setting in [
+            any_of(&[one.clone(), three]),
+            any_of(&[one.clone(), PENDING.into()]),
+            format!("FIRST 1 ({one})"),
+            "*".into(),
+        ] {
+            let found = waiting(&setting, &known);
+            assert!(matches!(found, Waiting::Otherwise(_)), "{setting}");
+        }
+    }
+
+    #[test]
+    fn a_password_stays_one_value_and_yields_to_a_passfile() {
+        let account = ProbeAccount {
+            user: "e x".into(),
+            password: r"a' host=b \".into(),
+            database: String::new(),
+        };
+        let text = conninfo(&address(1), &address(2), &account, "sslmode=require").unwrap();
+        assert_eq!(source_address(&text), Some(address(2)));
+        let values = parse_conninfo(&text).unwrap().into_iter().skip(3);
+        let values: Vec<_> = values.map(|option| option.value).collect();
+        assert_eq!(values, ["e x", &account.password, "require"]);
+        let text = conninfo(&address(1), &address(2), &account, "passfile=/p").unwrap();
+        assert!(!text.contains("password"), "{text}");
+        assert_eq!(literal(r"a'\"), r"E'a''\\'");
+    }
+}
