@@ -241,6 +241,14 @@ impl DataPlane {
         Prober::start("prober", Arc::clone(&self.plane.shared.dialer))
     }
 
+    /// Starts a thread for the connections with which servers are promoted.
+    ///
+    /// # Errors
+    /// As for [`Self::start_prober`].
+    pub fn start_executor(&self) -> io::Result<Prober> {
+        Prober::start("executor", Arc::clone(&self.plane.shared.dialer))
+    }
+
     /// Starts a thread for connections that read binary logs, which must not delay health checks.
     ///
     /// # Errors

@@ -26,6 +26,7 @@ pub(crate) enum Action {
     Downtime { server: String, duration_s: u32 },
     EndDowntime { server: String },
     AcceptIdentity,
+    Abort,
 }
 
 impl Action {
@@ -38,7 +39,7 @@ impl Action {
             | Self::Release { server }
             | Self::Downtime { server, .. }
             | Self::EndDowntime { server } => Some(server),
-            Self::Freeze { .. } | Self::Unfreeze | Self::Acknowledge | Self::AcceptIdentity => None,
+            Self::Freeze { .. } | Self::Unfreeze | Self::Acknowledge | Self::AcceptIdentity | Self::Abort => None,
         }
     }
 }

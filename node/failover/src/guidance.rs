@@ -8,7 +8,9 @@ use super::holder::Holder;
 use super::message::{Guidance, ReportedServer};
 
 /// The alerts that can be why a domain takes no writes, the most telling first.
-const HOLDS: [AlertKind; 10] = [
+const HOLDS: [AlertKind; 12] = [
+    AlertKind::PromotionRefused,
+    AlertKind::PromotionWaits,
     AlertKind::StaleData,
     AlertKind::AmbiguousWriter,
     AlertKind::SeveralMachines,
@@ -25,7 +27,7 @@ const HOLDS: [AlertKind; 10] = [
 pub(super) fn hold(alerts: &[Alert]) -> Option<AlertKind> {
     let is_raised = |kind: &AlertKind| alerts.iter().any(|alert| alert.kind == *kind);
     // The others may be raised beside a writer that is well.
-    [AlertKind::NoWritableServer, AlertKind::SeveralMachines]
+    [AlertKind::NoWritableServer, AlertKind::SeveralMachines, AlertKind::PromotionWaits]
         .iter()
         .any(is_raised)
         .then(|| HOLDS.into_iter().find(is_raised))?

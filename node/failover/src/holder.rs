@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_runtime::Effective;
-use quorumsql_topology::decide::{AlertKind, RoundMemory, decide};
+use quorumsql_topology::decide::{Alert, AlertKind, RoundMemory, decide};
+use quorumsql_topology::promotion::Inspections;
 use quorumsql_topology::{DomainId, ServerId};
 use tokio::sync::{Notify, watch};
 
@@ -41,11 +42,21 @@ pub(super) struct HeldDomain {
     pub(super) turn: Arc<tokio::sync::Mutex<ProposalProgress>>,
     /// There is something new to decide on.
     pub(super) wake: Notify,
+    /// The same, for the executor.
+    pub(super) stir: Notify,
+    pub(super) findings: Mutex<Findings>,
     pub(super) memory: Mutex<RoundMemory>,
     /// The alert that holds its writes, by the last judgement.
     pub(super) hold: Mutex<Option<AlertKind>>,
     /// When the first and the latest change of the present incident were reported.
     pub(super) incident: Mutex<Option<(Instant, Instant)>>,
+}
+
+/// What the executor of a managed domain has found in its last round.
+#[derive(Clone, Default)]
+pub(super) struct Findings {
+    pub(super) inspections: Arc<Inspections>,
+    pub(super) alerts: Vec<Alert>,
 }
 
 /// What one turn leaves for the next.
@@ -60,6 +71,12 @@ pub(super) struct ProposalProgress {
 }
 
 impl HeldDomain {
+    /// Tells both tasks of the domain that there is something new.
+    pub(super) fn wake_all(&self) {
+        self.wake.notify_one();
+        self.stir.notify_one();
+    }
+
     /// When the present incident began, if there is one.
     pub(super) fn incident_start(&self, now: Instant) -> Option<Instant> {
         self.incident
@@ -114,14 +131,15 @@ impl Holder {
         self.reports
             .send_modify(|reports| reports.forget_silent(interval, now));
         let survey = self.reports.borrow().survey(domain, &voters, now);
-        let mut memory = self
+        let (mut memory, findings) = self
             .domains
             .borrow()
             .get(&id)
-            .map(|held| held.memory.lock().clone())
+            .map(|held| (held.memory.lock().clone(), held.findings.lock().clone()))
             .unwrap_or_default();
         let plan = decide(domain, &state, &survey, &mut memory);
-        let alerts = [plan.alerts.clone(), self.reports.borrow().stalls(domain)].concat();
+        let stalls = self.reports.borrow().stalls(domain);
+        let alerts = [findings.alerts, plan.alerts.clone(), stalls].concat();
         Some(DomainView {
             domain: domain.clone(),
             state,
@@ -130,6 +148,7 @@ impl Holder {
             memory,
             plan,
             alerts,
+            inspections: findings.inspections,
         })
     }
 
@@ -205,7 +224,7 @@ impl Holder {
                 *held.incident.lock() = Some((first, now));
                 self.burst(domain.servers());
             }
-            held.wake.notify_one();
+            held.wake_all();
         }
     }
 

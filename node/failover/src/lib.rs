@@ -23,6 +23,9 @@
 //!    or not. It reads no clock, so the leader ends freezes and downtimes by entries (`timers`).
 //! 7. **Route.** `node/runtime` places the servers anew, and the node's next report acknowledges it.
 //!
+//! In a managed domain the `executor` moves the writer role instead, and commits through the same
+//! `turn`.
+//!
 //! Observations never change the configuration tables. They reach the log only as evidence.
 #![forbid(unsafe_code)]
 
@@ -31,6 +34,7 @@ mod bursts;
 pub mod command;
 mod entry;
 mod exchange;
+mod executor;
 mod guidance;
 mod holder;
 mod lease;
@@ -59,6 +63,7 @@ use quorumsql_topology::DomainId;
 use tokio::task::JoinSet;
 
 use self::exchange::Exchange;
+pub use self::executor::{grants, lacks};
 use self::holder::Holder;
 pub use self::lease::Renewal;
 pub use self::lease::fences;
@@ -86,6 +91,7 @@ impl Failover {
             consensus,
             runtime,
             monitor,
+            dataplane: dataplane.clone(),
             commits: Default::default(),
             renewal: Default::default(),
             weighed: Default::default(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_dataplane::DataPlane;
 use quorumsql_monitor::Monitor;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::{LocalOverride, Runtime};
@@ -23,6 +24,7 @@ pub(super) struct LocalNode {
     pub(super) consensus: Consensus,
     pub(super) runtime: Arc<Runtime>,
     pub(super) monitor: Monitor,
+    pub(super) dataplane: DataPlane,
     /// Decisions that it committed, and how long that took in all.
     pub(super) commits: Mutex<(u64, Duration)>,
     /// Its route lease.

@@ -58,6 +58,10 @@ pub(super) struct Report {
     /// A route lease of the node has ended.
     #[serde(default)]
     pub(super) fenced: bool,
+    /// Domains in step `drain`, as they are displayed, with the node's transactions and statements
+    /// on the old writer.
+    #[serde(default)]
+    pub(super) draining: Vec<(String, usize)>,
 }
 
 /// What a node learns from the holder's last judgements.

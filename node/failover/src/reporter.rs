@@ -7,9 +7,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumsql_config::ServerAddress;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::fence::BootTime;
+use quorumsql_topology::promotion::Step;
 use quorumsql_topology::{Domain, DomainId, MinorityPolicy, Observation, ServerId};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
@@ -21,6 +23,18 @@ use super::overrides::named_writers;
 
 /// Renewals in the time of one lease.
 const RENEWALS: u32 = 6;
+
+/// Between two reports while a switchover waits for the work on the old writer.
+const DRAIN_REPORTS: Duration = Duration::from_millis(10);
+
+/// The domains in step `drain`, each with its old writer.
+fn drains(effective: &Effective) -> impl Iterator<Item = (DomainId, &ServerAddress)> {
+    effective.committed.domains.iter().filter_map(|domain| {
+        let promotion = &effective.states.of(domain).promotion;
+        let old = promotion.old_writer.as_ref()?;
+        (promotion.step == Some(Step::Drain)).then_some((domain.id, old))
+    })
+}
 
 /// What the task owns.
 pub(super) struct Reporter {
@@ -78,6 +92,7 @@ impl Reporter {
                     (self.complete_at, self.back_off) = (Instant::now(), RETRY);
                 }
                 Ok(next) = effective.wait_for(|next| indexes(next) != indexes(&now) || next.overrides != now.overrides) => {
+                    self.probe_opened(&now, &next);
                     if next.committed.index != now.committed.index {
                         self.complete_at = Instant::now();
                     }
@@ -95,6 +110,17 @@ impl Reporter {
                     Err(TryRecvError::Lagged(_)) => self.complete_at = Instant::now(),
                     Err(TryRecvError::Empty | TryRecvError::Closed) => break,
                 }
+            }
+        }
+    }
+
+    /// Checks the writers that promotions have opened: this node sends no writes to a server that it
+    /// has last seen read-only.
+    fn probe_opened(&self, before: &Effective, now: &Effective) {
+        for domain in now.committed.domains.iter().filter(|domain| domain.is_managed()) {
+            let writer = now.states.of(domain).writers().next();
+            if let Some(writer) = writer.filter(|_| before.states.of(domain).writers().next() != writer) {
+                self.exchange.node.monitor.probe_now(&(domain.id.protocol, writer.clone()));
             }
         }
     }
@@ -158,6 +184,7 @@ impl Reporter {
         let fencing = policies.filter(|policy| policy.minority != MinorityPolicy::ServeLastKnown);
         fencing
             .map(|policy| policy.route_lease / RENEWALS)
+            .chain(drains(effective).map(|_| DRAIN_REPORTS))
             .fold(pause, Duration::min)
     }
 
@@ -206,6 +233,8 @@ impl Reporter {
             ))
         };
         let in_force = self.exchange.node.runtime.acknowledged_index(effective);
+        let work = |(id, old): (DomainId, _)| (id.to_string(), self.dataplane.work_on(id.protocol, id.writer, old));
+        let draining = drains(effective).map(work).collect();
         if !complete {
             return Report {
                 in_force,
@@ -213,6 +242,7 @@ impl Reporter {
                 observations: self.news.keys().filter_map(observed).collect(),
                 stalls: Vec::new(),
                 fenced,
+                draining,
             };
         }
         let members = effective.committed.domains.iter().flat_map(Domain::servers);
@@ -231,6 +261,7 @@ impl Reporter {
             observations: members.filter_map(|server| observed(&server)).collect(),
             stalls: stalls.collect(),
             fenced,
+            draining,
         }
     }
 

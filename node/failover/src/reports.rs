@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorumsql_topology::decide::Alert;
 use quorumsql_topology::verdict::Survey;
-use quorumsql_topology::{Domain, Observation, ServerId};
+use quorumsql_topology::{Domain, DomainId, Observation, ServerId};
 
 use super::message::{Report, Stall};
 
@@ -22,6 +22,9 @@ struct Observer {
     stalls: Vec<Stall>,
     /// The servers that its local overrides name as writers.
     overridden: Vec<ServerId>,
+    /// From its last report of either kind.
+    in_force: u64,
+    draining: Vec<(String, usize)>,
 }
 
 impl Reports {
@@ -40,11 +43,21 @@ impl Reports {
                     observations: observations.collect(),
                     stalls: report.stalls,
                     overridden,
+                    in_force: report.in_force,
+                    draining: report.draining,
                 },
             );
         } else if let Some(observer) = self.0.get_mut(&node) {
             observer.observations.extend(observations);
+            (observer.in_force, observer.draining) = (report.in_force, report.draining);
         }
+    }
+
+    /// Whether every node that reports has closed the writer that the entry `index` closed, and has
+    /// no work left on it.
+    pub(super) fn is_drained(&self, domain: DomainId, index: u64) -> bool {
+        let done = (domain.to_string(), 0);
+        (self.0.values()).all(|node| node.in_force >= index && node.draining.contains(&done))
     }
 
     /// The servers that some node's local override names as a writer.

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 
 use super::automatic;
 use super::exchange::Exchange;
+use super::executor::Executors;
 use super::holder::{HeldDomain, Holder};
 use super::lease::Grants;
 use super::local::{PATIENCE, RETRY};
@@ -75,14 +76,14 @@ async fn wake_domains(holder: &Holder) {
             .domains
             .borrow()
             .values()
-            .for_each(|held| held.wake.notify_one());
+            .for_each(|held| held.wake_all());
     }
 }
 
 /// Keeps a lock and a task for each domain.
 async fn keep_locks(holder: &Arc<Holder>) {
     let (mut effective, mut tasks) = (holder.node.runtime.watch(), JoinSet::new());
-    let mut configured = 0;
+    let (mut configured, mut executors) = (0, Executors::default());
     loop {
         let now = effective.borrow_and_update().clone();
         let locks = now
@@ -120,11 +121,13 @@ async fn keep_locks(holder: &Arc<Holder>) {
                 if configured != now.committed.index {
                     held.wake.notify_one();
                 }
+                held.stir.notify_one();
                 domains.insert(id, held);
             }
             // Their tasks end.
             before.values().for_each(|held| held.wake.notify_one());
         });
+        executors.follow(holder, &now);
         configured = now.committed.index;
         while tasks.try_join_next().is_some() {}
         if effective

@@ -122,7 +122,7 @@ impl DecisionTurn<'_> {
     }
 
     /// Carries out an operator's request for other roles: in one entry, or by closing the writer, waiting for all nodes, and opening
-    /// the new one. The request is checked again before each step.
+    /// the new one. The request is checked again before each step. Of a promotion it commits the first entry.
     pub(crate) async fn carry_out(
         mut self,
         request: &RoleRequest,
@@ -146,6 +146,7 @@ impl DecisionTurn<'_> {
             } else if decision.phase == Phase::Moving
                 && self.view.state.phase != Phase::Moving
                 && opens
+                && (decision.promotion.as_ref()).is_none_or(|state| state.step.is_none())
             {
                 self.propose(DomainChange::Roles(decision, Box::new(plan)), author, None)
                     .await?;

@@ -1,7 +1,11 @@
 //! One domain as the holder sees it at one moment.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use quorumsql_store::failover::DomainRecord;
 use quorumsql_topology::decide::{self, Alert, Plan, Refusal, RoleRequest, RoundMemory};
+use quorumsql_topology::promotion::{self, Inspections, Sightings, Situation};
 use quorumsql_topology::verdict::Survey;
 use quorumsql_topology::{Domain, DomainState};
 
@@ -15,13 +19,36 @@ pub struct DomainView {
     pub(crate) survey: Survey,
     pub memory: RoundMemory,
     pub plan: Plan,
-    /// Those of the plan, and write stalls.
+    /// Those of the executor and of the plan, and write stalls.
     pub alerts: Vec<Alert>,
+    /// The executor's last round, in a managed domain.
+    pub(crate) inspections: Arc<Inspections>,
 }
 
 impl DomainView {
+    /// The nodes' verdicts, as the rules of promotion take them.
+    pub(crate) fn sightings(&self) -> Sightings {
+        promotion::sightings(&self.domain, &self.state, &self.survey)
+    }
+
     /// The plan for an operator's request.
     pub fn request(&self, request: &RoleRequest) -> Result<Plan, Refusal> {
+        let situation = Situation {
+            domain: &self.domain,
+            state: &self.state,
+            sightings: &self.sightings(),
+            inspections: &self.inspections,
+            // A request waits for nothing.
+            is_drained: false,
+            timeout: Duration::ZERO,
+            now: self.survey.at,
+        };
+        if promotion::takes(&situation, request) {
+            return Ok(match promotion::request(&situation, request)? {
+                Some(entry) => entry.plan(&self.state, &self.plan),
+                None => Plan { decision: None, ..self.plan.clone() },
+            });
+        }
         decide::request(
             &self.domain,
             &self.state,

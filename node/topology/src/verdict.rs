@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorumsql_types::ServerAddress;
 
-use crate::{Observation, ServerFacts, Vote, words};
+use crate::{Observation, PartialVisibility, Policy, ServerFacts, Vote, words};
 
 /// What all nodes observe of the servers of one domain at one moment.
 #[derive(Clone, Debug)]
@@ -68,6 +68,18 @@ impl<'a> Ballot<'a> {
             (true, _) => Verdict::Contested,
             (false, 0) => Verdict::Unknown,
             (false, _) => Verdict::Partial,
+        }
+    }
+
+    /// Whether the server counts as down. Nodes that have no opinion yet never outvote one that
+    /// reaches it.
+    pub(crate) fn is_down(self, policy: &Policy) -> bool {
+        match (self.verdict(), policy.partial_visibility) {
+            (Verdict::Down, _) => true,
+            (Verdict::Contested | Verdict::Partial, PartialVisibility::Majority) => {
+                self.count(Vote::is_down) >= self.count(Vote::is_reachable)
+            }
+            _ => false,
         }
     }
 

@@ -19,6 +19,7 @@ words! {
     Verb {
         Switchover = "SWITCHOVER",
         Promote = "PROMOTE",
+        Abort = "ABORT",
         Freeze = "FREEZE",
         Unfreeze = "UNFREEZE",
         Acknowledge = "ACK",
@@ -119,6 +120,7 @@ fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, &'st
         Verb::Freeze => Action::Freeze {
             duration_s: arguments.duration_s.take(),
         },
+        Verb::Abort => Action::Abort,
         Verb::Unfreeze => Action::Unfreeze,
         Verb::Acknowledge => Action::Acknowledge,
         Verb::Quarantine => Action::Quarantine { server: server()? },
@@ -137,7 +139,7 @@ fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, &'st
 fn check_rest(verb: Verb, rest: &ChangeRequest) -> Result<(), &'static str> {
     let of_one_domain = matches!(
         verb,
-        Verb::Switchover | Verb::Promote | Verb::AcceptIdentity | Verb::SavePlacement
+        Verb::Switchover | Verb::Promote | Verb::Abort | Verb::AcceptIdentity | Verb::SavePlacement
     );
     let faults = [
         (!rest.server.is_empty(), "takes no server"),

@@ -47,6 +47,19 @@ impl Operator {
         .await
     }
 
+    /// The committed steps and openings of a domain that follow one of its decisions, oldest first.
+    pub(super) async fn steps_after(&self, first: &Decision) -> Result<Vec<Decision>, CommandError> {
+        let key = (first.protocol.clone(), first.writer_hostgroup, first.decision_id.clone());
+        self.read(move |connection| {
+            let mut statement = connection.prepare(&format!(
+                "{SELECT} AND seq > (SELECT seq FROM main.failover_decisions WHERE decision_id = ?3)
+                 AND result = 'committed' AND action IN ('promote', 'open') ORDER BY seq LIMIT {BATCH}"
+            ))?;
+            statement.query_map(key, decision)?.collect()
+        })
+        .await
+    }
+
     /// The decisions behind the log index `after`, or from now on, as this node applies them.
     pub async fn watch(
         &self,

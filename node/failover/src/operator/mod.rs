@@ -10,6 +10,7 @@
 mod command;
 mod history;
 mod placement;
+mod promotion;
 mod selector;
 mod status;
 
@@ -166,12 +167,10 @@ impl Operator {
                 let late = CommandError::Unknown(format!(
                     "decision {id} is committed, but this node has not applied it yet"
                 ));
-                self.history(Selector::default(), 1, Some(id))
-                    .await
-                    .ok()
-                    .and_then(|mut found| found.pop())
-                    .map(committed_plan)
-                    .ok_or(late)
+                let found = self.history(Selector::default(), 1, Some(id)).await;
+                let first = found.ok().and_then(|mut found| found.pop()).ok_or(late)?;
+                let last = self.outcome(domain, first, order.action.server()).await;
+                last.map(committed_plan)
             }
             _ => Err(unexpected_answer()),
         }

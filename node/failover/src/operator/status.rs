@@ -96,7 +96,8 @@ impl Operator {
             phase: phase_in_effect(&status.phase, domain.id, &self.dataplane.placement()).into(),
             fenced,
             minority_policy: domain.policy.minority.to_string(),
-            risks: risks(domain),
+            risks: risks(domain, status.protected),
+            executor: domain.policy.executor.to_string(),
             ..status
         }
     }
@@ -149,9 +150,18 @@ pub fn phase_in_effect<'a>(committed: &'a str, id: DomainId, placement: &Placeme
     }
 }
 
-/// What following the databases cannot prevent.
-fn risks(domain: &Domain) -> Vec<String> {
+/// What the domain's configuration cannot prevent.
+fn risks(domain: &Domain, protected: bool) -> Vec<String> {
     let (loss, cut_off) = match domain.kind {
+        // A writer that is cut off gets no confirmations, so it acknowledges nothing.
+        _ if domain.is_managed() => (
+            if protected {
+                "an operator uses FORCE, or replication is changed by hand"
+            } else {
+                "the writer is lost for good while the domain is unprotected"
+            },
+            false,
+        ),
         DomainKind::Pair(_) => (
             "a replica is promoted that lacks them",
             domain.policy.minority == MinorityPolicy::ServeLastKnown,
@@ -174,6 +184,17 @@ fn state(row: &Row<'_>) -> rusqlite::Result<DomainStatus> {
         row.get::<_, Option<String>>(column)
             .map(Option::unwrap_or_default)
     };
+    // A cluster below level 6 lacks the executor's columns.
+    let promotion = match row.as_ref().column_index("protected") {
+        Ok(_) => DomainStatus {
+            protected: row.get("protected")?,
+            ackers: servers(row, "ackers")?,
+            step: text("step")?,
+            target: text("target")?,
+            ..DomainStatus::default()
+        },
+        Err(_) => DomainStatus::default(),
+    };
     Ok(DomainStatus {
         protocol: text("protocol")?,
         writer_hostgroup: row.get("writer_hostgroup")?,
@@ -189,7 +210,7 @@ fn state(row: &Row<'_>) -> rusqlite::Result<DomainStatus> {
         frozen_reason: text("frozen_reason")?,
         blocked: row.get("blocked")?,
         last_decision_id: text("last_decision_id")?,
-        ..DomainStatus::default()
+        ..promotion
     })
 }
 

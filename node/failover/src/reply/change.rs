@@ -125,6 +125,7 @@ fn prepare(
         Action::Release { server } => roles(RoleRequest::Release {
             server: member(server)?,
         }),
+        Action::Abort => roles(RoleRequest::Abort),
         Action::AcceptIdentity => roles(RoleRequest::AcceptIdentity),
         &Action::Freeze { duration_s } => {
             let end = duration_s.map_or("until FAILOVER UNFREEZE".into(), |seconds| {

@@ -46,6 +46,8 @@ fn of_role(draft: &mut Draft<'_>, at: usize) {
         && request::common_identity(draft).is_ok_and(|common| Some(common) != draft.identity);
     let (kind, advice) = match reason {
         _ if server.after == overrides::NAMED => return,
+        // The executor raises `needs_rejoin`.
+        _ if draft.is_managed() && server.after.latched && reason != Reason::WrongCluster => return,
         Reason::WrongCluster if !is_rebuilt => {
             (AlertKind::WrongCluster, "correct or delete its row".into())
         }
@@ -199,7 +201,12 @@ fn of_domain(draft: &mut Draft<'_>) {
         .servers
         .iter()
         .filter(|server| draft.first || server.is_writer());
+    let is_planned = |server: &DraftServer<'_>| server.after.reason == Reason::Switchover;
+    let is_switching = draft.is_promoting() && draft.servers.iter().any(|server| {
+        draft.state.promotion.old_writer.as_ref() == Some(server.address()) && is_planned(server)
+    });
     if !draft.servers.is_empty()
+        && !is_switching
         && writers.all(|server| !server.in_downtime && cannot_write(server))
     {
         let text =

@@ -12,7 +12,7 @@ use crate::{Assignment, Position, Reason, Role, ServerFacts};
 
 /// Follows the databases: the writer is the server that they made writable.
 pub(super) fn assign(draft: &mut Draft<'_>) {
-    if draft.awaits_first_verdicts() {
+    if draft.is_promoting() || draft.awaits_first_verdicts() {
         return;
     }
     if draft.domain.has_independent_writers() {

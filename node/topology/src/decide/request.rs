@@ -1,4 +1,5 @@
-//! The checks behind the operator's commands that change roles. None of them changes a database.
+//! The checks behind the operator's commands that change roles. Those that change a
+//! database are in `promotion`.
 
 use quorumsql_types::ServerAddress;
 
@@ -38,6 +39,8 @@ pub enum RoleRequest {
     },
     /// Accepts another cluster identity for the domain.
     AcceptIdentity,
+    /// Gives up the executor's promotion.
+    Abort,
 }
 
 /// The plan that carries out `request`; it has no decision if things are as asked already.
@@ -75,6 +78,10 @@ pub fn request(
         }
         RoleRequest::Release { server } => on(&mut draft, server, "be released", release)?,
         RoleRequest::AcceptIdentity => accept_identity(&mut draft)?,
+        RoleRequest::Abort => {
+            let text = format!("{} has no promotion to abort: that takes executor = 'managed' and a writer", domain.id);
+            return Err(Refusal { reason: Reason::Configured, text });
+        }
     }
     // The first entry ends the configured placement, which must not close the configured writer as a side effect.
     if state.roles.is_empty() && draft.writer().is_none() {
@@ -138,7 +145,7 @@ fn promote(draft: &mut Draft<'_>, at: usize, reason: Reason, force: bool) -> Res
     match (draft.obstacle(at), draft.domain.kind.group()) {
         (Some((Reason::WriterReadOnly, _)), _) => Err((
             Reason::WriterReadOnly,
-            "it is read-only, and quorumsql only follows the databases: promote it there first",
+            "it is read-only, and quorumsql only follows the databases unless executor is 'managed': promote it there first",
         )),
         (Some((reason @ (Reason::Down | Reason::Starting), _)), _)
             if server.facts.is_none() && server.verdict != Verdict::Down =>
@@ -238,6 +245,9 @@ fn release(draft: &mut Draft<'_>, at: usize) -> Result<(), Obstacle> {
     let server = draft.servers[at];
     if server.before.role != Role::Quarantined && !server.before.latched {
         return Ok(());
+    }
+    if draft.is_promoting() {
+        return Err((Reason::Promoted, "a promotion is under way"));
     }
     if let Some(reason @ (Reason::WrongCluster | Reason::StaleTimeline)) = draft.fault(at) {
         return Err((reason, reason.explanation()));

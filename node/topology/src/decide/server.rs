@@ -6,7 +6,7 @@ use quorumsql_types::ServerAddress;
 
 use crate::verdict::{Ballot, Survey, Verdict};
 use crate::{
-    Assignment, Domain, DomainMember, DomainState, PartialVisibility, Policy, Position, Reason,
+    Assignment, Domain, DomainMember, DomainState, Policy, Position, Reason,
     Role, SegmentPolicy, ServerFacts, Vote,
 };
 
@@ -88,15 +88,8 @@ impl<'a> DraftServer<'a> {
         self.facts.is_some_and(read_only)
     }
 
-    /// Whether it counts as down. Nodes that have no opinion yet never outvote one that reaches it.
     pub(super) fn is_down(&self, policy: &Policy) -> bool {
-        match (self.verdict, policy.partial_visibility) {
-            (Verdict::Down, _) => true,
-            (Verdict::Contested | Verdict::Partial, PartialVisibility::Majority) => {
-                self.ballot.count(Vote::is_down) >= self.ballot.count(Vote::is_reachable)
-            }
-            _ => false,
-        }
+        self.ballot.is_down(policy)
     }
 
     /// Whether it has stopped taking writes because somebody wanted that, and not by a fault.

@@ -16,8 +16,45 @@
 //!
 //! Nothing but the log outlasts a holder, so each rule starts from what the servers show.
 
+mod alerts;
+mod choice;
 mod inspection;
+mod memory;
+mod request;
+mod situation;
 mod state;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod upkeep;
 mod work;
 
+pub use self::memory::Memory;
+pub use self::request::{request, takes};
+pub use self::situation::{Sighting, Sightings, Situation, sightings};
+use self::upkeep::Upkeep;
 pub use self::{inspection::*, state::*, work::*};
+
+/// What the executor should do now, and what an operator should know.
+pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
+    let (domain, state) = (situation.domain, situation.state);
+    memory.begin(situation);
+    let mut alerts = alerts::of_members(situation);
+    let writer = state.writers().next().filter(|_| state.is_managed(domain));
+    let (work, hindrance) = match (state.promotion.step, writer) {
+        (Some(step), _) => steps::advance(situation, memory, step),
+        (None, Some(writer)) => steps::begin(situation, writer).unwrap_or_else(|| {
+            let failures = alerts::failures(memory);
+            let own = situation.answer(writer).filter(|own| own.is_writable);
+            let upkeep = own.map(|own| Upkeep::new(situation, memory, writer, own));
+            alerts.extend(alerts::unprotected(situation, writer, upkeep.as_ref(), &failures));
+            (upkeep.and_then(|upkeep| upkeep.work()), None)
+        }),
+        (None, None) => (None, None),
+    };
+    alerts.extend(hindrance.and_then(|one| alerts::of_hindrance(situation, memory, one)));
+    alerts.sort();
+    memory.earlier.clone_from(situation.inspections);
+    let may_act = domain.policy.active && !state.frozen || state.promotion.by_operator;
+    Next { work: work.filter(|_| may_act), alerts }
+}

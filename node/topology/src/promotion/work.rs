@@ -106,7 +106,8 @@ impl Entry {
             changes: roles.map(|(server, role)| (server, Some(role))).collect(),
             phase: (self.promotion.step).map_or(Phase::Open, |_| Phase::Moving),
             identity: state.identity.clone(),
-            highest_timeline: state.highest_timeline,
+            // FORCE may open an old primary, whose timeline is the domain's from then on.
+            highest_timeline: if state.promotion.forced && self.action == Action::Open { 0 } else { state.highest_timeline },
             after_fence: self.after_fence,
             counts_as_opening: self.counts_as_opening,
             promotion: Some(self.promotion.clone()),
@@ -134,5 +135,11 @@ impl Entry {
             }
         }
         plan
+    }
+}
+
+impl From<Entry> for Work {
+    fn from(entry: Entry) -> Self {
+        Self { stages: Vec::new(), entry: Some(entry) }
     }
 }

@@ -1,0 +1,222 @@
+//! The holder's task for a managed domain: it inspects the servers, asks the rules of
+//! `quorumsql_topology::promotion` what to do, does it, and commits the result.
+//!
+//! ```text
+//! view ─► sessions: inspect ─► promotion::next ─► sessions: run ─► turn: commit
+//! ```
+//! A round is dropped when the log or a verdict changes under it, so a failover never waits behind
+//! upkeep. The domain's turn is held only to commit.
+
+mod grants;
+mod mysql;
+mod pgsql;
+mod prepare;
+mod server;
+mod sessions;
+
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use futures::future::join_all;
+use quorumsql_config::Protocol;
+use quorumsql_runtime::Effective;
+use quorumsql_servers::probe::{ProbeConnector, Prober};
+use quorumsql_topology::DomainId;
+use quorumsql_topology::promotion::{self, Entry, Memory, Sighting, Work};
+use tokio::sync::oneshot;
+
+pub use self::grants::grants;
+use self::mysql::Mysql;
+use self::pgsql::Pgsql;
+pub use self::prepare::lacks;
+pub(crate) use self::prepare::problems;
+use self::server::Server;
+use self::sessions::Sessions;
+use crate::entry::{Author, DomainChange};
+use crate::holder::{Findings, HeldDomain, Holder};
+use crate::turn::CommitError;
+use crate::view::DomainView;
+
+/// The shortest and the longest pause between two rounds of a promotion. The pause grows with the
+/// time for which nothing has happened.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+
+/// The tasks of one holder. They end with this value.
+#[derive(Default)]
+pub(crate) struct Executors {
+    /// A task ends when its sender is dropped.
+    running: HashMap<DomainId, (Arc<HeldDomain>, oneshot::Sender<()>)>,
+    /// Started for the first managed domain.
+    thread: Option<Prober>,
+}
+
+impl Executors {
+    /// Keeps one task running for each managed domain whose lock `holder` has.
+    pub(crate) fn follow(&mut self, holder: &Arc<Holder>, effective: &Effective) {
+        let managed = (effective.committed.domains.iter()).filter(|domain| domain.is_managed());
+        let mut before = std::mem::take(&mut self.running);
+        for id in managed.map(|domain| domain.id) {
+            let Some(held) = holder.domains.borrow().get(&id).cloned() else {
+                continue;
+            };
+            let kept = before.remove(&id).filter(|(own, _)| Arc::ptr_eq(own, &held));
+            if let Some(task) = kept.or_else(|| self.start(holder, id, held)) {
+                self.running.insert(id, task);
+            }
+        }
+    }
+
+    fn start(&mut self, holder: &Arc<Holder>, id: DomainId, held: Arc<HeldDomain>) -> Option<(Arc<HeldDomain>, oneshot::Sender<()>)> {
+        if self.thread.is_none() {
+            let thread = holder.node.dataplane.start_executor();
+            self.thread = thread.inspect_err(|error| tracing::error!(%error, domain = %id, "the executor's thread did not start")).ok();
+        }
+        let (stop, stopped) = oneshot::channel();
+        let (holder, own) = (Arc::clone(holder), Arc::clone(&held));
+        self.thread.as_ref()?.spawn(async move |connector| {
+            let run = async {
+                match id.protocol {
+                    Protocol::Mysql => run::<Mysql>(&holder, id, &own, &connector).await,
+                    Protocol::Pgsql => run::<Pgsql>(&holder, id, &own, &connector).await,
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = stopped => {}
+                () = run => {}
+            }
+            *own.findings.lock() = Findings::default();
+        });
+        Some((held, stop))
+    }
+}
+
+async fn run<S: Server>(holder: &Holder, id: DomainId, held: &HeldDomain, connector: &ProbeConnector) {
+    loop {
+        let mut executor = Executor::<S> {
+            holder,
+            id,
+            held,
+            sessions: Sessions::new(holder, id, held.token, connector),
+            memory: Memory::default(),
+            worked_at: Instant::now(),
+        };
+        // A panic is logged by its hook, and must not leave the domain without an executor.
+        while AssertUnwindSafe(executor.step()).catch_unwind().await.is_ok() {}
+        tokio::time::sleep(PAUSES.1).await;
+    }
+}
+
+struct Executor<'a, S> {
+    holder: &'a Holder,
+    id: DomainId,
+    held: &'a HeldDomain,
+    sessions: Sessions<'a, S>,
+    memory: Memory,
+    /// When there was last something to do.
+    worked_at: Instant,
+}
+
+impl<S: Server> Executor<'_, S> {
+    /// One round with its entry, or with the pause after it.
+    async fn step(&mut self) {
+        let (holder, held) = (self.holder, self.held);
+        let is_confirmed = holder.node.consensus.confirmed_leader(holder.term).is_some();
+        let Some(view) = holder.view(self.id).filter(|view| is_confirmed && view.domain.is_managed()) else {
+            return tokio::time::sleep(PAUSES.1).await;
+        };
+        let entry = tokio::select! {
+            biased;
+            () = outdated(holder, held, &view) => None,
+            entry = self.round(&view) => entry,
+        };
+        if let Some(entry) = entry
+            && self.commit(&view, &entry).await.is_err()
+        {
+            tokio::time::sleep(PAUSES.1).await;
+        }
+    }
+
+    async fn round(&mut self, view: &DomainView) -> Option<Entry> {
+        let variables = self.holder.node.variables();
+        let (sightings, timeout) = (view.sightings(), variables.executor_timeout);
+        let is_drained = self.holder.reports.borrow().is_drained(self.id, view.record.closed_index);
+        let inspections = Arc::new(self.sessions.inspect(view, &sightings, timeout).await);
+        let situation = promotion::Situation {
+            domain: &view.domain,
+            state: &view.state,
+            sightings: &sightings,
+            inspections: &inspections,
+            is_drained,
+            timeout,
+            now: Instant::now(),
+        };
+        let promotion::Next { work, alerts } = promotion::next(&situation, &mut self.memory);
+        let is_new = self.held.findings.lock().alerts != alerts;
+        *self.held.findings.lock() = Findings { inspections, alerts };
+        if is_new {
+            self.held.wake.notify_one();
+        }
+        if let Some(work) = work {
+            return self.carry_out(work, timeout).await;
+        }
+        let pause = (self.worked_at.elapsed() / 10).max(PAUSES.0);
+        let longest = view.state.promotion.step.map_or(variables.observation_interval, |_| PAUSES.1);
+        tokio::time::sleep(pause.min(longest)).await;
+        None
+    }
+
+    /// Returns the entry of `work` if all its operations have succeeded.
+    async fn carry_out(&mut self, work: Work, timeout: Duration) -> Option<Entry> {
+        for stage in &work.stages {
+            let running = stage.iter().map(|(server, operation)| self.sessions.run(server, operation, timeout));
+            let results = join_all(running).await;
+            for ((server, operation), result) in stage.iter().zip(&results) {
+                let is_news = self.memory.on_done(server, operation, result, timeout, Instant::now());
+                match result {
+                    Ok(()) => tracing::info!(domain = %self.id, %server, "executor: {operation}"),
+                    Err(error) if is_news => tracing::warn!(domain = %self.id, %server, %error, "executor: {operation} failed"),
+                    Err(_) => {}
+                }
+            }
+            if results.iter().any(Result::is_err) {
+                return None;
+            }
+        }
+        self.worked_at = Instant::now();
+        work.entry
+    }
+
+    /// Commits `entry` unless the domain has changed since `seen`.
+    async fn commit(&self, seen: &DomainView, entry: &Entry) -> Result<(), CommitError> {
+        let decision = entry.decision(&seen.state);
+        if decision.after_fence {
+            self.holder.fence_passed(seen).await;
+        }
+        let turn = self.holder.turn(self.id).await?;
+        let view = turn.view();
+        if (&view.state, &view.domain) != (&seen.state, &seen.domain) {
+            return Ok(());
+        }
+        let plan = Box::new(entry.plan(&view.state, &view.plan));
+        turn.commit(DomainChange::Roles(decision, plan), &Author::Holder).await.map(drop)
+    }
+}
+
+/// Returns when the configuration, the log or the set of servers that are down differs from `seen`.
+async fn outdated(holder: &Holder, held: &HeldDomain, seen: &DomainView) {
+    let down = |view: &DomainView| {
+        let sightings = view.sightings().into_values();
+        sightings.map(|Sighting { is_down, .. }| is_down).collect::<Vec<_>>()
+    };
+    let is_same = |view: DomainView| (&view.state, &view.domain, down(&view)) == (&seen.state, &seen.domain, down(seen));
+    loop {
+        held.stir.notified().await;
+        if !holder.view(seen.domain.id).is_some_and(is_same) {
+            return;
+        }
+    }
+}

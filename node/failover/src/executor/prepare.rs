@@ -1,0 +1,103 @@
+//! `FAILOVER PREPARE`: what each server lacks, as this node sees it. It needs no leader, and
+//! changes nothing.
+
+use futures::future::join_all;
+use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
+use quorumsql_dataplane::DataPlane;
+use quorumsql_proto::admin::ServerProblem;
+use quorumsql_runtime::Effective;
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
+use quorumsql_topology::promotion::Lack;
+use quorumsql_topology::{Domain, DomainId};
+use tokio::sync::oneshot;
+
+use super::mysql::Mysql;
+use super::pgsql::Pgsql;
+use super::server::{Login, Server as _};
+use super::sessions::within;
+
+/// How the executor logs in to `server` now.
+pub(super) fn login(effective: &Effective, id: DomainId, server: &ServerAddress) -> Result<Login, String> {
+    let account = effective.executor_account(id.protocol);
+    let domain = effective.committed.domains.iter().find(|domain| domain.id == id);
+    Ok(Login {
+        account: account.ok_or_else(|| format!("{}-executor_username is empty", id.protocol_name()))?,
+        server: ProbedServer {
+            protocol: id.protocol,
+            address: server.clone(),
+            tls: effective.tls_of(id.protocol, server),
+        },
+        replication_options: domain.map(|domain| domain.policy.replication_options.clone()).unwrap_or_default(),
+    })
+}
+
+/// The grants and settings that `server` lacks, read on a connection of the executor's `account`.
+///
+/// # Errors
+/// The server does not answer a question.
+pub async fn lacks(connection: ProbeConnection, server: ProbedServer, account: ProbeAccount) -> Result<Vec<Lack>, String> {
+    read_lacks(connection, Login { server, account, replication_options: String::new() }).await
+}
+
+async fn read_lacks(connection: ProbeConnection, login: Login) -> Result<Vec<Lack>, String> {
+    match login.server.protocol {
+        Protocol::Mysql => Mysql::new(connection, login).lacks().await,
+        Protocol::Pgsql => Pgsql::new(connection, login).lacks().await,
+    }
+}
+
+/// The rows of the answer.
+pub(crate) async fn problems(dataplane: &DataPlane, effective: &Effective, domain: &Domain) -> Result<Vec<ServerProblem>, String> {
+    let logins = domain.members.iter().map(|member| login(effective, domain.id, &member.address));
+    let logins = match logins.collect::<Result<Vec<_>, _>>() {
+        Ok(logins) => logins,
+        Err(problem) => {
+            let protocol = domain.id.protocol_name();
+            let remedy = format!(
+                "SET {protocol}-executor_username = 'executor'; SET {protocol}-executor_password = '…'; LOAD {} VARIABLES TO RUNTIME",
+                protocol.to_uppercase()
+            );
+            return Ok(vec![ServerProblem { server: String::new(), problem, remedy }]);
+        }
+    };
+    let timeout = effective.committed.variables.failover().executor_timeout;
+    let thread = dataplane.start_executor().map_err(|error| error.to_string())?;
+    let (answer, answered) = oneshot::channel();
+    thread.spawn(async move |connector| {
+        let each = logins.iter().map(async |login| {
+            let found = within(timeout, of_server(&connector, login)).await;
+            let found = found.unwrap_or_else(|error| {
+                vec![(format!("it could not be checked: {error}"), "start it, or correct its row".into())]
+            });
+            let server = login.server.address.to_string();
+            found.into_iter().map(move |(problem, remedy)| ServerProblem { server: server.clone(), problem, remedy })
+        });
+        let _ = answer.send(join_all(each).await.into_iter().flatten().collect());
+    });
+    answered.await.map_err(|_| "the check has failed; see this node's log".into())
+}
+
+/// Problems with their remedies. The holder ends the account's other sessions when it connects, so
+/// there is a second try.
+async fn of_server(connector: &ProbeConnector, login: &Login) -> Result<Vec<(String, String)>, String> {
+    let attempt = async || match connector.connect(&login.server, &login.account).await {
+        Ok(connection) => {
+            let lacks = read_lacks(connection, login.clone()).await?.into_iter();
+            Ok(lacks.map(|lack| (lack.problem, lack.remedy)).collect())
+        }
+        Err(error @ ConnectError::Server { .. }) => {
+            let remedy = match login.server.protocol {
+                Protocol::Mysql => "CREATE USER with the name and password of mysql-executor_*, for the nodes and the other servers",
+                Protocol::Pgsql => "CREATE ROLE … LOGIN REPLICATION with the name and password of pgsql-executor_*; let pg_hba.conf admit \
+                                    the nodes to the database postgres, and the other servers to postgres and replication",
+            };
+            Ok(vec![(format!("it refuses the executor's login: {error}"), remedy.into())])
+        }
+        Err(error) => Err(error.to_string()),
+    };
+    match attempt().await {
+        Err(_) => attempt().await,
+        found => found,
+    }
+}

@@ -1,0 +1,146 @@
+//! The executor's sessions on the servers of one domain, with their deadlines.
+//!
+//! A session begins in this order: connect, confirm the lock with a quorum, end the account's other
+//! sessions. A holder that was paused has therefore lost its session on every server that its
+//! successor has looked at, and fails the check on a new one.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use quorumsql_config::ServerAddress;
+use quorumsql_servers::probe::ProbeConnector;
+use quorumsql_topology::DomainId;
+use quorumsql_topology::promotion::{Inspection, Inspections, Lack, Operation, Sightings, Step};
+
+use super::prepare::login;
+use super::server::{Login, Server};
+use crate::holder::Holder;
+use crate::view::DomainView;
+
+/// For how long the list of what a server lacks is used again.
+const LACKS_AGE: Duration = Duration::from_secs(2);
+/// Before a server that gave no inspection is asked again: in a promotion, and outside one.
+const RETRIES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+
+pub(super) struct Sessions<'a, S> {
+    holder: &'a Holder,
+    id: DomainId,
+    token: u64,
+    connector: &'a ProbeConnector,
+    /// A session is taken out while it is used, so that dropping the work closes it.
+    idle: RefCell<BTreeMap<ServerAddress, Session<S>>>,
+    /// Why a server gave no inspection, and until when it is not asked.
+    failures: RefCell<BTreeMap<ServerAddress, (String, Instant)>>,
+}
+
+struct Session<S> {
+    server: S,
+    login: Login,
+    lacks: Option<(Vec<Lack>, Instant)>,
+}
+
+/// `work`, or an error after `limit`.
+pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let late = |_| format!("no answer within {} ms", limit.as_millis());
+    tokio::time::timeout(limit, work).await.map_err(late)?
+}
+
+impl<'a, S: Server> Sessions<'a, S> {
+    pub(super) fn new(holder: &'a Holder, id: DomainId, token: u64, connector: &'a ProbeConnector) -> Self {
+        let (idle, failures) = Default::default();
+        Self { holder, id, token, connector, idle, failures }
+    }
+
+    /// Inspects the members and the ackers. The primary comes last, so that its position includes
+    /// what the others had received.
+    pub(super) async fn inspect(&self, view: &DomainView, sightings: &Sightings, timeout: Duration) -> Inspections {
+        let promotion = &view.state.promotion;
+        let known: BTreeSet<_> = sightings.keys().chain(&promotion.ackers).cloned().collect();
+        self.idle.borrow_mut().retain(|server, _| known.contains(server));
+        self.failures.borrow_mut().retain(|_, (_, until)| *until > Instant::now());
+        let primary = match promotion.step {
+            None => view.state.writers().next(),
+            Some(Step::Promote) => promotion.target.as_ref(),
+            Some(Step::Drain | Step::Revoke) => promotion.old_writer.as_ref(),
+        };
+        let inspect = async |server: &ServerAddress| {
+            if sightings.get(server).is_some_and(|one| one.is_down) {
+                self.idle.borrow_mut().remove(server);
+                return (server.clone(), Err("it is down".into()));
+            }
+            if let Some((error, _)) = self.failures.borrow().get(server) {
+                return (server.clone(), Err(error.clone()));
+            }
+            let began = Instant::now();
+            let result = within(timeout, self.inspect_one(server, &known, promotion.step.is_some())).await;
+            if let Err(error) = &result {
+                // A silent server must not hold up every round.
+                let rest = began.elapsed().max(promotion.step.map_or(RETRIES.1, |_| RETRIES.0));
+                self.failures.borrow_mut().insert(server.clone(), (error.clone(), Instant::now() + rest));
+            }
+            (server.clone(), result)
+        };
+        let (last, first): (Vec<_>, Vec<_>) = known.iter().partition(|server| Some(*server) == primary);
+        let mut inspections: Inspections = join_all(first.into_iter().map(&inspect)).await.into_iter().collect();
+        inspections.extend(join_all(last.into_iter().map(&inspect)).await);
+        inspections
+    }
+
+    /// A kept session may have ended with a restart of its server, so a new one gets a second try.
+    async fn inspect_one(&self, server: &ServerAddress, known: &BTreeSet<ServerAddress>, is_urgent: bool) -> Result<Inspection, String> {
+        let was_open = self.idle.borrow().contains_key(server);
+        let attempt = async || {
+            let mut session = self.take(server).await?;
+            let (lacks, read_at) = match session.lacks.take() {
+                Some((lacks, at)) if at.elapsed() < LACKS_AGE || is_urgent && lacks.is_empty() => (lacks, at),
+                _ => (session.server.lacks().await?, Instant::now()),
+            };
+            let inspection = session.server.inspect(known).await;
+            // A missing grant is the likeliest reason, and the more helpful one.
+            let inspection = inspection.map_err(|error| lacks.first().map_or(error, |lack| lack.problem.clone()))?;
+            session.lacks = Some((lacks.clone(), read_at));
+            self.idle.borrow_mut().insert(server.clone(), session);
+            Ok(Inspection { lacks, ..inspection })
+        };
+        match attempt().await {
+            Err(_) if was_open => attempt().await,
+            result => result,
+        }
+    }
+
+    /// Runs an operation on the session that brought the server's last inspection. On another the
+    /// server may have restarted since, and the operation would rest on old facts.
+    pub(super) async fn run(&self, server: &ServerAddress, operation: &Operation, timeout: Duration) -> Result<(), String> {
+        let session = self.idle.borrow_mut().remove(server);
+        let mut session = session.ok_or("the connection has ended")?;
+        within(timeout, session.server.run(operation, self.connector)).await?;
+        self.idle.borrow_mut().insert(server.clone(), session);
+        Ok(())
+    }
+
+    async fn take(&self, server: &ServerAddress) -> Result<Session<S>, String> {
+        let login = login(&self.holder.effective(), self.id, server)?;
+        let kept = self.idle.borrow_mut().remove(server);
+        if let Some(session) = kept.filter(|session| session.login == login) {
+            return Ok(session);
+        }
+        let connection = self.connector.connect(&login.server, &login.account).await;
+        let mut server = S::new(connection.map_err(|error| error.to_string())?, login.clone());
+        if !self.holds_lock().await {
+            return Err("no quorum confirms this node's lock".into());
+        }
+        server.end_other_sessions().await?;
+        Ok(Session { server, login, lacks: None })
+    }
+
+    async fn holds_lock(&self) -> bool {
+        let node = &self.holder.node;
+        let has_token = || {
+            let lock = self.holder.effective().states.record(self.id).and_then(|record| record.lock);
+            lock.is_some_and(|lock| lock.token == self.token)
+        };
+        node.catch_up().await && node.consensus.confirmed_leader(self.holder.term).is_some() && has_token()
+    }
+}

@@ -1,0 +1,68 @@
+//! The operator's side of a managed domain: `PREPARE`, and the wait for the end of a promotion.
+
+use std::time::Duration;
+
+use quorumsql_proto::admin::{Decision, ServerProblem};
+use quorumsql_topology::decide::Action;
+use quorumsql_topology::{Domain, DomainState};
+
+use super::{Operator, Selector};
+use crate::command::CommandError;
+use crate::executor;
+use crate::reply::committed_plan;
+
+/// A command waits for its promotion for `drain_ms` and so many executor timeouts: one for each
+/// step, and one for going back.
+const TIMEOUTS: u32 = 4;
+
+impl Operator {
+    /// What each server of a domain lacks for `executor = 'managed'`.
+    pub async fn prepare(&self, selector: Selector) -> Result<Vec<ServerProblem>, CommandError> {
+        let effective = self.current().await?;
+        let domain = match selector.select(&effective.committed.domains)?[..] {
+            [domain] if selector.hostgroup.is_some() => domain,
+            _ => return Err(CommandError::Invalid("PREPARE needs a hostgroup".into())),
+        };
+        if domain.kind.group().is_some() || domain.has_independent_writers() {
+            return Err(CommandError::Refused {
+                reason: "configured".into(),
+                text: format!("{} cannot be managed: that takes a replication domain with writers = 'single'", domain.id),
+            });
+        }
+        let problems = executor::problems(&self.dataplane, &effective, domain).await;
+        problems.map_err(CommandError::Unavailable)
+    }
+
+    /// The decision that ends what `first` began: itself, or the opening of `target` after a
+    /// promotion. This node's own log tells it, so the wait outlasts a change of the leader.
+    pub(super) async fn outcome(&self, domain: &Domain, first: Decision, target: Option<&str>) -> Result<Decision, CommandError> {
+        if !matches!(first.action.parse(), Ok(Action::Drain | Action::Revoke | Action::Promote)) {
+            return Ok(first);
+        }
+        let mut effective = self.runtime.watch();
+        let timeout = effective.borrow().committed.variables.failover().executor_timeout;
+        let limit: Duration = domain.policy.drain + domain.policy.route_lease + timeout * TIMEOUTS;
+        let is_over = |state: &DomainState| state.promotion.step.is_none();
+        let end = effective.wait_for(|now| now.states.index >= first.index && is_over(now.states.of(domain)));
+        drop(tokio::time::timeout(limit, end).await);
+        let steps = self.steps_after(&first).await?;
+        let Some(open) = steps.iter().find(|step| step.action == Action::Open.as_str()) else {
+            return Err(CommandError::Unknown(format!(
+                "the promotion in {} has begun, and has not opened a writer yet; SHOW FAILOVER STATUS says what it waits for",
+                domain.id
+            )));
+        };
+        match target {
+            Some(target) if open.writers_after != [target] => {
+                let before = steps.iter().take_while(|step| step.index < open.index);
+                let why = before.filter(|step| step.action == Action::Promote.as_str()).last();
+                let why = why.map(|step| committed_plan(step.clone()).summary).unwrap_or_default();
+                Err(CommandError::Refused {
+                    reason: open.reason.clone(),
+                    text: format!("{target} has not become the writer of {}: {why}", domain.id),
+                })
+            }
+            _ => Ok(open.clone()),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! What the executor remembers between rounds. It only paces the work: a new holder starts with
+//! nothing, and is as safe.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use quorumsql_types::ServerAddress;
+
+use super::{Entry, Inspections, Operation, Situation, Step, Work};
+
+/// Before an operation that failed is tried again.
+const RETRY: Duration = Duration::from_millis(500);
+/// Before an operation is repeated that disturbs a replica and has not helped.
+const LONG_REST: Duration = Duration::from_secs(30);
+
+/// The executor's counters of one domain.
+#[derive(Clone, Debug, Default)]
+pub struct Memory {
+    /// The step and its target, and since when this holder knows them.
+    step: Option<(Option<Step>, Option<ServerAddress>, Instant)>,
+    /// Conditions noted in this round and in the last. One that a round does not note has ended.
+    current: BTreeMap<(ServerAddress, Topic), Instant>,
+    previous: BTreeMap<(ServerAddress, Topic), Instant>,
+    /// Operations that are not to be repeated yet.
+    rests: Vec<(ServerAddress, Operation, Instant)>,
+    /// Why the last operation on a server failed.
+    pub(super) failures: BTreeMap<ServerAddress, String>,
+    /// The inspections of the last round.
+    pub(super) earlier: Inspections,
+}
+
+/// A condition of a server whose duration matters.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Topic {
+    /// No replica confirms the writer's commits.
+    Stalled,
+    /// An acker does not keep receiving.
+    Unwell,
+    /// An attached standby has replayed all that it has, and gets no more.
+    Stranded,
+}
+
+impl Memory {
+    /// Starts a round.
+    pub(super) fn begin(&mut self, situation: &Situation<'_>) {
+        let (promotion, now) = (situation.promotion(), situation.now);
+        let is_same = |(step, target, _): &(_, _, _)| (step, target) == (&promotion.step, &promotion.target);
+        if !self.step.as_ref().is_some_and(is_same) {
+            *self = Self::default();
+            self.step = Some((promotion.step, promotion.target.clone(), now));
+        }
+        self.previous = std::mem::take(&mut self.current);
+        // A server that was away may have restarted, and one that receives has been helped.
+        self.rests.retain(|(server, operation, until)| {
+            let own = situation.answer(server);
+            let is_over = match operation {
+                Operation::Attach { source, confirms: false, .. } => own.is_none_or(|own| own.receives_from(source)),
+                _ => false,
+            };
+            *until > now && !is_over
+        });
+    }
+
+    /// Takes the result of an operation, and returns whether it differs from the last on that server.
+    pub fn on_done(&mut self, server: &ServerAddress, operation: &Operation, result: &Result<(), String>, timeout: Duration, now: Instant) -> bool {
+        let rest = match (operation, result) {
+            (_, Err(_)) => RETRY,
+            (Operation::Barrier(_) | Operation::Await(_), Ok(())) => Duration::ZERO,
+            (Operation::Disconnect | Operation::Attach { confirms: false, .. }, Ok(())) => LONG_REST,
+            (_, Ok(())) => timeout,
+        };
+        // A later operation may undo an earlier one, which is then due again.
+        let undoes = result.is_ok() && !rest.is_zero();
+        self.rests.retain(|(other, earlier, _)| other != server || !undoes || *earlier == Operation::Disconnect);
+        self.rests.push((server.clone(), operation.clone(), now + rest));
+        let before = match result {
+            Ok(()) => self.failures.remove(server),
+            Err(error) => self.failures.insert(server.clone(), format!("{operation} failed on {server}: {error}")),
+        };
+        before.as_ref() != self.failures.get(server)
+    }
+
+    /// For how long the present step has lasted.
+    pub(super) fn age(&self, now: Instant) -> Duration {
+        (self.step.as_ref()).map_or(Duration::ZERO, |(.., since)| now.duration_since(*since))
+    }
+
+    /// Notes that the condition holds now, and returns for how long it has.
+    pub(super) fn note(&mut self, server: &ServerAddress, topic: Topic, now: Instant) -> Duration {
+        let since = (self.current.entry((server.clone(), topic)))
+            .or_insert_with_key(|key| self.previous.remove(key).unwrap_or(now));
+        now.duration_since(*since)
+    }
+
+    fn rests(&self, (server, operation): &(ServerAddress, Operation)) -> bool {
+        let is_alike = |earlier: &Operation| match (earlier, operation) {
+            (Operation::Attach { source: a, confirms: b, .. }, Operation::Attach { source, confirms, .. }) => (a, b) == (source, confirms),
+            (Operation::Await(_), Operation::Await(_)) => true,
+            _ => earlier == operation,
+        };
+        (self.rests.iter()).any(|(other, earlier, _)| other == server && is_alike(earlier))
+    }
+
+    /// The operations one after the other and then the entry, unless one of them rests.
+    pub(super) fn in_turn(&self, operations: impl IntoIterator<Item = (ServerAddress, Operation)>, entry: Option<Entry>) -> Option<Work> {
+        let stages: Vec<_> = operations.into_iter().map(|one| vec![one]).collect();
+        let is_due = !stages.iter().flatten().any(|one| self.rests(one));
+        is_due.then_some(Work { stages, entry })
+    }
+
+    /// Those of the operations that do not rest, at once.
+    pub(super) fn at_once(&self, operations: impl IntoIterator<Item = (ServerAddress, Operation)>) -> Option<Work> {
+        let stage: Vec<_> = operations.into_iter().filter(|one| !self.rests(one)).collect();
+        (!stage.is_empty()).then(|| Work { stages: vec![stage], entry: None })
+    }
+}

@@ -1,0 +1,173 @@
+//! The first entry of an operator's `SWITCHOVER`, `PROMOTE` or `ABORT`. The executor does the rest.
+
+use quorumsql_types::ServerAddress;
+
+use super::choice::{self, Hindrance};
+use super::situation::entry;
+use super::steps::{self, LOST};
+use super::{Entry, Promotion, SWITCHED_OVER, Situation, Step};
+use crate::decide::{Action, Refusal, RoleRequest};
+use crate::{Assignment, Reason, Role};
+
+/// `Ok(None)` = things are as asked already.
+type Outcome = Result<Option<Entry>, (Reason, String)>;
+
+/// Whether the executor carries out `request`. Without a writer, a server that is writable already
+/// is opened as in any domain.
+pub fn takes(situation: &Situation<'_>, request: &RoleRequest) -> bool {
+    let is_managed = situation.state.is_managed(situation.domain);
+    match request {
+        RoleRequest::Abort => is_managed,
+        RoleRequest::Switchover { server } | RoleRequest::Promote { server, .. } => {
+            is_managed || situation.domain.is_managed() && situation.answer(server).is_some_and(|own| !own.is_writable)
+        }
+        _ => false,
+    }
+}
+
+/// The entry that begins a request which the executor [`takes`]; `None` = things are as asked.
+pub fn request(situation: &Situation<'_>, request: &RoleRequest) -> Result<Option<Entry>, Refusal> {
+    let id = situation.domain.id;
+    let (goal, outcome) = match request {
+        RoleRequest::Switchover { server } => (Some(server), switch_over(situation, server)),
+        RoleRequest::Promote { server, force: false } => (Some(server), promote(situation, server)),
+        RoleRequest::Promote { server, force: true } => (Some(server), force(situation, server)),
+        _ => (None, abort(situation)),
+    };
+    let mut entry = outcome.map_err(|(reason, why)| Refusal {
+        reason,
+        text: match goal {
+            Some(server) => format!("{server} cannot become the writer in {id}: {why}"),
+            None => format!("the promotion in {id} cannot be aborted: {why}"),
+        },
+    })?;
+    if let Some(entry) = &mut entry {
+        entry.promotion.by_operator = true;
+    }
+    Ok(entry)
+}
+
+fn is_open(situation: &Situation<'_>, server: &ServerAddress) -> bool {
+    situation.state.writers().any(|writer| writer == server)
+}
+
+/// Refuses a server that not even `FORCE` makes the writer.
+fn check_target(situation: &Situation<'_>, server: &ServerAddress) -> Result<(), (Reason, String)> {
+    if let Some(objection) = situation.objection(server) {
+        return Err((Reason::Configured, format!("it {objection}")));
+    }
+    match situation.inspection(server) {
+        Ok(_) if situation.is(server, |one| one.is_healthy) => Ok(()),
+        Ok(_) => Err((Reason::Down, "no majority of the nodes reaches it".into())),
+        Err(error) => Err((Reason::Down, format!("it does not answer the executor: {error}"))),
+    }
+}
+
+/// Refuses a promotion that could lose an acknowledged write.
+fn check_proof(situation: &Situation<'_>, server: &ServerAddress) -> Result<(), (Reason, String)> {
+    check_target(situation, server)?;
+    let why = match choice::witnesses(situation) {
+        Err(Hindrance::Refused(_, why)) => why,
+        _ if situation.promotion().ackers.contains(server) => return Ok(()),
+        _ => "it is no acker".into(),
+    };
+    Err((Reason::StaleData, format!("{why}. PROMOTE … FORCE {}", choice::loss(situation, server))))
+}
+
+fn switch_over(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
+    let before = situation.promotion();
+    if let Some(step) = before.step {
+        return Err((Reason::Switchover, format!("a promotion is in step {step}; see SHOW FAILOVER STATUS")));
+    }
+    if is_open(situation, server) {
+        return Ok(None);
+    }
+    let Some(old) = situation.state.writers().find(|writer| is_well(situation, writer)) else {
+        return Err((Reason::WriterDown, "a switchover needs a writer that takes writes; use FAILOVER PROMOTE".into()));
+    };
+    check_proof(situation, server)?;
+    // Only MySQL and MariaDB can make the old writer an acker.
+    if situation.is_pgsql() && before.ackers.len() < usize::from(situation.domain.policy.min_copies) {
+        let why = "min_copies is 2, and no other standby could confirm its commits; add one, or set min_copies = 1";
+        return Err((Reason::Configured, why.into()));
+    }
+    let promotion = Promotion {
+        step: Some(Step::Drain),
+        old_writer: Some(old.clone()),
+        target: Some(server.clone()),
+        ..before.clone()
+    };
+    let summary = format!("new writes wait, the work on {old} is drained, and {server} is promoted");
+    Ok(Some(Entry {
+        roles: vec![(old.clone(), Assignment::new(Role::Reader, Reason::Switchover))],
+        ..entry(Action::Drain, Reason::Switchover, summary, promotion)
+    }))
+}
+
+fn is_well(situation: &Situation<'_>, writer: &ServerAddress) -> bool {
+    situation.is(writer, |one| one.is_healthy) && situation.answer(writer).is_some_and(|own| own.is_writable)
+}
+
+/// A switchover while the writer is well, and otherwise a failover to this server.
+fn promote(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
+    let before = situation.promotion();
+    let writer = situation.state.writers().next();
+    if writer.is_some_and(|writer| writer == server || is_well(situation, writer)) {
+        return switch_over(situation, server);
+    }
+    if before.step.is_some() && before.target.as_ref() == Some(server) {
+        return Ok(None);
+    }
+    if before.old_writer.as_ref() == Some(server) {
+        return abort(situation);
+    }
+    check_proof(situation, server)?;
+    let Some(old) = before.old_writer.as_ref().or(writer) else {
+        return Err((Reason::WriterDown, "the domain has no writer; use FORCE".into()));
+    };
+    let mut entry = steps::fail_over(situation, old, &format!("is replaced by {server}"));
+    (entry.reason, entry.promotion.target, entry.promotion.forced) = (Reason::Operator, Some(server.clone()), false);
+    Ok(Some(entry))
+}
+
+fn force(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
+    let before = situation.promotion();
+    if is_open(situation, server) && is_well(situation, server) {
+        return Ok(None);
+    }
+    check_target(situation, server)?;
+    let old_writer = before.old_writer.as_ref().or_else(|| situation.state.writers().next());
+    // The target of step `promote` may be a primary already.
+    let begun = before.target.as_ref().filter(|target| before.step == Some(Step::Promote) && *target != server);
+    let role = |primary: &ServerAddress| {
+        let is_well = situation.is(primary, |one| one.is_healthy);
+        (primary.clone(), if is_well { SWITCHED_OVER } else { LOST })
+    };
+    let promotion = Promotion {
+        step: Some(Step::Revoke),
+        old_writer: old_writer.cloned(),
+        target: Some(server.clone()),
+        position: None,
+        forced: true,
+        ..before.clone()
+    };
+    let summary = format!("{server} is promoted by FORCE, which {}", choice::loss(situation, server));
+    Ok(Some(Entry {
+        roles: old_writer.into_iter().chain(begun).map(role).collect(),
+        ..entry(Action::Revoke, Reason::Operator, summary, promotion)
+    }))
+}
+
+fn abort(situation: &Situation<'_>) -> Outcome {
+    let before = situation.promotion();
+    if before.step.is_none() || before.goes_back() {
+        return Ok(None);
+    }
+    // After step `promote` has begun, the ackers are those of another primary, even if FORCE has
+    // named a new target since. The domain is then unprotected.
+    let is_past = before.step == Some(Step::Promote) || before.forced && !before.protected;
+    match &before.old_writer {
+        Some(old) if !is_past => Ok(Some(steps::go_back(situation, old, "an operator has aborted the promotion", false))),
+        _ => Err((Reason::Promoted, "another server may be a primary already; PROMOTE … FORCE names the writer".into())),
+    }
+}

@@ -1,0 +1,169 @@
+//! All that the rules know in one round, and the questions that several of them ask.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use quorumsql_types::{Protocol, ServerAddress};
+
+use super::{Entry, Inspection, Inspections, Promotion};
+use crate::decide::Action;
+use crate::verdict::{Survey, Verdict};
+use crate::{Assignment, Domain, DomainState, Position, PromotionRule, Reason, ServerFacts, Vote};
+
+/// A managed domain at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Situation<'a> {
+    /// Its configuration.
+    pub domain: &'a Domain,
+    /// What the log says.
+    pub state: &'a DomainState,
+    /// What the nodes' monitors say.
+    pub sightings: &'a Sightings,
+    /// What the executor has read since `state` was committed.
+    pub inspections: &'a Inspections,
+    /// No node has a transaction or a statement on the writer that was closed last.
+    pub is_drained: bool,
+    /// `failover-executor_timeout_ms`.
+    pub timeout: Duration,
+    /// The time of the round.
+    pub now: Instant,
+}
+
+/// The nodes' verdict on each member.
+pub type Sightings = BTreeMap<ServerAddress, Sighting>;
+
+/// What the nodes say of one member together.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Sighting {
+    /// A majority reaches it.
+    pub is_healthy: bool,
+    /// It counts as down under `partial_visibility`.
+    pub is_down: bool,
+    /// It is down, and its port refuses connections: the process is gone.
+    pub is_gone: bool,
+    /// It belongs to another cluster.
+    pub is_foreign: bool,
+    /// Where it was last seen, however long ago.
+    pub position: Option<Position>,
+}
+
+/// The sightings that follow from a survey.
+pub fn sightings(domain: &Domain, state: &DomainState, survey: &Survey) -> Sightings {
+    let sighting = |server: &ServerAddress| {
+        let (ballot, verdict) = (survey.ballot(server), survey.verdict(server));
+        let fault = |facts| crate::fault(facts, state.identity.as_deref(), 0);
+        Sighting {
+            is_healthy: verdict == Verdict::Healthy,
+            is_down: ballot.is_down(&domain.policy),
+            is_gone: verdict == Verdict::Down && ballot.majority(|vote| vote == Vote::DownRefused),
+            is_foreign: ballot.facts().and_then(fault).is_some(),
+            position: ballot.last_facts().and_then(ServerFacts::position).cloned(),
+        }
+    };
+    let members = domain.members.iter().map(|member| &member.address);
+    members.map(|server| (server.clone(), sighting(server))).collect()
+}
+
+impl<'a> Situation<'a> {
+    pub(super) fn promotion(&self) -> &'a Promotion {
+        &self.state.promotion
+    }
+
+    pub(super) fn members(&self) -> impl Iterator<Item = &'a ServerAddress> + use<'a> {
+        self.domain.members.iter().map(|member| &member.address)
+    }
+
+    pub(super) fn is_pgsql(&self) -> bool {
+        self.domain.id.protocol == Protocol::Pgsql
+    }
+
+    /// Whether the nodes say so of a member.
+    pub(super) fn is(&self, server: &ServerAddress, so: fn(&Sighting) -> bool) -> bool {
+        self.sightings.get(server).is_some_and(so)
+    }
+
+    /// The inspection of a server, or why there is none.
+    pub(super) fn inspection(&self, server: &ServerAddress) -> Result<&'a Inspection, &'a str> {
+        match self.inspections.get(server) {
+            _ if self.is(server, |one| one.is_foreign) => Err("it belongs to another cluster"),
+            Some(inspection) => inspection.as_ref().map_err(String::as_str),
+            None => Err("it has not been inspected"),
+        }
+    }
+
+    pub(super) fn answer(&self, server: &ServerAddress) -> Option<&'a Inspection> {
+        self.inspection(server).ok()
+    }
+
+    /// The members that answer.
+    pub(super) fn answers(&self) -> impl Iterator<Item = (&'a ServerAddress, &'a Inspection)> {
+        self.members().filter_map(|server| Some((server, self.answer(server)?)))
+    }
+
+    /// Whether an operator has quarantined it, or deleted its rows.
+    pub(super) fn is_given_up(&self, server: &ServerAddress) -> bool {
+        self.domain.member(server).is_none()
+            || self.state.roles.get(server) == Some(&Assignment::latched(Reason::Operator))
+    }
+
+    /// Why the executor must leave a server's replication alone.
+    pub(super) fn exemption(&self, server: &ServerAddress) -> Option<&'static str> {
+        Some(if self.is_given_up(server) {
+            "is quarantined or has no row"
+        } else if self.state.downtimes.contains(server) {
+            "is in a downtime"
+        } else if self.answer(server).is_some_and(|own| !own.is_prepared()) {
+            "lacks a grant or a setting"
+        } else {
+            return None;
+        })
+    }
+
+    /// Why a server must be neither acker nor writer.
+    pub(super) fn objection(&self, server: &ServerAddress) -> Option<&'static str> {
+        self.exemption(server).or_else(|| {
+            let member = self.domain.member(server)?;
+            if member.rule == PromotionRule::MustNot {
+                Some("has promotion_rule must_not")
+            } else {
+                member.disabled.then_some("is OFFLINE_SOFT or OFFLINE_HARD")
+            }
+        })
+    }
+
+    /// Whether a server is out of use because it was, or still is, a primary beside the writer.
+    pub(super) fn is_former_writer(&self, server: &ServerAddress) -> bool {
+        let role = self.state.roles.get(server);
+        role.is_some_and(|role| role.latched && role.reason != Reason::WrongCluster)
+            && !self.is_given_up(server)
+    }
+
+    /// How far a server has come, for an operator.
+    pub(super) fn whereabouts(&self, server: &ServerAddress) -> String {
+        let seen = self.sightings.get(server).and_then(|one| one.position.as_ref());
+        match (self.answer(server), seen) {
+            (Some(own), _) => format!("{server} has {}", own.received),
+            (None, Some(position)) => format!("{server} was last seen at {position}"),
+            (None, None) => format!("the position of {server} is unknown"),
+        }
+    }
+}
+
+/// An entry that changes no role.
+pub(super) fn entry(action: Action, reason: Reason, summary: String, promotion: Promotion) -> Entry {
+    Entry {
+        action,
+        reason,
+        summary,
+        roles: Vec::new(),
+        promotion,
+        counts_as_opening: false,
+        after_fence: false,
+    }
+}
+
+/// `a:5432, b:5432`.
+pub(super) fn names<'a>(servers: impl IntoIterator<Item = &'a ServerAddress>) -> String {
+    let names: Vec<_> = servers.into_iter().map(ToString::to_string).collect();
+    names.join(", ")
+}

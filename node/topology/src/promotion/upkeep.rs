@@ -1,0 +1,301 @@
+//! Keeps a domain protected while its writer answers: adds and removes ackers, and attaches the
+//! other replicas.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorumsql_types::ServerAddress;
+
+use super::memory::Topic;
+use super::situation::{entry, names};
+use super::{Backlog, Entry, Inspection, Memory, Operation, Promotion, Situation, Waiting, Work};
+use crate::decide::Action;
+use crate::{Assignment, Reason, Role};
+
+/// For how long an attached standby may get no WAL before it counts as diverged. It tries every
+/// five seconds.
+const TIME_TO_STREAM: Duration = Duration::from_secs(12);
+
+/// One round of upkeep.
+pub(super) struct Upkeep<'a> {
+    situation: &'a Situation<'a>,
+    memory: &'a Memory,
+    promotion: &'a Promotion,
+    writer: &'a ServerAddress,
+    own: &'a Inspection,
+    /// For the timeout, no acker was connected or no waiting commit has ended.
+    is_stalled: bool,
+    /// The ackers that have not been well for the timeout.
+    overdue: BTreeSet<&'a ServerAddress>,
+    /// The attached standbys that cannot stream.
+    stranded: BTreeSet<&'a ServerAddress>,
+}
+
+/// Whether a replica confirms the commits of `writer`, and could take its place.
+fn is_well(replica: &Inspection, writer: &ServerAddress) -> bool {
+    let is_stuck = matches!(replica.backlog, Backlog::Stuck(_));
+    replica.receives_from(writer) && replica.confirms && replica.remembers && !replica.is_writable && !is_stuck
+}
+
+/// Whether a replica has what `writer` had in the last round.
+fn keeps_up(replica: &Inspection, writer: &ServerAddress, memory: &Memory) -> bool {
+    matches!(memory.earlier.get(writer), Some(Ok(earlier)) if replica.received.contains(&earlier.applied))
+}
+
+impl<'a> Upkeep<'a> {
+    /// `own` is the inspection of `writer`, which is writable.
+    pub(super) fn new(situation: &'a Situation<'a>, memory: &'a mut Memory, writer: &'a ServerAddress, own: &'a Inspection) -> Self {
+        let (promotion, now, timeout) = (situation.promotion(), situation.now, situation.timeout);
+        let is_still = matches!(memory.earlier.get(writer), Some(Ok(earlier)) if earlier.confirmations == own.confirmations);
+        let is_stalled = own.waiting != Waiting::Off
+            && (own.confirmers == 0 || own.commits_wait && is_still)
+            && memory.note(writer, Topic::Stalled, now) >= timeout;
+        let mut overdue: BTreeSet<_> = promotion.ackers.iter().collect();
+        overdue.retain(|acker| {
+            let advances = |replica: &Inspection| {
+                let is_still = matches!(memory.earlier.get(*acker), Some(Ok(earlier)) if earlier.received == replica.received);
+                is_well(replica, writer) && (!is_still || keeps_up(replica, writer, memory))
+            };
+            !situation.answer(acker).is_some_and(advances) && memory.note(acker, Topic::Unwell, now) >= timeout
+        });
+        let is_stranded = |(server, replica): &(&ServerAddress, &Inspection)| {
+            situation.is_pgsql()
+                && replica.link_to(writer).is_some_and(|link| !link.is_receiving)
+                && replica.backlog == Backlog::Applied
+                && memory.note(server, Topic::Stranded, now) >= TIME_TO_STREAM
+        };
+        let stranded = situation.answers().filter(is_stranded).map(|(server, _)| server).collect();
+        Self { situation, memory, promotion, writer, own, is_stalled, overdue, stranded }
+    }
+
+    /// The most urgent work.
+    pub(super) fn work(&self) -> Option<Work> {
+        if let Some(why) = self.danger().filter(|_| self.promotion.protected) {
+            let promotion = Promotion { protected: false, ..self.promotion.clone() };
+            return Some(entry(Action::Unprotect, Reason::Upkeep, why, promotion).into());
+        }
+        if !self.own.is_prepared() {
+            return self.end_waiting();
+        }
+        (self.end_waiting())
+            .or_else(|| self.attach_ackers())
+            .or_else(|| self.require())
+            .or_else(|| self.protect())
+            .or_else(|| self.add())
+            .or_else(|| self.promotion.ackers.iter().find_map(|acker| self.remove(acker)))
+            .or_else(|| self.attach_others())
+            .or_else(|| self.quarantine_diverged())
+    }
+
+    /// Whether commits would end although the domain cannot become protected.
+    pub(super) fn can_commit_unprotected(&self) -> bool {
+        self.own.waiting == Waiting::Off || self.weakness().is_some() && self.well().next().is_some()
+    }
+
+    /// Why the domain must not count as protected.
+    pub(super) fn danger(&self) -> Option<String> {
+        let stall = || format!("no replica confirms the commits of {}", self.writer);
+        self.weakness().or_else(|| self.is_stalled.then(stall))
+    }
+
+    /// An acker that would keep a failover from happening, and cannot be removed.
+    pub(super) fn missing_acker(&self) -> Option<&'a ServerAddress> {
+        self.overdue.iter().copied().find(|acker| self.situation.answer(acker).is_none())
+    }
+
+    /// Why the writer may acknowledge a commit that no acker has.
+    fn weakness(&self) -> Option<String> {
+        let (writer, ackers) = (self.writer, &self.promotion.ackers);
+        if let Some(lack) = self.own.lacks.iter().find(|lack| lack.blocks) {
+            return Some(format!("{writer}: {}", lack.problem));
+        }
+        Some(match &self.own.waiting {
+            Waiting::Off => format!("the commits of {writer} wait for no replica"),
+            Waiting::Otherwise(clause) => format!("{writer}: {clause}"),
+            Waiting::For(named) if named.is_subset(ackers) => return None,
+            Waiting::For(named) => format!("{} can confirm commits, but is no acker", names(named.difference(ackers))),
+            Waiting::ForAny if self.own.confirmers > ackers.len() => {
+                format!("{writer} has more semi-synchronous replicas than ackers")
+            }
+            Waiting::ForAny => format!("{} confirms commits, but is no acker", self.strangers().next()?),
+        })
+    }
+
+    /// The semi-synchronous replicas that are no ackers.
+    fn strangers(&self) -> impl Iterator<Item = &'a ServerAddress> {
+        let confirms = |replica: &Inspection| replica.confirms && replica.receives_from(self.writer);
+        let others = self.others().filter(move |(_, replica)| !self.situation.is_pgsql() && confirms(replica));
+        others.map(|(server, _)| server)
+    }
+
+    /// The ackers that confirm.
+    fn well(&self) -> impl Iterator<Item = (&'a ServerAddress, &'a Inspection)> {
+        let answers = self.promotion.ackers.iter().filter_map(|acker| Some((acker, self.situation.answer(acker)?)));
+        answers.filter(|(acker, replica)| is_well(replica, self.writer) && !self.overdue.contains(acker))
+    }
+
+    /// The members that answer, and are neither writer nor acker.
+    fn others(&self) -> impl Iterator<Item = (&'a ServerAddress, &'a Inspection)> {
+        let is_other = |server: &ServerAddress| server != self.writer && !self.promotion.ackers.contains(server);
+        self.situation.answers().filter(move |(server, _)| is_other(server))
+    }
+
+    fn ackers_but(&self, acker: &ServerAddress) -> BTreeSet<ServerAddress> {
+        let others = self.promotion.ackers.iter().filter(|other| *other != acker);
+        others.cloned().collect()
+    }
+
+    fn on_writer(&self, operation: Operation) -> (ServerAddress, Operation) {
+        (self.writer.clone(), operation)
+    }
+
+    /// The operation that makes a read-only server a replica, if it has nothing that the writer
+    /// lacks. One that keeps trying by itself is left to it.
+    fn attachment(&self, replica: &Inspection, confirms: bool) -> Option<Operation> {
+        let is_linked = replica.link_to(self.writer).is_some_and(|link| link.is_running || link.is_receiving);
+        let is_due = !replica.is_writable && !is_linked && self.own.history.includes(&replica.applied);
+        is_due.then(|| Operation::Attach { source: self.writer.clone(), confirms, within: Some(self.own.history.clone()) })
+    }
+
+    /// With `min_copies` = 1, commits go on without a replica once the log says so.
+    fn end_waiting(&self) -> Option<Work> {
+        let is_ours = matches!(self.own.waiting, Waiting::ForAny | Waiting::For(_));
+        let is_due = !self.promotion.protected
+            && self.situation.domain.policy.min_copies < 2
+            && is_ours
+            && (self.is_stalled || self.promotion.ackers.is_empty());
+        self.memory.at_once(is_due.then(|| self.on_writer(Operation::Require(None))))
+    }
+
+    /// Makes the ackers confirm. That empties a relay log, so in a protected domain another acker
+    /// must first have all that this one may have confirmed before a restart.
+    fn attach_ackers(&self) -> Option<Work> {
+        let mut due = self.promotion.ackers.iter().filter_map(|acker| {
+            let replica = self.situation.answer(acker).filter(|_| self.situation.objection(acker).is_none())?;
+            let is_new = replica.receives_from(self.writer) && !replica.is_writable && !replica.confirms;
+            let operation = match self.attachment(replica, true) {
+                _ if is_new => Operation::Attach { source: self.writer.clone(), confirms: true, within: None },
+                operation => operation.filter(|_| !self.promotion.protected)?,
+            };
+            Some((acker.clone(), operation))
+        });
+        if !self.promotion.protected {
+            return self.memory.at_once(due);
+        }
+        due.find_map(|attach| {
+            let barrier = self.on_writer(Operation::Barrier(self.ackers_but(&attach.0)));
+            (self.memory.in_turn([barrier, attach], None)).filter(|_| self.own.confirmers > 0)
+        })
+    }
+
+    /// Makes the writer wait for its ackers. Where it did not, one of them must keep up.
+    fn require(&self) -> Option<Work> {
+        let ackers = &self.promotion.ackers;
+        let is_due = match &self.own.waiting {
+            Waiting::ForAny => false,
+            Waiting::For(named) => named != ackers,
+            Waiting::Otherwise(_) => self.well().next().is_some(),
+            Waiting::Off => self.well().any(|(_, replica)| keeps_up(replica, self.writer, self.memory)),
+        };
+        self.memory.at_once(is_due.then(|| self.on_writer(Operation::Require(Some(ackers.clone())))))
+    }
+
+    /// After the barrier an acker has all that was acknowledged while the domain was unprotected.
+    fn protect(&self) -> Option<Work> {
+        if self.promotion.protected || self.weakness().is_some() || self.well().next().is_none() {
+            return None;
+        }
+        let ackers = &self.promotion.ackers;
+        let summary = format!("every commit of {} waits for one of {}", self.writer, names(ackers));
+        let promotion = Promotion { protected: true, ..self.promotion.clone() };
+        let entry = entry(Action::Protect, Reason::Upkeep, summary, promotion);
+        self.memory.in_turn([self.on_writer(Operation::Barrier(ackers.clone()))], Some(entry))
+    }
+
+    /// Whether a replica has shown that it can become an acker.
+    fn is_addable(&self, server: &ServerAddress, replica: &Inspection) -> bool {
+        self.situation.objection(server).is_none()
+            && !replica.is_writable
+            && replica.link_to(self.writer).is_some_and(|link| link.is_running && link.is_receiving)
+            && self.own.history.includes(&replica.applied)
+    }
+
+    /// A replica is logged before it can confirm.
+    fn add(&self) -> Option<Work> {
+        let new = self.others().filter(|(server, replica)| self.is_addable(server, replica));
+        let new: Vec<_> = new.map(|(server, _)| server).collect();
+        let mut promotion = self.promotion.clone();
+        promotion.ackers.extend(new.iter().map(|server| (*server).clone()));
+        let summary = format!("{} may confirm commits", names(new.iter().copied()));
+        (!new.is_empty()).then(|| entry(Action::AddAcker, Reason::Upkeep, summary, promotion).into())
+    }
+
+    /// An acker leaves the log when it can no longer confirm, and another has all that it has
+    /// confirmed. The first barrier shows that commits will go on without it.
+    fn remove(&self, acker: &ServerAddress) -> Option<Work> {
+        let (situation, protected) = (self.situation, self.promotion.protected);
+        let why = situation.objection(acker).or_else(|| self.overdue.contains(acker).then_some("does not keep receiving and applying"))?;
+        let takes_over = |(other, _): (&ServerAddress, _)| other != acker && situation.objection(other).is_none();
+        if protected && !self.well().any(takes_over) {
+            return None;
+        }
+        let ackers = self.ackers_but(acker);
+        let dismissal = if situation.is_pgsql() {
+            matches!(self.own.waiting, Waiting::For(_)).then(|| self.on_writer(Operation::Require(Some(ackers.clone()))))
+        } else if situation.answer(acker).is_some() {
+            Some((acker.clone(), Operation::Dismiss))
+        } else if !situation.is(acker, |one| one.is_gone) && !situation.is_given_up(acker) {
+            // It may still reach the writer, and confirm.
+            return None;
+        } else if self.own.confirmers > self.known_confirmers() {
+            // The writer notices the end of a silent replica only after minutes.
+            return self.memory.at_once([self.on_writer(Operation::Disconnect)]);
+        } else {
+            None
+        };
+        let barrier = protected.then(|| self.on_writer(Operation::Barrier(ackers.clone())));
+        let promotion = Promotion { ackers, ..self.promotion.clone() };
+        let entry = entry(Action::RemoveAcker, Reason::Upkeep, format!("{acker} {why}, and confirms no more commits"), promotion);
+        self.memory.in_turn([barrier.clone(), dismissal, barrier].into_iter().flatten(), Some(entry))
+    }
+
+    fn known_confirmers(&self) -> usize {
+        let replicas = self.promotion.ackers.iter().filter_map(|acker| self.situation.answer(acker));
+        replicas.filter(|replica| replica.confirms && replica.receives_from(self.writer)).count()
+    }
+
+    /// Brings the other members to the writer, without letting them confirm.
+    fn attach_others(&self) -> Option<Work> {
+        let situation = self.situation;
+        let strangers: Vec<_> = self.strangers().collect();
+        self.memory.at_once(self.others().filter_map(|(server, replica)| {
+            let operation = if strangers.contains(&server) {
+                Operation::Dismiss
+            } else if situation.exemption(server).is_some() {
+                return None;
+            } else if !replica.is_writable {
+                self.attachment(replica, false)?
+            } else if situation.is_former_writer(server) && !situation.is_pgsql() && !replica.commits_wait {
+                Operation::StopWrites
+            } else {
+                return None;
+            };
+            Some((server.clone(), operation))
+        }))
+    }
+
+    /// A reader that cannot follow the writer would serve old rows for ever.
+    fn quarantine_diverged(&self) -> Option<Work> {
+        let (server, _) = self.others().find(|(server, replica)| {
+            let role = self.situation.state.roles.get(*server);
+            let is_ahead = !replica.receives_from(self.writer) && !self.own.history.includes(&replica.applied);
+            role.is_some_and(|role| role.role == Role::Reader)
+                && !replica.is_writable
+                && self.situation.exemption(server).is_none()
+                && (is_ahead || self.stranded.contains(server))
+        })?;
+        let summary = format!("{server} cannot follow {}, and may have rows that it lacks", self.writer);
+        let roles = vec![(server.clone(), Assignment::new(Role::Quarantined, Reason::Diverged))];
+        Some(Entry { roles, ..entry(Action::Quarantine, Reason::Diverged, summary, self.promotion.clone()) }.into())
+    }
+}
