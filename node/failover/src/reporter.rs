@@ -28,12 +28,13 @@ const RENEWALS: u32 = 6;
 const DRAIN_REPORTS: Duration = Duration::from_millis(10);
 
 /// The domains in step `drain`, each with its old writer.
-fn drains(effective: &Effective) -> impl Iterator<Item = (DomainId, &ServerAddress)> {
-    effective.committed.domains.iter().filter_map(|domain| {
+fn drains(effective: &Effective) -> Vec<(DomainId, &ServerAddress)> {
+    let drains = effective.committed.domains.iter().filter_map(|domain| {
         let promotion = &effective.states.of(domain).promotion;
         let old = promotion.old_writer.as_ref()?;
         (promotion.step == Some(Step::Drain)).then_some((domain.id, old))
-    })
+    });
+    drains.collect()
 }
 
 /// What the task owns.
@@ -142,12 +143,17 @@ impl Reporter {
             .variables
             .failover()
             .observation_interval;
+        let mut draining = Vec::new();
+        for (id, old) in drains(effective) {
+            let work = self.dataplane.work_on(id.protocol, id.writer, old).await;
+            draining.push((id.to_string(), work));
+        }
         let (started, sent) = (Instant::now(), BootTime::now().0);
         let complete = started >= self.complete_at || !effective.overrides.is_empty();
         let answer = self
             .exchange
             .call_holder(
-                PeerCall::Report(self.compose(effective, complete)),
+                PeerCall::Report(self.compose(effective, complete, draining)),
                 PATIENCE,
             )
             .await;
@@ -184,7 +190,7 @@ impl Reporter {
         let fencing = policies.filter(|policy| policy.minority != MinorityPolicy::ServeLastKnown);
         fencing
             .map(|policy| policy.route_lease / RENEWALS)
-            .chain(drains(effective).map(|_| DRAIN_REPORTS))
+            .chain(drains(effective).first().map(|_| DRAIN_REPORTS))
             .fold(pause, Duration::min)
     }
 
@@ -220,7 +226,7 @@ impl Reporter {
         }));
     }
 
-    fn compose(&self, effective: &Effective, complete: bool) -> Report {
+    fn compose(&self, effective: &Effective, complete: bool, draining: Vec<(String, usize)>) -> Report {
         let (named, fenced) = (named_writers(effective), !self.fenced.is_empty());
         let observed = |server: &ServerId| {
             Some((
@@ -233,8 +239,6 @@ impl Reporter {
             ))
         };
         let in_force = self.exchange.node.runtime.acknowledged_index(effective);
-        let work = |(id, old): (DomainId, _)| (id.to_string(), self.dataplane.work_on(id.protocol, id.writer, old));
-        let draining = drains(effective).map(work).collect();
         if !complete {
             return Report {
                 in_force,

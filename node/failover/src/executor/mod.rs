@@ -7,6 +7,7 @@
 //! A round is dropped when the log or a verdict changes under it, so a failover never waits behind
 //! upkeep. The domain's turn is held only to commit.
 
+mod connection;
 mod grants;
 mod mysql;
 mod pgsql;

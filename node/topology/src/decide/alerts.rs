@@ -202,9 +202,11 @@ fn of_domain(draft: &mut Draft<'_>) {
         .iter()
         .filter(|server| draft.first || server.is_writer());
     let is_planned = |server: &DraftServer<'_>| server.after.reason == Reason::Switchover;
-    let is_switching = draft.is_promoting() && draft.servers.iter().any(|server| {
-        draft.state.promotion.old_writer.as_ref() == Some(server.address()) && is_planned(server)
-    });
+    let is_switching = draft.is_promoting()
+        && draft.servers.iter().any(|server| {
+            draft.state.promotion.old_writer.as_ref() == Some(server.address())
+                && is_planned(server)
+        });
     if !draft.servers.is_empty()
         && !is_switching
         && writers.all(|server| !server.in_downtime && cannot_write(server))

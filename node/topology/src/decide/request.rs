@@ -79,8 +79,14 @@ pub fn request(
         RoleRequest::Release { server } => on(&mut draft, server, "be released", release)?,
         RoleRequest::AcceptIdentity => accept_identity(&mut draft)?,
         RoleRequest::Abort => {
-            let text = format!("{} has no promotion to abort: that takes executor = 'managed' and a writer", domain.id);
-            return Err(Refusal { reason: Reason::Configured, text });
+            let text = format!(
+                "{} has no promotion to abort: that takes executor = 'managed' and a writer",
+                domain.id
+            );
+            return Err(Refusal {
+                reason: Reason::Configured,
+                text,
+            });
         }
     }
     // The first entry ends the configured placement, which must not close the configured writer as a side effect.

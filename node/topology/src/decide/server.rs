@@ -6,8 +6,8 @@ use quorumsql_types::ServerAddress;
 
 use crate::verdict::{Ballot, Survey, Verdict};
 use crate::{
-    Assignment, Domain, DomainMember, DomainState, Policy, Position, Reason,
-    Role, SegmentPolicy, ServerFacts, Vote,
+    Assignment, Domain, DomainMember, DomainState, Policy, Position, Reason, Role, SegmentPolicy,
+    ServerFacts, Vote,
 };
 
 /// A member of the domain that is being judged.

@@ -1,5 +1,7 @@
 //! The alerts of a managed domain. Each names the server and the way out.
 
+use std::time::Duration;
+
 use quorumsql_types::ServerAddress;
 
 use super::choice::{self, Hindrance};
@@ -8,20 +10,35 @@ use super::{Memory, Situation, Step, Waiting};
 use crate::decide::{Alert, AlertKind};
 
 fn alert(kind: AlertKind, server: Option<&ServerAddress>, text: String) -> Alert {
-    Alert { kind, server: server.cloned(), text }
+    Alert {
+        kind,
+        server: server.cloned(),
+        text,
+    }
 }
 
 /// What members lack, and the former writers that are not back.
 pub(super) fn of_members(situation: &Situation<'_>) -> Vec<Alert> {
-    let watched = situation.members().filter(|server| !situation.state.downtimes.contains(server));
-    let each = watched.flat_map(|server| [unprepared(situation, server), needs_rejoin(situation, server)]);
+    let watched = situation
+        .members()
+        .filter(|server| !situation.state.downtimes.contains(server));
+    let each = watched.flat_map(|server| {
+        [
+            unprepared(situation, server),
+            needs_rejoin(situation, server),
+        ]
+    });
     let mut alerts: Vec<_> = each.flatten().collect();
     let count = situation.domain.members.len();
     if count <= usize::from(situation.domain.policy.min_copies) {
         let text = format!(
             "with {count} servers and min_copies = {}, a failover would be refused. To do: add a replica{}",
             situation.domain.policy.min_copies,
-            if count == 2 { ", or set min_copies = 1" } else { "" }
+            if count == 2 {
+                ", or set min_copies = 1"
+            } else {
+                ""
+            }
         );
         alerts.push(alert(AlertKind::Unprepared, None, text));
     }
@@ -30,11 +47,21 @@ pub(super) fn of_members(situation: &Situation<'_>) -> Vec<Alert> {
 
 fn unprepared(situation: &Situation<'_>, server: &ServerAddress) -> Option<Alert> {
     let problem = match situation.inspections.get(server)? {
-        Ok(own) => own.lacks.iter().min_by_key(|lack| !lack.blocks)?.problem.clone(),
-        Err(error) if situation.is(server, |one| one.is_healthy) => format!("the executor cannot inspect it: {error}"),
+        Ok(own) => own
+            .lacks
+            .iter()
+            .min_by_key(|lack| !lack.blocks)?
+            .problem
+            .clone(),
+        Err(error) if situation.is(server, |one| one.is_healthy) => {
+            format!("the executor cannot inspect it: {error}")
+        }
         Err(_) => return None,
     };
-    let text = format!("{server}: {problem}. To do: what FAILOVER PREPARE {} says", situation.domain.id.in_sql());
+    let text = format!(
+        "{server}: {problem}. To do: what FAILOVER PREPARE {} says",
+        situation.domain.id.in_sql()
+    );
     Some(alert(AlertKind::Unprepared, Some(server), text))
 }
 
@@ -44,7 +71,9 @@ fn needs_rejoin(situation: &Situation<'_>, server: &ServerAddress) -> Option<Ale
     if !situation.is_former_writer(server) || own.is_some_and(|own| own.receives_from(writer)) {
         return None;
     }
-    let is_ahead = own.zip(situation.answer(writer)).is_some_and(|(own, writer)| !writer.history.includes(&own.applied));
+    let is_ahead = own
+        .zip(situation.answer(writer))
+        .is_some_and(|(own, writer)| !writer.history.includes(&own.applied));
     let advice = if situation.is_pgsql() {
         format!(
             "stop it, run `quorumsql rejoin --pgdata DIR --bindir DIR --source {writer} --user EXECUTOR` as its owner, and start it"
@@ -53,46 +82,88 @@ fn needs_rejoin(situation: &Situation<'_>, server: &ServerAddress) -> Option<Ale
         "it has commits that wait for a replica, so end it with kill -9: a shutdown would report them as done. \
          Then start MariaDB once with --init-rpl-role=SLAVE, which drops them; rebuild MySQL unless it is attached".into()
     } else if is_ahead {
-        format!("it has commits that {writer} lacks; unless FORCE was used, no client was told of them. Rebuild it as a replica")
+        format!(
+            "it has commits that {writer} lacks; unless FORCE was used, no client was told of them. Rebuild it as a replica"
+        )
     } else if own.is_some() {
         "nothing while the executor attaches it; if that lasts, see its replication status and the leader's log".into()
     } else {
         "start it, MariaDB with --init-rpl-role=SLAVE after a crash. It is attached if it has no commit that the writer lacks".into()
     };
-    let text = format!("{server} was a primary, and gets no traffic until it replicates from {writer}. To do: {advice}");
+    let text = format!(
+        "{server} was a primary, and gets no traffic until it replicates from {writer}. To do: {advice}"
+    );
     Some(alert(AlertKind::NeedsRejoin, Some(server), text))
 }
 
 /// Why the loss of the writer would not lead to a promotion.
-pub(super) fn unprotected(situation: &Situation<'_>, writer: &ServerAddress, upkeep: Option<&Upkeep<'_>>, failures: &str) -> Option<Alert> {
+pub(super) fn unprotected(
+    situation: &Situation<'_>,
+    writer: &ServerAddress,
+    upkeep: Option<&Upkeep<'_>>,
+    failures: &str,
+) -> Option<Alert> {
     let promotion = situation.promotion();
     if promotion.protected {
         let (acker, advice) = if let Some(acker) = upkeep?.missing_acker() {
-            (acker, format!("does not answer, and may still confirm commits. To do: bring it back; if it is gone for good: FAILOVER QUARANTINE '{acker}'"))
-        } else if promotion.ackers.iter().all(|acker| situation.objection(acker).is_some()) {
+            (
+                acker,
+                format!(
+                    "does not answer, and may still confirm commits. To do: bring it back; if it is gone for good: FAILOVER QUARANTINE '{acker}'"
+                ),
+            )
+        } else if promotion
+            .ackers
+            .iter()
+            .all(|acker| situation.objection(acker).is_some())
+        {
             let acker = promotion.ackers.first()?;
-            (acker, format!("{}, and no other can take its place. To do: change that, or add a replica", situation.objection(acker)?))
+            (
+                acker,
+                format!(
+                    "{}, and no other can take its place. To do: change that, or add a replica",
+                    situation.objection(acker)?
+                ),
+            )
         } else {
             return None;
         };
         let text = format!("a failover would be refused: the acker {acker} {advice}");
         return Some(alert(AlertKind::Unprotected, Some(acker), text));
     }
-    let why = upkeep.and_then(Upkeep::danger).unwrap_or_else(|| format!("no replica is known to have all commits of {writer}"));
-    let waits = situation.answer(writer).is_some_and(|own| own.waiting != Waiting::Off && own.confirmers == 0);
+    let why = upkeep
+        .and_then(Upkeep::danger)
+        .unwrap_or_else(|| format!("no replica is known to have all commits of {writer}"));
+    let waits = situation
+        .answer(writer)
+        .is_some_and(|own| own.waiting != Waiting::Off && own.confirmers == 0);
     let effect = if waits && situation.domain.policy.min_copies > 1 {
         "Commits wait until a replica confirms them, or min_copies is 1"
     } else {
         "A failover would be refused"
     };
     let replicas = situation.members().filter(|server| *server != writer);
-    let troubles: String = replicas.filter_map(|server| Some(format!("; {server} {}", trouble(situation, server, writer)?))).collect();
-    let text = format!("{why}{troubles}{failures}. {effect}. To do: bring a replica back, and see FAILOVER PREPARE {}", situation.domain.id.in_sql());
+    let troubles: String = replicas
+        .filter_map(|server| {
+            Some(format!(
+                "; {server} {}",
+                trouble(situation, server, writer)?
+            ))
+        })
+        .collect();
+    let text = format!(
+        "{why}{troubles}{failures}. {effect}. To do: bring a replica back, and see FAILOVER PREPARE {}",
+        situation.domain.id.in_sql()
+    );
     Some(alert(AlertKind::Unprotected, Some(writer), text))
 }
 
 /// Why a replica does not confirm.
-fn trouble(situation: &Situation<'_>, server: &ServerAddress, writer: &ServerAddress) -> Option<String> {
+fn trouble(
+    situation: &Situation<'_>,
+    server: &ServerAddress,
+    writer: &ServerAddress,
+) -> Option<String> {
     let own = situation.answer(server);
     Some(match (situation.objection(server), own) {
         (Some(objection), _) => objection.into(),
@@ -107,30 +178,62 @@ fn trouble(situation: &Situation<'_>, server: &ServerAddress, writer: &ServerAdd
 }
 
 /// A refusal at once, and a wait when it has exceeded the timeout.
-pub(super) fn of_hindrance(situation: &Situation<'_>, memory: &Memory, hindrance: Hindrance) -> Option<Alert> {
+pub(super) fn of_hindrance(
+    situation: &Situation<'_>,
+    memory: &Memory,
+    hindrance: Hindrance,
+) -> Option<Alert> {
     let promotion = situation.promotion();
-    let old = promotion.old_writer.as_ref().or_else(|| situation.state.writers().next());
+    let old = promotion
+        .old_writer
+        .as_ref()
+        .or_else(|| situation.state.writers().next());
     let force = choice::furthest(situation).map_or(String::new(), |server| {
-        format!(" FAILOVER PROMOTE '{server}' IN {} FORCE {}", situation.domain.id.in_sql(), choice::loss(situation, server))
+        format!(
+            " FAILOVER PROMOTE '{server}' IN {} FORCE {}",
+            situation.domain.id.in_sql(),
+            choice::loss(situation, server)
+        )
     });
     match hindrance {
         Hindrance::Refused(server, why) => {
-            let missing = server.iter().filter(|server| situation.answer(server).is_none());
+            let missing = server
+                .iter()
+                .filter(|server| situation.answer(server).is_none());
             let awaited: Vec<_> = missing.chain(old).map(ToString::to_string).collect();
-            let text = format!("no server is promoted: {why}. Writes wait. To do: bring back {}.{force}", awaited.join(" or "));
+            let text = format!(
+                "no server is promoted: {why}. Writes wait. To do: bring back {}.{force}",
+                awaited.join(" or ")
+            );
             Some(alert(AlertKind::PromotionRefused, server.as_ref(), text))
         }
         Hindrance::Waits(server, why) => {
             let step = promotion.step?;
-            let drain = (step == Step::Drain).then_some(situation.domain.policy.drain).unwrap_or_default();
-            let way_out = if situation.answer(&server).is_some() { String::new() } else { format!(" To do: bring it back.{force}") };
-            let text = format!("step {step} waits: {server} {why}{}.{way_out}", failures(memory));
-            (memory.age(situation.now) > drain + situation.timeout).then(|| alert(AlertKind::PromotionWaits, Some(&server), text))
+            let drain = if step == Step::Drain {
+                situation.domain.policy.drain
+            } else {
+                Duration::ZERO
+            };
+            let way_out = if situation.answer(&server).is_some() {
+                String::new()
+            } else {
+                format!(" To do: bring it back.{force}")
+            };
+            let text = format!(
+                "step {step} waits: {server} {why}{}.{way_out}",
+                failures(memory)
+            );
+            (memory.age(situation.now) > drain + situation.timeout)
+                .then(|| alert(AlertKind::PromotionWaits, Some(&server), text))
         }
     }
 }
 
 /// The operations that failed last, each after a semicolon.
 pub(super) fn failures(memory: &Memory) -> String {
-    memory.failures.values().map(|failure| format!("; {failure}")).collect()
+    memory
+        .failures
+        .values()
+        .map(|failure| format!("; {failure}"))
+        .collect()
 }

@@ -38,11 +38,17 @@ pub(super) fn witnesses<'a>(
         let why = match situation.inspection(acker) {
             Err(error) => format!("does not answer ({error})"),
             Ok(own) if own.is_writable => "has been made writable".into(),
-            Ok(own) if !own.remembers => "has restarted or lost its semi-sync flag, and may have lost its relay log".into(),
-            Ok(Inspection { backlog: Backlog::Stuck(why), .. }) => format!("cannot apply what it has received ({why})"),
+            Ok(own) if !own.remembers => {
+                "has restarted or lost its semi-sync flag, and may have lost its relay log".into()
+            }
+            Ok(Inspection {
+                backlog: Backlog::Stuck(why),
+                ..
+            }) => format!("cannot apply what it has received ({why})"),
             Ok(own) => return Ok((acker, own)),
         };
-        let text = format!("{acker} {why}; it may be the only replica that confirmed the last writes");
+        let text =
+            format!("{acker} {why}; it may be the only replica that confirmed the last writes");
         Err(Hindrance::Refused(Some(acker.clone()), text))
     };
     promotion.ackers.iter().map(witness).collect()
@@ -52,34 +58,57 @@ pub(super) fn witnesses<'a>(
 pub(super) fn choose<'a>(situation: &Situation<'a>) -> Result<Choice<'a>, Hindrance> {
     let ackers = witnesses(situation)?;
     if let Some((acker, _)) = ackers.iter().find(|(_, own)| !own.is_revoked) {
-        return Err(Hindrance::Waits((*acker).clone(), "is not yet proven to receive nothing from the old writer; its replay may be paused or blocked"));
+        return Err(Hindrance::Waits(
+            (*acker).clone(),
+            "is not yet proven to receive nothing from the old writer; its replay may be paused or blocked",
+        ));
     }
     let positions = || {
         let each = ackers.iter().map(|(acker, _)| situation.whereabouts(acker));
         each.collect::<Vec<_>>().join(", ")
     };
-    let forked = || Hindrance::Refused(None, format!("no acker has all that the others have ({})", positions()));
+    let forked = || {
+        Hindrance::Refused(
+            None,
+            format!("no acker has all that the others have ({})", positions()),
+        )
+    };
     let mut longest = ackers.clone();
-    longest.retain(|(_, own)| ackers.iter().all(|(_, other)| own.received.contains(&other.received)));
+    longest.retain(|(_, own)| {
+        ackers
+            .iter()
+            .all(|(_, other)| own.received.contains(&other.received))
+    });
     let named = situation.promotion().target.as_ref();
     let rank = |(server, own): &&(&'a ServerAddress, &'a Inspection)| {
         let member = situation.domain.member(server);
         let merit = member.map(|member| (member.rule, Reverse(member.weight)));
-        let is_unfit = situation.objection(server).is_some() || named.is_some_and(|named| named != *server);
+        let is_unfit =
+            situation.objection(server).is_some() || named.is_some_and(|named| named != *server);
         (is_unfit, merit, Reverse(own.applied.progress()), *server)
     };
     let &(target, inspection) = longest.iter().min_by_key(rank).ok_or_else(forked)?;
     let objection = situation.objection(target).or_else(|| {
-        (named.is_some_and(|named| named != target)).then_some("is not the server that the operator has named")
+        (named.is_some_and(|named| named != target))
+            .then_some("is not the server that the operator has named")
     });
     if let Some(objection) = objection {
-        let text = format!("{target} has received most ({}), but {objection}", positions());
+        let text = format!(
+            "{target} has received most ({}), but {objection}",
+            positions()
+        );
         return Err(Hindrance::Refused(Some(target.clone()), text));
     }
     if inspection.backlog != Backlog::Applied {
-        return Err(Hindrance::Waits(target.clone(), "is applying what it has received"));
+        return Err(Hindrance::Waits(
+            target.clone(),
+            "is applying what it has received",
+        ));
     }
-    if !ackers.iter().all(|(_, other)| inspection.history.includes(&other.received)) {
+    if !ackers
+        .iter()
+        .all(|(_, other)| inspection.history.includes(&other.received))
+    {
         return Err(forked());
     }
     let choice = of(situation, target, inspection);
@@ -91,7 +120,11 @@ pub(super) fn choose<'a>(situation: &Situation<'a>) -> Result<Choice<'a>, Hindra
 
 /// `target` with the replicas that can follow it. They are revoked too: one that still received
 /// from the old writer could pass the target, and win a later comparison.
-pub(super) fn of<'a>(situation: &Situation<'a>, target: &'a ServerAddress, inspection: &'a Inspection) -> Choice<'a> {
+pub(super) fn of<'a>(
+    situation: &Situation<'a>,
+    target: &'a ServerAddress,
+    inspection: &'a Inspection,
+) -> Choice<'a> {
     let follows = |(server, own): &(&ServerAddress, &Inspection)| {
         *server != target
             && situation.objection(server).is_none()
@@ -99,7 +132,11 @@ pub(super) fn of<'a>(situation: &Situation<'a>, target: &'a ServerAddress, inspe
             && inspection.history.includes(&own.applied)
     };
     let ackers = situation.answers().filter(follows);
-    Choice { target, inspection, ackers: ackers.map(|(server, _)| server.clone()).collect() }
+    Choice {
+        target,
+        inspection,
+        ackers: ackers.map(|(server, _)| server.clone()).collect(),
+    }
 }
 
 fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindrance {
@@ -107,11 +144,21 @@ fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindranc
         situation.objection(server).is_none() && !own.is_writable && !own.is_revoked
     };
     if let Some((server, _)) = situation.answers().find(is_pending) {
-        return Hindrance::Waits(server.clone(), "is needed as the target's acker, and is not yet cut off from the old writer");
+        return Hindrance::Waits(
+            server.clone(),
+            "is needed as the target's acker, and is not yet cut off from the old writer",
+        );
     }
     let old = situation.promotion().old_writer.as_ref();
-    let others: Vec<_> = situation.members().filter(|server| *server != target && Some(*server) != old).collect();
-    let missing = if others.is_empty() { "a second replica".into() } else { names(others.iter().copied()) };
+    let others: Vec<_> = situation
+        .members()
+        .filter(|server| *server != target && Some(*server) != old)
+        .collect();
+    let missing = if others.is_empty() {
+        "a second replica".into()
+    } else {
+        names(others.iter().copied())
+    };
     let text = format!(
         "{target} has every acknowledged write, but min_copies is 2 and no replica could confirm its commits; it waits for {missing}, or for min_copies = 1"
     );
@@ -123,21 +170,44 @@ pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String 
     let promotion = situation.promotion();
     let own = situation.answer(target);
     let is_whole = |ackers: Vec<(_, &Inspection)>| {
-        own.is_some_and(|own| ackers.iter().all(|(_, other)| own.received.contains(&other.received)))
+        own.is_some_and(|own| {
+            ackers
+                .iter()
+                .all(|(_, other)| own.received.contains(&other.received))
+        })
     };
-    let is_cut_off = promotion.step.is_some() && promotion.ackers.iter().all(|acker| situation.answer(acker).is_some_and(|own| own.is_revoked));
+    let is_cut_off = promotion.step.is_some()
+        && promotion
+            .ackers
+            .iter()
+            .all(|acker| situation.answer(acker).is_some_and(|own| own.is_revoked));
     if is_cut_off && witnesses(situation).is_ok_and(is_whole) {
         return "loses no acknowledged write".into();
     }
-    let writers = situation.state.writers().chain(&promotion.old_writer).chain(&promotion.target);
-    let others: BTreeSet<_> = writers.chain(&promotion.ackers).filter(|server| *server != target).collect();
-    let positions = [target].into_iter().chain(others).map(|server| situation.whereabouts(server));
-    format!("loses every acknowledged write that {target} lacks ({})", positions.collect::<Vec<_>>().join(", "))
+    let writers = situation
+        .state
+        .writers()
+        .chain(&promotion.old_writer)
+        .chain(&promotion.target);
+    let others: BTreeSet<_> = writers
+        .chain(&promotion.ackers)
+        .filter(|server| *server != target)
+        .collect();
+    let positions = [target]
+        .into_iter()
+        .chain(others)
+        .map(|server| situation.whereabouts(server));
+    format!(
+        "loses every acknowledged write that {target} lacks ({})",
+        positions.collect::<Vec<_>>().join(", ")
+    )
 }
 
 /// The replica to name in advice to use `FORCE`: the furthest of those that answer.
 pub(super) fn furthest<'a>(situation: &Situation<'a>) -> Option<&'a ServerAddress> {
-    let fit = situation.answers().filter(|(server, _)| situation.objection(server).is_none());
+    let fit = situation
+        .answers()
+        .filter(|(server, _)| situation.objection(server).is_none());
     let merit = |(server, own): &(&ServerAddress, &Inspection)| {
         // The position of a former writer may be on another branch of the history.
         (!situation.is_former_writer(server), own.received.progress())

@@ -44,7 +44,8 @@ impl Memory {
     /// Starts a round.
     pub(super) fn begin(&mut self, situation: &Situation<'_>) {
         let (promotion, now) = (situation.promotion(), situation.now);
-        let is_same = |(step, target, _): &(_, _, _)| (step, target) == (&promotion.step, &promotion.target);
+        let is_same =
+            |(step, target, _): &(_, _, _)| (step, target) == (&promotion.step, &promotion.target);
         if !self.step.as_ref().is_some_and(is_same) {
             *self = Self::default();
             self.step = Some((promotion.step, promotion.target.clone(), now));
@@ -54,7 +55,11 @@ impl Memory {
         self.rests.retain(|(server, operation, until)| {
             let own = situation.answer(server);
             let is_over = match operation {
-                Operation::Attach { source, confirms: false, .. } => own.is_none_or(|own| own.receives_from(source)),
+                Operation::Attach {
+                    source,
+                    confirms: false,
+                    ..
+                } => own.is_none_or(|own| own.receives_from(source)),
                 _ => false,
             };
             *until > now && !is_over
@@ -62,20 +67,39 @@ impl Memory {
     }
 
     /// Takes the result of an operation, and returns whether it differs from the last on that server.
-    pub fn on_done(&mut self, server: &ServerAddress, operation: &Operation, result: &Result<(), String>, timeout: Duration, now: Instant) -> bool {
+    pub fn on_done(
+        &mut self,
+        server: &ServerAddress,
+        operation: &Operation,
+        result: &Result<(), String>,
+        timeout: Duration,
+        now: Instant,
+    ) -> bool {
         let rest = match (operation, result) {
             (_, Err(_)) => RETRY,
             (Operation::Barrier(_) | Operation::Await(_), Ok(())) => Duration::ZERO,
-            (Operation::Disconnect | Operation::Attach { confirms: false, .. }, Ok(())) => LONG_REST,
+            (
+                Operation::Disconnect
+                | Operation::Attach {
+                    confirms: false, ..
+                },
+                Ok(()),
+            ) => LONG_REST,
             (_, Ok(())) => timeout,
         };
         // A later operation may undo an earlier one, which is then due again.
         let undoes = result.is_ok() && !rest.is_zero();
-        self.rests.retain(|(other, earlier, _)| other != server || !undoes || *earlier == Operation::Disconnect);
-        self.rests.push((server.clone(), operation.clone(), now + rest));
+        self.rests.retain(|(other, earlier, _)| {
+            other != server || !undoes || *earlier == Operation::Disconnect
+        });
+        self.rests
+            .push((server.clone(), operation.clone(), now + rest));
         let before = match result {
             Ok(()) => self.failures.remove(server),
-            Err(error) => self.failures.insert(server.clone(), format!("{operation} failed on {server}: {error}")),
+            Err(error) => self.failures.insert(
+                server.clone(),
+                format!("{operation} failed on {server}: {error}"),
+            ),
         };
         before.as_ref() != self.failures.get(server)
     }
@@ -94,7 +118,16 @@ impl Memory {
 
     fn rests(&self, (server, operation): &(ServerAddress, Operation)) -> bool {
         let is_alike = |earlier: &Operation| match (earlier, operation) {
-            (Operation::Attach { source: a, confirms: b, .. }, Operation::Attach { source, confirms, .. }) => (a, b) == (source, confirms),
+            (
+                Operation::Attach {
+                    source: a,
+                    confirms: b,
+                    ..
+                },
+                Operation::Attach {
+                    source, confirms, ..
+                },
+            ) => (a, b) == (source, confirms),
             (Operation::Await(_), Operation::Await(_)) => true,
             _ => earlier == operation,
         };
@@ -102,15 +135,28 @@ impl Memory {
     }
 
     /// The operations one after the other and then the entry, unless one of them rests.
-    pub(super) fn in_turn(&self, operations: impl IntoIterator<Item = (ServerAddress, Operation)>, entry: Option<Entry>) -> Option<Work> {
+    pub(super) fn in_turn(
+        &self,
+        operations: impl IntoIterator<Item = (ServerAddress, Operation)>,
+        entry: Option<Entry>,
+    ) -> Option<Work> {
         let stages: Vec<_> = operations.into_iter().map(|one| vec![one]).collect();
         let is_due = !stages.iter().flatten().any(|one| self.rests(one));
         is_due.then_some(Work { stages, entry })
     }
 
     /// Those of the operations that do not rest, at once.
-    pub(super) fn at_once(&self, operations: impl IntoIterator<Item = (ServerAddress, Operation)>) -> Option<Work> {
-        let stage: Vec<_> = operations.into_iter().filter(|one| !self.rests(one)).collect();
-        (!stage.is_empty()).then(|| Work { stages: vec![stage], entry: None })
+    pub(super) fn at_once(
+        &self,
+        operations: impl IntoIterator<Item = (ServerAddress, Operation)>,
+    ) -> Option<Work> {
+        let stage: Vec<_> = operations
+            .into_iter()
+            .filter(|one| !self.rests(one))
+            .collect();
+        (!stage.is_empty()).then(|| Work {
+            stages: vec![stage],
+            entry: None,
+        })
     }
 }

@@ -47,7 +47,12 @@ pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
             let failures = alerts::failures(memory);
             let own = situation.answer(writer).filter(|own| own.is_writable);
             let upkeep = own.map(|own| Upkeep::new(situation, memory, writer, own));
-            alerts.extend(alerts::unprotected(situation, writer, upkeep.as_ref(), &failures));
+            alerts.extend(alerts::unprotected(
+                situation,
+                writer,
+                upkeep.as_ref(),
+                &failures,
+            ));
             (upkeep.and_then(|upkeep| upkeep.work()), None)
         }),
         (None, None) => (None, None),
@@ -56,5 +61,8 @@ pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
     alerts.sort();
     memory.earlier.clone_from(situation.inspections);
     let may_act = domain.policy.active && !state.frozen || state.promotion.by_operator;
-    Next { work: work.filter(|_| may_act), alerts }
+    Next {
+        work: work.filter(|_| may_act),
+        alerts,
+    }
 }

@@ -19,7 +19,9 @@ pub fn takes(situation: &Situation<'_>, request: &RoleRequest) -> bool {
     match request {
         RoleRequest::Abort => is_managed,
         RoleRequest::Switchover { server } | RoleRequest::Promote { server, .. } => {
-            is_managed || situation.domain.is_managed() && situation.answer(server).is_some_and(|own| !own.is_writable)
+            is_managed
+                || situation.domain.is_managed()
+                    && situation.answer(server).is_some_and(|own| !own.is_writable)
         }
         _ => false,
     }
@@ -30,8 +32,14 @@ pub fn request(situation: &Situation<'_>, request: &RoleRequest) -> Result<Optio
     let id = situation.domain.id;
     let (goal, outcome) = match request {
         RoleRequest::Switchover { server } => (Some(server), switch_over(situation, server)),
-        RoleRequest::Promote { server, force: false } => (Some(server), promote(situation, server)),
-        RoleRequest::Promote { server, force: true } => (Some(server), force(situation, server)),
+        RoleRequest::Promote {
+            server,
+            force: false,
+        } => (Some(server), promote(situation, server)),
+        RoleRequest::Promote {
+            server,
+            force: true,
+        } => (Some(server), force(situation, server)),
         _ => (None, abort(situation)),
     };
     let mut entry = outcome.map_err(|(reason, why)| Refusal {
@@ -59,7 +67,10 @@ fn check_target(situation: &Situation<'_>, server: &ServerAddress) -> Result<(),
     match situation.inspection(server) {
         Ok(_) if situation.is(server, |one| one.is_healthy) => Ok(()),
         Ok(_) => Err((Reason::Down, "no majority of the nodes reaches it".into())),
-        Err(error) => Err((Reason::Down, format!("it does not answer the executor: {error}"))),
+        Err(error) => Err((
+            Reason::Down,
+            format!("it does not answer the executor: {error}"),
+        )),
     }
 }
 
@@ -71,23 +82,37 @@ fn check_proof(situation: &Situation<'_>, server: &ServerAddress) -> Result<(), 
         _ if situation.promotion().ackers.contains(server) => return Ok(()),
         _ => "it is no acker".into(),
     };
-    Err((Reason::StaleData, format!("{why}. PROMOTE … FORCE {}", choice::loss(situation, server))))
+    Err((
+        Reason::StaleData,
+        format!("{why}. PROMOTE … FORCE {}", choice::loss(situation, server)),
+    ))
 }
 
 fn switch_over(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
     let before = situation.promotion();
     if let Some(step) = before.step {
-        return Err((Reason::Switchover, format!("a promotion is in step {step}; see SHOW FAILOVER STATUS")));
+        return Err((
+            Reason::Switchover,
+            format!("a promotion is in step {step}; see SHOW FAILOVER STATUS"),
+        ));
     }
     if is_open(situation, server) {
         return Ok(None);
     }
-    let Some(old) = situation.state.writers().find(|writer| is_well(situation, writer)) else {
-        return Err((Reason::WriterDown, "a switchover needs a writer that takes writes; use FAILOVER PROMOTE".into()));
+    let Some(old) = situation
+        .state
+        .writers()
+        .find(|writer| is_well(situation, writer))
+    else {
+        return Err((
+            Reason::WriterDown,
+            "a switchover needs a writer that takes writes; use FAILOVER PROMOTE".into(),
+        ));
     };
     check_proof(situation, server)?;
     // Only MySQL and MariaDB can make the old writer an acker.
-    if situation.is_pgsql() && before.ackers.len() < usize::from(situation.domain.policy.min_copies) {
+    if situation.is_pgsql() && before.ackers.len() < usize::from(situation.domain.policy.min_copies)
+    {
         let why = "min_copies is 2, and no other standby could confirm its commits; add one, or set min_copies = 1";
         return Err((Reason::Configured, why.into()));
     }
@@ -97,15 +122,20 @@ fn switch_over(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
         target: Some(server.clone()),
         ..before.clone()
     };
-    let summary = format!("new writes wait, the work on {old} is drained, and {server} is promoted");
+    let summary =
+        format!("new writes wait, the work on {old} is drained, and {server} is promoted");
     Ok(Some(Entry {
-        roles: vec![(old.clone(), Assignment::new(Role::Reader, Reason::Switchover))],
+        roles: vec![(
+            old.clone(),
+            Assignment::new(Role::Reader, Reason::Switchover),
+        )],
         ..entry(Action::Drain, Reason::Switchover, summary, promotion)
     }))
 }
 
 fn is_well(situation: &Situation<'_>, writer: &ServerAddress) -> bool {
-    situation.is(writer, |one| one.is_healthy) && situation.answer(writer).is_some_and(|own| own.is_writable)
+    situation.is(writer, |one| one.is_healthy)
+        && situation.answer(writer).is_some_and(|own| own.is_writable)
 }
 
 /// A switchover while the writer is well, and otherwise a failover to this server.
@@ -123,10 +153,14 @@ fn promote(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
     }
     check_proof(situation, server)?;
     let Some(old) = before.old_writer.as_ref().or(writer) else {
-        return Err((Reason::WriterDown, "the domain has no writer; use FORCE".into()));
+        return Err((
+            Reason::WriterDown,
+            "the domain has no writer; use FORCE".into(),
+        ));
     };
     let mut entry = steps::fail_over(situation, old, &format!("is replaced by {server}"));
-    (entry.reason, entry.promotion.target, entry.promotion.forced) = (Reason::Operator, Some(server.clone()), false);
+    (entry.reason, entry.promotion.target, entry.promotion.forced) =
+        (Reason::Operator, Some(server.clone()), false);
     Ok(Some(entry))
 }
 
@@ -136,9 +170,15 @@ fn force(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
         return Ok(None);
     }
     check_target(situation, server)?;
-    let old_writer = before.old_writer.as_ref().or_else(|| situation.state.writers().next());
+    let old_writer = before
+        .old_writer
+        .as_ref()
+        .or_else(|| situation.state.writers().next());
     // The target of step `promote` may be a primary already.
-    let begun = before.target.as_ref().filter(|target| before.step == Some(Step::Promote) && *target != server);
+    let begun = before
+        .target
+        .as_ref()
+        .filter(|target| before.step == Some(Step::Promote) && *target != server);
     let role = |primary: &ServerAddress| {
         let is_well = situation.is(primary, |one| one.is_healthy);
         (primary.clone(), if is_well { SWITCHED_OVER } else { LOST })
@@ -151,7 +191,10 @@ fn force(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
         forced: true,
         ..before.clone()
     };
-    let summary = format!("{server} is promoted by FORCE, which {}", choice::loss(situation, server));
+    let summary = format!(
+        "{server} is promoted by FORCE, which {}",
+        choice::loss(situation, server)
+    );
     Ok(Some(Entry {
         roles: old_writer.into_iter().chain(begun).map(role).collect(),
         ..entry(Action::Revoke, Reason::Operator, summary, promotion)
@@ -167,7 +210,15 @@ fn abort(situation: &Situation<'_>) -> Outcome {
     // named a new target since. The domain is then unprotected.
     let is_past = before.step == Some(Step::Promote) || before.forced && !before.protected;
     match &before.old_writer {
-        Some(old) if !is_past => Ok(Some(steps::go_back(situation, old, "an operator has aborted the promotion", false))),
-        _ => Err((Reason::Promoted, "another server may be a primary already; PROMOTE … FORCE names the writer".into())),
+        Some(old) if !is_past => Ok(Some(steps::go_back(
+            situation,
+            old,
+            "an operator has aborted the promotion",
+            false,
+        ))),
+        _ => Err((
+            Reason::Promoted,
+            "another server may be a primary already; PROMOTE … FORCE names the writer".into(),
+        )),
     }
 }

@@ -61,7 +61,9 @@ pub fn sightings(domain: &Domain, state: &DomainState, survey: &Survey) -> Sight
         }
     };
     let members = domain.members.iter().map(|member| &member.address);
-    members.map(|server| (server.clone(), sighting(server))).collect()
+    members
+        .map(|server| (server.clone(), sighting(server)))
+        .collect()
 }
 
 impl<'a> Situation<'a> {
@@ -97,7 +99,8 @@ impl<'a> Situation<'a> {
 
     /// The members that answer.
     pub(super) fn answers(&self) -> impl Iterator<Item = (&'a ServerAddress, &'a Inspection)> {
-        self.members().filter_map(|server| Some((server, self.answer(server)?)))
+        self.members()
+            .filter_map(|server| Some((server, self.answer(server)?)))
     }
 
     /// Whether an operator has quarantined it, or deleted its rows.
@@ -140,7 +143,10 @@ impl<'a> Situation<'a> {
 
     /// How far a server has come, for an operator.
     pub(super) fn whereabouts(&self, server: &ServerAddress) -> String {
-        let seen = self.sightings.get(server).and_then(|one| one.position.as_ref());
+        let seen = self
+            .sightings
+            .get(server)
+            .and_then(|one| one.position.as_ref());
         match (self.answer(server), seen) {
             (Some(own), _) => format!("{server} has {}", own.received),
             (None, Some(position)) => format!("{server} was last seen at {position}"),
@@ -150,7 +156,12 @@ impl<'a> Situation<'a> {
 }
 
 /// An entry that changes no role.
-pub(super) fn entry(action: Action, reason: Reason, summary: String, promotion: Promotion) -> Entry {
+pub(super) fn entry(
+    action: Action,
+    reason: Reason,
+    summary: String,
+    promotion: Promotion,
+) -> Entry {
     Entry {
         action,
         reason,

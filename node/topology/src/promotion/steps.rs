@@ -11,7 +11,9 @@ use quorumsql_types::ServerAddress;
 use super::choice::{self, Choice, Hindrance};
 use super::situation::{entry, names};
 use super::upkeep::Upkeep;
-use super::{Backlog, Entry, Inspection, Memory, Operation, Promotion, SWITCHED_OVER, Situation, Step, Work};
+use super::{
+    Backlog, Entry, Inspection, Memory, Operation, Promotion, SWITCHED_OVER, Situation, Step, Work,
+};
 use crate::decide::Action;
 use crate::{Assignment, Reason, Role};
 
@@ -19,7 +21,11 @@ use crate::{Assignment, Reason, Role};
 pub(super) type Progress = (Option<Work>, Option<Hindrance>);
 
 /// The role of the old writer of a failover.
-pub(super) const LOST: Assignment = Assignment { role: Role::Offline, reason: Reason::WriterDown, latched: true };
+pub(super) const LOST: Assignment = Assignment {
+    role: Role::Offline,
+    reason: Reason::WriterDown,
+    latched: true,
+};
 
 fn commit(entry: Entry) -> Progress {
     (Some(entry.into()), None)
@@ -33,7 +39,9 @@ fn wait(server: &ServerAddress, why: &'static str) -> Option<Hindrance> {
 pub(super) fn begin(situation: &Situation<'_>, writer: &ServerAddress) -> Option<Progress> {
     let (state, promotion) = (situation.state, situation.promotion());
     let is_down = situation.is(writer, |one| one.is_down);
-    let has_restarted = situation.answer(writer).is_some_and(|own| own.has_restarted && (promotion.protected || own.is_prepared()));
+    let has_restarted = situation
+        .answer(writer)
+        .is_some_and(|own| own.has_restarted && (promotion.protected || own.is_prepared()));
     if !is_down && !has_restarted {
         return None;
     }
@@ -44,8 +52,16 @@ pub(super) fn begin(situation: &Situation<'_>, writer: &ServerAddress) -> Option
     if is_down && !promotion.protected {
         return Some((None, choice::witnesses(situation).err()));
     }
-    let (reason, what) = if is_down { (Reason::WriterDown, "is down") } else { (Reason::WriterReadOnly, "has restarted read-only") };
-    Some(commit(Entry { reason, counts_as_opening: true, ..fail_over(situation, writer, what) }))
+    let (reason, what) = if is_down {
+        (Reason::WriterDown, "is down")
+    } else {
+        (Reason::WriterReadOnly, "has restarted read-only")
+    };
+    Some(commit(Entry {
+        reason,
+        counts_as_opening: true,
+        ..fail_over(situation, writer, what)
+    }))
 }
 
 /// Step `revoke` without a target.
@@ -57,12 +73,20 @@ pub(super) fn fail_over(situation: &Situation<'_>, writer: &ServerAddress, what:
         ..situation.promotion().clone()
     };
     let summary = format!("the writer {writer} {what}; its ackers are cut off from it");
-    Entry { roles: vec![(writer.clone(), LOST)], ..entry(Action::Revoke, Reason::WriterDown, summary, promotion) }
+    Entry {
+        roles: vec![(writer.clone(), LOST)],
+        ..entry(Action::Revoke, Reason::WriterDown, summary, promotion)
+    }
 }
 
 /// Step `promote` with the old writer as the target. Until that is `known` to have every
 /// acknowledged write, the domain stays protected, so that another server can still be promoted.
-pub(super) fn go_back(situation: &Situation<'_>, old: &ServerAddress, why: &str, known: bool) -> Entry {
+pub(super) fn go_back(
+    situation: &Situation<'_>,
+    old: &ServerAddress,
+    why: &str,
+    known: bool,
+) -> Entry {
     let before = situation.promotion();
     let promotion = Promotion {
         protected: before.protected && !known,
@@ -72,7 +96,12 @@ pub(super) fn go_back(situation: &Situation<'_>, old: &ServerAddress, why: &str,
         forced: false,
         ..before.clone()
     };
-    entry(Action::Promote, Reason::WentBack, format!("going back to {old}: {why}"), promotion)
+    entry(
+        Action::Promote,
+        Reason::WentBack,
+        format!("going back to {old}: {why}"),
+        promotion,
+    )
 }
 
 /// Goes on with the stored step.
@@ -91,27 +120,48 @@ pub(super) fn advance(situation: &Situation<'_>, memory: &mut Memory, step: Step
 
 fn drain(situation: &Situation<'_>, memory: &Memory, old: &ServerAddress) -> Progress {
     let (age, limit) = (memory.age(situation.now), situation.domain.policy.drain);
-    if let Some(end) = end_switchover(situation, memory, old, age > limit + situation.timeout, None) {
+    if let Some(end) = end_switchover(
+        situation,
+        memory,
+        old,
+        age > limit + situation.timeout,
+        None,
+    ) {
         return commit(end);
     }
     if !situation.is_drained && age < limit {
         return (None, None);
     }
-    let promotion = Promotion { step: Some(Step::Revoke), ..situation.promotion().clone() };
+    let promotion = Promotion {
+        step: Some(Step::Revoke),
+        ..situation.promotion().clone()
+    };
     let summary = format!("{old} takes no more writes; its ackers are cut off from it");
-    let revoke = Entry { roles: vec![(old.clone(), SWITCHED_OVER)], ..entry(Action::Revoke, Reason::Switchover, summary, promotion) };
+    let revoke = Entry {
+        roles: vec![(old.clone(), SWITCHED_OVER)],
+        ..entry(Action::Revoke, Reason::Switchover, summary, promotion)
+    };
     let work = memory.in_turn([(old.clone(), Operation::StopWrites)], Some(revoke));
     (work, wait(old, "has not stopped writes"))
 }
 
 /// Turns a switchover into a failover if the old writer is down, or gives it up.
-fn end_switchover(situation: &Situation<'_>, memory: &Memory, old: &ServerAddress, is_late: bool, hindrance: Option<&Hindrance>) -> Option<Entry> {
+fn end_switchover(
+    situation: &Situation<'_>,
+    memory: &Memory,
+    old: &ServerAddress,
+    is_late: bool,
+    hindrance: Option<&Hindrance>,
+) -> Option<Entry> {
     if situation.is(old, |one| one.is_down) {
         return Some(fail_over(situation, old, "went down in a switchover"));
     }
     situation.answer(old).filter(|own| !own.may_lack_commits)?;
     let missing = choice::witnesses(situation).err();
-    let why = match (missing.as_ref().or(hindrance), memory.failures.values().next()) {
+    let why = match (
+        missing.as_ref().or(hindrance),
+        memory.failures.values().next(),
+    ) {
         (Some(Hindrance::Refused(_, text)), _) => text.clone(),
         _ if !is_late => return None,
         (_, Some(failure)) => failure.clone(),
@@ -122,7 +172,12 @@ fn end_switchover(situation: &Situation<'_>, memory: &Memory, old: &ServerAddres
 }
 
 /// Step `revoke` of a switchover. The target is cut off last, when it has all that the others have.
-fn switch_over(situation: &Situation<'_>, memory: &Memory, old: &ServerAddress, target: &ServerAddress) -> Progress {
+fn switch_over(
+    situation: &Situation<'_>,
+    memory: &Memory,
+    old: &ServerAddress,
+    target: &ServerAddress,
+) -> Progress {
     let hindrance = match choice::choose(situation) {
         Ok(choice) => return commit(begin_promote(situation, &choice)),
         Err(hindrance) => hindrance,
@@ -132,14 +187,24 @@ fn switch_over(situation: &Situation<'_>, memory: &Memory, old: &ServerAddress, 
         return commit(end);
     }
     let last = || {
-        let mut others = situation.promotion().ackers.iter().filter(|acker| *acker != target);
+        let mut others = situation
+            .promotion()
+            .ackers
+            .iter()
+            .filter(|acker| *acker != target);
         let is_next = others.all(|acker| situation.answer(acker).is_some_and(|own| own.is_revoked))
             && !situation.answer(target)?.is_revoked;
         // The old writer was inspected last, so it has all that the others have received.
         let position = situation.answer(old).filter(|_| is_next)?.applied.clone();
-        memory.in_turn([Operation::Await(position), Operation::Revoke].map(|one| (target.clone(), one)), None)
+        memory.in_turn(
+            [Operation::Await(position), Operation::Revoke].map(|one| (target.clone(), one)),
+            None,
+        )
     };
-    (revoke(situation, memory, Some(target)).or_else(last), Some(hindrance))
+    (
+        revoke(situation, memory, Some(target)).or_else(last),
+        Some(hindrance),
+    )
 }
 
 /// Step `revoke` of a failover. It asks nothing of the old writer.
@@ -147,21 +212,34 @@ fn replace(situation: &Situation<'_>, memory: &Memory, old: Option<&ServerAddres
     let is_back = |old: &&ServerAddress| {
         situation.is(old, |one| one.is_healthy)
             && !situation.is_given_up(old)
-            && situation.answer(old).is_some_and(|own| is_whole(situation, own))
+            && situation
+                .answer(old)
+                .is_some_and(|own| is_whole(situation, own))
     };
     if let Some(old) = old.filter(is_back) {
-        return commit(go_back(situation, old, "it answers again, and has all that its ackers have", true));
+        return commit(go_back(
+            situation,
+            old,
+            "it answers again, and has all that its ackers have",
+            true,
+        ));
     }
     match choice::choose(situation) {
         Ok(choice) => commit(begin_promote(situation, &choice)),
-        Err(hindrance) if situation.promotion().protected => (revoke(situation, memory, None), Some(hindrance)),
+        Err(hindrance) if situation.promotion().protected => {
+            (revoke(situation, memory, None), Some(hindrance))
+        }
         Err(hindrance) => (None, Some(hindrance)),
     }
 }
 
 /// Whether the old writer has every write that it acknowledged.
 fn is_whole(situation: &Situation<'_>, old: &Inspection) -> bool {
-    let mut ackers = situation.promotion().ackers.iter().filter_map(|acker| situation.answer(acker));
+    let mut ackers = situation
+        .promotion()
+        .ackers
+        .iter()
+        .filter_map(|acker| situation.answer(acker));
     !old.may_lack_commits && ackers.all(|acker| old.history.includes(&acker.received))
 }
 
@@ -175,8 +253,13 @@ fn force(situation: &Situation<'_>, memory: &Memory, target: &ServerAddress) -> 
         return (work, wait(target, "is applying what it has received"));
     }
     match receivers(situation).next() {
-        Some(server) if memory.age(situation.now) <= situation.timeout => (work, wait(server, "is not yet cut off")),
-        _ => commit(begin_promote(situation, &choice::of(situation, target, own))),
+        Some(server) if memory.age(situation.now) <= situation.timeout => {
+            (work, wait(server, "is not yet cut off"))
+        }
+        _ => commit(begin_promote(
+            situation,
+            &choice::of(situation, target, own),
+        )),
     }
 }
 
@@ -184,8 +267,13 @@ fn force(situation: &Situation<'_>, memory: &Memory, target: &ServerAddress) -> 
 fn receivers<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a ServerAddress> {
     let promotion = situation.promotion();
     situation.inspections.keys().filter(move |server| {
-        let is_ours = promotion.ackers.contains(server) || promotion.target.as_ref() == Some(server) || situation.exemption(server).is_none();
-        is_ours && situation.answer(server).is_some_and(|own| !own.is_writable && !own.is_revoked)
+        let is_ours = promotion.ackers.contains(server)
+            || promotion.target.as_ref() == Some(server)
+            || situation.exemption(server).is_none();
+        is_ours
+            && situation
+                .answer(server)
+                .is_some_and(|own| !own.is_writable && !own.is_revoked)
     })
 }
 
@@ -196,13 +284,24 @@ fn revoke(situation: &Situation<'_>, memory: &Memory, but: Option<&ServerAddress
 
 /// After this entry the old writer is never opened again.
 fn begin_promote(situation: &Situation<'_>, choice: &Choice<'_>) -> Entry {
-    let (before, target, position) = (situation.promotion(), choice.target, &choice.inspection.applied);
+    let (before, target, position) = (
+        situation.promotion(),
+        choice.target,
+        &choice.inspection.applied,
+    );
     let (reason, proof) = if before.forced {
-        (Reason::Operator, format!("FORCE {}", choice::loss(situation, target)))
+        (
+            Reason::Operator,
+            format!("FORCE {}", choice::loss(situation, target)),
+        )
     } else {
         (Reason::Promoted, "it has every acknowledged write".into())
     };
-    let ackers = if choice.ackers.is_empty() { "no acker".into() } else { names(&choice.ackers) };
+    let ackers = if choice.ackers.is_empty() {
+        "no acker".into()
+    } else {
+        names(&choice.ackers)
+    };
     let promotion = Promotion {
         protected: false,
         ackers: choice.ackers.clone(),
@@ -211,7 +310,12 @@ fn begin_promote(situation: &Situation<'_>, choice: &Choice<'_>) -> Entry {
         position: Some(position.clone()),
         ..before.clone()
     };
-    entry(Action::Promote, reason, format!("{target} is promoted at {position}, with {ackers}; {proof}"), promotion)
+    entry(
+        Action::Promote,
+        reason,
+        format!("{target} is promoted at {position}, with {ackers}; {proof}"),
+        promotion,
+    )
 }
 
 fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddress) -> Progress {
@@ -222,18 +326,29 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     let has_lost = if promotion.goes_back() && !promotion.forced {
         own.may_lack_commits || promotion.protected && !is_whole(situation, own)
     } else {
-        promotion.position.as_ref().is_some_and(|position| !own.history.includes(position))
+        promotion
+            .position
+            .as_ref()
+            .is_some_and(|position| !own.history.includes(position))
     };
     if has_lost {
         return (None, wait(target, "may have lost commits in a restart"));
     }
     if promotion.protected {
-        return commit(go_back(situation, target, "it has all that its ackers have", true));
+        return commit(go_back(
+            situation,
+            target,
+            "it has all that its ackers have",
+            true,
+        ));
     }
     if !own.is_writable || own.source.is_some() && !situation.is_pgsql() && !promotion.goes_back() {
         let is_required = !promotion.ackers.is_empty() || situation.domain.policy.min_copies > 1;
         let operation = Operation::Promote(is_required.then(|| promotion.ackers.clone()));
-        return (memory.in_turn([(target.clone(), operation)], None), wait(target, "is not writable yet"));
+        return (
+            memory.in_turn([(target.clone(), operation)], None),
+            wait(target, "is not writable yet"),
+        );
     }
     let is_late = memory.age(situation.now) > situation.timeout;
     let upkeep = Upkeep::new(situation, memory, target, own);
@@ -244,12 +359,18 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
         _ if opens_anyway => return commit(open(situation, target, false)),
         _ => {}
     }
-    (work, wait(target, "has no acker that confirms its commits yet"))
+    (
+        work,
+        wait(target, "has no acker that confirms its commits yet"),
+    )
 }
 
 fn open(situation: &Situation<'_>, target: &ServerAddress, protected: bool) -> Entry {
     let before = situation.promotion();
-    let old_role = before.old_writer.as_ref().and_then(|old| situation.state.roles.get(old));
+    let old_role = before
+        .old_writer
+        .as_ref()
+        .and_then(|old| situation.state.roles.get(old));
     let reason = match old_role {
         _ if before.forced => Reason::Operator,
         _ if before.goes_back() => Reason::WentBack,
@@ -257,11 +378,18 @@ fn open(situation: &Situation<'_>, target: &ServerAddress, protected: bool) -> E
         _ => Reason::Promoted,
     };
     let summary = if protected {
-        format!("{target} is the writer, protected by {}", names(&before.ackers))
+        format!(
+            "{target} is the writer, protected by {}",
+            names(&before.ackers)
+        )
     } else {
         format!("{target} is the writer, unprotected")
     };
-    let promotion = Promotion { protected, ackers: before.ackers.clone(), ..Promotion::default() };
+    let promotion = Promotion {
+        protected,
+        ackers: before.ackers.clone(),
+        ..Promotion::default()
+    };
     Entry {
         roles: vec![(target.clone(), Assignment::new(Role::Writer, reason))],
         after_fence: before.forced && !before.goes_back(),

@@ -16,6 +16,9 @@ use crate::{Assignment, Reason, Role};
 /// five seconds.
 const TIME_TO_STREAM: Duration = Duration::from_secs(12);
 
+/// After this time, the confirmation of a commit that a replica has received is not on its way.
+const TIME_TO_CONFIRM: Duration = Duration::from_millis(250);
+
 /// One round of upkeep.
 pub(super) struct Upkeep<'a> {
     situation: &'a Situation<'a>,
@@ -23,8 +26,8 @@ pub(super) struct Upkeep<'a> {
     promotion: &'a Promotion,
     writer: &'a ServerAddress,
     own: &'a Inspection,
-    /// For the timeout, no acker was connected or no waiting commit has ended.
-    is_stalled: bool,
+    /// For how long no acker has been connected, or no waiting commit has ended.
+    stall: Duration,
     /// The ackers that have not been well for the timeout.
     overdue: BTreeSet<&'a ServerAddress>,
     /// The attached standbys that cannot stream.
@@ -34,7 +37,11 @@ pub(super) struct Upkeep<'a> {
 /// Whether a replica confirms the commits of `writer`, and could take its place.
 fn is_well(replica: &Inspection, writer: &ServerAddress) -> bool {
     let is_stuck = matches!(replica.backlog, Backlog::Stuck(_));
-    replica.receives_from(writer) && replica.confirms && replica.remembers && !replica.is_writable && !is_stuck
+    replica.receives_from(writer)
+        && replica.confirms
+        && replica.remembers
+        && !replica.is_writable
+        && !is_stuck
 }
 
 /// Whether a replica has what `writer` had in the last round.
@@ -44,12 +51,21 @@ fn keeps_up(replica: &Inspection, writer: &ServerAddress, memory: &Memory) -> bo
 
 impl<'a> Upkeep<'a> {
     /// `own` is the inspection of `writer`, which is writable.
-    pub(super) fn new(situation: &'a Situation<'a>, memory: &'a mut Memory, writer: &'a ServerAddress, own: &'a Inspection) -> Self {
+    pub(super) fn new(
+        situation: &'a Situation<'a>,
+        memory: &'a mut Memory,
+        writer: &'a ServerAddress,
+        own: &'a Inspection,
+    ) -> Self {
         let (promotion, now, timeout) = (situation.promotion(), situation.now, situation.timeout);
         let is_still = matches!(memory.earlier.get(writer), Some(Ok(earlier)) if earlier.confirmations == own.confirmations);
-        let is_stalled = own.waiting != Waiting::Off
-            && (own.confirmers == 0 || own.commits_wait && is_still)
-            && memory.note(writer, Topic::Stalled, now) >= timeout;
+        let is_stalled =
+            own.waiting != Waiting::Off && (own.confirmers == 0 || own.commits_wait && is_still);
+        let stall = if is_stalled {
+            memory.note(writer, Topic::Stalled, now)
+        } else {
+            Duration::ZERO
+        };
         let mut overdue: BTreeSet<_> = promotion.ackers.iter().collect();
         overdue.retain(|acker| {
             let advances = |replica: &Inspection| {
@@ -60,18 +76,36 @@ impl<'a> Upkeep<'a> {
         });
         let is_stranded = |(server, replica): &(&ServerAddress, &Inspection)| {
             situation.is_pgsql()
-                && replica.link_to(writer).is_some_and(|link| !link.is_receiving)
+                && replica
+                    .link_to(writer)
+                    .is_some_and(|link| !link.is_receiving)
                 && replica.backlog == Backlog::Applied
                 && memory.note(server, Topic::Stranded, now) >= TIME_TO_STREAM
         };
-        let stranded = situation.answers().filter(is_stranded).map(|(server, _)| server).collect();
-        Self { situation, memory, promotion, writer, own, is_stalled, overdue, stranded }
+        let stranded = situation
+            .answers()
+            .filter(is_stranded)
+            .map(|(server, _)| server)
+            .collect();
+        Self {
+            situation,
+            memory,
+            promotion,
+            writer,
+            own,
+            stall,
+            overdue,
+            stranded,
+        }
     }
 
     /// The most urgent work.
     pub(super) fn work(&self) -> Option<Work> {
         if let Some(why) = self.danger().filter(|_| self.promotion.protected) {
-            let promotion = Promotion { protected: false, ..self.promotion.clone() };
+            let promotion = Promotion {
+                protected: false,
+                ..self.promotion.clone()
+            };
             return Some(entry(Action::Unprotect, Reason::Upkeep, why, promotion).into());
         }
         if !self.own.is_prepared() {
@@ -80,27 +114,41 @@ impl<'a> Upkeep<'a> {
         (self.end_waiting())
             .or_else(|| self.attach_ackers())
             .or_else(|| self.require())
+            .or_else(|| self.free_commits())
             .or_else(|| self.protect())
             .or_else(|| self.add())
-            .or_else(|| self.promotion.ackers.iter().find_map(|acker| self.remove(acker)))
+            .or_else(|| {
+                self.promotion
+                    .ackers
+                    .iter()
+                    .find_map(|acker| self.remove(acker))
+            })
             .or_else(|| self.attach_others())
             .or_else(|| self.quarantine_diverged())
     }
 
     /// Whether commits would end although the domain cannot become protected.
     pub(super) fn can_commit_unprotected(&self) -> bool {
-        self.own.waiting == Waiting::Off || self.weakness().is_some() && self.well().next().is_some()
+        self.own.waiting == Waiting::Off
+            || self.weakness().is_some() && self.well().next().is_some()
     }
 
     /// Why the domain must not count as protected.
     pub(super) fn danger(&self) -> Option<String> {
         let stall = || format!("no replica confirms the commits of {}", self.writer);
-        self.weakness().or_else(|| self.is_stalled.then(stall))
+        self.weakness().or_else(|| self.is_stalled().then(stall))
     }
 
     /// An acker that would keep a failover from happening, and cannot be removed.
     pub(super) fn missing_acker(&self) -> Option<&'a ServerAddress> {
-        self.overdue.iter().copied().find(|acker| self.situation.answer(acker).is_none())
+        self.overdue
+            .iter()
+            .copied()
+            .find(|acker| self.situation.answer(acker).is_none())
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.stall >= self.situation.timeout
     }
 
     /// Why the writer may acknowledge a commit that no acker has.
@@ -113,31 +161,50 @@ impl<'a> Upkeep<'a> {
             Waiting::Off => format!("the commits of {writer} wait for no replica"),
             Waiting::Otherwise(clause) => format!("{writer}: {clause}"),
             Waiting::For(named) if named.is_subset(ackers) => return None,
-            Waiting::For(named) => format!("{} can confirm commits, but is no acker", names(named.difference(ackers))),
+            Waiting::For(named) => format!(
+                "{} can confirm commits, but is no acker",
+                names(named.difference(ackers))
+            ),
             Waiting::ForAny if self.own.confirmers > ackers.len() => {
                 format!("{writer} has more semi-synchronous replicas than ackers")
             }
-            Waiting::ForAny => format!("{} confirms commits, but is no acker", self.strangers().next()?),
+            Waiting::ForAny => format!(
+                "{} confirms commits, but is no acker",
+                self.strangers().next()?
+            ),
         })
     }
 
     /// The semi-synchronous replicas that are no ackers.
     fn strangers(&self) -> impl Iterator<Item = &'a ServerAddress> {
-        let confirms = |replica: &Inspection| replica.confirms && replica.receives_from(self.writer);
-        let others = self.others().filter(move |(_, replica)| !self.situation.is_pgsql() && confirms(replica));
+        let confirms =
+            |replica: &Inspection| replica.confirms && replica.receives_from(self.writer);
+        let others = self
+            .others()
+            .filter(move |(_, replica)| !self.situation.is_pgsql() && confirms(replica));
         others.map(|(server, _)| server)
     }
 
     /// The ackers that confirm.
     fn well(&self) -> impl Iterator<Item = (&'a ServerAddress, &'a Inspection)> {
-        let answers = self.promotion.ackers.iter().filter_map(|acker| Some((acker, self.situation.answer(acker)?)));
-        answers.filter(|(acker, replica)| is_well(replica, self.writer) && !self.overdue.contains(acker))
+        let answers = self
+            .promotion
+            .ackers
+            .iter()
+            .filter_map(|acker| Some((acker, self.situation.answer(acker)?)));
+        answers.filter(|(acker, replica)| {
+            is_well(replica, self.writer) && !self.overdue.contains(acker)
+        })
     }
 
     /// The members that answer, and are neither writer nor acker.
     fn others(&self) -> impl Iterator<Item = (&'a ServerAddress, &'a Inspection)> {
-        let is_other = |server: &ServerAddress| server != self.writer && !self.promotion.ackers.contains(server);
-        self.situation.answers().filter(move |(server, _)| is_other(server))
+        let is_other = |server: &ServerAddress| {
+            server != self.writer && !self.promotion.ackers.contains(server)
+        };
+        self.situation
+            .answers()
+            .filter(move |(server, _)| is_other(server))
     }
 
     fn ackers_but(&self, acker: &ServerAddress) -> BTreeSet<ServerAddress> {
@@ -152,9 +219,16 @@ impl<'a> Upkeep<'a> {
     /// The operation that makes a read-only server a replica, if it has nothing that the writer
     /// lacks. One that keeps trying by itself is left to it.
     fn attachment(&self, replica: &Inspection, confirms: bool) -> Option<Operation> {
-        let is_linked = replica.link_to(self.writer).is_some_and(|link| link.is_running || link.is_receiving);
-        let is_due = !replica.is_writable && !is_linked && self.own.history.includes(&replica.applied);
-        is_due.then(|| Operation::Attach { source: self.writer.clone(), confirms, within: Some(self.own.history.clone()) })
+        let is_linked = replica
+            .link_to(self.writer)
+            .is_some_and(|link| link.is_running || link.is_receiving);
+        let is_due =
+            !replica.is_writable && !is_linked && self.own.history.includes(&replica.applied);
+        is_due.then(|| Operation::Attach {
+            source: self.writer.clone(),
+            confirms,
+            within: Some(self.own.history.clone()),
+        })
     }
 
     /// With `min_copies` = 1, commits go on without a replica once the log says so.
@@ -163,18 +237,27 @@ impl<'a> Upkeep<'a> {
         let is_due = !self.promotion.protected
             && self.situation.domain.policy.min_copies < 2
             && is_ours
-            && (self.is_stalled || self.promotion.ackers.is_empty());
-        self.memory.at_once(is_due.then(|| self.on_writer(Operation::Require(None))))
+            && (self.is_stalled() || self.promotion.ackers.is_empty());
+        self.memory
+            .at_once(is_due.then(|| self.on_writer(Operation::Require(None))))
     }
 
     /// Makes the ackers confirm. That empties a relay log, so in a protected domain another acker
     /// must first have all that this one may have confirmed before a restart.
     fn attach_ackers(&self) -> Option<Work> {
         let mut due = self.promotion.ackers.iter().filter_map(|acker| {
-            let replica = self.situation.answer(acker).filter(|_| self.situation.objection(acker).is_none())?;
-            let is_new = replica.receives_from(self.writer) && !replica.is_writable && !replica.confirms;
+            let replica = self
+                .situation
+                .answer(acker)
+                .filter(|_| self.situation.objection(acker).is_none())?;
+            let is_new =
+                replica.receives_from(self.writer) && !replica.is_writable && !replica.confirms;
             let operation = match self.attachment(replica, true) {
-                _ if is_new => Operation::Attach { source: self.writer.clone(), confirms: true, within: None },
+                _ if is_new => Operation::Attach {
+                    source: self.writer.clone(),
+                    confirms: true,
+                    within: None,
+                },
                 operation => operation.filter(|_| !self.promotion.protected)?,
             };
             Some((acker.clone(), operation))
@@ -195,9 +278,27 @@ impl<'a> Upkeep<'a> {
             Waiting::ForAny => false,
             Waiting::For(named) => named != ackers,
             Waiting::Otherwise(_) => self.well().next().is_some(),
-            Waiting::Off => self.well().any(|(_, replica)| keeps_up(replica, self.writer, self.memory)),
+            Waiting::Off => self
+                .well()
+                .any(|(_, replica)| keeps_up(replica, self.writer, self.memory)),
         };
-        self.memory.at_once(is_due.then(|| self.on_writer(Operation::Require(Some(ackers.clone())))))
+        self.memory
+            .at_once(is_due.then(|| self.on_writer(Operation::Require(Some(ackers.clone())))))
+    }
+
+    /// Ends the wait of commits that an acker fetched before it could confirm. It never will, and
+    /// MariaDB logs no barrier behind two groups of them.
+    fn free_commits(&self) -> Option<Work> {
+        let is_due = !self.promotion.protected
+            && self.own.waiting == Waiting::ForAny
+            && self.own.commits_wait
+            && self.stall >= TIME_TO_CONFIRM
+            && self
+                .well()
+                .any(|(_, replica)| replica.received.contains(&self.own.applied));
+        let again = [None, Some(self.promotion.ackers.clone())]
+            .map(|ackers| self.on_writer(Operation::Require(ackers)));
+        self.memory.in_turn(again, None).filter(|_| is_due)
     }
 
     /// After the barrier an acker has all that was acknowledged while the domain was unprotected.
@@ -206,42 +307,66 @@ impl<'a> Upkeep<'a> {
             return None;
         }
         let ackers = &self.promotion.ackers;
-        let summary = format!("every commit of {} waits for one of {}", self.writer, names(ackers));
-        let promotion = Promotion { protected: true, ..self.promotion.clone() };
+        let summary = format!(
+            "every commit of {} waits for one of {}",
+            self.writer,
+            names(ackers)
+        );
+        let promotion = Promotion {
+            protected: true,
+            ..self.promotion.clone()
+        };
         let entry = entry(Action::Protect, Reason::Upkeep, summary, promotion);
-        self.memory.in_turn([self.on_writer(Operation::Barrier(ackers.clone()))], Some(entry))
+        self.memory.in_turn(
+            [self.on_writer(Operation::Barrier(ackers.clone()))],
+            Some(entry),
+        )
     }
 
     /// Whether a replica has shown that it can become an acker.
     fn is_addable(&self, server: &ServerAddress, replica: &Inspection) -> bool {
         self.situation.objection(server).is_none()
             && !replica.is_writable
-            && replica.link_to(self.writer).is_some_and(|link| link.is_running && link.is_receiving)
+            && replica
+                .link_to(self.writer)
+                .is_some_and(|link| link.is_running && link.is_receiving)
             && self.own.history.includes(&replica.applied)
     }
 
     /// A replica is logged before it can confirm.
     fn add(&self) -> Option<Work> {
-        let new = self.others().filter(|(server, replica)| self.is_addable(server, replica));
+        let new = self
+            .others()
+            .filter(|(server, replica)| self.is_addable(server, replica));
         let new: Vec<_> = new.map(|(server, _)| server).collect();
         let mut promotion = self.promotion.clone();
-        promotion.ackers.extend(new.iter().map(|server| (*server).clone()));
+        promotion
+            .ackers
+            .extend(new.iter().map(|server| (*server).clone()));
         let summary = format!("{} may confirm commits", names(new.iter().copied()));
-        (!new.is_empty()).then(|| entry(Action::AddAcker, Reason::Upkeep, summary, promotion).into())
+        (!new.is_empty())
+            .then(|| entry(Action::AddAcker, Reason::Upkeep, summary, promotion).into())
     }
 
     /// An acker leaves the log when it can no longer confirm, and another has all that it has
     /// confirmed. The first barrier shows that commits will go on without it.
     fn remove(&self, acker: &ServerAddress) -> Option<Work> {
         let (situation, protected) = (self.situation, self.promotion.protected);
-        let why = situation.objection(acker).or_else(|| self.overdue.contains(acker).then_some("does not keep receiving and applying"))?;
-        let takes_over = |(other, _): (&ServerAddress, _)| other != acker && situation.objection(other).is_none();
+        let why = situation.objection(acker).or_else(|| {
+            self.overdue
+                .contains(acker)
+                .then_some("does not keep receiving and applying")
+        })?;
+        let takes_over = |(other, _): (&ServerAddress, _)| {
+            other != acker && situation.objection(other).is_none()
+        };
         if protected && !self.well().any(takes_over) {
             return None;
         }
         let ackers = self.ackers_but(acker);
         let dismissal = if situation.is_pgsql() {
-            matches!(self.own.waiting, Waiting::For(_)).then(|| self.on_writer(Operation::Require(Some(ackers.clone()))))
+            matches!(self.own.waiting, Waiting::For(_))
+                .then(|| self.on_writer(Operation::Require(Some(ackers.clone()))))
         } else if situation.answer(acker).is_some() {
             Some((acker.clone(), Operation::Dismiss))
         } else if !situation.is(acker, |one| one.is_gone) && !situation.is_given_up(acker) {
@@ -254,48 +379,87 @@ impl<'a> Upkeep<'a> {
             None
         };
         let barrier = protected.then(|| self.on_writer(Operation::Barrier(ackers.clone())));
-        let promotion = Promotion { ackers, ..self.promotion.clone() };
-        let entry = entry(Action::RemoveAcker, Reason::Upkeep, format!("{acker} {why}, and confirms no more commits"), promotion);
-        self.memory.in_turn([barrier.clone(), dismissal, barrier].into_iter().flatten(), Some(entry))
+        let promotion = Promotion {
+            ackers,
+            ..self.promotion.clone()
+        };
+        let entry = entry(
+            Action::RemoveAcker,
+            Reason::Upkeep,
+            format!("{acker} {why}, and confirms no more commits"),
+            promotion,
+        );
+        self.memory.in_turn(
+            [barrier.clone(), dismissal, barrier].into_iter().flatten(),
+            Some(entry),
+        )
     }
 
     fn known_confirmers(&self) -> usize {
-        let replicas = self.promotion.ackers.iter().filter_map(|acker| self.situation.answer(acker));
-        replicas.filter(|replica| replica.confirms && replica.receives_from(self.writer)).count()
+        let replicas = self
+            .promotion
+            .ackers
+            .iter()
+            .filter_map(|acker| self.situation.answer(acker));
+        replicas
+            .filter(|replica| replica.confirms && replica.receives_from(self.writer))
+            .count()
     }
 
     /// Brings the other members to the writer, without letting them confirm.
     fn attach_others(&self) -> Option<Work> {
         let situation = self.situation;
         let strangers: Vec<_> = self.strangers().collect();
-        self.memory.at_once(self.others().filter_map(|(server, replica)| {
-            let operation = if strangers.contains(&server) {
-                Operation::Dismiss
-            } else if situation.exemption(server).is_some() {
-                return None;
-            } else if !replica.is_writable {
-                self.attachment(replica, false)?
-            } else if situation.is_former_writer(server) && !situation.is_pgsql() && !replica.commits_wait {
-                Operation::StopWrites
-            } else {
-                return None;
-            };
-            Some((server.clone(), operation))
-        }))
+        self.memory
+            .at_once(self.others().filter_map(|(server, replica)| {
+                let operation = if strangers.contains(&server) {
+                    Operation::Dismiss
+                } else if situation.exemption(server).is_some() {
+                    return None;
+                } else if !replica.is_writable {
+                    self.attachment(replica, false)?
+                } else if situation.is_former_writer(server)
+                    && !situation.is_pgsql()
+                    && !replica.commits_wait
+                {
+                    Operation::StopWrites
+                } else {
+                    return None;
+                };
+                Some((server.clone(), operation))
+            }))
     }
 
     /// A reader that cannot follow the writer would serve old rows for ever.
     fn quarantine_diverged(&self) -> Option<Work> {
         let (server, _) = self.others().find(|(server, replica)| {
             let role = self.situation.state.roles.get(*server);
-            let is_ahead = !replica.receives_from(self.writer) && !self.own.history.includes(&replica.applied);
+            let is_ahead =
+                !replica.receives_from(self.writer) && !self.own.history.includes(&replica.applied);
             role.is_some_and(|role| role.role == Role::Reader)
                 && !replica.is_writable
                 && self.situation.exemption(server).is_none()
                 && (is_ahead || self.stranded.contains(server))
         })?;
-        let summary = format!("{server} cannot follow {}, and may have rows that it lacks", self.writer);
-        let roles = vec![(server.clone(), Assignment::new(Role::Quarantined, Reason::Diverged))];
-        Some(Entry { roles, ..entry(Action::Quarantine, Reason::Diverged, summary, self.promotion.clone()) }.into())
+        let summary = format!(
+            "{server} cannot follow {}, and may have rows that it lacks",
+            self.writer
+        );
+        let roles = vec![(
+            server.clone(),
+            Assignment::new(Role::Quarantined, Reason::Diverged),
+        )];
+        Some(
+            Entry {
+                roles,
+                ..entry(
+                    Action::Quarantine,
+                    Reason::Diverged,
+                    summary,
+                    self.promotion.clone(),
+                )
+            }
+            .into(),
+        )
     }
 }

@@ -107,7 +107,11 @@ impl Entry {
             phase: (self.promotion.step).map_or(Phase::Open, |_| Phase::Moving),
             identity: state.identity.clone(),
             // FORCE may open an old primary, whose timeline is the domain's from then on.
-            highest_timeline: if state.promotion.forced && self.action == Action::Open { 0 } else { state.highest_timeline },
+            highest_timeline: if state.promotion.forced && self.action == Action::Open {
+                0
+            } else {
+                state.highest_timeline
+            },
             after_fence: self.after_fence,
             counts_as_opening: self.counts_as_opening,
             promotion: Some(self.promotion.clone()),
@@ -140,6 +144,9 @@ impl Entry {
 
 impl From<Entry> for Work {
     fn from(entry: Entry) -> Self {
-        Self { stages: Vec::new(), entry: Some(entry) }
+        Self {
+            stages: Vec::new(),
+            entry: Some(entry),
+        }
     }
 }
