@@ -1,11 +1,15 @@
 //! Answers as rows of text: the admin ports and `ctl` show the same columns.
 
-use crate::admin::{Decision, DomainLock, DomainStatus, Plan, ServerPlan, ServerVerdict};
+use crate::admin::{
+    Decision, DomainLock, DomainStatus, Plan, ServerPlan, ServerProblem, ServerVerdict,
+};
 
 /// Something that is shown as one row.
 pub trait DisplayRow {
     /// Names of the columns.
     const COLUMNS: &[&str];
+    /// The columns in which SQL shows an empty cell as NULL.
+    const NULLABLE: &[&str];
 
     /// One for each column.
     fn cells(&self) -> Vec<String>;
@@ -13,9 +17,10 @@ pub trait DisplayRow {
 
 /// Implements [`DisplayRow`] from one list of columns and their values.
 macro_rules! row {
-    ($type:ty, |$row:pat_param| { $($column:ident: $value:expr,)+ }) => {
+    ($type:ty, |$row:pat_param| { $($column:ident: $value:expr,)+ } $(, nullable: $($nullable:ident),+)?) => {
         impl DisplayRow for $type {
             const COLUMNS: &'static [&'static str] = &[$(stringify!($column)),+];
+            const NULLABLE: &'static [&'static str] = &[$($(stringify!($nullable)),+)?];
 
             fn cells(&self) -> Vec<String> {
                 let $row = self;
@@ -42,6 +47,17 @@ row!(DomainStatus, |domain| {
     last_decision_id: domain.last_decision_id,
     alerts: domain.alerts.iter().map(|alert| format!("{}: {}", alert.name, alert.message)).collect::<Vec<_>>().join("; "),
     risks: domain.risks.join("; "),
+    protected: u8::from(domain.protected),
+    ackers: domain.ackers.join(","),
+    step: domain.step,
+    target: domain.target,
+    executor: domain.executor,
+}, nullable: step, target);
+
+row!(ServerProblem, |row| {
+    server: row.server,
+    problem: row.problem,
+    remedy: row.remedy,
 });
 
 row!(ServerVerdict, |server| {

@@ -3,7 +3,9 @@
 use quorumsql_config::Protocol;
 use quorumsql_failover::command::CommandError;
 use quorumsql_failover::operator::Operator;
-use quorumsql_proto::admin::{Decision, DomainLock, DomainStatus, Plan, ServerVerdict};
+use quorumsql_proto::admin::{
+    Decision, DomainLock, DomainStatus, Plan, ServerProblem, ServerVerdict,
+};
 use quorumsql_proto::rows::{DisplayRow, PlanRow};
 use quorumsql_sql::{Rows, SqlError, Value};
 use quorumsql_store::command::{Channel, Origin};
@@ -18,6 +20,7 @@ pub(super) fn describe(command: &FailoverCommand) -> Rows {
         FailoverCommand::Show(Subject::Verdicts, _) => rows::<ServerVerdict>([]),
         FailoverCommand::Show(Subject::Locks, _) => rows::<DomainLock>([]),
         FailoverCommand::Show(Subject::History { .. }, _) => rows::<Decision>([]),
+        FailoverCommand::Prepare(_) => rows::<ServerProblem>([]),
         FailoverCommand::Evaluate(_) | FailoverCommand::Change(_) => plan_rows(&[]),
     }
 }
@@ -29,7 +32,9 @@ pub(super) async fn carry_out(
     origin: Origin,
 ) -> Result<Rows, SqlError> {
     let selector = match &mut command {
-        FailoverCommand::Show(_, selector) | FailoverCommand::Evaluate(selector) => selector,
+        FailoverCommand::Show(_, selector)
+        | FailoverCommand::Evaluate(selector)
+        | FailoverCommand::Prepare(selector) => selector,
         FailoverCommand::Change(change) => &mut change.selector,
     };
     selector.port = Some(match origin.channel {
@@ -51,6 +56,7 @@ pub(super) async fn carry_out(
             .evaluate(selector)
             .await
             .map(|plans| plan_rows(&plans)),
+        FailoverCommand::Prepare(selector) => operator.prepare(selector).await.map(rows),
         FailoverCommand::Change(change) => operator
             .change(&change, origin)
             .await
@@ -60,10 +66,17 @@ pub(super) async fn carry_out(
 }
 
 fn rows<R: DisplayRow>(rows: impl IntoIterator<Item = R>) -> Rows {
+    let value = |(cell, column): (String, &&str)| {
+        if cell.is_empty() && R::NULLABLE.contains(column) {
+            Value::Null
+        } else {
+            Value::Text(cell)
+        }
+    };
     Rows::text(
         R::COLUMNS,
         rows.into_iter()
-            .map(|row| row.cells().into_iter().map(Value::Text).collect())
+            .map(|row| row.cells().into_iter().zip(R::COLUMNS).map(value).collect())
             .collect(),
     )
 }

@@ -6,14 +6,15 @@ use quorumsql_host::escape::one_line;
 use quorumsql_proto::admin::failover_client::FailoverClient;
 use quorumsql_proto::admin::{
     ChangeRequest, Decision, DomainFilter, DomainStatus, ListDecisionsRequest, PlanList,
-    WatchDecisionsRequest,
+    ServerProblem, WatchDecisionsRequest,
 };
+use quorumsql_proto::limits::CALL_TIME;
 use quorumsql_proto::rows::DisplayRow;
 use quorumsql_proto::unavailable::not_available;
 use serde_json::{Map, Value};
 use tonic::Code;
 
-use super::{Connection, columns, connect, line, refused, warn};
+use super::{Connection, columns, connect, connect_for, line, refused, warn};
 use crate::args::GrpcArgs;
 use crate::args::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
 use crate::output::Format;
@@ -25,6 +26,12 @@ pub(super) async fn run(
     format: Format,
 ) -> anyhow::Result<()> {
     let client = async || connect(connection).await.map(FailoverClient::new);
+    // A promotion waits for transactions and servers, for as long as the domain's settings say.
+    let patient_client = async || {
+        connect_for(connection, CALL_TIME)
+            .await
+            .map(FailoverClient::new)
+    };
     let (protocol, hostgroup) = (args.protocol.clone().unwrap_or_default(), args.hostgroup);
     let filter = DomainFilter {
         protocol: protocol.clone(),
@@ -91,8 +98,18 @@ pub(super) async fn run(
         FailoverVerb::Evaluate => {
             print_plans(format, &answer(client().await?.evaluate(filter).await)?)
         }
+        FailoverVerb::Prepare => {
+            let list = answer(patient_client().await?.prepare(filter).await)?;
+            print(format, &list, &problems(&list.problems), &list.warnings)
+        }
         FailoverVerb::Change(verb) => {
-            print_plans(format, &change(client().await?, &filter, verb).await?)
+            let client = match verb {
+                ChangeVerb::Switchover(_) | ChangeVerb::Promote { .. } | ChangeVerb::Abort(_) => {
+                    patient_client().await?
+                }
+                _ => client().await?,
+            };
+            print_plans(format, &change(client, &filter, verb).await?)
         }
         FailoverVerb::Other(words) => {
             let verb = words.first().map_or("", String::as_str);
@@ -133,6 +150,7 @@ async fn change(
                 })
                 .await
         }
+        ChangeVerb::Abort(change) => client.abort(of_domain(change)).await,
         ChangeVerb::Freeze { duration, change } => {
             client
                 .freeze(ChangeRequest {
@@ -250,6 +268,9 @@ fn status(domain: &DomainStatus) -> String {
             "  state   {phase}{flags}, role version {role_version}, lock held by node id {holder}"
         ),
     ];
+    if domain.executor == "managed" {
+        lines.extend(promotion(domain));
+    }
     lines.extend(
         domain
             .alerts
@@ -258,6 +279,37 @@ fn status(domain: &DomainStatus) -> String {
     );
     lines.extend(domain.risks.iter().map(|risk| format!("  risk    {risk}")));
     lines.iter().map(|text| line(text)).collect()
+}
+
+/// The lines of a managed domain: its protection, and the promotion that is under way.
+fn promotion(domain: &DomainStatus) -> Vec<String> {
+    let protection = if domain.protected {
+        "protected"
+    } else {
+        "NOT protected"
+    };
+    let ackers = match &domain.ackers[..] {
+        [] => "none".into(),
+        ackers => ackers.join(", "),
+    };
+    let mut lines = vec![format!("  managed {protection}, ackers {ackers}")];
+    match (domain.step.as_str(), domain.target.as_str()) {
+        ("", _) => {}
+        (step, "") => lines.push(format!("  step    {step}, no target yet")),
+        (step, target) => lines.push(format!("  step    {step}, target {target}")),
+    }
+    lines
+}
+
+/// Each remedy has a line of its own, from which it can be copied.
+fn problems(problems: &[ServerProblem]) -> String {
+    if problems.is_empty() {
+        return line("no server lacks anything for promotion");
+    }
+    let text = |row: &ServerProblem| {
+        line(&format!("{}: {}", row.server, row.problem)) + &line(&format!("  {}", row.remedy))
+    };
+    problems.iter().map(text).collect()
 }
 
 /// The row, then the evidence: a line for each entry, and a paragraph for each server.

@@ -14,6 +14,7 @@ use super::{Command, Cursor};
 pub(crate) enum FailoverCommand {
     Show(Subject, Selector),
     Evaluate(Selector),
+    Prepare(Selector),
     Change(Box<operator::OperatorCommand>),
 }
 
@@ -30,9 +31,10 @@ pub(crate) enum Subject {
 }
 
 /// Each verb with its usual clauses, for errors.
-const SYNTAX: [(Verb, &str); 11] = [
+const SYNTAX: [(Verb, &str); 12] = [
     (Verb::Switchover, "HOSTGROUP n TO 'host:port'"),
     (Verb::Promote, "'host:port' IN HOSTGROUP n [FORCE]"),
+    (Verb::Abort, "HOSTGROUP n"),
     (Verb::Freeze, "[HOSTGROUP n] [FOR seconds] [REASON 'text']"),
     (Verb::Unfreeze, "[HOSTGROUP n]"),
     (Verb::Acknowledge, "{HOSTGROUP n | DECISION 'id'}"),
@@ -47,6 +49,12 @@ const SYNTAX: [(Verb, &str); 11] = [
 /// `cursor` stands on FAILOVER.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     statement(cursor, |cursor| {
+        if cursor.accept("PREPARE") {
+            return selector(cursor)
+                .filter(|selector| selector.has_hostgroup() && ends(cursor))
+                .map(FailoverCommand::Prepare)
+                .ok_or_else(|| "say FAILOVER PREPARE HOSTGROUP n".into());
+        }
         if !cursor.accept("EVALUATE") {
             return change(cursor);
         }
@@ -113,7 +121,7 @@ fn change(cursor: &mut Cursor<'_>) -> Result<FailoverCommand, String> {
         .find(|(verb, _)| cursor.accept_all(&verb.as_str().split(' ').collect::<Vec<_>>()));
     let (verb, syntax) = found.ok_or_else(|| {
         format!(
-            "say SHOW FAILOVER STATUS, or FAILOVER and one of EVALUATE, {}",
+            "say SHOW FAILOVER STATUS, or FAILOVER and one of EVALUATE, PREPARE, {}",
             SYNTAX.map(|(verb, _)| verb.as_str()).join(", ")
         )
     })?;
@@ -194,6 +202,7 @@ mod tests {
                 Verb::Promote,
                 json!({"protocol": "pgsql", "hostgroup": 0, "server": "::1:5432", "force": true, "expected_role_version": 7}),
             ),
+            ("ABORT HOSTGROUP 10", Verb::Abort, json!({"hostgroup": 10})),
             ("FREEZE", Verb::Freeze, json!({})),
             (
                 "FREEZE REASON 'it''s late' FOR 60",
@@ -263,7 +272,7 @@ mod tests {
     #[test]
     fn a_wrong_statement_is_told_what_to_say() {
         for (sql, expected) in [
-            ("FAILOVER", "one of EVALUATE, SWITCHOVER"),
+            ("FAILOVER", "one of EVALUATE, PREPARE, SWITCHOVER"),
             ("SHOW FAILOVER STATUS LIMIT 1", "say SHOW FAILOVER {STATUS"),
             (
                 "FAILOVER EVALUATE 10",
@@ -298,9 +307,11 @@ mod tests {
             ("FAILOVER QUARANTINE 'a:1' FOR 60", "takes no duration"),
             ("FAILOVER DOWNTIME 'a:1' FOR 60", "needs a reason"),
             ("FAILOVER ACK", "needs a hostgroup or a decision"),
+            ("FAILOVER ABORT", "ABORT needs a hostgroup"),
+            ("FAILOVER PREPARE", "say FAILOVER PREPARE HOSTGROUP n"),
             (
-                "FAILOVER ABORT HOSTGROUP 1",
-                "FAILOVER ABORT is not available in this version",
+                "FAILOVER PREPARE HOSTGROUP 1 FORCE",
+                "say FAILOVER PREPARE HOSTGROUP n",
             ),
             (
                 "FAILOVER RESUME HOSTGROUP 1",

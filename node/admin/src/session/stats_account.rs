@@ -18,7 +18,7 @@ pub(super) fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlE
         Command::Set(SetCommand::Variable { .. } | SetCommand::Node { .. }) => {
             Err(sql_error("attempt to write a readonly database"))
         }
-        Command::Failover(FailoverCommand::Evaluate(_) | FailoverCommand::Change(_)) => {
+        Command::Failover(command) if !matches!(command, FailoverCommand::Show(..)) => {
             Err(SqlError::new(
                 1227,
                 "42000",

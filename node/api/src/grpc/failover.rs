@@ -9,7 +9,7 @@ use quorumsql_failover::operator::{Operator, OperatorCommand, Selector, Verb};
 use quorumsql_proto::admin::failover_server::Failover;
 use quorumsql_proto::admin::{
     ChangeRequest, Decision, DecisionList, DomainFilter, DomainLockList, DomainStatusList,
-    ListDecisionsRequest, PlanList, ServerVerdictList, WatchDecisionsRequest,
+    ListDecisionsRequest, PlanList, ServerProblemList, ServerVerdictList, WatchDecisionsRequest,
 };
 use quorumsql_raft::Consensus;
 use quorumsql_store::command::{Origin, ReadLevel};
@@ -183,6 +183,23 @@ impl Failover for FailoverService {
         }))
     }
 
+    async fn prepare(
+        &self,
+        request: Request<DomainFilter>,
+    ) -> Result<Response<ServerProblemList>, Status> {
+        self.credentials.check(&request, Right::Change)?;
+        let selector = selector(&request).map_err(IntoStatus::into_status)?;
+        if !selector.has_hostgroup() {
+            return Err(CommandError::Invalid("PREPARE needs a hostgroup".into()).into_status());
+        }
+        let warnings = self.barrier().await?;
+        let problems = self.operator.prepare(selector).await;
+        Ok(Response::new(ServerProblemList {
+            problems: problems.map_err(IntoStatus::into_status)?,
+            warnings,
+        }))
+    }
+
     async fn switchover(
         &self,
         request: Request<ChangeRequest>,
@@ -192,6 +209,10 @@ impl Failover for FailoverService {
 
     async fn promote(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
         self.change(Verb::Promote, request).await
+    }
+
+    async fn abort(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+        self.change(Verb::Abort, request).await
     }
 
     async fn freeze(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {

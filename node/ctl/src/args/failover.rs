@@ -19,7 +19,7 @@ pub struct FailoverArgs {
 /// One for each FAILOVER statement of the admin ports.
 #[derive(Subcommand, Debug)]
 pub enum FailoverVerb {
-    /// Writers, alerts and risks of each domain.
+    /// Writers, protection, alerts and risks of each domain.
     Status,
     /// What the nodes see of each server.
     Verdicts,
@@ -44,6 +44,8 @@ pub enum FailoverVerb {
     },
     /// What would be decided now, and why each server would or would not write.
     Evaluate,
+    /// The grants and settings that each server lacks for promotion; changes nothing; needs --hostgroup.
+    Prepare,
     #[command(flatten)]
     Change(ChangeVerb),
     /// Verbs of a later version, and misspelt ones.
@@ -54,16 +56,18 @@ pub enum FailoverVerb {
 /// The verbs that change something.
 #[derive(Subcommand, Debug)]
 pub enum ChangeVerb {
-    /// Moves the writer role to a server that can write already; needs --hostgroup.
+    /// Moves the writer role: a managed domain promotes the server, in others it must be writable; needs --hostgroup.
     Switchover(ServerArgs),
-    /// Names the writer, and changes nothing on the database; needs --hostgroup.
+    /// Names the writer; only a managed domain promotes it in the database; needs --hostgroup.
     Promote {
         #[command(flatten)]
         target: ServerArgs,
-        /// Also when the server lacks transactions, is quarantined, or is not the only writable one.
+        /// Also when the server lacks transactions, is quarantined, or is not the only writable one. May lose acknowledged writes.
         #[arg(long)]
         force: bool,
     },
+    /// Gives up a promotion, and goes back to the old writer; needs --hostgroup.
+    Abort(ChangeArgs),
     /// Stops automatic role changes, in all domains unless --hostgroup is given.
     Freeze {
         /// For instance 30m [default: until `unfreeze`].

@@ -11,12 +11,14 @@ Example:
 Every node checks the logins, grants, pg_hba.conf and replication. If something is missing, setup
 prints the SQL or the line that mends it, changes nothing, and exits with 8: mend it, and run the
 same command again. Otherwise it applies its plan as one revision; only on a terminal does it ask
-first. It never changes a database server. Run it again to add a server or a user.
+first. Run it again to add a server or a user. Setup never changes a database server; after
+--managed, the cluster changes their replication settings.
 
 The application's password comes from --password-file, else QUORUMSQL_APP_PASSWORD, else the
 cluster if that has the user, else PGPASSWORD or MYSQL_PWD, else a prompt.
 The monitor's password comes from --monitor-password-file, else QUORUMSQL_MONITOR_PASSWORD, else
-the cluster. If the account is missing, the printed SQL creates it with a generated password.";
+the cluster. If the account is missing, the printed SQL creates it with a generated password.
+So it is with --executor-password-file and QUORUMSQL_EXECUTOR_PASSWORD for the account of --managed.";
 
 /// `ctl setup`
 #[derive(Args, Debug)]
@@ -46,6 +48,12 @@ pub struct SetupArgs {
     /// File with the monitor's password; else QUORUMSQL_MONITOR_PASSWORD.
     #[arg(long, value_name = "FILE")]
     pub(crate) monitor_password_file: Option<PathBuf>,
+    /// Lets the cluster promote a replica when the primary fails. It then controls the servers' replication.
+    #[arg(long)]
+    pub(crate) managed: bool,
+    /// File with the password of the account that promotes; else QUORUMSQL_EXECUTOR_PASSWORD.
+    #[arg(long, value_name = "FILE", requires = "managed")]
+    pub(crate) executor_password_file: Option<PathBuf>,
     /// Checks and shows the plan; changes nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,

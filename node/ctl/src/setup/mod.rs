@@ -18,6 +18,7 @@ use crate::output::{Format, write};
 use crate::{Connection, connect_for, warn};
 
 const APP_PASSWORD: &str = "QUORUMSQL_APP_PASSWORD";
+const EXECUTOR_PASSWORD: &str = "QUORUMSQL_EXECUTOR_PASSWORD";
 const MONITOR_PASSWORD: &str = "QUORUMSQL_MONITOR_PASSWORD";
 /// The exit code for wrong arguments.
 const USAGE: u8 = 2;
@@ -101,6 +102,12 @@ fn request(args: &SetupArgs) -> anyhow::Result<SetupRequest> {
         dry_run: args.dry_run,
         force: args.force,
         expected_revision: None,
+        managed: args.managed,
+        executor_password: if args.managed {
+            password(args.executor_password_file.as_deref(), EXECUTOR_PASSWORD)?
+        } else {
+            None
+        },
     })
 }
 

@@ -323,9 +323,11 @@ async fn wrong_input_is_told_what_exists(cluster: &Cluster) {
     for (arguments, expected) in [
         ("failover freeze --hostgroup 10", "name the protocol"),
         ("failover promote a:1", "needs a hostgroup"),
+        ("failover abort", "ABORT needs a hostgroup"),
+        ("failover prepare", "PREPARE needs a hostgroup"),
         (
-            "failover abort --hostgroup 10",
-            "FAILOVER ABORT is not available in this version",
+            "failover resume --hostgroup 10",
+            "FAILOVER RESUME is not available in this version",
         ),
         (
             "import pxc-handler /no/such/file",

@@ -57,11 +57,15 @@ pub struct ModuleDescription {
 }
 
 impl ModuleDescription {
-    /// The modules whose RUNTIME rows this module's rows refer to.
+    /// The modules whose RUNTIME rows this module's rows refer to, or must agree with.
     #[must_use]
     pub fn refers_to(&self) -> &'static [&'static str] {
         match self.name {
             WORKLOAD => &["MYSQL SERVERS", "PGSQL SERVERS"],
+            // Together these four decide whether a domain can be managed.
+            "MYSQL SERVERS" | "PGSQL SERVERS" => &["FAILOVER", "FAILOVER VARIABLES"],
+            "FAILOVER" => &["MYSQL SERVERS", "PGSQL SERVERS", "FAILOVER VARIABLES"],
+            "FAILOVER VARIABLES" => &["MYSQL SERVERS", "PGSQL SERVERS", "FAILOVER"],
             _ => &[],
         }
     }
