@@ -151,6 +151,15 @@ fn domains(out: &mut Exposition, facts: &HealthFacts) {
             );
         }
     }
+    let mut protection = out.family(
+        "quorumsql_failover_protected",
+        MetricKind::Gauge,
+        "1 while every acknowledged write is on a replica; managed domains only",
+    );
+    for domain in domains.clone().filter(|domain| domain.is_managed()) {
+        let is_protected = effective.states.of(domain).promotion.protected;
+        protection.sample(&[("domain", &label(domain.id))], u8::from(is_protected));
+    }
     let mut raised = out.family(
         "quorumsql_failover_alerts",
         MetricKind::Gauge,

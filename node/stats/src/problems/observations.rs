@@ -57,6 +57,8 @@ pub(super) struct NodeState {
 pub(super) struct DomainState {
     pub(super) id: DomainId,
     pub(super) kind: DomainKind,
+    /// The cluster promotes a replica itself.
+    pub(super) is_managed: bool,
     pub(super) is_frozen: bool,
     /// This node refuses writes because its route lease has ended.
     pub(super) is_fenced: bool,

@@ -202,6 +202,7 @@ impl Observer {
             DomainState {
                 id,
                 kind: domain.kind,
+                is_managed: state.is_managed(domain),
                 is_frozen: state.frozen,
                 is_fenced: fence.is_some_and(|fence| fence.remaining().is_zero()),
                 is_undecided: state.phase == Phase::Closed && state.writers().next().is_some(),

@@ -51,6 +51,7 @@ fn writer_change(domain: &DomainState, now_ms: u64) -> Option<Finding> {
     let (former, present) = (change.former.join(", "), change.present.join(", "));
     let why = (change.reason.parse()).map_or("see the history", Reason::explanation);
     let way_back = match domain.kind {
+        _ if domain.is_managed => "is a replica again: until then, needs_rejoin says what to do",
         DomainKind::Pair(_) => {
             "runs again only as a read-only replica of the writer: rewind or rebuild it first if \
              it has failed"
@@ -138,6 +139,16 @@ fn judge(kind: AlertKind) -> Option<(Severity, &'static str, &'static str)> {
             "Bring a synchronous replica back."),
         Alert::StorageFull => (Critical, "has a writer whose storage is full",
             "Free some space on the writer."),
+        Alert::PromotionRefused => (Critical, "holds its writes: a promotion could lose acknowledged writes",
+            "Bring back the named server or the old writer, or accept the loss with FAILOVER PROMOTE … FORCE."),
+        Alert::PromotionWaits => (Critical, "holds its writes: a step of its promotion takes long",
+            "Look at the named server. FAILOVER ABORT goes back to the old writer until step promote."),
+        Alert::Unprotected => (Warning, "is unprotected: a writer that fails is not replaced",
+            "Bring a replica back. FAILOVER PREPARE tells whether one lacks a grant or a setting."),
+        Alert::Unprepared => (Warning, "has a server that lacks a grant or a setting for promotion",
+            "Apply the remedies that FAILOVER PREPARE lists."),
+        Alert::NeedsRejoin => (Warning, "has a former primary that is no replica yet, and gets no traffic",
+            "Bring it back as the cause says, and never as a primary."),
         Alert::TwoWritable | Alert::StaleTimeline => (Warning, "has a second primary, which gets no traffic",
             "Stop that server, and rewind or rebuild it as a read-only replica of the writer."),
         Alert::Diverged => (Warning, "has a server whose data may differ from the writer's",

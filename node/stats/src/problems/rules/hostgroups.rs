@@ -86,8 +86,14 @@ fn action(servers: &[&ServerState], domain: Option<&DomainState>) -> String {
     };
     let hostgroup = domain.id.in_sql();
     let remedy = match domain.kind {
-        _ if domain.is_frozen && !able.is_empty() => {
+        _ if domain.is_frozen && (domain.is_managed || !able.is_empty()) => {
             format!("The domain is frozen: run FAILOVER UNFREEZE {hostgroup}.")
+        }
+        _ if domain.is_managed => {
+            return format!(
+                "Do not change replication by hand: the cluster promotes a replica itself. SHOW \
+                 FAILOVER STATUS {hostgroup} has the step, and what it waits for."
+            );
         }
         DomainKind::Pair(_) if !able.is_empty() => {
             "A server is writable, but has not got the role: see the domain's other problems."

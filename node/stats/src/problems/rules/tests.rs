@@ -45,6 +45,7 @@ fn healthy() -> Observations {
         domains: vec![DomainState {
             id: DOMAIN,
             kind: DomainKind::Pair(CheckType::ReadOnly),
+            is_managed: false,
             is_frozen: false,
             is_fenced: false,
             is_undecided: false,
@@ -160,6 +161,11 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| it.domains[0].is_fenced = true, "critical node_fenced"),
         (|it| raise(it, "storage_full"), "critical writes_stalled"),
         (|it| { raise(it, "up_unknown"); raise(it, "up_unknown"); }, "warning failover_alert"),
+        (|it| raise(it, "promotion_refused"), "critical failover_alert"),
+        (|it| raise(it, "promotion_waits"), "critical failover_alert"),
+        (|it| raise(it, "unprotected"), "warning failover_alert"),
+        (|it| raise(it, "unprepared"), "warning failover_alert"),
+        (|it| raise(it, "needs_rejoin"), "warning failover_alert"),
         (|it| raise(it, "frozen"), "info failover_alert"),
         (|it| raise(it, "replica_down"), ""),
     ];
@@ -190,6 +196,17 @@ fn a_former_primary_is_to_be_rewound_and_never_started() {
                 "{action}"
             );
         }
+    }
+}
+
+#[test]
+fn nobody_is_told_to_promote_by_hand_in_a_managed_domain() {
+    for (is_frozen, expected) in [(false, "Do not change"), (true, "FAILOVER UNFREEZE")] {
+        let mut seen = healthy();
+        (seen.domains[0].is_managed, seen.domains[0].is_frozen) = (true, is_frozen);
+        kill_primary(&mut seen);
+        let action = &findings(&seen)[0].action;
+        assert!(action.contains(expected), "{action}");
     }
 }
 
