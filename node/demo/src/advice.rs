@@ -97,6 +97,7 @@ mod tests {
             mysql: vec![],
             pgsql: vec![],
             user: ("demo".into(), "demo".into()),
+            managed: false,
             traffic: false,
             no_mcp: false,
             model: Default::default(),

@@ -23,6 +23,9 @@ pub struct DemoArgs {
     /// Real PostgreSQL servers, the first one is the writer at the start.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_backend)]
     pub pgsql: Vec<(String, u16)>,
+    /// Starts three real PostgreSQL servers, of which the cluster promotes one when the primary fails.
+    #[arg(long, conflicts_with_all = ["pgsql", "model"])]
+    pub(crate) managed: bool,
     /// User that clients and nodes log in with; must exist on real servers.
     #[arg(long, value_name = "NAME:PASSWORD", default_value = "demo:demo", value_parser = parse_user)]
     pub user: (String, String),

@@ -9,6 +9,7 @@ mod args;
 mod embedded;
 mod layout;
 mod load;
+mod managed;
 mod mcp;
 mod nodes;
 mod rag;
@@ -53,16 +54,24 @@ pub async fn run(args: &DemoArgs) -> anyhow::Result<()> {
     } else {
         None
     };
-    let backends = backends(args, embedded.as_ref());
+    let mut backends = backends(args, embedded.as_ref());
+    if args.managed {
+        backends.pgsql = managed::addresses(&layout);
+    }
     layout.write(&backends)?;
+    let launch = || managed::Servers::launch(nodes.program(), &layout, &args.user);
+    let mut servers = args.managed.then(launch).transpose()?;
     let outcome = tokio::select! {
-        outcome = serve(args, &layout, &backends, &mut nodes) => outcome,
+        outcome = serve(args, &layout, &backends, &mut nodes, servers.as_mut()) => outcome,
         () = &mut stopped => Ok(()),
     };
     if outcome.is_ok() {
         println!("stopping");
     }
     nodes.stop().await;
+    if let Some(servers) = servers {
+        servers.stop().await;
+    }
     drop((embedded, temporary));
     outcome
 }
@@ -73,6 +82,7 @@ async fn serve(
     layout: &Layout,
     backends: &Backends,
     nodes: &mut Nodes,
+    mut servers: Option<&mut managed::Servers>,
 ) -> anyhow::Result<()> {
     println!(
         "starting {} in {}",
@@ -84,19 +94,31 @@ async fn serve(
         layout.root.display()
     );
     nodes.form().await?;
+    if let Some(servers) = &mut servers {
+        servers.started().await?;
+    }
     load::load(layout, backends, &args.user)
         .await
         .context("loading the demo's configuration through the admin port of node 1")?;
     ready::wait(layout, &args.user, nodes).await?;
     // Nobody's own database is opened to agents unasked.
-    if args.mysql.is_empty() && args.pgsql.is_empty() && !args.no_mcp {
+    if args.mysql.is_empty() && args.pgsql.is_empty() && !args.managed && !args.no_mcp {
         let token = mcp::enable(layout, &args.model)
             .await
             .context("enabling the MCP server")?;
         print!("{}", mcp::advice(nodes.program(), layout, &token));
         print!("{}", rag::advice(nodes.program(), layout, &args.model));
     }
-    print!("{}", advice::text(nodes.program(), layout, args));
+    if let Some(servers) = servers {
+        managed::hand_over(layout).await?;
+        let script = servers.script_file();
+        print!(
+            "{}",
+            managed::advice(nodes.program(), &script, layout, &args.user)
+        );
+    } else {
+        print!("{}", advice::text(nodes.program(), layout, args));
+    }
     let _clients = args.traffic.then(|| traffic::start(layout, args));
     println!("ready");
     loop {

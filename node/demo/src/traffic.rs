@@ -32,11 +32,15 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The clients run until the result is dropped.
 pub(super) fn start(layout: &Layout, args: &DemoArgs) -> JoinSet<()> {
     let mut clients = JoinSet::new();
-    let statements = |own: &[_]| if own.is_empty() { SHOP } else { HARMLESS };
+    let statements = |is_embedded| if is_embedded { SHOP } else { HARMLESS };
     for node in layout.nodes() {
         for is_mysql in [true, false] {
             let (host, user) = (layout.host(node), args.user.clone());
-            let statements = statements(if is_mysql { &args.mysql } else { &args.pgsql });
+            let statements = statements(if is_mysql {
+                args.mysql.is_empty()
+            } else {
+                args.pgsql.is_empty() && !args.managed
+            });
             clients.spawn(async move {
                 loop {
                     let script = Script {

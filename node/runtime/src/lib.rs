@@ -21,6 +21,7 @@ mod firewall;
 mod jobs;
 mod level;
 mod logs;
+mod managed;
 pub mod mcp;
 mod narrowing;
 mod options;

@@ -115,6 +115,7 @@ impl Validator for RowValidator {
         tables: &[TableRows],
         referred: &[TableRows],
     ) -> Result<(), String> {
+        super::managed::check(tables, referred)?;
         super::workload::check_hostgroups(tables, referred)
     }
 

@@ -32,6 +32,17 @@ pub(crate) struct Visit {
     pub(crate) users: Vec<Option<Login>>,
     /// `None` = no account could log in.
     pub(crate) state: Option<State>,
+    /// What the executor's account has found; `None` = no login was tried.
+    pub(crate) executor: Option<Result<Vec<Lack>, Refusal>>,
+}
+
+/// A row of `FAILOVER PREPARE`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Lack {
+    pub(crate) problem: String,
+    pub(crate) remedy: String,
+    /// The executor does not rely on the server meanwhile.
+    pub(crate) blocks: bool,
 }
 
 pub(crate) type Login = Result<Access, Refusal>;

@@ -6,6 +6,10 @@ use quorumsql_proto::admin;
 
 use crate::tables::prefix;
 
+pub(crate) const RUN_THE_SQL: &str = "Run the SQL below.";
+pub(crate) const ADD_THE_LINE: &str = "Add the line below to pg_hba.conf, above any line that rejects the \
+    node, and reload the server: SELECT pg_reload_conf().";
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Severity {
     /// Stops `ctl setup`, and makes `ctl doctor` fail.
@@ -22,6 +26,7 @@ pub(crate) enum Check {
     Hba,
     Grant,
     Replication,
+    Promotion,
     Configuration,
 }
 
@@ -110,6 +115,7 @@ impl Finding {
             Check::Hba => "pg_hba",
             Check::Grant => "grant",
             Check::Replication => "replication",
+            Check::Promotion => "promotion",
             Check::Configuration => "configuration",
         };
         admin::Finding {
@@ -176,10 +182,11 @@ impl Findings {
     /// All lines for `pg_hba.conf`, each once, under comments that name their server.
     pub(crate) fn pg_hba(&self) -> String {
         self.sections(|finding| {
-            (
-                format!("# pg_hba.conf of {}", finding.server),
-                &finding.pg_hba,
-            )
+            let server = match finding.server.as_str() {
+                "" => "every server",
+                server => server,
+            };
+            (format!("# pg_hba.conf of {server}"), &finding.pg_hba)
         })
     }
 

@@ -42,6 +42,8 @@ pub(crate) struct Group {
     pub(crate) demands_tls: bool,
     pub(crate) servers: Vec<Server>,
     pub(crate) monitor: Account,
+    /// Set if the domain is managed, or is to become so.
+    pub(crate) executor: Option<Account>,
     pub(crate) users: Vec<Account>,
 }
 
@@ -169,17 +171,26 @@ impl Group {
             demands_tls: false,
             servers: Vec::new(),
             monitor: monitor.clone(),
+            executor: None,
             users: Vec::new(),
         }
     }
 
     /// The configured groups of one protocol, without users.
-    pub(crate) fn all(tables: Tables<'_>, effective: &Effective, monitor: &Account) -> Vec<Self> {
+    pub(crate) fn all(
+        tables: Tables<'_>,
+        effective: &Effective,
+        monitor: &Account,
+        executor: Option<&Account>,
+    ) -> Vec<Self> {
         let (protocol, rows) = (tables.protocol, tables.rows("servers"));
         let domains = effective.committed.domains.iter();
         let mut groups: Vec<_> = domains
             .filter(|domain| domain.id.protocol == protocol)
-            .map(|domain| Self::of_domain(domain, effective, monitor))
+            .map(|domain| Self {
+                executor: executor.filter(|_| domain.is_managed()).cloned(),
+                ..Self::of_domain(domain, effective, monitor)
+            })
             .collect();
         let hostgroups = rows.iter().filter_map(|row| number(row, "hostgroup_id"));
         for id in hostgroups.collect::<BTreeSet<_>>() {
@@ -252,11 +263,13 @@ impl Group {
         }
     }
 
-    /// The same servers, to check only that `monitor` can work there.
-    pub(crate) fn for_monitor(self, monitor: &Account) -> Self {
+    /// The same servers, to check only that `monitor` can work there, and `executor` if they are
+    /// managed.
+    pub(crate) fn for_accounts(self, monitor: &Account, executor: Option<&Account>) -> Self {
         Self {
             kind: Kind::Hostgroup,
             monitor: monitor.clone(),
+            executor: self.executor.and(executor.cloned()),
             ..self
         }
     }

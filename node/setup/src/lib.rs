@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! request, tables ─► Group ─► survey ─► each member: visit ─► Answer
-//!                                                               ├─► logins, replication ─► findings
+//!                                                               ├─► logins, replication, promotion ─► findings
 //!                                                               └─► plan ─► Document, endpoints
 //! ```
 //! Only `survey` and `visit` do I/O. `visit` logs in and reads, and never changes a server. The
@@ -15,6 +15,7 @@ mod findings;
 mod group;
 mod logins;
 mod plan;
+mod promotion;
 mod replication;
 mod request;
 mod split;
@@ -46,6 +47,9 @@ use self::tables::Tables;
 
 /// Calls that a node works on at once.
 const MAX_CALLS: usize = 4;
+
+/// The name of the executor's account, unless the cluster has one.
+const EXECUTOR: &str = "executor";
 
 /// Checks servers and accounts from every member, and plans their configuration.
 pub struct Checker {
@@ -88,8 +92,9 @@ impl Checker {
         let (mut groups, mut findings) = (Vec::new(), Findings::default());
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let tables = Tables::new(&in_force, protocol);
-            let monitor = self.stored_monitor(tables);
-            for mut group in Group::all(tables, &effective, &monitor) {
+            let (monitor, executor) = (self.stored_monitor(tables), self.stored_executor(tables));
+            for mut group in Group::all(tables, &effective, &monitor, executor.as_ref()) {
+                promotion::check_settings(tables, &group, &mut findings);
                 group.add_users(tables, &mut findings);
                 split::check(tables, &group, &mut findings);
                 groups.push(group);
@@ -141,9 +146,15 @@ impl Checker {
         let effective = self.surveyor.runtime.current().await;
         let stored = self.stored_monitor(tables);
         let mut findings = Findings::default();
-        let (group, others) =
-            wish.group(tables, Group::all(tables, &effective, &stored), &stored)?;
-        let survey = self.settle(group, others, &stored, &mut findings).await;
+        let executor = self.stored_executor(tables);
+        let configured = Group::all(tables, &effective, &stored, executor.as_ref());
+        let (mut group, others) = wish.group(tables, configured, &stored)?;
+        if wish.managed {
+            group.executor = Some(self.wished_executor(&wish, tables)?);
+        }
+        let survey = self
+            .settle(group, others, &stored, executor.as_ref(), &mut findings)
+            .await;
         // One node that is down must not keep a user from being added.
         let (layout, topology) = judge(&survey, Severity::Warning, &mut findings).swap_remove(0);
         let group = &survey.groups[0];
@@ -159,6 +170,8 @@ impl Checker {
             if split::rule(tables, &wish.user).is_some() {
                 split::check_positions(group, &layout, &survey.states(0), &mut findings);
             }
+            promotion::check_settings(tables, group, &mut findings);
+            response.failover = promotion::describe(tables, group, &layout);
             response.reads = split::describe(tables, &wish.user, &layout);
             endpoints::describe(&mut response, tables, &wish, &survey, &mut findings);
             plan::difference(&in_force, planned)
@@ -176,6 +189,7 @@ impl Checker {
         group: Group,
         others: Vec<Group>,
         stored: &Account,
+        stored_executor: Option<&Account>,
         findings: &mut Findings,
     ) -> Survey {
         let monitor = group.monitor.clone();
@@ -183,14 +197,17 @@ impl Checker {
         let may_generate = monitor.origin == Origin::Stored
             && (is_changed || monitor.password == group::DEFAULT_MONITOR_PASSWORD)
             && others.is_empty();
+        let new_executor = (group.executor.clone())
+            .filter(|new| stored_executor.is_none_or(|old| old.password != new.password));
         let mut groups = vec![group];
-        // All servers of a protocol share the monitor's account, so another one must work on all.
-        if is_changed {
-            groups.extend(others.into_iter().map(|other| other.for_monitor(&monitor)));
-        }
+        // All servers of a protocol share these two accounts, so another one must work on all.
+        let others = (others.into_iter())
+            .map(|other| other.for_accounts(&monitor, new_executor.as_ref()))
+            .filter(|other| is_changed || other.executor.is_some());
+        groups.extend(others);
         group::cap_servers(&mut groups, findings);
         let survey = self.surveyor.ask_preferring_tls(groups.clone()).await;
-        let generated = self.generated_password(groups[0].protocol, &monitor.name);
+        let generated = self.generated_password("monitor", groups[0].protocol, &monitor.name);
         match generated.filter(|_| may_generate && survey.lacks_monitor()) {
             None => survey,
             Some(password) => {
@@ -202,13 +219,46 @@ impl Checker {
     }
 
     fn stored_monitor(&self, tables: Tables<'_>) -> Account {
-        let name = tables.variable("monitor_username");
-        let password = tables.variable("monitor_password");
-        let generated = self.generated_password(tables.protocol, name);
+        self.stored(tables, "monitor", tables.variable("monitor_dbname"))
+    }
+
+    fn stored_executor(&self, tables: Tables<'_>) -> Option<Account> {
+        Some(self.stored(tables, "executor", promotion::DATABASE)).filter(|it| !it.name.is_empty())
+    }
+
+    /// The executor's account for `--managed`, with the given, the stored or a generated password.
+    fn wished_executor(&self, wish: &Wish, tables: Tables<'_>) -> Result<Account, SetupError> {
+        let variable = format!("{}-executor_username", tables::prefix(wish.protocol));
+        if !tables.document.variables.contains_key(&variable) {
+            let message =
+                "--managed needs the newest feature level: see quorumsql ctl upgrade status";
+            return Err(SetupError::Invalid(message.into()));
+        }
+        let mut account = self.stored(tables, "executor", promotion::DATABASE);
+        if account.name.is_empty() {
+            account.name = EXECUTOR.into();
+        }
+        if let Some(password) = &wish.executor_password {
+            (account.password, account.origin) = (password.clone(), Origin::Given);
+        } else if account.password.is_empty() {
+            let generated = self.generated_password("executor", wish.protocol, &account.name);
+            account.password = generated.ok_or_else(|| {
+                SetupError::Invalid("give the executor's password: --executor-password-file".into())
+            })?;
+            account.origin = Origin::Generated;
+        }
+        Ok(account)
+    }
+
+    /// The account in the variables `*-PURPOSE_username` and `*-PURPOSE_password`.
+    fn stored(&self, tables: Tables<'_>, purpose: &str, database: &str) -> Account {
+        let name = tables.variable(&format!("{purpose}_username"));
+        let password = tables.variable(&format!("{purpose}_password"));
+        let generated = self.generated_password(purpose, tables.protocol, name);
         Account {
             name: name.into(),
             password: password.into(),
-            database: tables.variable("monitor_dbname").into(),
+            database: database.into(),
             origin: if generated.as_deref() == Some(password) {
                 Origin::Generated
             } else {
@@ -217,12 +267,12 @@ impl Checker {
         }
     }
 
-    /// Derives a monitor's password from the cluster's secret. A second run, through any node,
-    /// thus knows the password in the first run's SQL although nothing was stored.
-    fn generated_password(&self, protocol: Protocol, name: &str) -> Option<String> {
+    /// Derives the password of the monitor or the executor from the cluster's secret. A second run,
+    /// through any node, thus knows the password in the first run's SQL although nothing was stored.
+    fn generated_password(&self, purpose: &str, protocol: Protocol, name: &str) -> Option<String> {
         let secret = self.surveyor.consensus.login_secret()?;
         let protocol = tables::prefix(protocol);
-        let hash = Sha256::digest(format!("monitor password\0{protocol}\0{name}\0{secret}"));
+        let hash = Sha256::digest(format!("{purpose} password\0{protocol}\0{name}\0{secret}"));
         // The prefix satisfies policies that demand both cases and a special character.
         Some(format!("Qs-{}", statements::hex(&hash[..16])))
     }

@@ -6,15 +6,12 @@ use std::cell::OnceCell;
 use quorumsql_config::Protocol;
 
 use crate::answer::{Access, Cause, Defect, Refusal, Visit};
-use crate::findings::{Check, Finding, Findings, Severity};
+use crate::findings::{ADD_THE_LINE, Check, Finding, Findings, RUN_THE_SQL, Severity};
 use crate::group::{Account, Group, Kind, Origin};
+use crate::promotion::Executor;
 use crate::replication::Layout;
 use crate::statements::{CATALOG_PRIVILEGES, Product, backticks, pg_hba_line};
 use crate::survey::{TIME, Visits};
-
-const RUN_THE_SQL: &str = "Run the SQL below.";
-const ADD_THE_LINE: &str = "Add the line below to pg_hba.conf, above any line that rejects the \
-    node, and reload the server: SELECT pg_reload_conf().";
 
 /// An account, as the findings about it need it.
 struct Subject<'a> {
@@ -46,13 +43,20 @@ pub(crate) fn judge(
         .iter()
         .map(|user| subject(user, false))
         .collect();
+    let can_be_managed = !matches!(layout.kind, Kind::Galera | Kind::GroupReplication);
+    let executor = (group.executor.as_ref().filter(|_| can_be_managed))
+        .map(|account| Executor::new(account, monitor.product));
     let mut own = Findings::default();
     for (server, visits) in group.servers.iter().zip(visits) {
         for (node, visit) in visits {
-            let found = visit.map_or_else(
+            let mut found = visit.map_or_else(
                 || vec![unfinished()],
                 |visit| of_visit(group, visit, &monitor, &users),
             );
+            let outcome = visit.and_then(|visit| visit.executor.as_ref());
+            if let Some((executor, outcome)) = executor.as_ref().zip(outcome) {
+                found.extend(executor.judge(outcome));
+            }
             for mut finding in found {
                 finding.nodes.push((*node).into());
                 own.add(finding.of(group.protocol).at(server));

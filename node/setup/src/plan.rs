@@ -8,8 +8,8 @@ use crate::findings::{Check, Finding, Findings};
 use crate::group::{Account, DATABASE_COMMENT, Group, Kind};
 use crate::replication::Layout;
 use crate::request::Wish;
-use crate::split;
 use crate::tables::{self, Tables, number, prefix, text};
+use crate::{promotion, split};
 
 /// Marks the rows that the plan adds.
 const COMMENT: &str = "ctl setup";
@@ -52,6 +52,12 @@ pub(crate) fn plan(
     planner.add_servers(layout);
     planner.set("monitor_username", &group.monitor.name);
     planner.set("monitor_password", &group.monitor.password);
+    if let Some(executor) = group.executor.as_ref().filter(|_| wish.managed) {
+        match promotion::obstacle(group, layout) {
+            Some(finding) => findings.add(finding),
+            None => planner.hand_over(executor, findings),
+        }
+    }
     let is_ours = match before.user(&wish.user) {
         Some(user) => planner.update_user(user, findings),
         None => planner.add_user(),
@@ -146,6 +152,39 @@ impl Planner<'_> {
                 ("use_ssl", &u8::from(server.use_ssl)),
                 ("comment", &COMMENT),
             ]));
+        }
+    }
+
+    /// Makes the domain a managed one, if it is none yet.
+    fn hand_over(&mut self, executor: &Account, findings: &mut Findings) {
+        let group = self.group;
+        self.set("executor_username", &executor.name);
+        self.set("executor_password", &executor.password);
+        if promotion::managed_row(self.before, group).is_some() {
+            return;
+        }
+        let mut settings = row([("executor", &"managed")]);
+        // After a failover between two servers, no replica is left to confirm commits.
+        if group.servers.len() == 2 {
+            settings.extend(row([("min_copies", &1)]));
+        }
+        let rows = self
+            .after
+            .tables
+            .entry(promotion::DOMAINS.into())
+            .or_default();
+        if let Some(own) = rows.iter_mut().find(|row| promotion::is_row_of(group, row)) {
+            own.extend(settings);
+        } else {
+            settings.extend(row([
+                ("protocol", &prefix(group.protocol)),
+                ("writer_hostgroup", &group.hostgroups[0]),
+                ("comment", &COMMENT),
+            ]));
+            rows.push(settings);
+        }
+        if group.protocol == Protocol::Pgsql {
+            promotion::remind_of_pg_hba(group, executor, findings);
         }
     }
 

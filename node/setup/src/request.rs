@@ -35,6 +35,8 @@ pub(crate) struct Wish {
     pub(crate) split: bool,
     monitor_user: String,
     monitor_password: Option<String>,
+    pub(crate) managed: bool,
+    pub(crate) executor_password: Option<String>,
 }
 
 fn ensure(holds: bool, message: impl FnOnce() -> String) -> Result<(), SetupError> {
@@ -76,6 +78,7 @@ impl Wish {
         for (whose, password) in [
             ("application", &request.password),
             ("monitor", &request.monitor_password),
+            ("executor", &request.executor_password),
         ] {
             let is_valid = |password: &String| {
                 (1..=MAX_PASSWORD).contains(&password.len())
@@ -89,6 +92,10 @@ impl Wish {
                 )
             })?;
         }
+        ensure(
+            request.managed || request.executor_password.is_none(),
+            || "the executor's password needs --managed".into(),
+        )?;
         Ok(Self {
             protocol,
             servers,
@@ -98,6 +105,8 @@ impl Wish {
             split: request.split,
             monitor_user: request.monitor_user.clone(),
             monitor_password: request.monitor_password.clone(),
+            managed: request.managed,
+            executor_password: request.executor_password.clone(),
         })
     }
 

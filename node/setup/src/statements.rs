@@ -52,6 +52,11 @@ fn double_quotes(name: &str) -> String {
     }
 }
 
+/// One address, as `pg_hba.conf` takes it.
+pub(crate) fn network(address: IpAddr) -> String {
+    format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 })
+}
+
 /// A line that admits `user` from `address`. An empty `database` means all.
 pub(crate) fn pg_hba_line(database: &str, user: &str, address: Option<IpAddr>) -> String {
     let database = if database.is_empty() {
@@ -59,11 +64,7 @@ pub(crate) fn pg_hba_line(database: &str, user: &str, address: Option<IpAddr>) -
     } else {
         double_quotes(database)
     };
-    let address = match address {
-        Some(IpAddr::V4(address)) => format!("{address}/32"),
-        Some(IpAddr::V6(address)) => format!("{address}/128"),
-        None => "<the node's address>/32".into(),
-    };
+    let address = address.map_or_else(|| "<the node's address>/32".into(), network);
     format!(
         "host {database} {} {address} scram-sha-256",
         double_quotes(user)

@@ -11,7 +11,7 @@ use quorumsql_servers::sharing::Grants;
 use quorumsql_topology::CheckType;
 use tokio::time::{Instant, timeout};
 
-use crate::answer::{Access, Cause, Defect, Login, Refusal, State, Visit};
+use crate::answer::{Access, Cause, Defect, Lack, Login, Refusal, State, Visit};
 use crate::group::{Account, Group, Kind};
 use crate::statements::backticks;
 
@@ -61,6 +61,7 @@ impl Visitor<'_> {
             monitor: Ok(Access::default()),
             users: Vec::new(),
             state: None,
+            executor: None,
         };
         // The first session that opens also answers the questions about the other accounts.
         let mut first = None;
@@ -87,6 +88,9 @@ impl Visitor<'_> {
             };
             visit.users.push(login);
         }
+        if let Some(executor) = &self.group.executor {
+            visit.executor = Some(self.lacks(executor).await);
+        }
         let Some(Session { connection, .. }) = &mut first else {
             return visit;
         };
@@ -95,13 +99,46 @@ impl Visitor<'_> {
         }
         let users = visit.users.iter_mut().zip(&self.group.users);
         let users = users.filter_map(|(login, user)| Some((login.as_mut()?, user)));
-        for (login, account) in users.chain([(&mut visit.monitor, account)]) {
-            if let (Err(refusal), Protocol::Pgsql) = (login, self.group.protocol) {
+        let logins = users.chain([(&mut visit.monitor, account)]);
+        let refusals = logins.map(|(login, account)| (login.as_mut().err(), account));
+        let executor = visit.executor.as_mut().zip(self.group.executor.as_ref());
+        let executor = executor.map(|(outcome, account)| (outcome.as_mut().err(), account));
+        for (refusal, account) in refusals.chain(executor) {
+            if let (Some(refusal), Protocol::Pgsql) = (refusal, self.group.protocol) {
                 let found = connection.query_for(PGSQL_HAS_ROLE, &account.name).await;
                 refusal.account_exists = column(found).pop().map(|flag| flag == "t");
             }
         }
         visit
+    }
+
+    /// What the server lacks for promotion. A running executor ends the other sessions of its
+    /// account when it connects, so a broken session gets a second try.
+    async fn lacks(&self, executor: &Account) -> Result<Vec<Lack>, Refusal> {
+        match self.ask_for_lacks(executor).await {
+            Err(refusal) if matches!(refusal.cause, Cause::Unreachable | Cause::Other) => {
+                self.ask_for_lacks(executor).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn ask_for_lacks(&self, executor: &Account) -> Result<Vec<Lack>, Refusal> {
+        let Session { connection, .. } = self.log_in(executor, &executor.database).await?;
+        let account = probe_account(executor, &executor.database);
+        let lacks = quorumsql_failover::lacks(connection, self.server.clone(), account).await;
+        let lacks = lacks.map_err(|text| Refusal {
+            cause: Cause::Other,
+            text: text.chars().take(MAX_TEXT).collect(),
+            database: executor.database.clone(),
+            account_exists: None,
+        })?;
+        let rows = lacks.into_iter().map(|lack| Lack {
+            problem: lack.problem,
+            remedy: lack.remedy,
+            blocks: lack.blocks,
+        });
+        Ok(rows.collect())
     }
 
     /// Logs in as `user`. With `has_monitor`, `first` is the monitor's session.
@@ -179,11 +216,7 @@ impl Visitor<'_> {
 
     /// `database` counts for PostgreSQL only.
     async fn log_in(&self, account: &Account, database: &str) -> Result<Session, Refusal> {
-        let probe = ProbeAccount {
-            user: account.name.clone(),
-            password: account.password.clone(),
-            database: database.into(),
-        };
+        let probe = probe_account(account, database);
         let login = timeout(LOGIN_TIME, self.connector.connect(&self.server, &probe)).await;
         let mut session = Session {
             connection: login
@@ -276,6 +309,14 @@ impl Visitor<'_> {
             defects.push(Defect::Process);
         }
         defects
+    }
+}
+
+fn probe_account(account: &Account, database: &str) -> ProbeAccount {
+    ProbeAccount {
+        user: account.name.clone(),
+        password: account.password.clone(),
+        database: database.into(),
     }
 }
 

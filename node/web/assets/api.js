@@ -1,6 +1,6 @@
 // The client of /api/v1.
 
-/** @import { Account, Answers, Diff, SqlResult, SqlRow, Statement, View, Views } from "./types.d.ts" */
+/** @import { Account, Answers, Diff, Domain, ServerProblem, SqlResult, SqlRow, Statement, View, Views } from "./types.d.ts" */
 
 /** Unlike a cookie, this storage is private to the console's port. */
 const TOKEN = "quorumsql-token";
@@ -91,6 +91,15 @@ export async function query(statement) {
  */
 export function previewRollback(to) {
   return call("POST", "config/rollback", { to, options: { dry_run: true, force: true } });
+}
+
+/**
+ * What the servers of a domain lack for promotion. It changes nothing.
+ * @param {Domain} domain
+ * @returns {Promise<{ problems: ServerProblem[] }>}
+ */
+export function prepare({ protocol, writer_hostgroup }) {
+  return call("POST", "failover/prepare", { protocol, hostgroup: writer_hostgroup });
 }
 
 /**

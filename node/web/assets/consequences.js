@@ -189,8 +189,31 @@ export function ofFreezing(domain) {
 
 /** @param {Domain} domain */
 export function ofResuming(domain) {
+  if (domain.executor === "managed")
+    return harmless(`A replica is promoted at once if the writer of ${nameOfDomain(domain)} is down.`);
   return harmless(
     `The writes of ${nameOfDomain(domain)} move at once if the database has another primary than ${domain.writers.join(", ") || "before"}.`,
+  );
+}
+
+/**
+ * @param {Domain} domain a managed one
+ * @param {string} server
+ */
+export function ofSwitchingOver(domain, server) {
+  const old = domain.writers.join(", ");
+  return [
+    `Writes of ${nameOfDomain(domain)} wait for a moment, and then go to ${server}. Transactions that outlast drain_ms fail, and so do sessions with state on ${old}.`,
+    domain.protocol === "pgsql"
+      ? `${old} stays out of use until you stop it, run quorumsql rejoin on its host, and start it.`
+      : `${old} becomes a replica.`,
+  ].map(harmless);
+}
+
+/** @param {Domain} domain */
+export function ofAborting(domain) {
+  return harmless(
+    `The writes of ${nameOfDomain(domain)} go back to the old writer, provided that it answers and has all that its replicas have.`,
   );
 }
 

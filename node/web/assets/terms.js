@@ -12,6 +12,14 @@ const MEANINGS = {
     frozen: "a writer that dies is not replaced",
     blocked: "writers failed too often; none is replaced until you acknowledge",
     fenced: "this node has lost the leader and refuses writes",
+    protected: "every acknowledged write is on a replica, so a writer that fails is replaced",
+    unprotected: "a replica may lack acknowledged writes, so a writer that fails is not replaced",
+  },
+  step: {
+    drain: "transactions on the old writer finish",
+    revoke: "the ackers leave the old writer, and apply what they have",
+    promote: "the target becomes the primary, and the others follow it",
+    open: "the new writer takes writes",
   },
   role: {
     writer: "gets the writes",

@@ -50,6 +50,19 @@ export interface Domain {
   fenced: boolean;
   alerts: { name: string; message: string }[];
   risks: string[];
+  executor: string;
+  protected: boolean;
+  ackers: string[];
+  /** Empty outside a promotion. */
+  step: string;
+  target: string;
+}
+
+/** A row of `FAILOVER PREPARE`. */
+export interface ServerProblem {
+  server: string;
+  problem: string;
+  remedy: string;
 }
 
 export interface Verdict {

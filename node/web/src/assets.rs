@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/failover.js",
     "pages/nodes.js",
     "pages/overview.js",
+    "pages/promotion.js",
     "pages/rules.js",
     "pages/servers.js",
     "pages/sessions.js",

@@ -124,6 +124,9 @@ pub(super) fn outcome(response: &SetupResponse, is_dry_run: bool) -> String {
         url => format!("{url} (log in with the admin account)"),
     };
     let mut text = format!("\n{result}\n\n{}\n", lines(&response.reads));
+    if !response.failover.is_empty() {
+        text += &format!("{}\n", lines(&response.failover));
+    }
     for (label, value) in [
         ("Connection string:", &response.connection),
         ("Try it:", &response.client),

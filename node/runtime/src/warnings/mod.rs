@@ -2,6 +2,7 @@
 
 mod firewall;
 mod lookups;
+mod managed;
 pub(crate) mod tls;
 
 use std::time::Duration;
@@ -59,6 +60,7 @@ pub(super) fn after_load(
         warnings.extend(firewall::warning(committed, protocol, loaded));
         warnings.extend(tls::after_load(committed, protocol, loaded));
         warnings.extend(lookups::warning(committed, protocol, loaded));
+        warnings.extend(managed::warning(committed, protocol, loaded));
     }
     if loaded("FAILOVER") {
         warnings.extend(unused_policies(committed));
@@ -96,10 +98,10 @@ fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
         one.hostgroup == domain.id.writer && state.writers().all(|writer| *writer != one.address)
     })?;
     let (id, hostgroup) = (domain.id, domain.id.in_sql());
-    // The command takes a member that can write as it is.
+    // Outside managed domains, the command takes only a member that can write as it is.
     let can_write =
         state.assignment(domain, named) == Assignment::new(Role::Backup, Reason::SurplusWriter);
-    let how = if can_write {
+    let how = if can_write || domain.is_managed() {
         format!("FAILOVER SWITCHOVER {hostgroup} TO '{}'", named.address)
     } else {
         "make that server the primary in the database".into()

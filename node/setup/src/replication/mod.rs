@@ -170,9 +170,13 @@ impl<'a> Judge<'a> {
                 "no server of hostgroup {} is writable",
                 self.group.hostgroups[0]
             );
-            self.found.push(Finding::error(Check::Replication, message).action(
-                "Name the primary too, and see that its row is ONLINE. If it is lost, promote a replica.",
-            ));
+            let action = if self.group.executor.is_some() && self.group.decided_writer.is_some() {
+                "quorumsql ctl failover status says what the promotion waits for."
+            } else {
+                "Name the primary too, and see that its row is ONLINE. If it is lost, promote a replica."
+            };
+            self.found
+                .push(Finding::error(Check::Replication, message).action(action));
         }
     }
 

@@ -12,6 +12,7 @@ import { serverTone } from "../servers.js";
 import { Table } from "../table.js";
 import { legend, meaning, term } from "../terms.js";
 import { topology } from "../topology.js";
+import { promotions, showLacks } from "./promotion.js";
 
 const DECISION_LIMIT = 50;
 
@@ -30,6 +31,13 @@ const ACTIONS = new Map([
   ["move", "writer moved"],
   ["quarantine", "server quarantined"],
   ["place", "roles changed"],
+  ["drain", "switchover begun"],
+  ["revoke", "old writer deposed"],
+  ["promote", "next writer chosen"],
+  ["protect", "protection begun"],
+  ["unprotect", "protection ended"],
+  ["add_acker", "acker added"],
+  ["remove_acker", "acker removed"],
 ]);
 
 /** @typedef {Pick<Domain, "protocol" | "writer_hostgroup">} DomainId */
@@ -51,17 +59,21 @@ function belongsTo(row, { protocol, writer_hostgroup }) {
  * @param {Domain} domain
  * @param {Problem[]} problems
  */
-function domainState({ protocol, writer_hostgroup, phase, frozen, blocked, fenced }, problems) {
+function domainState(domain, problems) {
+  const { protocol, writer_hostgroup, phase, frozen, blocked, fenced, step } = domain;
   const own = problems.filter(
     (one) => one.protocol === protocol && one.hostgroup === writer_hostgroup,
   );
   const isFailing = phase === "open" && (fenced || worstTone(own) === "bad");
   /** @type {(word: string, tone: Tone, text?: string) => Content} */
   const line = (word, tone, text = meaning("phase", word)) => [badge(tone, word), " ", quiet(text)];
+  const ofPhase = isFailing
+    ? line(phase, "bad", "has a writer, but clients are not served")
+    : line(phase, phase === "open" ? "good" : "bad");
+  const protection = domain.protected ? line("protected", "good") : line("unprotected", "warn");
   return lines([
-    isFailing
-      ? line(phase, "bad", "has a writer, but clients are not served")
-      : line(phase, phase === "open" ? "good" : "bad"),
+    step ? line("promoting", "bad", `step ${step}: writes wait for the next writer`) : ofPhase,
+    domain.executor === "managed" && !step && protection,
     frozen && line("frozen", "warn"),
     blocked && line("blocked", "bad"),
     fenced && line("fenced", "bad"),
@@ -296,6 +308,7 @@ function timeline(context) {
       ]),
     );
     arrange(list, entries.size > 0 ? [...entries.values()] : [none]);
+    return decisions;
   });
   return {
     root: panel(
@@ -316,6 +329,8 @@ export function failoverPage(context) {
   let pools;
   /** @type {Verdict[]} */
   let judged = [];
+  /** @type {Decision[]} */
+  let history = [];
   /** @param {Verdict} verdict */
   const isWell = (verdict) => {
     const rows = pools?.filter((row) => belongsTo(row, verdict) && row.server === verdict.server);
@@ -343,6 +358,7 @@ export function failoverPage(context) {
     ],
     buttons: (domain) => ({
       Acknowledge: domain.blocked && offer("Acknowledge", domain),
+      "Check servers": context.isAdmin && domain.kind === "replication" && (() => showLacks(domain)),
       Freeze: !domain.frozen && offer("Freeze", domain),
       Unfreeze: domain.frozen && offer("Unfreeze", domain),
     }),
@@ -384,16 +400,19 @@ export function failoverPage(context) {
   });
   const decisions = timeline(context);
   const topologies = pictures(context);
+  const managed = promotions(context, (decision) => parseEvidence(decision.evidence).summary);
   const risks = element("ul", { class: "risks" });
   const draw = () => {
     const { failover } = context.overview();
     domains.show(failover.domains);
     fill(risks, failover.domains.map(risksOf));
+    managed.show(history);
     if (pools) topologies.show(pools, judged);
   };
   return {
     content: [
       panel("Domains", null, domains.bare, risks),
+      managed.root,
       topologies.root,
       verdicts.panel(),
       decisions.root,
@@ -404,10 +423,10 @@ export function failoverPage(context) {
         pools = (await context.view("servers")).rows;
         draw();
       };
-      [judged] = await Promise.all([
+      [judged, history] = await Promise.all([
         readVerdicts(context),
-        readPools(),
         decisions.refresh(context.overview().cluster.applied_index),
+        readPools(),
       ]);
       verdicts.show(judged);
       draw();

@@ -1,0 +1,164 @@
+//! `--managed`: three real PostgreSQL servers, of which the cluster promotes one. The embedded
+//! database has no replication that could show anything about lost writes.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use anyhow::Context as _;
+use mysql_async::prelude::Queryable as _;
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::layout::{self, Layout};
+use super::nodes::POLL;
+use super::{STEP, load};
+
+const SCRIPT: &str = include_str!("postgres.sh");
+/// The first is the primary at the start.
+const PORTS: [u16; 3] = [6141, 6142, 6143];
+
+const HAND_OVER: [&str; 7] = [
+    "SET pgsql-executor_username = 'executor'",
+    "SET pgsql-executor_password = 'executor'",
+    "LOAD PGSQL VARIABLES TO RUNTIME",
+    "SAVE PGSQL VARIABLES TO DISK",
+    "INSERT INTO failover_domains (protocol, writer_hostgroup, executor) VALUES ('pgsql', 10, 'managed')",
+    "LOAD FAILOVER TO RUNTIME",
+    "SAVE FAILOVER TO DISK",
+];
+
+/// The servers. Their script stops them when its input ends, so also if this process is killed.
+pub(super) struct Servers {
+    script: Child,
+    /// Apart from `--data`, which the servers' owner may be unable to enter.
+    directory: TempDir,
+}
+
+/// The servers' addresses.
+pub(super) fn addresses(layout: &Layout) -> Vec<(String, u16)> {
+    PORTS.map(|port| (layout.host(1), port)).into()
+}
+
+impl Servers {
+    /// Begins to create the servers. `program` is this program's file.
+    pub(super) fn launch(
+        program: &Path,
+        layout: &Layout,
+        (user, password): &(String, String),
+    ) -> anyhow::Result<Self> {
+        let directory = TempDir::with_prefix("quorumsql-postgres-")?;
+        let (root, readable) = (directory.path(), Permissions::from_mode(0o755));
+        let settings = format!(
+            "quorumsql='{}' host={} ports=({})\n",
+            program.display().to_string().replace('\'', r"'\''"),
+            layout.host(1),
+            PORTS.map(|port| port.to_string()).join(" ")
+        );
+        let file = root.join("postgres.sh");
+        fs::write(root.join("settings"), settings)?;
+        fs::write(&file, SCRIPT)?;
+        fs::set_permissions(&file, readable.clone())?;
+        fs::set_permissions(root, readable)?;
+        let script = Command::new("bash")
+            .arg(file)
+            .arg("run")
+            .envs([("DEMO_USER", user), ("DEMO_PASSWORD", password)])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            // Ctrl-C of the terminal reaches this process alone.
+            .process_group(0)
+            .spawn()
+            .context("cannot start bash")?;
+        Ok(Self { script, directory })
+    }
+
+    /// Returns when all servers run. The script writes its own errors to the terminal.
+    pub(super) async fn started(&mut self) -> anyhow::Result<()> {
+        let output = self.script.stdout.take().context("no pipe")?;
+        let line = timeout(STEP, BufReader::new(output).lines().next_line()).await;
+        let line = line.context("the PostgreSQL servers take too long to start")??;
+        anyhow::ensure!(line.is_some(), "the PostgreSQL servers have not started");
+        Ok(())
+    }
+
+    /// The script that kills and rejoins servers.
+    pub(super) fn script_file(&self) -> PathBuf {
+        self.directory.path().join("postgres.sh")
+    }
+
+    /// Stops and removes the servers.
+    pub(super) async fn stop(mut self) {
+        // `wait` closes the script's input first.
+        let _ = timeout(STEP, self.script.wait()).await;
+    }
+}
+
+/// Makes the domain managed, and returns when both standbys confirm its commits.
+pub(super) async fn hand_over(layout: &Layout) -> anyhow::Result<()> {
+    let mut admin = load::connect(layout.host(1), layout::ADMIN_MYSQL, ("admin", "admin")).await?;
+    for statement in HAND_OVER {
+        load::execute(&mut admin, statement)
+            .await
+            .context(statement)?;
+    }
+    let deadline = Instant::now() + STEP;
+    loop {
+        let status: Option<mysql_async::Row> =
+            admin.query_first("SHOW FAILOVER STATUS PGSQL").await?;
+        let column = |name: &str| {
+            let value = status.as_ref().and_then(|row| row.get::<String, _>(name));
+            value.unwrap_or_default()
+        };
+        if column("protected") == "1" && column("ackers").split(',').count() == PORTS.len() - 1 {
+            return Ok(admin.disconnect().await?);
+        }
+        anyhow::ensure!(
+            Instant::now() < deadline,
+            "the domain is not protected: {}",
+            column("alerts")
+        );
+        sleep(POLL * 4).await;
+    }
+}
+
+/// What to try, to copy and paste.
+pub(super) fn advice(
+    program: &Path,
+    script: &Path,
+    layout: &Layout,
+    (user, password): &(String, String),
+) -> String {
+    let last = layout.nodes().last().unwrap_or(1);
+    let (host, script) = (layout.host(last), script.display());
+    let failover = format!(
+        "{} ctl --endpoint {} failover --protocol pgsql --hostgroup 10",
+        program.display(),
+        layout.address(last, layout::GRPC)
+    );
+    let (first, second) = (PORTS[0], layout.address(1, PORTS[1]));
+    format!(
+        "
+three real PostgreSQL servers are a managed domain, and it is protected:
+  {failover} status
+in another terminal, a client writes through node {last}; a lost row would show as a repeated number:
+  while sleep 0.2; do PGPASSWORD={password} psql -h {host} -p {} -U {user} -d demo -qAtc \"INSERT INTO ledger SELECT count(*) + 1 FROM ledger RETURNING n, 'on port ' || current_setting('port')\"; done
+a planned switchover, in which the client only waits; then the old primary becomes a standby:
+  {failover} switchover {second}
+  {script} rejoin {first}
+a failover: kill -9 of the primary, and the cluster promotes a standby:
+  {script} kill
+each step, from the Raft log:
+  {failover} history
+the same in the web console, for admin with the password admin:
+  http://{}/#/failover
+Ctrl-C stops everything, and removes the servers.
+
+",
+        layout::PGSQL,
+        layout.address(last, layout::WEB),
+    )
+}

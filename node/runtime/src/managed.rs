@@ -1,0 +1,80 @@
+//! LOAD's check of managed domains. Their rows come from several modules, and a LOAD of any of
+//! these can make a domain unfit.
+
+use quorumsql_config::Protocol;
+use quorumsql_store::command::TableRows;
+use quorumsql_topology::promotion::check_options;
+use quorumsql_topology::{Domain, DomainId, Executor, Policy, Writers};
+
+use super::domains::{self, Policies, row_name};
+use super::rows;
+use crate::variable_map::{VariableMap, prefix};
+
+/// Checks the `loaded` module together with the `referred` ones.
+///
+/// # Errors
+/// The first row of `failover_domains` that the executor could not serve.
+pub(super) fn check(loaded: &[TableRows], referred: &[TableRows]) -> Result<(), String> {
+    let find = |name: &str| (loaded.iter().chain(referred)).find(|table| table.table == name);
+    let Some(settings) = find("failover_domains") else {
+        return Ok(());
+    };
+    let variables = find("global_variables").map(rows::variables).transpose()?;
+    let variables = VariableMap::new(variables.unwrap_or_default(), []);
+    let policies = Policies::parse(std::slice::from_ref(settings), &variables)?;
+    for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+        let mut managed = (policies.domains.iter())
+            .filter(|(id, policy)| id.protocol == protocol && policy.executor == Executor::Managed)
+            .peekable();
+        let name = format!("{}_servers", prefix(protocol));
+        let (Some(servers), Some(_)) = (find(&name), managed.peek()) else {
+            continue;
+        };
+        let is_loaded = loaded.iter().any(|table| table.table == name);
+        let module = if is_loaded { loaded } else { referred };
+        let domains = domains::parse(protocol, module, &rows::servers(servers)?)?;
+        for (id, policy) in managed {
+            check_domain(*id, policy, &domains).map_err(|why| {
+                format!(
+                    "failover_domains ({}, {}): {why}",
+                    prefix(protocol),
+                    id.writer.0
+                )
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// `domains` are all of the protocol, and need not have `id` yet.
+fn check_domain(id: DomainId, policy: &Policy, domains: &[Domain]) -> Result<(), String> {
+    check_options(id.protocol, &policy.replication_options)
+        .map_err(|why| format!("replication_options: {why}"))?;
+    if policy.writers == Writers::Many {
+        return Err(
+            "executor = 'managed' needs a single writer, but writers, or else \
+                    failover-default_writers, is 'many'; set writers = 'single'"
+                .into(),
+        );
+    }
+    let Some(domain) = domains.iter().find(|domain| domain.id == id) else {
+        return Ok(());
+    };
+    if domain.kind.group().is_some() {
+        return Err(format!(
+            "executor = 'managed' is for a primary and its replicas, but the members of {} need no \
+             promotion; set executor = 'none'",
+            row_name(domain)
+        ));
+    }
+    for other in domains.iter().filter(|other| other.id != id) {
+        let mut addresses = domain.members.iter().map(|member| &member.address);
+        if let Some(shared) = addresses.find(|address| other.member(address).is_some()) {
+            return Err(format!(
+                "{shared} is also in {}, but a server of a managed domain can be in no other",
+                row_name(other)
+            ));
+        }
+    }
+    Ok(())
+}

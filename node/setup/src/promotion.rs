@@ -1,0 +1,216 @@
+//! What the servers of a managed domain lack, as findings, and what happens when a primary fails.
+
+use quorumsql_config::Protocol;
+use quorumsql_documents::Row;
+
+use crate::answer::{Cause, Lack, Refusal};
+use crate::findings::{ADD_THE_LINE, Check, Finding, Findings, RUN_THE_SQL, Severity};
+use crate::group::{Account, Group, Kind, Origin};
+use crate::replication::Layout;
+use crate::statements::{Product, network, pg_hba_line};
+use crate::tables::{Tables, number, prefix, text};
+
+pub(crate) const DOMAINS: &str = "failover_domains";
+/// Grants on functions hold for one database, and the executor uses this one.
+pub(crate) const DATABASE: &str = "postgres";
+const IN_DATABASE: &str = "-- Run the following while connected to the database postgres.";
+
+/// Whether `row` of `failover_domains` is that of `group`.
+pub(crate) fn is_row_of(group: &Group, row: &Row) -> bool {
+    text(row, "protocol") == prefix(group.protocol)
+        && number(row, "writer_hostgroup") == Some(group.hostgroups[0])
+}
+
+/// The group's row of `failover_domains`, if that makes it managed.
+pub(crate) fn managed_row<'a>(tables: Tables<'a>, group: &Group) -> Option<&'a Row> {
+    let mut rows = tables.document.tables.get(DOMAINS)?.iter();
+    rows.find(|row| is_row_of(group, row) && text(row, "executor") == "managed")
+}
+
+/// Why the group cannot be handed to the executor.
+pub(crate) fn obstacle(group: &Group, layout: &Layout) -> Option<Finding> {
+    let (message, action) = match layout.kind {
+        Kind::Galera | Kind::GroupReplication => (
+            "the members of a Galera cluster or a replication group need no promotion",
+            "Leave out --managed.",
+        ),
+        _ if group.has_many_writers => (
+            "a domain with writers = 'many' cannot be managed",
+            "Leave out --managed, or set writers = 'single' in failover_domains.",
+        ),
+        _ if !layout.has_replicas() => (
+            "there is no replica to promote",
+            "Name the replicas too, or leave out --managed.",
+        ),
+        _ => return None,
+    };
+    let finding = Finding::error(Check::Promotion, message);
+    Some(finding.of(group.protocol).action(action))
+}
+
+/// Reports settings with which a managed domain would never promote.
+pub(crate) fn check_settings(tables: Tables<'_>, group: &Group, findings: &mut Findings) {
+    let Some(row) = managed_row(tables, group) else {
+        return;
+    };
+    let (protocol, hostgroup) = (prefix(group.protocol), group.hostgroups[0]);
+    let name = tables.variable("executor_username");
+    let mut add = |finding: Finding| findings.add(finding.of(group.protocol));
+    if name.is_empty() {
+        let message =
+            format!("hostgroup {hostgroup} is managed, but {protocol}-executor_username is empty");
+        add(Finding::error(Check::Promotion, message).action("Run ctl setup with --managed."));
+    } else if name == tables.variable("monitor_username") || tables.user(name).is_some() {
+        let message = format!(
+            "{name} is also the monitor's or a client's account, but the executor ends all other \
+             sessions of its account"
+        );
+        let statement = format!("SET {protocol}-executor_username = 'NAME'");
+        add(Finding::error(Check::Promotion, message).admin_action(
+            protocol,
+            "variables",
+            &statement,
+        ));
+    }
+    if group.servers.len() < 3 && text(row, "min_copies") != "1" {
+        let message = format!(
+            "hostgroup {hostgroup} has fewer than three servers in service, so with min_copies = 2 \
+             no replica is promoted: none would be left to confirm its commits"
+        );
+        add(Finding::warning(Check::Promotion, message)
+            .action("Add a replica, or set min_copies = 1 in failover_domains."));
+    }
+}
+
+/// Standbys will log in as the executor, and only `pg_hba.conf` itself tells whether they can.
+pub(crate) fn remind_of_pg_hba(group: &Group, executor: &Account, findings: &mut Findings) {
+    let message = format!(
+        "setup cannot check that each server's pg_hba.conf admits {} from the other servers",
+        executor.name
+    );
+    let mut finding = Finding::warning(Check::Hba, message).action(
+        "See that it has lines like those below, for replication and for quorumsql rejoin.",
+    );
+    for server in &group.servers {
+        let address = (server.host.parse()).map_or_else(|_| server.host.clone(), network);
+        let user = Product::Postgresql.identifier(&executor.name);
+        let line = format!("host replication,{DATABASE} {user} {address} scram-sha-256");
+        finding.pg_hba.push(line);
+    }
+    findings.add(finding.of(group.protocol));
+}
+
+/// What happens when the primary fails; empty where the servers elect one themselves.
+pub(crate) fn describe(tables: Tables<'_>, group: &Group, layout: &Layout) -> String {
+    const MANAGED: &str = "If the primary fails, the cluster promotes a replica and loses no \
+        acknowledged write, as soon as quorumsql ctl failover status says protected.";
+    if layout.kind != Kind::Replication || !layout.has_replicas() || group.has_many_writers {
+        return String::new();
+    }
+    match managed_row(tables, group).map(|row| text(row, "min_copies")) {
+        None => "If the primary fails, you or your failover manager promote a replica, and the \
+                 cluster follows. With --managed, it promotes one itself."
+            .into(),
+        Some("1") => format!(
+            "{MANAGED} While no replica answers, commits go on unprotected (min_copies = 1)."
+        ),
+        Some(_) => format!("{MANAGED} While no replica answers, commits wait (min_copies = 2)."),
+    }
+}
+
+/// The executor's account, as the findings about it need it.
+pub(crate) struct Executor<'a> {
+    account: &'a Account,
+    product: Product,
+    /// Made once, because the password's hash has a random salt and all findings must agree.
+    creation: Vec<String>,
+}
+
+impl<'a> Executor<'a> {
+    pub(crate) fn new(account: &'a Account, product: Product) -> Self {
+        let grants = |protocol, is_mariadb| {
+            let statements = quorumsql_failover::grants(protocol, is_mariadb, &account.name);
+            statements.iter().map(|it| terminated(it)).collect()
+        };
+        let grants: Vec<String> = match product {
+            Product::Postgresql => {
+                [vec![IN_DATABASE.into()], grants(Protocol::Pgsql, false)].concat()
+            }
+            Product::Mariadb => grants(Protocol::Mysql, true),
+            Product::Mysql => grants(Protocol::Mysql, false),
+            // The next run knows the product, and names them.
+            Product::MariadbOrMysql => Vec::new(),
+        };
+        Self {
+            account,
+            product,
+            creation: [vec![product.create(account)], grants].concat(),
+        }
+    }
+
+    /// The findings of one member at one server.
+    pub(crate) fn judge(&self, outcome: &Result<Vec<Lack>, Refusal>) -> Vec<Finding> {
+        match outcome {
+            Ok(lacks) => lacks.iter().map(|lack| self.lack(lack)).collect(),
+            Err(refusal) => vec![self.refused(refusal)],
+        }
+    }
+
+    fn lack(&self, lack: &Lack) -> Finding {
+        let severity = if lack.blocks {
+            Severity::Error
+        } else {
+            Severity::Warning
+        };
+        let finding = Finding::new(severity, Check::Promotion, &lack.problem);
+        let is_grant = (["GRANT ", "ALTER ROLE "].iter()).any(|it| lack.remedy.starts_with(it));
+        if !is_grant {
+            return finding.action(&lack.remedy);
+        }
+        let place = (self.product == Product::Postgresql).then(|| IN_DATABASE.to_owned());
+        finding
+            .action(RUN_THE_SQL)
+            .sql(place.into_iter().chain([terminated(&lack.remedy)]))
+    }
+
+    /// Never advises to change the password of an existing account: replicas may be using it.
+    fn refused(&self, refusal: &Refusal) -> Finding {
+        const GIVE: &str = "give ctl setup --managed its password with --executor-password-file \
+            FILE or QUORUMSQL_EXECUTOR_PASSWORD";
+        let name = &self.account.name;
+        let error =
+            |check, what| Finding::error(check, format!("the executor's account {name} {what}"));
+        let create = match self.account.origin {
+            Origin::Stored => "the SQL below and the password that the cluster has for it",
+            Origin::Given | Origin::Generated => "the SQL below",
+        };
+        let mut finding = match (refusal.cause, refusal.account_exists) {
+            (Cause::Hba(address), _) => {
+                let mut finding = error(Check::Hba, "is not admitted by pg_hba.conf");
+                finding.pg_hba.push(pg_hba_line(DATABASE, name, address));
+                finding.action(ADD_THE_LINE)
+            }
+            (Cause::Password, Some(true)) => error(Check::Login, "has another password")
+                .action(format!("The role exists: {GIVE}.")),
+            (Cause::Password, Some(false)) => {
+                error(Check::Login, "does not exist").action(format!("Create it with {create}."))
+            }
+            (Cause::Password, None) => {
+                error(Check::Login, "does not exist, or has another password").action(format!(
+                    "If it exists, {GIVE}. Otherwise create it with {create}."
+                ))
+            }
+            _ => error(Check::Login, "cannot check the server"),
+        };
+        let may_be_missing = refusal.cause == Cause::Password && refusal.account_exists.is_none();
+        if may_be_missing || refusal.account_exists == Some(false) {
+            finding.sql.clone_from(&self.creation);
+        }
+        finding.detail.clone_from(&refusal.text);
+        finding
+    }
+}
+
+fn terminated(statement: &str) -> String {
+    format!("{};", statement.trim_end_matches(';'))
+}

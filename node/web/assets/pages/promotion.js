@@ -1,0 +1,216 @@
+// Managed domains on the page Failover: their protection, a promotion step by step, and its commands.
+
+/** @import { Action, Content, Context, Decision, Domain, ServerProblem } from "../types.d.ts" */
+import { integer, openDialog } from "../action.js";
+import { prepare, query } from "../api.js";
+import { ofAborting, ofSwitchingOver } from "../consequences.js";
+import { badge, button, code, element, failure, fill, notice, panel, quiet } from "../dom.js";
+import { dateAndTime, duration, hostgroup } from "../format.js";
+import { Table } from "../table.js";
+import { meaning } from "../terms.js";
+
+/** The actions of a promotion in the history. A failover begins with `revoke`. */
+const STEPS = ["drain", "revoke", "promote", "open"];
+/** The alerts that tell why a promotion does not begin or go on. */
+const OBSTACLES = ["promotion_refused", "promotion_waits"];
+
+/**
+ * @typedef {object} Stage
+ * @property {string} step
+ * @property {"done" | "running" | "pending"} state
+ * @property {Decision} [decision] the entry that began the step
+ */
+
+/** @param {Pick<Domain, "protocol" | "writer_hostgroup">} domain */
+const nameOf = ({ protocol, writer_hostgroup }) => hostgroup(protocol, writer_hostgroup);
+/** @param {Domain} domain */
+const inSql = ({ protocol, writer_hostgroup }) =>
+  `${protocol.toUpperCase()} HOSTGROUP ${integer(writer_hostgroup)}`;
+
+/**
+ * The steps of the promotion that is under way, or else of the last one.
+ * @param {Domain} domain
+ * @param {Decision[]} decisions the newest first
+ * @returns {Stage[]}
+ */
+export function stages(domain, decisions) {
+  const own = decisions.filter(
+    (one) =>
+      nameOf(one) === nameOf(domain) &&
+      one.result === "committed" &&
+      STEPS.includes(one.action) &&
+      // The history is read apart from the status, and may be ahead of it.
+      one.role_version_after <= domain.role_version,
+  );
+  const isOpening = (/** @type {number} */ at) => own[at]?.action === "open";
+  const newest = domain.step ? 0 : own.findIndex((_, at) => isOpening(at) && own[at + 1] && !isOpening(at + 1));
+  if (newest < 0) return [];
+  const before = own.findIndex((_, at) => isOpening(at) && (at > newest || domain.step));
+  const entries = own.slice(newest, before < 0 ? undefined : before).toReversed();
+  /** @type {Stage[]} */
+  const all = entries.map((decision) => ({ step: decision.action, state: "done", decision }));
+  if (!domain.step) return all;
+  const last = all.at(-1);
+  if (last?.step === domain.step) last.state = "running";
+  else all.push({ step: domain.step, state: "running" });
+  for (const step of STEPS.slice(STEPS.indexOf(domain.step) + 1))
+    all.push({ step, state: "pending" });
+  return all;
+}
+
+/**
+ * @param {Domain} domain
+ * @param {Stage[]} all
+ * @param {(decision: Decision) => string | undefined} summaryOf
+ */
+function stepList(domain, all, summaryOf) {
+  const first = all[0]?.decision;
+  if (all.length === 0) return quiet("The recent decisions have no promotion.");
+  const item = (/** @type {Stage} */ { step, state, decision }) => {
+    const tone = /** @type {const} */ ({ done: "info", running: "warn", pending: "quiet" })[state];
+    const offset = first && decision && decision.proposed_at_unix_ms - first.proposed_at_unix_ms;
+    return element(
+      "li",
+      { class: tone, "aria-current": state === "running" ? "step" : undefined },
+      element("div", {}, element("b", {}, step), " ", badge(tone, state)),
+      element("div", {}, (decision && summaryOf(decision)) ?? meaning("step", step)),
+      offset !== undefined && offset > 0 && quiet(`after ${duration(offset)}`),
+    );
+  };
+  return [
+    element(
+      "p",
+      {},
+      element("b", {}, domain.step ? "Promotion under way" : "Last promotion"),
+      domain.target && [" to ", code(domain.target)],
+      first && quiet(` · begun ${dateAndTime(first.proposed_at_unix_ms)} by ${first.actor}`),
+    ),
+    element("ol", { class: "steps" }, all.map(item)),
+  ];
+}
+
+/**
+ * @param {Domain} domain
+ * @param {string} server
+ * @returns {Action}
+ */
+function switchover(domain, server) {
+  const sql = `FAILOVER SWITCHOVER ${inSql(domain)} TO ? IF VERSION ${integer(domain.role_version)}`;
+  return {
+    title: `Switchover of ${nameOf(domain)} to ${server}`,
+    target: server,
+    consequences: async () => ofSwitchingOver(domain, server),
+    explanation: "Promotes this replica in the database. No acknowledged write is lost.",
+    verb: "Switchover",
+    note: "Reason for the history",
+    statement: ({ note }) => ({
+      sql: `${sql}${note && " REASON ?"}`,
+      parameters: [server, note].filter(Boolean),
+    }),
+    // Only a refusal is worth showing.
+    preview: () => query({ sql: `${sql} DRY RUN`, parameters: [server] }).then(() => null),
+  };
+}
+
+/**
+ * @param {Domain} domain
+ * @returns {Action}
+ */
+function abort(domain) {
+  return {
+    title: `Abort the promotion of ${nameOf(domain)}`,
+    target: nameOf(domain),
+    consequences: async () => [ofAborting(domain)],
+    explanation: "Goes back to the old writer. In step promote it is too late for that.",
+    verb: "Abort",
+    isDangerous: true,
+    note: "Reason for the history",
+    statement: ({ note }) => ({
+      sql: `FAILOVER ABORT ${inSql(domain)} IF VERSION ${integer(domain.role_version)}${note && " REASON ?"}`,
+      parameters: [note].filter(Boolean),
+    }),
+  };
+}
+
+/**
+ * Shows the rows of `FAILOVER PREPARE`.
+ * @param {Domain} domain
+ */
+export function showLacks(domain) {
+  /** @type {Table<ServerProblem>} */
+  const table = new Table({
+    title: "Missing grants and settings",
+    empty: "No server lacks anything for promotion.",
+    key: (row) => [row.server, row.problem],
+    columns: [
+      { title: "Server", cell: (row) => code(row.server) },
+      { title: "Problem", kind: "text", cell: (row) => row.problem },
+      { title: "Remedy", kind: "text", cell: (row) => element("pre", {}, row.remedy) },
+    ],
+  });
+  const result = element("div", { class: "preview", role: "status" }, "Asking the servers…");
+  openDialog(`What ${nameOf(domain)} lacks for promotion`, (close) => [
+    element("p", {}, code(`FAILOVER PREPARE ${inSql(domain)}`), " changes nothing."),
+    result,
+    button("Close", close),
+  ]);
+  void prepare(domain)
+    .then(({ problems }) => table.show(problems).bare, failure)
+    .then((content) => fill(result, content));
+}
+
+/**
+ * @param {Context} context
+ * @param {(decision: Decision) => string | undefined} summaryOf
+ */
+export function promotions(context, summaryOf) {
+  const box = element("div");
+  const hint = quiet("An acker is a replica that confirms commits before clients hear of them.");
+  const root = panel("Promotion", hint, box);
+  root.hidden = true;
+  const managed = () => context.overview().failover.domains.filter((one) => one.executor === "managed");
+
+  /**
+   * A button outlives a refresh, so it looks its domain up when it is pressed.
+   * @type {(text: string, shown: Domain, action: (domain: Domain) => Action) => Content}
+   */
+  const offer = (text, shown, action) => {
+    const current = () => managed().find((one) => nameOf(one) === nameOf(shown)) ?? shown;
+    return context.isAdmin && button(text, () => context.propose(action(current())), "small");
+  };
+
+  /** @type {(domain: Domain, decisions: Decision[]) => HTMLElement} */
+  const section = (domain, decisions) => {
+    const { step, ackers, alerts } = domain;
+    const acker = (/** @type {string} */ server) =>
+      element(
+        "li",
+        {},
+        code(server),
+        !step && offer("Switchover", domain, (current) => switchover(current, server)),
+      );
+    const obstacles = alerts.filter(({ name }) => OBSTACLES.includes(name));
+    return element(
+      "div",
+      { class: "promotion", role: "group", "aria-label": `Promotion in ${nameOf(domain)}` },
+      element(
+        "div",
+        { class: "ackers" },
+        element("b", {}, nameOf(domain)),
+        quiet(ackers.length > 0 ? "Ackers:" : "No ackers"),
+        ackers.length > 0 && element("ul", {}, ackers.map(acker)),
+        step !== "" && step !== "promote" && offer("Abort", domain, abort),
+      ),
+      obstacles.map(({ name, message }) => notice("bad", element("b", {}, name), ` ${message}`)),
+      stepList(domain, stages(domain, decisions), summaryOf),
+    );
+  };
+
+  /** @param {Decision[]} decisions */
+  const show = (decisions) => {
+    const sections = managed().map((domain) => section(domain, decisions));
+    fill(box, sections);
+    root.hidden = sections.length === 0;
+  };
+  return { root, show };
+}
