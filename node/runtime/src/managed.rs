@@ -3,7 +3,7 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_store::command::TableRows;
-use quorumsql_topology::promotion::check_options;
+use quorumsql_topology::promotion::check_replication_options;
 use quorumsql_topology::{Domain, DomainId, Executor, Policy, Writers};
 
 use super::domains::{self, Policies, row_name};
@@ -48,7 +48,7 @@ pub(super) fn check(loaded: &[TableRows], referred: &[TableRows]) -> Result<(), 
 
 /// `domains` are all of the protocol, and need not have `id` yet.
 fn check_domain(id: DomainId, policy: &Policy, domains: &[Domain]) -> Result<(), String> {
-    check_options(id.protocol, &policy.replication_options)
+    check_replication_options(id.protocol, &policy.replication_options)
         .map_err(|why| format!("replication_options: {why}"))?;
     if policy.writers == Writers::Many {
         return Err(

@@ -69,6 +69,42 @@ fn the_demo_serves_replicates_follows_its_writer_and_stops() {
     );
 }
 
+#[test]
+fn the_managed_demo_promotes_as_its_advice_says() {
+    let mut demo = Demo::start(1, &["--managed"]);
+    let advice = demo.process.output();
+    let command = |part: &str| {
+        let mut commands = advice.lines().filter(|line| line.starts_with(' '));
+        commands
+            .find(|line| line.contains(part))
+            .expect(part)
+            .trim()
+    };
+    let shell = |line: &str| quorumsql_harness::process::run(&["sh", "-ec", line]);
+    let write = command("INSERT").split_once("; do ").expect("a loop").1;
+    let write = write.trim_end_matches("; done");
+    let status = "SELECT protected || ' ' || json_array_length(ackers) || ' ' || phase || ' ' || \
+                  (writers LIKE '%:6142%') FROM failover_state WHERE protocol = 'pgsql'";
+    let wait = |wanted: &str| {
+        run(eventually(wanted, Duration::from_secs(60), async || {
+            one(&mut admin(&demo.host(1)).await, status).await == wanted
+        }));
+    };
+    assert_eq!(shell(write).trim(), "1|on port 6141");
+    shell(command(" switchover "));
+    assert_eq!(shell(write).trim(), "2|on port 6142");
+    shell(command(" rejoin "));
+    wait("1 2 open 1");
+    shell(command("postgres.sh kill"));
+    wait("1 1 open 0");
+    assert!(shell(write).starts_with("3|"));
+
+    let script = command("postgres.sh kill").trim_end_matches(" kill");
+    assert_eq!(demo.interrupt(), Some(0));
+    assert!(!std::path::Path::new(script).exists());
+    assert!(std::net::TcpStream::connect((demo.host(1), 6143)).is_err());
+}
+
 fn the_printed_mcp_settings_work(demo: &Demo) {
     let log = own_file::read_to_string(demo.node_dir(1).join("../../log")).expect("the output");
     let line = |start: &str| {

@@ -43,7 +43,7 @@ stop() {
 }
 
 create_primary() {
-    as_owner initdb -D "$data/$1" -U postgres -E UTF8 --no-locale --no-sync >/dev/null
+    as_owner initdb -D "$data/$1" -U postgres -A trust -E UTF8 --no-locale --no-sync >/dev/null
     cat >>"$data/$1/postgresql.conf" <<EOF
 listen_addresses = '$host'
 port = $1

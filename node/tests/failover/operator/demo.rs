@@ -283,6 +283,13 @@ async fn a_stats_account_reads_and_does_not_act(cluster: &Cluster) {
         ),
         (
             client
+                .prepare(by("stats", DomainFilter::default()))
+                .await
+                .err(),
+            Code::PermissionDenied,
+        ),
+        (
+            client
                 .evaluate(by("stats", DomainFilter::default()))
                 .await
                 .err(),

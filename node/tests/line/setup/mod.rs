@@ -6,6 +6,7 @@
 )]
 
 mod lab;
+mod managed;
 mod mysql;
 mod pgsql;
 
@@ -17,8 +18,10 @@ fn a_new_cluster_is_set_up_for_both_protocols() {
     lab.ctl("doctor")
         .exits(8)
         .says("the cluster has no servers");
-    let _pgsql = pgsql::set_up(&lab);
-    let _mysql = mysql::set_up(&lab);
+    let pgsql = pgsql::set_up(&lab);
+    let mysql = mysql::set_up(&lab);
+    managed::postgresql_is_handed_over(&lab, &pgsql);
+    managed::mariadb_is_told_what_it_lacks(&lab, &mysql);
 
     let report = lab.ctl("doctor -o json").exits(0).json();
     assert_eq!(report["nodes"], serde_json::json!(["n1", "n2", "n3"]));

@@ -19,6 +19,12 @@ fn set_hba(server: &Postgres, text: &str) {
     server.wait_true(&format!("SELECT pg_conf_load_time() > '{}'", loaded.trim()));
 }
 
+pub(super) fn add_to_hba(server: &Postgres, lines: &[&str]) {
+    let file = server.root("postgres", "SHOW hba_file");
+    let present = own_file::read_to_string(file.trim()).unwrap();
+    set_hba(server, &format!("{present}{}\n", lines.join("\n")));
+}
+
 /// Waits for a node that has not applied the revision yet.
 async fn connect(mut config: Config) -> Client {
     let mut login = None;

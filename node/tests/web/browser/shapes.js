@@ -46,6 +46,36 @@ export async function drawsEachShapeOfReplication(page) {
   assert.equal(await drawn(remembered, replica("a", "w"), writer), "w(a)");
 }
 
+export async function findsTheStepsOfAPromotion(page) {
+  /** `history` has the oldest action first. Steps that are not done get their state. */
+  const shown = (history, step = "", role_version = 99) =>
+    page.evaluate(
+      async ([actions, state]) => {
+        const { stages } = await import("/pages/promotion.js");
+        const id = { protocol: "pgsql", writer_hostgroup: 10 };
+        const decisions = actions.map((action, at) => ({
+          ...id,
+          action,
+          result: "committed",
+          role_version_after: at + 1,
+        }));
+        return stages({ ...id, ...state }, decisions.reverse())
+          .map(({ step, state }) => (state === "done" ? step : `${step}:${state}`))
+          .join(" ");
+      },
+      [history.split(" "), { step, role_version }],
+    );
+  const failover = "open add_acker protect revoke promote remove_acker open";
+  assert.equal(await shown("open protect close open"), "");
+  assert.equal(await shown(`${failover} add_acker close open`), "revoke promote open");
+  assert.equal(await shown(`${failover} drain promote open`), "drain promote open");
+  const waiting = "revoke:running promote:pending open:pending";
+  assert.equal(await shown(`${failover} drain revoke`, "revoke"), `drain ${waiting}`);
+  // The history is behind the status, and then ahead of it.
+  assert.equal(await shown(failover, "revoke"), waiting);
+  assert.equal(await shown(failover, "revoke", 4), waiting);
+}
+
 export async function knowsWhatHarmsAllClients(page) {
   /** The consequences of changed rows, each with `!` if it harms all clients. */
   const judge = (changes, pools, domain = {}) =>

@@ -16,7 +16,7 @@ import {
   run,
   stranger,
 } from "./lab.js";
-import { drawsEachShapeOfReplication, knowsWhatHarmsAllClients } from "./shapes.js";
+import { drawsEachShapeOfReplication, findsTheStepsOfAPromotion, knowsWhatHarmsAllClients } from "./shapes.js";
 
 const MARKUP = "<img src=x onerror=reportError>";
 const PASSWORD = "hunter2-of-the-test";
@@ -331,6 +331,7 @@ try {
     prepare,
     watchesTraffic,
     drawsEachShapeOfReplication,
+    findsTheStepsOfAPromotion,
     knowsWhatHarmsAllClients,
     testsARule,
     findsAndKillsASession,

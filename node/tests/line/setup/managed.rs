@@ -1,0 +1,58 @@
+//! `--managed`, for servers that are set up already and have no account for the executor.
+
+use quorumsql_harness::process::wait_for;
+use quorumsql_harness::servers::{MariaDb, Postgres};
+
+use super::lab::{Lab, PATIENCE};
+use super::pgsql::add_to_hba;
+
+pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
+    let [primary, standby] = servers;
+    let setup = format!("setup --pgsql {} --user app", primary.address());
+    lab.ctl(&setup).exits(0).says("With --managed, it promotes");
+    let setup = format!("{setup} --managed");
+    let refused = lab
+        .ctl(&setup)
+        .exits(8)
+        .says("\nhost postgres executor 127.0.0.1/32 scram-sha-256\n");
+    for server in servers {
+        add_to_hba(server, &refused.lines(&["host "]));
+    }
+    for statement in refused.statements() {
+        let _done = primary.root("postgres", statement);
+    }
+    standby.catch_up(primary);
+    lab.ctl(&setup).exits(0).says("(min_copies = 1)");
+    lab.ctl(&setup).exits(0).says("Nothing to change");
+    let protected = format!("managed protected, ackers {}", standby.address());
+    wait_for("protection", PATIENCE, || {
+        (lab.ctl("failover status").stdout.contains(&protected)).then_some(())
+    });
+    let exported = lab.ctl("config get").exits(0).says("executor: managed");
+    assert!(!exported.stdout.contains("Qs-"), "{}", exported.stdout);
+
+    let revoke = "REVOKE EXECUTE ON FUNCTION pg_promote FROM executor";
+    let _revoked = primary.root("postgres", revoke);
+    standby.catch_up(primary);
+    lab.ctl("failover prepare --protocol pgsql --hostgroup 10")
+        .exits(0)
+        .says("pg_promote");
+    for statement in lab.ctl("doctor").exits(8).says("pg_promote").statements() {
+        let _done = primary.root("postgres", statement);
+    }
+    standby.catch_up(primary);
+}
+
+/// The replica lacks a setting, so the domain stays as it is.
+pub(super) fn mariadb_is_told_what_it_lacks(lab: &Lab, [primary, replica]: &[MariaDb; 2]) {
+    let setup = format!("setup --mysql {} --user app --managed", primary.address());
+    let refused = lab
+        .ctl(&setup)
+        .exits(8)
+        .says("the executor's account executor does not exist");
+    let _done = primary.root(&refused.statements().concat());
+    let _unsafe = replica.root("SET GLOBAL sync_binlog = 0");
+    replica.catch_up(primary);
+    let refused = lab.ctl(&setup).exits(8).says("sync_binlog");
+    assert_eq!(refused.statements(), [""; 0]);
+}
