@@ -190,7 +190,9 @@ export function ofFreezing(domain) {
 /** @param {Domain} domain */
 export function ofResuming(domain) {
   if (domain.executor === "managed")
-    return harmless(`A replica is promoted at once if the writer of ${nameOfDomain(domain)} is down.`);
+    return harmless(
+      `A replica is promoted at once if the writer of ${nameOfDomain(domain)} is down.`,
+    );
   return harmless(
     `The writes of ${nameOfDomain(domain)} move at once if the database has another primary than ${domain.writers.join(", ") || "before"}.`,
   );

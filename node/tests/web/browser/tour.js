@@ -16,7 +16,11 @@ import {
   run,
   stranger,
 } from "./lab.js";
-import { drawsEachShapeOfReplication, findsTheStepsOfAPromotion, knowsWhatHarmsAllClients } from "./shapes.js";
+import {
+  drawsEachShapeOfReplication,
+  findsTheStepsOfAPromotion,
+  knowsWhatHarmsAllClients,
+} from "./shapes.js";
 
 const MARKUP = "<img src=x onerror=reportError>";
 const PASSWORD = "hunter2-of-the-test";

@@ -358,7 +358,8 @@ export function failoverPage(context) {
     ],
     buttons: (domain) => ({
       Acknowledge: domain.blocked && offer("Acknowledge", domain),
-      "Check servers": context.isAdmin && domain.kind === "replication" && (() => showLacks(domain)),
+      "Check servers":
+        context.isAdmin && domain.kind === "replication" && (() => showLacks(domain)),
       Freeze: !domain.frozen && offer("Freeze", domain),
       Unfreeze: domain.frozen && offer("Unfreeze", domain),
     }),

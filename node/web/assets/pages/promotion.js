@@ -43,7 +43,9 @@ export function stages(domain, decisions) {
       one.role_version_after <= domain.role_version,
   );
   const isOpening = (/** @type {number} */ at) => own[at]?.action === "open";
-  const newest = domain.step ? 0 : own.findIndex((_, at) => isOpening(at) && own[at + 1] && !isOpening(at + 1));
+  const newest = domain.step
+    ? 0
+    : own.findIndex((_, at) => isOpening(at) && own[at + 1] && !isOpening(at + 1));
   if (newest < 0) return [];
   const before = own.findIndex((_, at) => isOpening(at) && (at > newest || domain.step));
   const entries = own.slice(newest, before < 0 ? undefined : before).toReversed();
@@ -168,7 +170,8 @@ export function promotions(context, summaryOf) {
   const hint = quiet("An acker is a replica that confirms commits before clients hear of them.");
   const root = panel("Promotion", hint, box);
   root.hidden = true;
-  const managed = () => context.overview().failover.domains.filter((one) => one.executor === "managed");
+  const managed = () =>
+    context.overview().failover.domains.filter((one) => one.executor === "managed");
 
   /**
    * A button outlives a refresh, so it looks its domain up when it is pressed.
