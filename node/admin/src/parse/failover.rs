@@ -51,7 +51,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     statement(cursor, |cursor| {
         if cursor.accept("PREPARE") {
             return selector(cursor)
-                .filter(|selector| selector.has_hostgroup() && ends(cursor))
+                .filter(|_| ends(cursor))
                 .map(FailoverCommand::Prepare)
                 .ok_or_else(|| "say FAILOVER PREPARE HOSTGROUP n".into());
         }
@@ -308,7 +308,6 @@ mod tests {
             ("FAILOVER DOWNTIME 'a:1' FOR 60", "needs a reason"),
             ("FAILOVER ACK", "needs a hostgroup or a decision"),
             ("FAILOVER ABORT", "ABORT needs a hostgroup"),
-            ("FAILOVER PREPARE", "say FAILOVER PREPARE HOSTGROUP n"),
             (
                 "FAILOVER PREPARE HOSTGROUP 1 FORCE",
                 "say FAILOVER PREPARE HOSTGROUP n",

@@ -189,9 +189,6 @@ impl Failover for FailoverService {
     ) -> Result<Response<ServerProblemList>, Status> {
         self.credentials.check(&request, Right::Change)?;
         let selector = selector(&request).map_err(IntoStatus::into_status)?;
-        if !selector.has_hostgroup() {
-            return Err(CommandError::Invalid("PREPARE needs a hostgroup".into()).into_status());
-        }
         let warnings = self.barrier().await?;
         let problems = self.operator.prepare(selector).await;
         Ok(Response::new(ServerProblemList {

@@ -35,11 +35,6 @@ impl Selector {
         })
     }
 
-    /// Whether it names one domain.
-    pub fn has_hostgroup(self) -> bool {
-        self.hostgroup.is_some()
-    }
-
     /// The selected ones among `domains`: exactly one if a hostgroup is named.
     pub(super) fn select(self, domains: &[Domain]) -> Result<Vec<&Domain>, CommandError> {
         let mut found: Vec<_> = domains
