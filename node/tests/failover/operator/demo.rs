@@ -283,6 +283,13 @@ async fn a_stats_account_reads_and_does_not_act(cluster: &Cluster) {
         ),
         (
             client
+                .prepare(by("stats", DomainFilter::default()))
+                .await
+                .err(),
+            Code::PermissionDenied,
+        ),
+        (
+            client
                 .evaluate(by("stats", DomainFilter::default()))
                 .await
                 .err(),
@@ -323,9 +330,11 @@ async fn wrong_input_is_told_what_exists(cluster: &Cluster) {
     for (arguments, expected) in [
         ("failover freeze --hostgroup 10", "name the protocol"),
         ("failover promote a:1", "needs a hostgroup"),
+        ("failover abort", "ABORT needs a hostgroup"),
+        ("failover prepare", "PREPARE needs a hostgroup"),
         (
-            "failover abort --hostgroup 10",
-            "FAILOVER ABORT is not available in this version",
+            "failover resume --hostgroup 10",
+            "FAILOVER RESUME is not available in this version",
         ),
         (
             "import pxc-handler /no/such/file",
