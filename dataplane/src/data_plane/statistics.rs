@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_config::whitelist::Entry;
-use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_io::TICK;
 use quorumsql_observe::mirror::{self, MirrorKey, MirrorRow};
 use quorumsql_observe::stats::classes::ClassRow;
@@ -249,6 +249,28 @@ impl DataPlane {
             rows.entry((class, hostgroup)).or_insert_with(new).1 += 1;
         }
         rows.into_values().collect()
+    }
+
+    /// The number of sessions that a switchover waits for: those with an open transaction or a
+    /// running statement on `server` in `hostgroup`, and those about to fetch an insert id from it.
+    /// Each worker counts between two events, so no statement keeps a counter for this.
+    pub async fn work_on(
+        &self,
+        protocol: Protocol,
+        hostgroup: HostgroupId,
+        server: &ServerAddress,
+    ) -> usize {
+        let Some(row) = self.plane.shared.rows.id_of(protocol, hostgroup, server) else {
+            return 0;
+        };
+        let count = move |ctx: &Rc<WorkerContext>| {
+            let mut count = 0;
+            ctx.sessions().each(protocol, |entry| {
+                count += usize::from(entry.holder().get() == row && entry.view.has_work());
+            });
+            [count]
+        };
+        self.gather(count).await.into_iter().sum()
     }
 
     /// All sessions.

@@ -17,6 +17,11 @@ pub(crate) trait Inspect {
     /// Adds its prepared statements, and those of the connection that it holds.
     fn add_prepared(&self, handles: &mut PreparedHandles);
 
+    /// Whether a switchover should wait before it closes the session's server connection.
+    fn has_work(&self) -> bool {
+        false
+    }
+
     /// MySQL: the ids of the server connections that the session holds.
     fn server_ids(&self) -> ServerIds {
         ServerIds::default()
@@ -58,6 +63,12 @@ impl SessionView {
     pub(crate) fn inspect<T>(&self, look: impl FnOnce(&dyn Inspect) -> T) -> Option<T> {
         let shown = self.tunnel.get().or(self.session.get())?;
         Some(look(&*shown.upgrade()?.try_borrow().ok()?))
+    }
+
+    /// [`Inspect::has_work`]. A login or a dialogue counts as work; a tunnel does not.
+    pub(crate) fn has_work(&self) -> bool {
+        self.inspect(|session| session.has_work())
+            .unwrap_or(self.tunnel.get().is_none())
     }
 
     pub(crate) fn server_ids(&self) -> ServerIds {

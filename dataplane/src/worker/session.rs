@@ -181,6 +181,12 @@ impl SessionEntry {
         self.signals.set(self.signals.get() & !signal.bit());
     }
 
+    /// Whether the session's last statement ended in this tick or the one before, so that a
+    /// question about it, such as `FOUND_ROWS()` or `lastval()`, may be on its way.
+    pub(crate) fn was_just_active(&self, ticker: &Ticker) -> bool {
+        ticker.now() <= self.activity.borrow().0 + 1
+    }
+
     pub(crate) fn is_draining(&self) -> bool {
         self.signals.get() & Signal::Drain.bit() != 0
     }

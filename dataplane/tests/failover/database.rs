@@ -45,7 +45,10 @@ impl Database {
                 "ALTER ROLE demo NOSUPERUSER; SET ROLE demo",
             ),
         };
-        server.root(&format!("{rights}; CREATE TABLE t (id INT PRIMARY KEY)"));
+        let object = server.pick("CREATE PROCEDURE p() DO 1", "CREATE SEQUENCE s");
+        server.root(&format!(
+            "{rights}; CREATE TABLE t (id INT PRIMARY KEY); {object}"
+        ));
         server
     }
 

@@ -19,6 +19,7 @@ async fn all_cases(flavour: Flavour) {
     moves::a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer(&old, &new).await;
     moves::a_pinned_connection_ends_with_its_writer(&old, &new).await;
     moves::a_planned_switchover_drains(&old, &new).await;
+    moves::sessions_without_work_outlive_the_cut_after_a_drain(&old, &new).await;
     moves::what_hangs_on_a_frozen_writer_ends_at_the_decision(&old, &new).await;
     moves::settings_do_not_wait_for_a_writer(&old, &new).await;
     fences::fence_writes_refuses_all_but_reads(&old).await;

@@ -119,8 +119,9 @@ pub(crate) async fn a_planned_switchover_drains(old: &Database, new: &Database) 
     let mut early = proxy.client(&["BEGIN", "INSERT INTO t VALUES (30)"]).await;
     let mut late = proxy.client(&["BEGIN", "INSERT INTO t VALUES (31)"]).await;
     let mut pinned = proxy.client(&[pin(old)]).await;
-    // Its warning keeps the connection for a while, which is no reason to stay.
-    let mut warned = proxy.client(&[old.pick("DO 1 / 0", "SELECT 1")]).await;
+    // A warning or a number keeps the connection for a while, which is no reason to stay.
+    let warning = old.pick("DO 1 / 0", "SELECT nextval('s')");
+    let mut warned = proxy.client(&[warning]).await;
     let single = proxy
         .client(&[])
         .await
@@ -143,6 +144,33 @@ pub(crate) async fn a_planned_switchover_drains(old: &Database, new: &Database) 
         proxy.plane.stats().pool.len() == 1
     })
     .await;
+}
+
+pub(crate) async fn sessions_without_work_outlive_the_cut_after_a_drain(
+    old: &Database,
+    new: &Database,
+) {
+    let (proxy, mut lock) = (Proxy::start(old), old.lock(81).await);
+    let _pinned = proxy.client(&[pin(old)]).await;
+    let mut open = proxy.client(&["BEGIN", "INSERT INTO t VALUES (80)"]).await;
+    let running = proxy.client(&[]).await;
+    let running = running.will_get("INSERT INTO t VALUES (81)", "ok");
+    proxy.until_work_on(old, 2).await;
+    // Each of these keeps its connection for a while, without state that its client needs.
+    let number = "SELECT nextval('s')";
+    let mut called = proxy.client(&[old.pick("CALL p()", number)]).await;
+    let unlock = ["DO GET_LOCK('a', 0)", "DO RELEASE_LOCK('a')"];
+    let mut unlocked = proxy.client(&old.pick(unlock, [number; 2])).await;
+
+    proxy.place(&[], Some((old.port(), LIMIT)));
+    open.run(&["COMMIT"]).await;
+    lock.run(&["ROLLBACK"]).await;
+    answered(running).await;
+    proxy.until_work_on(old, 0).await;
+    proxy.move_writer(old, new, FAILOVER);
+    called.run(&["INSERT INTO t VALUES (82)"]).await;
+    unlocked.run(&["INSERT INTO t VALUES (83)"]).await;
+    assert_eq!([old.ids(80), new.ids(80)], ["80 81", "82 83"]);
 }
 
 pub(crate) async fn what_hangs_on_a_frozen_writer_ends_at_the_decision(

@@ -145,6 +145,18 @@ impl Proxy {
             .expect("the server has a row")
     }
 
+    /// Waits until a switchover from `server` would wait for `count` sessions.
+    pub(crate) async fn until_work_on(&self, server: &Database, count: usize) {
+        let address = local_address(server.port());
+        let counted = async {
+            while self.plane.work_on(self.protocol, WRITER, &address).await != count {
+                tokio::task::yield_now().await;
+            }
+        };
+        let in_time = tokio::time::timeout(LIMIT, counted).await;
+        assert!(in_time.is_ok(), "the work never counts {count} sessions");
+    }
+
     /// Waits until `count` more statements have come from clients.
     pub(crate) fn received(&self, count: u64) -> impl Future<Output = ()> {
         let all = || self.plane.stats().sessions[self.protocol.index()].queries;

@@ -335,6 +335,17 @@ impl ServerRows {
         row
     }
 
+    /// The id by which sessions name the row whose connection they hold, if the row exists.
+    pub fn id_of(
+        &self,
+        protocol: Protocol,
+        hostgroup: HostgroupId,
+        server: &ServerAddress,
+    ) -> Option<u64> {
+        let key = (protocol, hostgroup, server.clone());
+        self.all.lock().get(&key).map(|row| row.id)
+    }
+
     /// Visits every row.
     pub(crate) fn for_each(&self, mut visit: impl FnMut(&ServerRow)) {
         self.all.lock().values().for_each(|row| visit(row));

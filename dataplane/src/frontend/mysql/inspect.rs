@@ -49,6 +49,18 @@ impl Inspect for MysqlSession {
         }
     }
 
+    fn has_work(&self) -> bool {
+        let affinity = &self.state.affinity;
+        if !self.is_idle() || affinity.transaction || affinity.needs_commit {
+            return true;
+        }
+        if affinity.found_rows {
+            return self.session.was_just_active(self.ctx.ticker());
+        }
+        // Within a tick the session asks the server for these. A cut before that would end it.
+        self.state.has_unchecked_locks() || affinity.has_unreported_insert_id && !affinity.hard()
+    }
+
     fn server_ids(&self) -> ServerIds {
         self.ids_on_servers()
     }

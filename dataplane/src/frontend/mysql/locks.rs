@@ -112,7 +112,7 @@ impl MysqlSession {
         let may_yield = !self.state.affinity.found_rows;
         if let Some(held) = self
             .held
-            .take_if(|held| is_due || may_yield && held.is_wanted())
+            .take_if(|held| is_due || may_yield && (held.is_wanted() || !held.is_current()))
         {
             self.state.affinity.drop_soft();
             return self.begin(Task::QueryLocks(held));

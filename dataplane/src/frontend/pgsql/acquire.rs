@@ -9,7 +9,7 @@ use quorumsql_observe::logs;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::backend::pgsql::settings::affects_literals;
 use quorumsql_servers::backend::pgsql::{PgBackend, Pgsql};
-use quorumsql_servers::pins::pgsql::PinSet;
+use quorumsql_servers::pins::pgsql::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, Dialect as _, PooledConnection};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -37,6 +37,9 @@ impl PgsqlSession {
     ) -> ControlFlow<MessageStep> {
         if self.is_in_batch() {
             return Continue(());
+        }
+        if (self.server.as_ref()).is_some_and(|server| server.pins.has(Pin::Sequence)) {
+            self.leave_former_writer(request);
         }
         let (account, route, attempts) =
             (&self.identity.account, &request.route, &request.attempts);

@@ -190,6 +190,14 @@ impl AttachedServer {
         matches!(self.exchange, Exchange::Copying { .. })
     }
 
+    /// Whether the connection has no transaction, and nothing is on its way to or from the server.
+    pub(super) fn is_idle(&self) -> bool {
+        self.conn.status == TransactionStatus::Idle
+            && self.conn.due.is_idle()
+            && self.output.is_none()
+            && self.rest.is_none()
+    }
+
     /// Whether the session keeps the connection, whatever its next statement is.
     pub(super) fn is_kept(&self) -> bool {
         !self.pins.is_empty() || self.conn.status != TransactionStatus::Idle

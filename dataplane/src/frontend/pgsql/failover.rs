@@ -11,12 +11,12 @@ use quorumsql_io::driver;
 use quorumsql_servers::backend::AckWait;
 use quorumsql_servers::backend::pgsql::{CancelKey, ack_wait, send_cancel};
 use quorumsql_servers::fence;
-use quorumsql_servers::pins::pgsql::PinSet;
+use quorumsql_servers::pins::pgsql::{Pin, PinSet};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts, Transaction};
+use quorumsql_wire::sql::{Effects, SessionChange, StatementClass, StatementFacts, Transaction};
 
 use super::lost::{failed_context, outcome_unknown};
 use super::messages::{MessageStep, Passing};
@@ -144,6 +144,24 @@ impl Request {
 }
 
 impl PgsqlSession {
+    /// Gives up a connection to a former writer that is kept only for `lastval()`, unless `request`
+    /// asks for that. Each write renews the pin, so the session would otherwise write there until
+    /// a statement is cut off.
+    #[inline(never)]
+    pub(super) fn leave_former_writer(&mut self, request: &Request) {
+        let may_leave = |server: &mut Box<AttachedServer>| {
+            !server.conn.is_current()
+                && server.conn.row().is_demoted()
+                && server.is_idle()
+                && !server.pins.hold_state()
+                && !server.pins.has(Pin::Unchecked)
+                && !request.effects.contains(Effects::LAST_INSERT_ID)
+        };
+        if let Some(server) = self.server.take_if(may_leave) {
+            self.identity.release(&self.ctx, server.conn);
+        }
+    }
+
     /// Notes whether a request writes, and refuses it if the route lease forbids it on its
     /// hostgroup. An open transaction is rolled back by closing its connection.
     pub(super) fn pass_fence(

@@ -35,6 +35,14 @@ impl Inspect for PgsqlSession {
         }
     }
 
+    fn has_work(&self) -> bool {
+        self.server.as_ref().is_some_and(|server| {
+            let may_ask_for_number =
+                server.pins.has(Pin::Sequence) && self.guard.was_just_active(self.ctx.ticker());
+            !server.is_idle() || may_ask_for_number
+        })
+    }
+
     fn describe(&self, row: &mut SessionRow) {
         row.command = "Sleep";
         row.tls = tls_version(&self.link);
