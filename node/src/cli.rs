@@ -11,6 +11,7 @@ use quorumsql_demo::DemoArgs;
 use quorumsql_servers::known_servers::Fingerprint;
 
 use crate::BUILD;
+use crate::rejoin::RejoinArgs;
 
 /// Proxy for MySQL and PostgreSQL whose nodes agree on their configuration.
 #[derive(Parser, Debug)]
@@ -62,6 +63,8 @@ pub(crate) enum CliCommand {
     Recovery(RecoveryCommand),
     /// Gives the only voter of a cluster a new log when its own is damaged; the node must not run.
     RaftRebuild(ConfigArgs),
+    /// Makes a stopped former PostgreSQL primary a standby of the new one (docs/operate/promotion.md).
+    Rejoin(RejoinArgs),
     /// Lets a database server have passwords though its key or certificate is another one than before.
     AcceptServer(AcceptServerArgs),
     /// Gives the ports that clients use another certificate, and the cluster another authority for them.

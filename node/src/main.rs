@@ -15,6 +15,7 @@ mod logins;
 mod logs;
 mod new_member;
 mod recovery;
+mod rejoin;
 mod scheduler;
 mod service;
 mod shutdown;
@@ -82,6 +83,7 @@ fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
                 })
             }
         },
+        CliCommand::Rejoin(args) => rejoin::run(&args, output),
         CliCommand::AcceptServer(args) => accept_server(&args, output),
         CliCommand::ClientCertificate(args) => client_certificate(&args, output),
         CliCommand::Ctl(args) => {

@@ -1,0 +1,200 @@
+//! The data directory of the server that rejoins.
+//!
+//! pg_rewind deletes every file that the source lacks, `standby.signal` included, but it ignores
+//! named pipes. PostgreSQL only checks that the name exists. So `standby.signal` is a named pipe
+//! during the rewind: the server cannot start as a primary at any moment, and the next run knows
+//! by the pipe that the last one was interrupted.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use quorumsql_host::{own_file, user_file};
+use rustix::fs::{CWD, FileType, FlockOperation, Mode};
+
+use super::wal::History;
+
+const STANDBY_SIGNAL: &str = "standby.signal";
+const AUTO_CONF: &str = "postgresql.auto.conf";
+/// The file in which the server records its command line.
+pub(super) const COMMAND_LINE: &str = "postmaster.opts";
+/// The largest `postgresql.auto.conf`.
+const MAX_CONF_BYTES: usize = 16 << 20;
+
+pub(super) struct DataDirectory {
+    path: PathBuf,
+    version: String,
+    /// The directory itself, with a lock against a second `rejoin`.
+    handle: File,
+}
+
+impl DataDirectory {
+    /// Checks that the user of this process owns the directory, and locks it.
+    pub(super) fn lock(path: &Path) -> anyhow::Result<Self> {
+        let (shown, user) = (path.display(), rustix::process::geteuid());
+        ensure!(
+            !user.is_root(),
+            "PostgreSQL's programs do not run as root: run the command as the owner of {shown}, \
+             such as with sudo -u postgres"
+        );
+        let unreadable = || format!("cannot open --pgdata {shown}");
+        let owner = fs::metadata(path).with_context(unreadable)?.uid();
+        ensure!(
+            owner == user.as_raw(),
+            "{shown} belongs to the user with id {owner}: run the command as that user"
+        );
+        let path = fs::canonicalize(path).with_context(unreadable)?;
+        let version = own_file::read_to_string(path.join("PG_VERSION"))
+            .with_context(|| format!("{shown} is not a data directory: cannot read PG_VERSION"))?;
+        let handle = own_file::open(&path).with_context(unreadable)?;
+        let locked = rustix::fs::flock(&handle, FlockOperation::NonBlockingLockExclusive);
+        // Some network file systems cannot lock a directory.
+        ensure!(
+            locked != Err(rustix::io::Errno::WOULDBLOCK),
+            "another rejoin, or its pg_rewind, is still working on {shown}"
+        );
+        Ok(Self {
+            path,
+            version: version.trim().to_owned(),
+            handle,
+        })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The major version of PostgreSQL that the directory is for.
+    pub(super) fn version(&self) -> &str {
+        &self.version
+    }
+
+    /// A descriptor that keeps the directory locked while it is open.
+    pub(super) fn share_lock(&self) -> io::Result<File> {
+        self.handle.try_clone()
+    }
+
+    pub(super) fn is_standby(&self) -> bool {
+        self.path.join(STANDBY_SIGNAL).exists()
+    }
+
+    /// Whether a rewind has begun and not ended.
+    pub(super) fn is_rewinding(&self) -> bool {
+        fs::metadata(self.path.join(STANDBY_SIGNAL)).is_ok_and(|it| it.file_type().is_fifo())
+    }
+
+    pub(super) fn history(&self, timeline: u32) -> anyhow::Result<History> {
+        let read = |name| {
+            own_file::read(self.path.join(&name)).with_context(|| format!("cannot read {name}"))
+        };
+        let bytes = History::path(timeline).map(read).transpose()?;
+        let bytes = bytes.unwrap_or_default();
+        Ok(History::parse(timeline, &String::from_utf8_lossy(&bytes)))
+    }
+
+    /// The `name=value` settings on the command line of the server's last start. On Debian they
+    /// name the configuration file.
+    pub(super) fn command_line_settings(&self) -> Vec<String> {
+        let line = own_file::read_to_string(self.path.join(COMMAND_LINE));
+        settings_of(&line.unwrap_or_default())
+    }
+
+    pub(super) fn begin_rewind(&self) -> anyhow::Result<()> {
+        let mode = Mode::RUSR | Mode::WUSR;
+        self.replace(STANDBY_SIGNAL, |path| {
+            Ok(rustix::fs::mknodat(CWD, path, FileType::Fifo, mode, 0)?)
+        })
+    }
+
+    /// Makes the server an ordinary standby that connects with `conninfo`.
+    pub(super) fn end_rewind(&self, conninfo: &str) -> anyhow::Result<()> {
+        let path = self.path.join(AUTO_CONF);
+        let old = if path.exists() {
+            user_file::read_bytes(&path, MAX_CONF_BYTES).context(AUTO_CONF)?
+        } else {
+            Vec::new()
+        };
+        let new = with_primary_conninfo(&old, conninfo);
+        self.replace(AUTO_CONF, |path| write_private(path, &new))?;
+        self.replace(STANDBY_SIGNAL, |path| write_private(path, b""))
+    }
+
+    /// Replaces a file atomically and durably with the one that `create` makes.
+    fn replace(&self, name: &str, create: impl Fn(&Path) -> io::Result<()>) -> anyhow::Result<()> {
+        let temporary = self.path.join(format!("{name}.new"));
+        let replace = || {
+            if temporary.exists() {
+                fs::remove_file(&temporary)?;
+            }
+            create(&temporary)?;
+            fs::rename(&temporary, self.path.join(name))?;
+            self.handle.sync_all()
+        };
+        replace().with_context(|| format!("cannot write {name} in {}", self.path.display()))
+    }
+}
+
+/// Writes and flushes a new file that only its owner can read.
+pub(super) fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    file.write_all(bytes)?;
+    file.sync_all()
+}
+
+/// `line` has the program, and then each argument in double quotes.
+fn settings_of(line: &str) -> Vec<String> {
+    let arguments = line
+        .split_once(" \"")
+        .map_or("", |(_, rest)| rest.trim_end());
+    let mut arguments = arguments
+        .strip_suffix('"')
+        .unwrap_or_default()
+        .split("\" \"");
+    let mut settings = Vec::new();
+    while let Some(argument) = arguments.next() {
+        let setting = match argument {
+            "-c" => arguments.next(),
+            _ => argument.strip_prefix("--").or(argument.strip_prefix("-c")),
+        };
+        settings.extend(setting.filter(|it| it.contains('=')).map(str::to_owned));
+    }
+    settings
+}
+
+fn with_primary_conninfo(conf: &[u8], conninfo: &str) -> Vec<u8> {
+    let lines = conf.split(|byte| *byte == b'\n');
+    let kept = lines.filter(|line| !line.is_empty() && !line.starts_with(b"primary_conninfo"));
+    let value = (conninfo.replace('\\', "\\\\").replace('\'', "''")).replace('\n', "\\n");
+    let setting = format!("primary_conninfo = '{value}'");
+    let lines = kept.chain([setting.as_bytes()]);
+    lines.flat_map(|line| [line, b"\n"].concat()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_read_from_the_recorded_command_line() {
+        let line =
+            r#"/bin/postgres "-D" "/d" "-c" "config_file=/etc/a b.conf" "-p" "1" "--x=1" "-cy=2""#;
+        assert_eq!(
+            settings_of(&format!("{line}\n")),
+            ["config_file=/etc/a b.conf", "x=1", "y=2"]
+        );
+        assert!(settings_of("/bin/postgres\n").is_empty());
+    }
+
+    #[test]
+    fn primary_conninfo_replaces_the_old_one_and_stays_one_value() {
+        let conf = with_primary_conninfo(b"primary_conninfo = 'old'\na = '\xfc'", "p='\\'\nb'");
+        assert_eq!(conf, b"a = '\xfc'\nprimary_conninfo = 'p=''\\\\''\\nb'''\n");
+    }
+}

@@ -1,0 +1,154 @@
+//! Runs PostgreSQL's own programs.
+
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, bail, ensure};
+
+use super::control::Control;
+use super::data_directory::DataDirectory;
+use super::wal::Lsn;
+
+const NEEDED: [&str; 5] = ["postgres", "pg_ctl", "pg_controldata", "pg_rewind", "psql"];
+/// The exit code of `pg_ctl status` for a server that does not run.
+const NOT_RUNNING: i32 = 3;
+/// The number of a failed program's last lines that its error shows.
+const ERROR_LINES: usize = 10;
+
+pub(super) struct Programs {
+    bindir: PathBuf,
+}
+
+impl Programs {
+    pub(super) fn new(bindir: &Path) -> anyhow::Result<Self> {
+        if let Some(missing) = NEEDED.iter().find(|name| !bindir.join(name).is_file()) {
+            bail!("--bindir {} has no program {missing}", bindir.display());
+        }
+        Ok(Self {
+            bindir: std::path::absolute(bindir)?,
+        })
+    }
+
+    /// A command whose messages are not translated, because some of them are parsed.
+    fn command(&self, name: &str) -> Command {
+        let mut command = Command::new(self.bindir.join(name));
+        command.env("LC_ALL", "C").stdin(Stdio::null());
+        command
+    }
+
+    pub(super) fn require_version(&self, data: &DataDirectory) -> anyhow::Result<()> {
+        let printed = run(self.command("postgres").arg("--version"))?;
+        let mut numbers = printed.split(|it: char| !it.is_ascii_digit());
+        let major = numbers.find(|it| !it.is_empty()).unwrap_or_default();
+        ensure!(
+            major == data.version(),
+            "the data directory is of PostgreSQL {}, but --bindir has PostgreSQL {major}",
+            data.version()
+        );
+        Ok(())
+    }
+
+    pub(super) fn require_stopped(&self, data: &DataDirectory) -> anyhow::Result<()> {
+        let mut status = self.command("pg_ctl");
+        let status = status.args(["status", "-D"]).arg(data.path()).output()?;
+        match status.status.code() {
+            Some(NOT_RUNNING) => Ok(()),
+            Some(0) => bail!(
+                "the server in {} is running: stop it first",
+                data.path().display()
+            ),
+            _ => bail!("{}", last_lines(&status.stderr)),
+        }
+    }
+
+    pub(super) fn control(&self, data: &DataDirectory) -> anyhow::Result<Control> {
+        Control::parse(&run(self.command("pg_controldata").arg(data.path()))?)
+    }
+
+    /// Runs one statement for at most ten minutes. Returns its rows, with `|` between the columns.
+    pub(super) fn query(&self, conninfo: &str, sql: &str) -> anyhow::Result<String> {
+        run(self
+            .command("psql")
+            .args(["--no-psqlrc", "--no-password", "--quiet", "-At"])
+            .args(["--set", "ON_ERROR_STOP=1", "--dbname", conninfo])
+            .args(["-c", "SET statement_timeout = '10min'", "-c", sql]))
+    }
+
+    /// Runs crash recovery in single-user mode, which opens no port.
+    ///
+    /// pg_rewind would do so itself, but without the settings of the server's command line. If
+    /// `wal_log_hints` is among them, that recovery makes the rewind impossible. Its checkpoints
+    /// may also recycle the WAL that the rewind must read.
+    pub(super) fn recover(&self, data: &DataDirectory, control: &Control) -> anyhow::Result<()> {
+        let mut command = self.command("postgres");
+        command.args(["--single", "-D"]).arg(data.path());
+        // Of two values for a setting, the last one counts.
+        if !data.path().join("postgresql.conf").exists() {
+            command.args(["-c", "config_file=/dev/null"]);
+        }
+        for setting in data.command_line_settings().iter().chain(&control.settings) {
+            command.args(["-c", setting]);
+        }
+        let mut directory = std::ffi::OsString::from("data_directory=");
+        directory.push(data.path());
+        command.arg("-c").arg(directory);
+        command.args([
+            "-c",
+            "wal_keep_size=2147483647",
+            "-c",
+            "log_destination=stderr",
+        ]);
+        run(command.arg("template1")).context("crash recovery has failed")?;
+        Ok(())
+    }
+
+    /// The number of commits between two positions of the WAL; `None` if it cannot be read.
+    pub(super) fn count_commits(
+        &self,
+        data: &DataDirectory,
+        timeline: u32,
+        from: Lsn,
+        to: Lsn,
+    ) -> Option<usize> {
+        if from >= to {
+            return Some(0);
+        }
+        let mut command = self.command("pg_waldump");
+        command.arg("--path").arg(data.path().join("pg_wal"));
+        command.args(["--rmgr=Transaction", &format!("--timeline={timeline}")]);
+        command.args([format!("--start={from}"), format!("--end={to}")]);
+        let dump = command.stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut dump = dump.spawn().ok()?;
+        let records = BufReader::new(dump.stdout.take()?).split(b'\n');
+        let is_commit = |record: &Vec<u8>| String::from_utf8_lossy(record).contains("desc: COMMIT");
+        let commits = records.map_while(Result::ok).filter(is_commit).count();
+        dump.wait().ok()?.success().then_some(commits)
+    }
+
+    pub(super) fn rewind(&self, data: &DataDirectory, conninfo: &str) -> anyhow::Result<()> {
+        let mut command = self.command("pg_rewind");
+        command.arg("--target-pgdata").arg(data.path());
+        command.args(["--no-ensure-shutdown", "--source-server", conninfo]);
+        // pg_rewind reads no input. Through it, pg_rewind keeps the lock if this process is killed.
+        run(command.stdin(data.share_lock()?)).map(drop)
+    }
+}
+
+/// Returns a program's output, or its last messages as an error.
+fn run(command: &mut Command) -> anyhow::Result<String> {
+    let program = Path::new(command.get_program()).display().to_string();
+    let output = (command.output()).with_context(|| format!("cannot run {program}"))?;
+    if !output.status.success() {
+        let messages = last_lines(&output.stderr);
+        ensure!(!messages.is_empty(), "{program}: {}", output.status);
+        bail!("{messages}");
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn last_lines(messages: &[u8]) -> String {
+    let text = String::from_utf8_lossy(messages);
+    let lines: Vec<_> = text.trim().lines().collect();
+    lines[lines.len().saturating_sub(ERROR_LINES)..].join("\n")
+}

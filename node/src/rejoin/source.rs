@@ -1,0 +1,142 @@
+//! The new primary: how to connect to it, and what it says about itself.
+
+use anyhow::{Context as _, bail, ensure};
+use quorumsql_config::ServerAddress;
+
+use super::programs::Programs;
+use super::wal::History;
+
+/// Gives up on a source after 10 s without a login, or a minute without a packet.
+const TIMEOUTS: &str =
+    "connect_timeout=10 keepalives_idle=30 keepalives_interval=10 keepalives_count=3";
+
+pub(super) struct Source<'a> {
+    address: &'a ServerAddress,
+    user: &'a str,
+    options: &'a str,
+}
+
+/// A source that is not in recovery.
+pub(super) struct Primary {
+    pub(super) address: ServerAddress,
+    pub(super) system_identifier: u64,
+    pub(super) timeline: u32,
+    pub(super) history: History,
+}
+
+pub(super) fn parse_address(text: &str) -> Result<ServerAddress, &'static str> {
+    let parse = || {
+        let (host, port) = text.rsplit_once(':')?;
+        let (host, port) = (host.trim_matches(['[', ']']), port.parse().ok()?);
+        // libpq would take a comma for a list of hosts.
+        let is_valid = !host.is_empty() && !host.contains(',') && port != 0;
+        is_valid.then(|| ServerAddress {
+            host: host.into(),
+            port,
+        })
+    };
+    parse().ok_or("expected HOST:PORT")
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(address: &'a ServerAddress, user: &'a str, options: &'a str) -> Self {
+        Self {
+            address,
+            user,
+            options,
+        }
+    }
+
+    /// The connection string for `psql` and `pg_rewind`. The executor ends the other sessions of
+    /// its account, except those with this `application_name`.
+    pub(super) fn conninfo(&self) -> String {
+        let settings = self.settings();
+        format!("{TIMEOUTS} dbname=postgres {settings} application_name=pg_rewind")
+    }
+
+    /// The standby's connection string. Its name is none that a primary waits for, so the standby
+    /// confirms no commit before the executor has logged it as an acker.
+    pub(super) fn primary_conninfo(&self, password: Option<&str>) -> String {
+        let password = password
+            .filter(|_| !self.options.contains("passfile"))
+            .map(|password| format!(" password={}", quote(password)));
+        let (settings, password) = (self.settings(), password.unwrap_or_default());
+        format!("{settings}{password} application_name=rejoined")
+    }
+
+    /// The options come first, because libpq takes the last of two values.
+    fn settings(&self) -> String {
+        let (host, port, user) = (
+            quote(&self.address.host),
+            self.address.port,
+            quote(self.user),
+        );
+        let settings = format!("{} host={host} port={port} user={user}", self.options);
+        settings.trim_start().to_owned()
+    }
+
+    pub(super) fn inspect(&self, programs: &Programs) -> anyhow::Result<Primary> {
+        const STATE: &str = "SELECT system_identifier, CASE WHEN NOT pg_is_in_recovery() \
+            THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) END FROM pg_control_system()";
+        let address = self.address;
+        let query = |sql: &str| {
+            (programs.query(&self.conninfo(), sql)).with_context(|| format!("cannot ask {address}"))
+        };
+        let state = query(STATE)?;
+        let Some((identifier, timeline)) = state.trim().split_once('|') else {
+            bail!("{address} gives an unexpected answer: {state:?}");
+        };
+        ensure!(
+            !timeline.is_empty(),
+            "{address} is in recovery. Name the writer that SHOW FAILOVER STATUS shows"
+        );
+        let timeline = u32::from_str_radix(timeline, 16)?;
+        let read = |path| {
+            query(&format!(
+                "SELECT encode(pg_read_binary_file('{path}'), 'escape')"
+            ))
+        };
+        let history = History::path(timeline).map(read).transpose()?;
+        Ok(Primary {
+            address: address.clone(),
+            // The server prints the identifier as a signed number.
+            system_identifier: identifier.parse::<i64>()?.cast_unsigned(),
+            timeline,
+            history: History::parse(timeline, &history.unwrap_or_default()),
+        })
+    }
+
+    pub(super) fn checkpoint(&self, programs: &Programs) -> anyhow::Result<()> {
+        let done = programs.query(&self.conninfo(), "CHECKPOINT");
+        done.map(drop)
+            .with_context(|| format!("CHECKPOINT has failed on {}", self.address))
+    }
+}
+
+/// Quotes a value of a libpq connection string.
+fn quote(value: &str) -> String {
+    format!("'{}'", value.replace('\\', "\\\\").replace('\'', "\\'"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_quoted_and_a_passfile_replaces_the_password() {
+        let address = parse_address("[::1]:5432").unwrap();
+        let conninfo =
+            |options| Source::new(&address, "a b", options).primary_conninfo(Some(r"'\"));
+        assert_eq!(
+            conninfo(""),
+            r"host='::1' port=5432 user='a b' password='\'\\' application_name=rejoined"
+        );
+        assert_eq!(
+            conninfo("passfile=/p"),
+            "passfile=/p host='::1' port=5432 user='a b' application_name=rejoined"
+        );
+        for wrong in ["db", ":5432", "db:0", "db:x", "a,b:5432"] {
+            assert!(parse_address(wrong).is_err(), "{wrong}");
+        }
+    }
+}
