@@ -160,7 +160,7 @@ fn rewind(
 
 fn report(plan: &Plan, args: &RejoinArgs, output: Format) -> anyhow::Result<()> {
     let (fork, end, timeline) = (plan.fork, plan.end, plan.timeline);
-    let has_discarded = end >= fork;
+    let has_discarded = end > fork;
     let answer = json!({
         "source": args.source.to_string(),
         "old_timeline": timeline,
