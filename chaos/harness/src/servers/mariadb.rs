@@ -7,7 +7,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::prepared::copy_data;
-use super::{MYSQL_ACCOUNTS, directory, greets, words};
+use super::{MYSQL_ACCOUNTS, directory, greets, with_own_hosts, words};
 use crate::process::{Process, Signal, free_port, run, try_run, wait_for};
 
 const PROGRAM: &str = "/usr/sbin/mariadbd";
@@ -226,6 +226,19 @@ impl MariaDb {
         self.wait_ready();
     }
 
+    /// Runs statements as root while the server has no port and does not replicate, then starts it as usual.
+    pub(super) fn run_offline(&mut self, sql: &str) {
+        self.process.kill();
+        let offline = words(&["--skip-networking", "--skip-slave-start"]);
+        self.process = spawn(&[self.argv.clone(), offline].concat(), &self.dir);
+        wait_for("MariaDB's socket", Duration::from_secs(120), || {
+            self.try_root("DO 1").ok()
+        });
+        let _done = self.root(sql);
+        self.process.stop();
+        self.restart();
+    }
+
     fn wait_ready(&mut self) {
         self.process
             .wait_ready(Duration::from_secs(120), || greets(self.port));
@@ -270,5 +283,6 @@ fn install(runner: &[&str], user: &str, base: &str) {
 }
 
 fn spawn(argv: &[String], dir: &TempDir) -> Process {
-    Process::start("mariadbd", None, argv, &dir.path().join("log")).ended_by(Signal::KILL)
+    let argv = with_own_hosts(dir.path(), None, argv);
+    Process::start("mariadbd", None, &argv, &dir.path().join("log")).ended_by(Signal::KILL)
 }

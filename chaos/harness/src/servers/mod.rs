@@ -6,6 +6,7 @@ mod embeddings;
 mod galera;
 mod group_replication;
 mod haproxy;
+mod managed;
 mod mariadb;
 mod mysql9;
 mod mysql_router;
@@ -21,6 +22,7 @@ pub use embeddings::Embeddings;
 pub use galera::Galera;
 pub use group_replication::GroupReplication;
 pub use haproxy::HaProxy;
+pub use managed::{ManagedServer, Product, ReplicaBlock};
 pub use mariadb::MariaDb;
 pub use mysql_router::MysqlRouter;
 pub use mysql9::Mysql9;
@@ -35,6 +37,7 @@ use std::fs::{Permissions, set_permissions};
 use std::io::Read;
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -70,6 +73,23 @@ fn start_listener(argv: &[&str], user: Option<&str>, dir: &TempDir, port: u16) -
     let address = format!("127.0.0.1:{port}");
     process.wait_ready(Duration::from_secs(20), || connects(&address));
     process
+}
+
+/// `argv` as `user`, with the file `hosts` of a server's directory as `/etc/hosts` if there is one.
+/// Each program replaces itself with the next, so the process id stays.
+fn with_own_hosts(dir: &Path, user: Option<&str>, argv: &[String]) -> Vec<String> {
+    let (hosts, mut command) = (dir.join("hosts"), Vec::new());
+    if hosts.exists() {
+        let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+        command.extend(words(&["unshare", "--mount", "sh", "-c", script]));
+        command.push(hosts.display().to_string());
+    }
+    if let Some(user) = user {
+        // A change of user clears the signal that ends the process with its parent, so it is set again.
+        command.extend(words(&["setpriv", "--pdeathsig", "TERM", "--init-groups"]));
+        command.extend(words(&["--reuid", user, "--regid", user, "--"]));
+    }
+    [&command, argv].concat()
 }
 
 fn words(argv: &[&str]) -> Vec<String> {

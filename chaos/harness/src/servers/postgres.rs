@@ -2,14 +2,16 @@
 
 use std::env::{self, temp_dir};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::prepared::copy_data;
-use super::{directory, words};
-use crate::process::{Process, Signal, connects, free_port, run, signal_pid, wait_for};
+use super::{directory, with_own_hosts, words};
+use crate::cluster::binary;
+use crate::process::{Process, Signal, connects, free_port, run, signal_pid, try_output, wait_for};
 
 pub(super) const ACCOUNTS: &str = "CREATE ROLE demo LOGIN SUPERUSER PASSWORD 'demo'; CREATE ROLE monitor LOGIN PASSWORD 'monitor'; GRANT pg_monitor TO monitor;";
 
@@ -239,6 +241,26 @@ impl Postgres {
         fs::write(data.join("standby.signal"), "").expect("the directory is ours");
     }
 
+    /// The data directory.
+    pub(super) fn data(&self) -> PathBuf {
+        self.dir.path().join("data")
+    }
+
+    /// Runs `quorumsql rejoin` as the owner of this server, which has ended, with the executor's
+    /// account. `source` is `host:port`.
+    ///
+    /// # Errors
+    /// What the command printed when it failed.
+    pub fn run_rejoin(&self, source: &str) -> Result<String, String> {
+        let [program, data] = [binary(), self.data()].map(|path| path.display().to_string());
+        let mut argv = words(&[&program, "rejoin", "--pgdata", &data, "--source", source]);
+        argv.extend(words(&["--bindir", &self.programs, "--user", "executor"]));
+        let argv = with_own_hosts(self.dir.path(), Some("postgres"), &argv);
+        let mut command = Command::new(&argv[0]);
+        command.args(&argv[1..]).current_dir("/");
+        try_output(command.env("PGPASSWORD", "executor"))
+    }
+
     fn conninfo(&self) -> String {
         format!("host=127.0.0.1 port={} user=demo password=demo", self.port)
     }
@@ -349,7 +371,7 @@ impl Postgres {
         );
         let ready = self.program("pg_isready");
         let answers = || {
-            std::process::Command::new(&ready)
+            Command::new(&ready)
                 .args(["-q", "-h", &socket, "-p", &port])
                 .status()
                 .is_ok_and(|s| s.success())
@@ -365,8 +387,8 @@ fn default_programs() -> String {
 
 /// At SIGTERM it would wait for its clients to leave.
 fn spawn(argv: &[String], dir: &TempDir) -> Process {
-    Process::start("postgres", Some("postgres"), argv, &dir.path().join("log"))
-        .ended_by(Signal::QUIT)
+    let argv = with_own_hosts(dir.path(), Some("postgres"), argv);
+    Process::start("postgres", None, &argv, &dir.path().join("log")).ended_by(Signal::QUIT)
 }
 
 /// The processes that work in a data directory: all of one server.

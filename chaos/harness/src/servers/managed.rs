@@ -1,0 +1,340 @@
+//! A primary with replicas that are prepared for a managed domain, as the manual's page on promotion
+//! says. The account `executor`/`executor` is no superuser, and also serves replication.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write as _;
+use std::process::Command;
+
+use super::{MariaDb, Mysql9, Postgres};
+use crate::process::{Signal, run};
+
+const POSTGRES_ACCOUNT: &str = "\
+    CREATE ROLE executor LOGIN REPLICATION PASSWORD 'executor' IN ROLE pg_monitor, pg_checkpoint; \
+    GRANT ALTER SYSTEM ON PARAMETER primary_conninfo, synchronous_standby_names TO executor; \
+    GRANT EXECUTE ON FUNCTION pg_reload_conf(), pg_promote(boolean, int), \
+    pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), pg_read_binary_file(text), \
+    pg_read_binary_file(text, bigint, bigint, boolean) TO executor";
+/// For the configuration file. The first takes a restart, so it is on the command line too.
+const POSTGRES_SETTINGS: [&str; 2] = ["wal_log_hints=on", "wal_keep_size=256MB"];
+
+const MARIADB_ACCOUNT: &str = "SET sql_log_bin = 0; CREATE USER executor IDENTIFIED BY 'executor'; \
+    GRANT REPLICATION SLAVE, REPLICATION SLAVE ADMIN, REPLICATION MASTER ADMIN, REPLICA MONITOR, \
+    READ_ONLY ADMIN, RELOAD ON *.* TO executor";
+const MYSQL_ACCOUNT: &str = "SET sql_log_bin = 0; CREATE USER executor IDENTIFIED BY 'executor'; \
+    GRANT REPLICATION SLAVE, REPLICATION CLIENT, REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, \
+    RELOAD ON *.* TO executor; REVOKE SUPER, CONNECTION_ADMIN ON *.* FROM demo";
+const COMMON_OPTIONS: [&str; 4] = [
+    "--relay-log=relay",
+    "--read-only=1",
+    "--sync-binlog=1",
+    "--innodb-flush-log-at-trx-commit=1",
+];
+const MARIADB_OPTIONS: [&str; 5] = [
+    "--log-bin=binlog",
+    "--log-slave-updates",
+    "--gtid-strict-mode",
+    "--binlog-format=ROW",
+    "--skip-name-resolve",
+];
+const MYSQL_OPTIONS: [&str; 3] = [
+    "--plugin-load-add=semisync_source.so",
+    "--plugin-load-add=semisync_replica.so",
+    "--performance-schema=ON",
+];
+
+/// A kind of server that the executor can promote.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Product {
+    /// PostgreSQL.
+    Postgres,
+    /// MariaDB.
+    MariaDb,
+    /// MySQL 9.
+    Mysql,
+}
+
+impl Product {
+    /// `pgsql` or `mysql`, with which its tables and variables begin.
+    #[must_use]
+    pub fn protocol(self) -> &'static str {
+        match self {
+            Self::Postgres => "pgsql",
+            Self::MariaDb | Self::Mysql => "mysql",
+        }
+    }
+
+    /// Starts a primary, which comes first, and its asynchronous replicas.
+    #[must_use]
+    pub fn replicated(self, servers: u32) -> Vec<ManagedServer> {
+        let mut all: Vec<ManagedServer> = Vec::new();
+        for id in 1..=servers {
+            let server = match (self, all.first()) {
+                (_, Some(ManagedServer::Postgres(primary))) => {
+                    ManagedServer::Postgres(primary.standby())
+                }
+                (Self::Postgres, _) => ManagedServer::Postgres(start_postgres()),
+                (Self::MariaDb, _) => ManagedServer::MariaDb(start_mariadb(id)),
+                (Self::Mysql, _) => ManagedServer::Mysql(start_mysql(id)),
+            };
+            match all.first() {
+                None => server.open_primary(),
+                Some(primary) => server.follow("127.0.0.1", primary.port()),
+            }
+            all.push(server);
+        }
+        all
+    }
+
+    /// The admin statements that give the executor its account.
+    #[must_use]
+    pub fn account_statements(self) -> [String; 3] {
+        let protocol = self.protocol();
+        [
+            format!("SET {protocol}-executor_username = 'executor'"),
+            format!("SET {protocol}-executor_password = 'executor'"),
+            format!("LOAD {protocol} VARIABLES TO RUNTIME"),
+        ]
+    }
+}
+
+fn start_postgres() -> Postgres {
+    let server = Postgres::start(&[POSTGRES_SETTINGS[0], "fsync=on"]);
+    let file = OpenOptions::new()
+        .append(true)
+        .open(server.data().join("postgresql.conf"));
+    file.and_then(|mut file| writeln!(file, "{}", POSTGRES_SETTINGS.join("\n")))
+        .expect("the directory is ours");
+    let _reloaded = server.root("postgres", "SELECT pg_reload_conf()");
+    let _created = server.root("postgres", POSTGRES_ACCOUNT);
+    server
+}
+
+fn start_mariadb(id: u32) -> MariaDb {
+    let server = MariaDb::start(id, &[&COMMON_OPTIONS[..], &MARIADB_OPTIONS].concat());
+    server.grant_for_failover();
+    let _created = server.root(MARIADB_ACCOUNT);
+    server
+}
+
+fn start_mysql(id: u32) -> Mysql9 {
+    let plugins = Mysql9::plugin_dir();
+    let options = [&COMMON_OPTIONS[..], &MYSQL_OPTIONS, &[&plugins]].concat();
+    let server = Mysql9::start(id, &options);
+    let _created = server.root(MYSQL_ACCOUNT);
+    server
+}
+
+/// One server of [`Product::replicated`], and what faults and operators do to it.
+#[derive(Debug)]
+pub enum ManagedServer {
+    /// PostgreSQL.
+    Postgres(Postgres),
+    /// MariaDB.
+    MariaDb(MariaDb),
+    /// MySQL 9.
+    Mysql(Mysql9),
+}
+
+impl ManagedServer {
+    /// Port on 127.0.0.1.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        match self {
+            Self::Postgres(server) => server.port,
+            Self::MariaDb(server) => server.port,
+            Self::Mysql(server) => server.port,
+        }
+    }
+
+    /// `127.0.0.1:port`.
+    #[must_use]
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port())
+    }
+
+    /// Runs statements as superuser in the database `demo`, and returns what the client prints.
+    pub fn query(&self, sql: &str) -> String {
+        let printed = match self {
+            Self::Postgres(server) => server.root("demo", sql),
+            Self::MariaDb(server) => server.root(&format!("USE demo; {sql}")),
+            Self::Mysql(server) => server.root(&format!("USE demo; {sql}")),
+        };
+        printed.trim().to_owned()
+    }
+
+    /// Whether it is a primary that takes writes.
+    #[must_use]
+    pub fn is_writable(&self) -> bool {
+        match self {
+            Self::Postgres(_) => self.query("SELECT pg_is_in_recovery()") == "f",
+            Self::MariaDb(_) | Self::Mysql(_) => self.query("SELECT @@read_only + 0") == "0",
+        }
+    }
+
+    /// Lets the first primary take writes: MySQL and MariaDB start read-only.
+    pub fn open_primary(&self) {
+        if !matches!(self, Self::Postgres(_)) {
+            self.query("SET GLOBAL read_only = 0");
+        }
+    }
+
+    /// Makes a replica follow a source asynchronously, as before the domain is managed.
+    pub fn follow(&self, host: &str, port: u16) {
+        match self {
+            Self::Postgres(server) => server.set(
+                "primary_conninfo",
+                &format!("host={host} port={port} user=executor password=executor"),
+            ),
+            Self::MariaDb(_) => drop(self.query(&format!(
+                "STOP SLAVE; CHANGE MASTER TO MASTER_HOST = '{host}', MASTER_PORT = {port}, \
+                 MASTER_USER = 'executor', MASTER_PASSWORD = 'executor', MASTER_CONNECT_RETRY = 1, \
+                 MASTER_USE_GTID = slave_pos; START SLAVE"
+            ))),
+            Self::Mysql(_) => drop(self.query(&format!(
+                "STOP REPLICA; CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{host}', \
+                 SOURCE_PORT = {port}, SOURCE_USER = 'executor', SOURCE_PASSWORD = 'executor', \
+                 SOURCE_CONNECT_RETRY = 1, SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1; START REPLICA"
+            ))),
+        }
+    }
+
+    /// Ends a replica's connection to its source. The replica keeps trying to connect.
+    pub fn reconnect(&self) {
+        self.query(match self {
+            Self::Postgres(_) => {
+                "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_wal_receiver"
+            }
+            Self::MariaDb(_) => "STOP SLAVE IO_THREAD; START SLAVE IO_THREAD",
+            Self::Mysql(_) => "STOP REPLICA IO_THREAD; START REPLICA IO_THREAD",
+        });
+    }
+
+    /// Refuses new connections of replicas to this server, until the result is dropped. Nodes and
+    /// clients still reach it, since they run under another Unix account.
+    ///
+    /// # Panics
+    /// For MySQL, which runs as root like the nodes.
+    #[must_use]
+    pub fn block_replicas(&self) -> ReplicaBlock {
+        let user = match self {
+            Self::Postgres(_) => "postgres",
+            Self::MariaDb(_) => "mysql",
+            Self::Mysql(_) => panic!("MySQL's packets cannot be told from the nodes'"),
+        };
+        let (port, table) = (self.port(), block_table(self.port()));
+        let rules = format!(
+            "add table ip {table}; add chain ip {table} block {{ type filter hook output priority 0; }}; \
+             add rule ip {table} block meta skuid {user} ip daddr 127.0.0.1 tcp dport {port} \
+             tcp flags syn reject with tcp reset"
+        );
+        let _quiet = run(&["nft", &rules]);
+        ReplicaBlock(port)
+    }
+
+    /// Sends a signal to all its processes: `STOP` makes its host silent, `CONT` ends that.
+    pub fn signal(&self, signal: Signal) {
+        match self {
+            Self::Postgres(server) => server.signal_all(signal),
+            Self::MariaDb(server) => server.process.signal(signal),
+            Self::Mysql(server) => server.process.signal(signal),
+        }
+    }
+
+    /// kill -9 of all its processes.
+    pub fn kill(&mut self) {
+        match self {
+            Self::Postgres(server) => server.kill_all(),
+            Self::MariaDb(server) => server.process.kill(),
+            Self::Mysql(server) => server.process.kill(),
+        }
+    }
+
+    /// Starts it again after [`Self::kill`], as a service manager would.
+    pub fn restart(&mut self) {
+        match self {
+            Self::Postgres(server) => server.restart(),
+            Self::MariaDb(server) => server.restart(),
+            Self::Mysql(server) => server.restart(),
+        }
+    }
+
+    /// Restarts it with this text as its `/etc/hosts`.
+    ///
+    /// # Panics
+    /// For MySQL, which may run in a chroot.
+    pub fn restart_with_hosts(&mut self, hosts: &str) {
+        let data = match self {
+            Self::Postgres(server) => server.data(),
+            Self::MariaDb(server) => server.data(),
+            Self::Mysql(_) => panic!("MySQL cannot get host names of its own"),
+        };
+        fs::write(data.with_file_name("hosts"), hosts).expect("the directory is ours");
+        self.kill();
+        self.restart();
+    }
+
+    /// Does what the manual asks of the operator for a former primary, whether it runs or not.
+    /// `source` is the new writer as `host:port`.
+    ///
+    /// # Panics
+    /// When `quorumsql rejoin` fails, and for MySQL, which has to be rebuilt.
+    pub fn rejoin(&mut self, source: &str) {
+        match self {
+            Self::Postgres(server) => {
+                if server.process.running() {
+                    server.shut_down(Signal::INT);
+                }
+                if let Err(error) = server.run_rejoin(source) {
+                    panic!("quorumsql rejoin failed at port {}: {error}", server.port);
+                }
+                server.restart();
+            }
+            Self::MariaDb(server) => server.restart_with(&["--init-rpl-role=SLAVE"]),
+            Self::Mysql(_) => panic!("MySQL cannot drop commits"),
+        }
+    }
+
+    /// Replaces the database `demo` and the GTIDs of a MariaDB with those of `source`.
+    ///
+    /// # Panics
+    /// For other products.
+    pub fn rebuild(&mut self, source: &Self) {
+        let Self::MariaDb(server) = self else {
+            panic!("only MariaDB is rebuilt from a dump");
+        };
+        let login = format!("-h127.0.0.1 -P{} -udemo -pdemo", source.port());
+        let dump = format!(
+            "mariadb-dump --no-defaults {login} --single-transaction --master-data=2 --gtid \
+             --add-drop-database --databases demo"
+        );
+        let dump = run(&dump.split(' ').collect::<Vec<_>>());
+        let position = dump
+            .split_once("gtid_slave_pos='")
+            .and_then(|(_, rest)| rest.split('\'').next())
+            .expect("a dump has its position");
+        let file = server.data().with_file_name("dump.sql");
+        fs::write(&file, &dump).expect("the directory is ours");
+        // Without a port, so that the executor does not attach it halfway.
+        server.run_offline(&format!(
+            "SET sql_log_bin = 0; RESET SLAVE ALL; source {};\nRESET MASTER; \
+             SET GLOBAL gtid_binlog_state = '{position}', GLOBAL gtid_slave_pos = '{position}'",
+            file.display()
+        ));
+    }
+}
+
+/// Keeps replicas from connecting to one server.
+#[derive(Debug)]
+pub struct ReplicaBlock(u16);
+
+impl Drop for ReplicaBlock {
+    fn drop(&mut self) {
+        let _absent = Command::new("nft")
+            .args(["delete", "table", "ip", &block_table(self.0)])
+            .output();
+    }
+}
+
+fn block_table(port: u16) -> String {
+    format!("quorumsql_replicas_{port}")
+}
