@@ -1,7 +1,9 @@
 //! `quorumsql-chaos lab` starts real databases on loopback and prints how to reach them, until Ctrl-C;
-//! `quorumsql-chaos bench` measures; `quorumsql-chaos run` injects faults into a cluster and checks its invariants.
+//! `quorumsql-chaos bench` measures; `quorumsql-chaos run` injects faults into a cluster and checks its invariants;
+//! `quorumsql-chaos promotion` does so with the servers of a managed domain.
 
 mod bench;
+mod ledger;
 mod run;
 
 use std::process::ExitCode;
@@ -32,6 +34,8 @@ enum Command {
     Bench(bench::BenchArgs),
     /// Injects faults into a cluster under load and writes a report. Exits with 1 if an invariant is broken. Needs root.
     Run(run::RunArgs),
+    /// Kills and cuts off the servers and nodes of a managed domain at random. Exits with 1 if an acknowledged write is lost, or writes do not resume. Needs root.
+    Promotion(run::promotion::PromotionArgs),
 }
 
 fn main() -> ExitCode {
@@ -39,6 +43,7 @@ fn main() -> ExitCode {
         Command::Lab { mysql9 } => lab(mysql9).map(|()| ExitCode::SUCCESS),
         Command::Bench(args) => bench::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Run(args) => run::run(&args),
+        Command::Promotion(args) => run::promotion::run(&args),
     };
     outcome.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use quorumsql_harness::cluster::binary;
-use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, Signal, run, wait_for};
+use quorumsql_harness::{depth, own_file};
 use tempfile::TempDir;
 
 const README: &str = include_str!("../README.md");
@@ -43,6 +43,10 @@ struct Run {
 
 impl Run {
     fn start(raft: &str, arguments: &str) -> Self {
+        Self::start_command("run", raft, arguments)
+    }
+
+    fn start_command(command: &str, raft: &str, arguments: &str) -> Self {
         let turn = TURN.lock();
         let directory =
             TempDir::with_prefix("quorumsql-scenarios-").expect("a temporary directory");
@@ -52,7 +56,7 @@ impl Run {
         argv.extend(
             [
                 program().as_str(),
-                "run",
+                command,
                 "--seed",
                 "1",
                 "--report",
@@ -74,16 +78,23 @@ impl Run {
         }
     }
 
-    /// Waits for the exit with `code`, and returns the report as Markdown and as HTML.
-    fn finish(mut self, code: i32) -> [String; 2] {
-        let ended = self.process.wait_exit(LIMIT);
-        println!("{}", self.process.output());
+    /// Waits for the exit with `code`, and returns what the run has printed.
+    fn wait(&mut self, code: i32) -> String {
+        let (ended, output) = (self.process.wait_exit(LIMIT), self.process.output());
+        println!("{output}");
+        self.directory.disable_cleanup(ended != Some(code));
         assert_eq!(
             ended,
             Some(code),
             "report and logs are kept in {}",
-            self.directory.keep().display()
+            self.directory.path().display()
         );
+        output
+    }
+
+    /// Waits for the exit with `code`, and returns the report as Markdown and as HTML.
+    fn finish(mut self, code: i32) -> [String; 2] {
+        self.wait(code);
         ["report/report.md", "report/report.html"].map(|name| {
             own_file::read_to_string(self.directory.path().join(name)).expect("a report")
         })
@@ -149,6 +160,16 @@ fn all_invariants_hold_on_three_nodes() {
 #[test]
 fn all_invariants_hold_on_five_nodes_with_the_log_in_sqlite() {
     Run::start(SQLITE, &format!("{ON_FIVE_NODES} --nodes 5")).finish(0);
+}
+
+#[test]
+fn no_acknowledged_write_is_lost_in_a_managed_domain() {
+    for servers in depth(&["postgresql"][..], &["postgresql", "mariadb"]) {
+        let arguments = format!("{servers} --rounds {}", depth(2, 30));
+        let output = Run::start_command("promotion", SQLITE, &arguments).wait(0);
+        assert!(output.contains("is cut off with the writer"), "{output}");
+        assert!(!output.contains("the writer changed in 0 "), "{output}");
+    }
 }
 
 #[test]

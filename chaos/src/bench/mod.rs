@@ -87,6 +87,8 @@ enum Part {
     Failover,
     /// The same for killed writers of Galera, each of which takes seconds to rejoin.
     Galera,
+    /// The nodes promote a replica after a switchover, kill -9 and a silent host, beside Patroni: the time without writes.
+    Promotion,
 }
 
 impl Part {
@@ -231,6 +233,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
             Part::Failover => vec![runtime.block_on(promotion::run_pairs(extent.failovers))],
             Part::Galera => vec![runtime.block_on(promotion::run_galera(extent.failovers))],
+            Part::Promotion => vec![runtime.block_on(promotion::managed::run(extent.failovers))],
             Part::Monitor => vec![runtime.block_on(monitor::run())],
             Part::Snapshot => vec![runtime.block_on(snapshot::run(extent.users))],
         };

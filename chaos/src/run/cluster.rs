@@ -59,38 +59,21 @@ impl Cluster {
             Links::start(&layout)?,
             Arc::new(NodeTemplate::new(layout.clone(), logs, clocks_jump)?),
         );
-        let mut cluster = Self {
-            nodes: Vec::new(),
+        let statements = [
+            configuration("mysql", layout.mysql_port),
+            configuration("pgsql", layout.pgsql_port),
+        ];
+        let cluster = Self {
+            nodes: start_nodes(&template, &statements.concat()).await?,
             links,
             template,
             mariadb,
             postgres,
         };
-        let mut first = cluster.template.create(1, "node1")?;
-        first.init().await?;
-        first.start();
-        cluster.nodes.push(first);
-        for sql in [
-            configuration("mysql", layout.mysql_port),
-            configuration("pgsql", layout.pgsql_port),
-        ]
-        .concat()
-        {
-            until(&sql, async || query::<Row>(&layout.host(1), &sql).await).await?;
-        }
-        for number in 2..=nodes {
-            let mut node = cluster.template.create(number, &format!("node{number}"))?;
-            until("a node to join", async || {
-                node.join(&layout, 1, Role::Voter).await
-            })
-            .await?;
-            node.start();
-            cluster.nodes.push(node);
-        }
-        let ready = "SELECT (SELECT sum(voter) FROM stats_cluster_nodes), count(*) FROM failover_roles WHERE role = 'writer'";
+        let ready = "SELECT count(*) FROM failover_roles WHERE role = 'writer'";
         for node in &cluster.nodes {
-            until("all voters and both writers", async || {
-                ensure!(query::<(usize, usize)>(&node.host, ready).await? == [(nodes, 2)]);
+            until("both writers", async || {
+                ensure!(query::<usize>(&node.host, ready).await? == [2]);
                 Ok(())
             })
             .await?;
@@ -146,6 +129,39 @@ impl Cluster {
             + &self.postgres.root("demo", "SELECT id FROM ledger");
         Ok(rows.lines().map(str::parse).collect::<Result<_, _>>()?)
     }
+}
+
+/// Starts the first node, runs `statements` on it, and lets the others join. Returns when all vote.
+pub(super) async fn start_nodes(
+    template: &NodeTemplate,
+    statements: &[String],
+) -> anyhow::Result<Vec<Node>> {
+    let layout = &template.layout;
+    let mut first = template.create(1, "node1")?;
+    first.init().await?;
+    first.start();
+    let mut nodes = vec![first];
+    for sql in statements {
+        until(sql, async || query::<Row>(&layout.host(1), sql).await).await?;
+    }
+    for number in 2..=layout.nodes {
+        let mut node = template.create(number, &format!("node{number}"))?;
+        until("a node to join", async || {
+            node.join(layout, 1, Role::Voter).await
+        })
+        .await?;
+        node.start();
+        nodes.push(node);
+    }
+    let voters = "SELECT sum(voter) FROM stats_cluster_nodes";
+    for node in &nodes {
+        until("all voters", async || {
+            ensure!(query::<usize>(&node.host, voters).await? == [layout.nodes]);
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(nodes)
 }
 
 /// A user and a failover domain of one server. Each statement can be repeated.

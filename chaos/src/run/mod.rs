@@ -9,6 +9,7 @@ mod history;
 mod invariants;
 mod links;
 mod node;
+pub(crate) mod promotion;
 mod recorder;
 mod report;
 mod scenario;
@@ -55,44 +56,11 @@ pub(crate) struct RunArgs {
 /// An error means that there is no verdict.
 pub(crate) fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     ensure!([3, 5].contains(&args.nodes), "--nodes must be 3 or 5");
-    ensure!(
-        rustix::process::geteuid().is_root(),
-        "run as root: each node gets a mount namespace and a tmpfs"
-    );
-    crate::bench::build()?;
-    let now = UNIX_EPOCH.elapsed()?.as_secs();
-    let (seed, directory) = (
-        args.seed.unwrap_or(now),
-        args.report
-            .clone()
-            .unwrap_or_else(|| format!("target/chaos/{now}").into()),
-    );
-    fs::create_dir_all(&directory)?;
-    ensure!(
-        fs::read_dir(&directory)?.next().is_none(),
-        "{} is not empty",
-        directory.display()
-    );
+    let (seed, directory) = prepare(args.seed, args.report.as_deref())?;
     let (logs, command) = (directory.join("logs"), args.command(seed));
-    fs::create_dir(&logs)?;
     println!("seed {seed}: {command}");
 
-    let mut history = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()?
-        .block_on(async {
-            // Caught, so that the nodes' disks are unmounted.
-            let (mut interrupt, mut terminate) = (
-                signal(SignalKind::interrupt())?,
-                signal(SignalKind::terminate())?,
-            );
-            tokio::select! {
-                history = record(args, seed, &logs) => history,
-                _ = interrupt.recv() => bail!("interrupted"),
-                _ = terminate.recv() => bail!("terminated"),
-            }
-        })?;
+    let mut history = run_until_signal(record(args, seed, &logs))?;
     for file in fs::read_dir(&logs)? {
         let path = file?.path();
         history.read_log(
@@ -116,6 +84,44 @@ pub(crate) fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     } else {
         ExitCode::FAILURE
     })
+}
+
+/// Builds the node, and returns the seed and the directory of the report, with an empty `logs` in it.
+fn prepare(seed: Option<u64>, report: Option<&Path>) -> anyhow::Result<(u64, PathBuf)> {
+    ensure!(
+        rustix::process::geteuid().is_root(),
+        "run as root: each node gets a mount namespace and a tmpfs"
+    );
+    crate::bench::build()?;
+    let now = UNIX_EPOCH.elapsed()?.as_secs();
+    let directory = report.map_or_else(|| format!("target/chaos/{now}").into(), Path::to_owned);
+    fs::create_dir_all(&directory)?;
+    ensure!(
+        fs::read_dir(&directory)?.next().is_none(),
+        "{} is not empty",
+        directory.display()
+    );
+    fs::create_dir(directory.join("logs"))?;
+    Ok((seed.unwrap_or(now), directory))
+}
+
+/// Catches SIGINT and SIGTERM, so that the nodes' disks are unmounted.
+fn run_until_signal<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?
+        .block_on(async {
+            let (mut interrupt, mut terminate) = (
+                signal(SignalKind::interrupt())?,
+                signal(SignalKind::terminate())?,
+            );
+            tokio::select! {
+                outcome = work => outcome,
+                _ = interrupt.recv() => bail!("interrupted"),
+                _ = terminate.recv() => bail!("terminated"),
+            }
+        })
 }
 
 async fn record(args: &RunArgs, seed: u64, logs: &Path) -> anyhow::Result<History> {

@@ -95,6 +95,17 @@ impl Product {
             format!("LOAD {protocol} VARIABLES TO RUNTIME"),
         ]
     }
+
+    /// [`Self::account_statements`], and those that make hostgroup 10 a managed domain.
+    #[must_use]
+    pub fn managing_statements(self) -> Vec<String> {
+        let row = format!(
+            "REPLACE INTO failover_domains (protocol, writer_hostgroup, executor) VALUES ('{}', 10, 'managed')",
+            self.protocol()
+        );
+        let load = "LOAD FAILOVER TO RUNTIME".to_owned();
+        [&self.account_statements()[..], &[row, load]].concat()
+    }
 }
 
 fn start_postgres() -> Postgres {
@@ -292,6 +303,24 @@ impl ManagedServer {
             Self::MariaDb(server) => server.restart_with(&["--init-rpl-role=SLAVE"]),
             Self::Mysql(_) => panic!("MySQL cannot drop commits"),
         }
+    }
+
+    /// Whether a MariaDB has logged a transaction that `other` lacks.
+    #[must_use]
+    pub fn exceeds(&self, other: &Self) -> bool {
+        let state = |server: &Self| -> Vec<(String, u64)> {
+            let gtids = server.query("SELECT @@gtid_binlog_state");
+            let parse = |gtid: &str| {
+                let (origin, sequence) = gtid.rsplit_once('-')?;
+                Some((origin.to_owned(), sequence.parse().ok()?))
+            };
+            gtids.split(',').filter_map(parse).collect()
+        };
+        let (own, other) = (state(self), state(other));
+        let is_known = |(origin, sequence): &(String, u64)| {
+            (other.iter()).any(|known| known.0 == *origin && known.1 >= *sequence)
+        };
+        !own.iter().all(is_known)
     }
 
     /// Replaces the database `demo` and the GTIDs of a MariaDB with those of `source`.

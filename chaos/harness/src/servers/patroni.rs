@@ -32,12 +32,26 @@ struct Member {
 }
 
 impl Patroni {
+    /// The least values that Patroni accepts, and a failover instead of a restart after a crash.
+    pub const SHORTEST_TIMINGS: &[&str] = &[
+        "ttl: 20",
+        "loop_wait: 1",
+        "retry_timeout: 3",
+        "primary_start_timeout: 0",
+    ];
+
     /// Starts a cluster, and returns when all standbys are synchronous.
     ///
     /// # Panics
     /// When it does not start: Patroni or etcd is not installed.
     #[must_use]
     pub fn start(members: usize) -> Self {
+        Self::start_with(members, &["ttl: 20", "loop_wait: 2", "retry_timeout: 8"])
+    }
+
+    /// As [`Self::start`], with these lines of the dynamic configuration.
+    #[must_use]
+    pub fn start_with(members: usize, timings: &[&str]) -> Self {
         let dir = directory("patroni");
         let (etcd, etcd_port) = start_etcd(&dir);
         let start = |number| {
@@ -46,6 +60,7 @@ impl Patroni {
                 number,
                 etcd_port,
                 members,
+                timings,
             )
         };
         let patroni = Self {
@@ -110,6 +125,14 @@ impl Patroni {
         self.members[member].kill();
     }
 
+    /// kill -9 of a member's PostgreSQL alone.
+    pub fn kill_postgres(&self, member: usize) {
+        let pids = processes_in(&self.members[member].dir.join("data"));
+        for signal in [Signal::STOP, Signal::KILL] {
+            pids.iter().for_each(|pid| signal_pid(*pid, signal));
+        }
+    }
+
     /// Starts a member that was killed again.
     pub fn restart(&mut self, member: usize) {
         self.members[member].process = spawn(&self.members[member].dir);
@@ -138,7 +161,13 @@ impl Patroni {
 }
 
 impl Member {
-    fn start(dir: PathBuf, number: usize, etcd_port: u16, members: usize) -> Self {
+    fn start(
+        dir: PathBuf,
+        number: usize,
+        etcd_port: u16,
+        members: usize,
+        timings: &[&str],
+    ) -> Self {
         let (port, rest_port, base) = (free_port(), free_port(), dir.display());
         let config = format!(
             "scope: lab
@@ -149,9 +178,7 @@ watchdog: {{mode: 'off'}}
 bootstrap:
   initdb: [data-checksums, no-sync, {{encoding: UTF8}}, {{locale: C.UTF-8}}]
   dcs:
-    ttl: 20
-    loop_wait: 2
-    retry_timeout: 8
+    {timings}
     synchronous_mode: true
     synchronous_mode_strict: true
     synchronous_node_count: {standbys}
@@ -172,7 +199,8 @@ postgresql:
     - host all all 127.0.0.0/8 scram-sha-256
     - host replication all 127.0.0.0/8 scram-sha-256
 ",
-            standbys = members - 1
+            standbys = members - 1,
+            timings = timings.join("\n    "),
         );
         fs::create_dir(&dir).expect("the directory is ours");
         fs::write(dir.join("patroni.yml"), config).expect("the directory is ours");

@@ -1,5 +1,7 @@
 //! How long writes stand still when somebody else changes the writer, behind three nodes with the monitor's default intervals.
 
+pub(super) mod managed;
+
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
@@ -174,6 +176,8 @@ impl Nodes {
             "read_only_interval = 1000",
             "read_only_timeout = 800",
             "ping_interval = 8000",
+            "ping_timeout = 1000",
+            "connect_timeout = 600",
         ];
         let mut statements = defaults
             .map(|default| format!("SET {prefix}-monitor_{default}"))

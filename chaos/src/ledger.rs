@@ -1,0 +1,106 @@
+//! Clients that insert rows all the time, and note which were acknowledged. Each row has a key of
+//! its own, and no write is repeated.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::bench::clients::Client;
+use crate::bench::rig::Protocol;
+
+/// Must exist in the database `demo`.
+pub(crate) const CREATE: &str = "CREATE TABLE ledger (id BIGINT PRIMARY KEY)";
+/// The statement whose output [`missing`] takes.
+pub(crate) const SELECT: &str = "SELECT id FROM ledger";
+
+/// One INSERT outside a transaction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Write {
+    pub(crate) id: u64,
+    /// The clients are numbered from 1, in the order of their start.
+    pub(crate) client: usize,
+    pub(crate) sent: Instant,
+    pub(crate) answered: Instant,
+    pub(crate) is_acknowledged: bool,
+}
+
+/// The clients end when this is dropped.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    writes: Arc<Mutex<Vec<Write>>>,
+    clients: JoinSet<()>,
+}
+
+/// The pauses of a client.
+#[derive(Clone, Copy)]
+pub(crate) struct Pace {
+    pub(crate) after_success: Duration,
+    pub(crate) after_error: Duration,
+}
+
+impl Ledger {
+    /// Starts one more client. After an error it takes a new connection.
+    pub(crate) fn add_client(&mut self, protocol: Protocol, host: String, port: u16, pace: Pace) {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+        let (writes, client) = (Arc::clone(&self.writes), self.clients.len() + 1);
+        self.clients.spawn(async move {
+            let mut connection = None;
+            loop {
+                let (id, sent) = (NEXT_ID.fetch_add(1, Ordering::Relaxed), Instant::now());
+                let insert = async {
+                    let mut connection = match connection.take() {
+                        Some(connection) => connection,
+                        None => Client::connect(protocol, &host, port).await?,
+                    };
+                    let sql = format!("INSERT INTO ledger VALUES ({id})");
+                    connection.read(&sql).await.map(|_| connection)
+                };
+                connection = insert.await.ok();
+                writes.lock().push(Write {
+                    id,
+                    client,
+                    sent,
+                    answered: Instant::now(),
+                    is_acknowledged: connection.is_some(),
+                });
+                sleep(match connection {
+                    Some(_) => pace.after_success,
+                    None => pace.after_error,
+                })
+                .await;
+            }
+        });
+    }
+
+    /// The writes that have been answered so far, in the order of their answers.
+    pub(crate) fn writes(&self) -> Vec<Write> {
+        self.writes.lock().clone()
+    }
+
+    /// Whether `client` was told that a write is stored which it sent after `since`.
+    pub(crate) fn has_written(&self, client: usize, since: Instant) -> bool {
+        let writes = self.writes.lock();
+        let mut recent = (writes.iter().rev()).take_while(|write| write.answered > since);
+        recent.any(|write| write.client == client && write.sent > since && write.is_acknowledged)
+    }
+}
+
+/// The acknowledged `writes` that are not among `rows`, which were read after them.
+pub(crate) fn missing(writes: &[Write], rows: &str) -> Vec<Write> {
+    let stored: HashSet<u64> = rows.lines().filter_map(|id| id.parse().ok()).collect();
+    let is_lost = |write: &&Write| write.is_acknowledged && !stored.contains(&write.id);
+    writes.iter().filter(is_lost).copied().collect()
+}
+
+/// The longest time that `client` went without an acknowledged write.
+pub(crate) fn longest_gap(writes: &[Write], client: usize) -> Duration {
+    let own = (writes.iter()).filter(|write| write.client == client && write.is_acknowledged);
+    let answers: Vec<Instant> = own.map(|write| write.answered).collect();
+    let gaps = answers.windows(2).map(|pair| pair[1] - pair[0]);
+    gaps.max().unwrap_or_default()
+}
