@@ -136,7 +136,10 @@ mod tests {
     #[test]
     fn only_whole_words_are_translated() {
         assert_eq!(common_name("Slave_IO_Running"), "replica_io_running");
-        assert_eq!(Dialect::Mariadb.variable("replicate_do_db"), "replicate_do_db");
+        assert_eq!(
+            Dialect::Mariadb.variable("replicate_do_db"),
+            "replicate_do_db"
+        );
     }
 
     #[test]

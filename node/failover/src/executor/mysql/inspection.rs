@@ -239,7 +239,13 @@ impl Mysql {
         let status = self.status().await?;
         let channel = self.channel().await?;
         let positions = self.positions(channel.as_ref()).await?;
-        Ok(inspection(self.dialect, &variables, &status, channel.as_ref(), positions))
+        Ok(inspection(
+            self.dialect,
+            &variables,
+            &status,
+            channel.as_ref(),
+            positions,
+        ))
     }
 }
 
@@ -257,8 +263,8 @@ fn inspection(
         || (variables.values.is_on(REPLICA_FLAG) && !variables.has_flag());
     let backlog = channel.map_or(Backlog::Applied, |one| one.backlog(&positions, dialect));
     // Revoking includes the start of an SQL thread that has work left.
-    let is_cut_off =
-        channel.is_none_or(|one| !one.io_runs() && (one.sql_runs() || backlog != Backlog::Applying));
+    let is_cut_off = channel
+        .is_none_or(|one| !one.io_runs() && (one.sql_runs() || backlog != Backlog::Applying));
     Inspection {
         is_writable,
         has_restarted: !is_writable && is_new,
@@ -322,13 +328,21 @@ mod tests {
     use super::*;
 
     fn positions(logged: &str, replicated: &str, state: &str, fetched: &str) -> Positions {
-        let columns = [("logged", logged), ("replicated", replicated), ("state", state)];
+        let columns = [
+            ("logged", logged),
+            ("replicated", replicated),
+            ("state", state),
+        ];
         mariadb_positions(&Row::from_iter(columns), fetched).unwrap()
     }
 
     /// A read-only MariaDB that has applied 0-1-5, with its flag and timeout from `origin`.
     fn replica(origin: &str, [io, sql]: [&str; 2], fetched: &str) -> Inspection {
-        let values = [("read_only", "ON"), (REPLICA_FLAG, "ON"), (TIMEOUT, FOR_EVER)];
+        let values = [
+            ("read_only", "ON"),
+            (REPLICA_FLAG, "ON"),
+            (TIMEOUT, FOR_EVER),
+        ];
         let variables = Variables {
             values: Row::from_iter(values),
             origins: Row::from_iter(values.map(|(name, _)| (name, origin))),
@@ -340,12 +354,19 @@ mod tests {
         ]));
         let status = Status(Row::from_iter([("rpl_status", "AUTH_MASTER")]));
         let positions = positions("0-1-5", "0-1-5", "0-1-5", fetched);
-        inspection(Dialect::Mariadb, &variables, &status, Some(&channel), positions)
+        inspection(
+            Dialect::Mariadb,
+            &variables,
+            &status,
+            Some(&channel),
+            positions,
+        )
     }
 
     #[test]
     fn a_position_may_be_in_the_binary_log_or_in_gtid_slave_pos() {
-        let texts = |all: Positions| [all.applied, all.history, all.received].map(|one| one.to_string());
+        let texts =
+            |all: Positions| [all.applied, all.history, all.received].map(|one| one.to_string());
         let restored = positions("", "0-1-9", "", "0-1-12");
         assert_eq!(texts(restored), ["0-1-9", "0-1-9", "0-1-12"]);
         let former_writer = positions("0-2-20", "0-1-9,1-1-3", "0-1-9,0-2-20", "");
@@ -369,10 +390,16 @@ mod tests {
             let inspection = replica("SQL", threads, fetched);
             (inspection.is_revoked, inspection.backlog)
         };
-        assert_eq!(state(["Connecting", "Yes"], "0-1-5"), (false, Backlog::Applied));
+        assert_eq!(
+            state(["Connecting", "Yes"], "0-1-5"),
+            (false, Backlog::Applied)
+        );
         assert_eq!(state(["Yes", "No"], "0-1-6"), (false, Backlog::Applying));
         assert_eq!(state(["No", "Yes"], "0-1-6"), (true, Backlog::Applying));
         assert_eq!(state(["No", "No"], "0-1-5"), (true, Backlog::Applied));
-        assert!(matches!(state(["No", "No"], "0-1-6"), (true, Backlog::Stuck(_))));
+        assert!(matches!(
+            state(["No", "No"], "0-1-6"),
+            (true, Backlog::Stuck(_))
+        ));
     }
 }

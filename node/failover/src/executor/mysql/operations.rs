@@ -7,9 +7,9 @@ use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::Backlog;
 
+use super::Mysql;
 use super::dialect::{Dialect, literal};
 use super::inspection::{Channel, PROTECTING, REPLICA_FLAG, SOURCE_FLAG};
-use super::Mysql;
 use crate::executor::connection::pause;
 
 /// How long a promotion tries to get rid of a partial transaction with the help of one acker.
@@ -42,7 +42,10 @@ impl Mysql {
         let (account, options) = (&self.login.account, &self.login.replication_options);
         let sql = (self.dialect).change_source(source, account, options, turns_on_gtids)?;
         let title = self.dialect.change_source_title();
-        (self.connection.execute_secret(title, &sql, &account.password)).await
+        (self
+            .connection
+            .execute_secret(title, &sql, &account.password))
+        .await
     }
 
     /// Never ends semi-sync to get on: the clients of waiting commits would hear success.
@@ -54,7 +57,11 @@ impl Mysql {
         // A commit that waits makes this fail after lock_wait_timeout, unless the server is
         // read-only already.
         let result = self.set(&[(variable, "1")]).await;
-        if self.status().await.is_ok_and(|status| !status.commits_wait()) {
+        if self
+            .status()
+            .await
+            .is_ok_and(|status| !status.commits_wait())
+        {
             return result;
         }
         result?;
@@ -158,7 +165,9 @@ impl Mysql {
         let before = self.channel().await?.map(|channel| channel.source());
         let has_source = before.as_ref().is_some_and(|one| one.address == *source);
         let is_acker = has_source && confirms && self.variables(&[]).await?.has_flag();
-        let is_well = before.as_ref().is_some_and(|one| one.is_running && one.is_receiving);
+        let is_well = before
+            .as_ref()
+            .is_some_and(|one| one.is_running && one.is_receiving);
         if is_acker && is_well && self.status().await?.confirms() {
             return self.set(&[(SOURCE_FLAG, "0")]).await;
         }
@@ -187,7 +196,9 @@ impl Mysql {
         }
         let applied = positions.applied;
         if let Some(within) = within.filter(|within| !within.includes(&applied)) {
-            return Err(format!("it has applied {applied}, and {source} has {within}"));
+            return Err(format!(
+                "it has applied {applied}, and {source} has {within}"
+            ));
         }
 
         self.set(&[(SOURCE_FLAG, "0")]).await?;

@@ -186,10 +186,14 @@ fn wrong_replication(variables: &Variables, channels: &[Channel], dialect: Diale
         if !channel.name().is_empty() {
             let name = literal(channel.name());
             lacks.push(blocking(
-                format!("it has the replication channel {name}, and only the default one is managed"),
+                format!(
+                    "it has the replication channel {name}, and only the default one is managed"
+                ),
                 match dialect {
                     Dialect::Mysql => {
-                        format!("STOP REPLICA FOR CHANNEL {name}; RESET REPLICA ALL FOR CHANNEL {name}")
+                        format!(
+                            "STOP REPLICA FOR CHANNEL {name}; RESET REPLICA ALL FOR CHANNEL {name}"
+                        )
                     }
                     Dialect::Mariadb => format!("STOP REPLICA {name}; RESET REPLICA {name} ALL"),
                 },

@@ -83,7 +83,10 @@ impl Pgsql {
         });
         let confirmers: BTreeSet<_> = confirming.clone().map(|one| one.text("name")).collect();
         let flushed = confirming.filter_map(|standby| standby.number("flushed").ok());
-        let own_name = format!("application_name={}", standby_name(&self.login.server.address));
+        let own_name = format!(
+            "application_name={}",
+            standby_name(&self.login.server.address)
+        );
         Ok(Inspection {
             is_writable: !in_recovery,
             has_restarted: in_recovery,
@@ -165,7 +168,10 @@ fn waiting(state: &Row, standbys: &[Row], known: &BTreeSet<ServerAddress>) -> Wa
         if name == NOBODY {
             return Waiting::Otherwise(format!("the standby at {client} is named {NOBODY}"));
         }
-        if let Some(other) = clients.insert(name, client).filter(|other| *other != client) {
+        if let Some(other) = clients
+            .insert(name, client)
+            .filter(|other| *other != client)
+        {
             let clause = format!("the standbys at {other} and {client} are both named {name}");
             return Waiting::Otherwise(clause);
         }
@@ -186,7 +192,13 @@ mod tests {
         let known = BTreeSet::from([address]);
         let protects = |level, clients: [&str; 2]| {
             let state = Row::from_iter([("standby_names", &*names), ("synchronous_commit", level)]);
-            let standby = |client| [("name", &*name), ("client_addr", client), ("is_listed", "t")];
+            let standby = |client| {
+                [
+                    ("name", &*name),
+                    ("client_addr", client),
+                    ("is_listed", "t"),
+                ]
+            };
             let standbys = clients.map(|client| Row::from_iter(standby(client)));
             waiting(&state, &standbys, &known) == Waiting::For(known.clone())
         };

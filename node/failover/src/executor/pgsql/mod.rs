@@ -52,7 +52,8 @@ impl Server for Pgsql {
         // A session that begins after this list has yet to confirm the lock, so it is left alone.
         let list = format!("SELECT string_agg(pid::text, ',') AS pids {OTHER_SESSIONS}");
         if let Some(pids) = self.connection.row(&list).await?.get("pids") {
-            let end = format!("SELECT pg_terminate_backend(pid) {OTHER_SESSIONS} AND pid IN ({pids})");
+            let end =
+                format!("SELECT pg_terminate_backend(pid) {OTHER_SESSIONS} AND pid IN ({pids})");
             while !self.connection.rows(&end).await?.is_empty() {
                 pause().await;
             }

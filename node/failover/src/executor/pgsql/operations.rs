@@ -151,7 +151,9 @@ impl Pgsql {
             self.revoke().await?;
             let applied = Position::Lsn(self.progress().await?.applied);
             if !within.includes(&applied) {
-                return Err(format!("it has replayed {applied}, and {source} has {within}"));
+                return Err(format!(
+                    "it has replayed {applied}, and {source} has {within}"
+                ));
             }
         }
         (self.set(&[(STANDBY_NAMES, NOBODY), (CONNINFO, &conninfo)])).await

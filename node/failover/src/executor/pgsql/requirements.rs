@@ -108,7 +108,9 @@ fn missing_grants(held: &Row) -> Vec<Lack> {
         (PGSQL_REWIND_FUNCTIONS, false, ", as quorumsql rejoin does"),
     ] {
         lacks.extend(missing(&functions).map(|functions| Lack {
-            problem: format!("the role {role} may not call {functions} in the database {database}{note}"),
+            problem: format!(
+                "the role {role} may not call {functions} in the database {database}{note}"
+            ),
             remedy: format!("GRANT EXECUTE ON FUNCTION {functions} TO {role}"),
             blocks,
         }));
@@ -122,12 +124,32 @@ impl Settings {
         let is = |name, value| self.values.text(name) == value;
         // A setting, its good values with the recommended one first, and what a bad one does.
         let needed: [(_, &[_], _); 6] = [
-            ("synchronous_commit", &["on", "remote_apply"], "commits do not wait for a standby's disk"),
+            (
+                "synchronous_commit",
+                &["on", "remote_apply"],
+                "commits do not wait for a standby's disk",
+            ),
             ("fsync", &["on"], "it can lose what it has confirmed"),
-            ("allow_alter_system", &["on"], "the executor cannot change its settings"),
-            ("primary_slot_name", &[""], "it cannot follow a primary that lacks the slot"),
-            ("recovery_min_apply_delay", &["0"], "its promotion would wait for the delay"),
-            ("recovery_target_timeline", &["latest"], "it would not follow a promoted server"),
+            (
+                "allow_alter_system",
+                &["on"],
+                "the executor cannot change its settings",
+            ),
+            (
+                "primary_slot_name",
+                &[""],
+                "it cannot follow a primary that lacks the slot",
+            ),
+            (
+                "recovery_min_apply_delay",
+                &["0"],
+                "its promotion would wait for the delay",
+            ),
+            (
+                "recovery_target_timeline",
+                &["latest"],
+                "it would not follow a promoted server",
+            ),
         ];
         for (name, good, effect) in needed {
             if (self.values.get(name)).is_some_and(|value| !good.contains(&value)) {
@@ -156,14 +178,36 @@ impl Settings {
         let has_no_hints = is("wal_log_hints", "off") && is("data_checksums", "off");
         let no_rewind = "quorumsql rejoin cannot rewind it";
         for (is_lacking, name, good, effect) in [
-            (has_few_senders, "max_wal_senders", "10", "a standby may find no free connection"),
+            (
+                has_few_senders,
+                "max_wal_senders",
+                "10",
+                "a standby may find no free connection",
+            ),
             (has_no_hints, "wal_log_hints", "on", no_rewind),
-            (is("full_page_writes", "off"), "full_page_writes", "on", no_rewind),
-            (is("wal_keep_size", "0"), "wal_keep_size", "1GB", "it may remove WAL that a standby or quorumsql rejoin needs"),
-            (is("hot_standby", "off"), "hot_standby", "on", "it would accept no connection as a standby"),
+            (
+                is("full_page_writes", "off"),
+                "full_page_writes",
+                "on",
+                no_rewind,
+            ),
+            (
+                is("wal_keep_size", "0"),
+                "wal_keep_size",
+                "1GB",
+                "it may remove WAL that a standby or quorumsql rejoin needs",
+            ),
+            (
+                is("hot_standby", "off"),
+                "hot_standby",
+                "on",
+                "it would accept no connection as a standby",
+            ),
         ] {
             if is_lacking {
-                let Lack { problem, remedy, .. } = self.wrong(name, good, effect);
+                let Lack {
+                    problem, remedy, ..
+                } = self.wrong(name, good, effect);
                 lacks.push(advisory(problem, remedy));
             }
         }

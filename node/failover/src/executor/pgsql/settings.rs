@@ -83,7 +83,9 @@ pub(super) fn conninfo(
         return Err("primary_conninfo cannot hold a line break or a zero byte".into());
     }
     if text.len() > MAX_CONNINFO {
-        return Err(format!("primary_conninfo would exceed {MAX_CONNINFO} bytes"));
+        return Err(format!(
+            "primary_conninfo would exceed {MAX_CONNINFO} bytes"
+        ));
     }
     Ok(text)
 }
