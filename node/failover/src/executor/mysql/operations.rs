@@ -205,14 +205,25 @@ impl Mysql {
         if self.dialect == Dialect::Mysql {
             self.change_source(source, !keeps_relay_log).await?;
         } else if !keeps_relay_log {
-            let position = literal(&applied.to_string());
-            self.set(&[("gtid_replica_pos", &position)]).await?;
+            self.resume_at(&applied).await?;
             self.change_source(source, true).await?;
         }
         // The IO thread reads the flag when it starts.
         let flag = if confirms { "1" } else { "0" };
         self.set(&[(REPLICA_FLAG, flag)]).await?;
         self.connection.execute("START REPLICA").await
+    }
+
+    /// Sets the position that MariaDB asks its source for. That rewrites a table, so it is spared
+    /// where the position is right.
+    async fn resume_at(&mut self, applied: &Position) -> Result<(), String> {
+        let sql = "SELECT @@global.gtid_slave_pos AS position";
+        let present = Position::GtidList(self.connection.row(sql).await?.text("position").into());
+        if present.includes(applied) {
+            return Ok(());
+        }
+        let position = literal(&applied.to_string());
+        self.set(&[("gtid_replica_pos", &position)]).await
     }
 
     pub(super) async fn dismiss(&mut self) -> Result<(), String> {

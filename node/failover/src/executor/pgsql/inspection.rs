@@ -113,15 +113,15 @@ impl Pgsql {
     /// Judges a standby's backlog, and takes a torn record off `progress`.
     async fn backlog(&mut self, state: &Row, progress: &mut Progress) -> Result<Backlog, String> {
         let wait = state.text("startup_wait");
-        if ![NO_SOURCE, AWAITS_STREAM].contains(&wait) {
-            return Ok(Backlog::Applying);
-        }
         let (applied, received) = (progress.applied, progress.received);
-        if received == applied || wal::is_torn(&mut self.connection, applied, received).await? {
-            progress.received = applied;
+        if received == applied && [NO_SOURCE, AWAITS_STREAM].contains(&wait) {
             return Ok(Backlog::Applied);
         }
         if wait == NO_SOURCE {
+            if wal::is_torn(&mut self.connection, applied, received).await? {
+                progress.received = applied;
+                return Ok(Backlog::Applied);
+            }
             // A reload ends the sleep of the startup process, which then finds the records.
             self.connection.execute("SELECT pg_reload_conf()").await?;
         }

@@ -17,7 +17,7 @@ use super::server::{Login, Server};
 
 /// Overrides the defaults of the server, the database and the role. `transaction_timeout` exists
 /// only from version 17 on.
-const SETUP: &str = "SET statement_timeout = 0; SET lock_timeout = 0; \
+const SETUP: &str = "BEGIN; SET statement_timeout = 0; SET lock_timeout = 0; \
     SET search_path = pg_catalog, pg_temp; SET client_encoding = 'UTF8'; \
     SET default_transaction_read_only = off; SET default_transaction_isolation = 'read committed'; \
     SET application_name = 'quorumsql-executor'; COMMIT; \

@@ -116,7 +116,7 @@ impl Pgsql {
             self.await_row(CHECKPOINTER_RESTS).await?;
         }
         let list = any_of(&names);
-        let settings = [others, &[(STANDBY_NAMES, &list)]].concat();
+        let settings = [others, &[(STANDBY_NAMES, list.as_str())]].concat();
         self.set(&settings).await?;
         // A WAL sender confirms until it has read the new list.
         self.await_row(&format!(
