@@ -1,1 +1,198 @@
-//! Tests of the rules.
+//! The rules against simulated servers: chosen incidents here, and random ones in `model`.
+
+mod cluster;
+mod model;
+mod servers;
+
+use quorumsql_types::Protocol::{self, Mysql, Pgsql};
+
+use self::cluster::Cluster;
+use self::servers::address;
+use crate::PromotionRule;
+use crate::decide::{AlertKind, RoleRequest};
+
+/// A protected domain whose writer is `db:0`.
+fn protected(protocol: Protocol, count: usize, min_copies: u8) -> Cluster {
+    let mut cluster = Cluster::new(protocol, count, min_copies);
+    cluster.pass(3);
+    assert!(cluster.state.promotion.protected, "{:#?}", cluster.history);
+    cluster.history.clear();
+    cluster
+}
+
+impl Cluster {
+    fn alert(&self, kind: AlertKind) -> &str {
+        let found = self.alerts.iter().find(|alert| alert.kind == kind);
+        &found
+            .unwrap_or_else(|| panic!("no {kind} in {:#?} after {:#?}", self.alerts, self.history))
+            .text
+    }
+
+    fn actions(&self) -> Vec<&str> {
+        self.history
+            .iter()
+            .filter_map(|entry| entry.split(':').next())
+            .collect()
+    }
+}
+
+#[test]
+fn the_acker_that_has_received_most_is_promoted() {
+    for protocol in [Mysql, Pgsql] {
+        let mut cluster = protected(protocol, 3, 2);
+        cluster.domain.members[1].rule = PromotionRule::Prefer;
+        cluster.servers.write(0);
+        cluster.servers.receive(2);
+        cluster.servers.crash(0);
+        cluster.pass(2);
+        assert_eq!(
+            (cluster.writer(), cluster.actions()),
+            (Some(2), vec!["revoke", "promote", "open"])
+        );
+        assert!(cluster.state.promotion.protected && !cluster.has_lost_writes());
+        assert!(
+            cluster
+                .alert(AlertKind::NeedsRejoin)
+                .starts_with("db:0 was a primary")
+        );
+    }
+}
+
+#[test]
+fn a_missing_acker_is_named_with_what_force_would_lose() {
+    for protocol in [Mysql, Pgsql] {
+        let mut cluster = protected(protocol, 3, 2);
+        cluster.unreached.insert(2);
+        cluster.servers.crash(0);
+        cluster.pass(20);
+        let text = cluster.alert(AlertKind::PromotionRefused);
+        assert!(
+            text.contains("bring back db:2 or db:0")
+                && text.contains("FORCE loses every acknowledged write that db:1 lacks"),
+            "{text}"
+        );
+        let promote = |force| RoleRequest::Promote {
+            server: address(1),
+            force,
+        };
+        assert!(cluster.command(&promote(false)).is_err());
+        cluster.command(&promote(true)).unwrap();
+        cluster.pass(2);
+        assert_eq!(cluster.writer(), Some(1));
+        assert!(
+            cluster
+                .alert(AlertKind::Unprotected)
+                .contains("Commits wait")
+        );
+    }
+}
+
+#[test]
+fn a_replica_that_has_restarted_proves_nothing_unless_it_is_a_standby() {
+    for (protocol, writer) in [(Mysql, None), (Pgsql, Some(1))] {
+        let mut cluster = protected(protocol, 3, 2);
+        cluster.servers.crash(0);
+        cluster.servers.crash(2);
+        cluster.servers.start(2, false);
+        cluster.pass(5);
+        assert_eq!(cluster.writer(), writer);
+    }
+}
+
+#[test]
+fn a_restarted_writer_is_opened_again_unless_it_may_have_dropped_commits() {
+    for (truncates, writer) in [(false, 0), (true, 1)] {
+        let mut cluster = protected(Mysql, 3, 2);
+        cluster.servers.crash(0);
+        cluster.servers.start(0, truncates);
+        cluster.pass(5);
+        assert_eq!(cluster.writer(), Some(writer), "{:#?}", cluster.history);
+        assert!(cluster.state.promotion.protected && !cluster.has_lost_writes());
+    }
+}
+
+#[test]
+fn with_one_copy_commits_go_on_only_after_the_log_says_unprotected() {
+    for protocol in [Mysql, Pgsql] {
+        for min_copies in [1, 2] {
+            let mut cluster = protected(protocol, 2, min_copies);
+            cluster.servers.crash(1);
+            let before = cluster.servers.acknowledged.len();
+            cluster.pass(6);
+            assert_eq!(cluster.actions(), ["unprotect", "remove_acker"]);
+            assert_eq!(cluster.servers.acknowledged.len() > before, min_copies == 1);
+            cluster.servers.crash(0);
+            cluster.servers.start(1, false);
+            cluster.pass(6);
+            assert!(
+                cluster
+                    .alert(AlertKind::PromotionRefused)
+                    .contains("not protected")
+            );
+            cluster.servers.start(0, false);
+            cluster.pass(8);
+            assert_eq!(
+                (cluster.writer(), cluster.state.promotion.protected),
+                (Some(0), true)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_freeze_stops_all_but_an_operators_promotion() {
+    let mut cluster = protected(Pgsql, 3, 2);
+    cluster.state.frozen = true;
+    cluster.servers.crash(0);
+    let before = cluster.operations;
+    cluster.pass(10);
+    assert_eq!((cluster.operations, cluster.history.len()), (before, 0));
+    cluster
+        .command(&RoleRequest::Promote {
+            server: address(2),
+            force: false,
+        })
+        .unwrap();
+    cluster.pass(2);
+    assert_eq!(cluster.writer(), Some(2));
+}
+
+#[test]
+fn a_switchover_whose_target_falls_behind_goes_back() {
+    for protocol in [Mysql, Pgsql] {
+        let mut cluster = protected(protocol, 3, 2);
+        cluster.servers.isolated.insert(2);
+        cluster.pass(1);
+        cluster
+            .command(&RoleRequest::Switchover { server: address(2) })
+            .unwrap();
+        cluster.pass(6);
+        assert_eq!(
+            cluster.actions()[..4],
+            ["drain", "revoke", "promote", "open"]
+        );
+        assert_eq!(
+            (cluster.writer(), cluster.state.promotion.protected),
+            (Some(0), true)
+        );
+    }
+}
+
+#[test]
+fn a_replica_that_must_not_write_follows_the_new_writer_and_confirms_nothing() {
+    for protocol in [Mysql, Pgsql] {
+        let mut cluster = protected(protocol, 4, 2);
+        cluster.domain.members[1].rule = PromotionRule::MustNot;
+        cluster.pass(3);
+        cluster.servers.crash(0);
+        cluster.pass(3);
+        assert_eq!(
+            (cluster.writer(), cluster.servers.all[1].source),
+            (Some(2), Some(2))
+        );
+        assert_eq!(
+            Vec::from_iter(&cluster.state.promotion.ackers),
+            [&address(3)]
+        );
+    }
+}

@@ -1,0 +1,282 @@
+//! A simulated holder. It does one small thing at a time, so that anything can happen in between.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use quorumsql_types::{HostgroupId, Protocol};
+
+use super::servers::{Servers, address, index};
+use crate::decide::{Alert, Refusal, RoleRequest};
+use crate::promotion::{
+    self, Entry, Inspections, Memory, Operation, Sighting, Sightings, Situation,
+};
+use crate::{
+    Assignment, CheckType, Domain, DomainId, DomainKind, DomainMember, DomainState, Executor,
+    Phase, Policy, PromotionRule, Reason, Role,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The time that one tick takes.
+const TICK: Duration = Duration::from_millis(25);
+
+/// What the holder has yet to do in its round.
+#[derive(Clone, Debug)]
+enum Task {
+    Inspect(usize),
+    Decide,
+    Run(usize, Operation),
+    /// A barrier with its length, or another wait, and its deadline.
+    Wait(usize, Operation, usize, Instant),
+    Commit(Entry),
+}
+
+pub(super) struct Cluster {
+    pub(super) domain: Domain,
+    pub(super) state: DomainState,
+    pub(super) servers: Servers,
+    /// Servers that no node reaches.
+    pub(super) unreached: BTreeSet<usize>,
+    pub(super) alerts: Vec<Alert>,
+    /// The action and the summary of each entry.
+    pub(super) history: Vec<String>,
+    /// Operations that were begun on servers.
+    pub(super) operations: usize,
+    tasks: VecDeque<Task>,
+    inspections: Inspections,
+    /// The inspections of the last complete round.
+    findings: Inspections,
+    /// The run of each server that the holder has a session with.
+    sessions: BTreeMap<usize, u64>,
+    memory: Memory,
+    now: Instant,
+}
+
+impl Cluster {
+    /// A domain that has just been handed to the executor.
+    pub(super) fn new(protocol: Protocol, count: usize, min_copies: u8) -> Self {
+        let member = |at| DomainMember {
+            address: address(at),
+            hostgroup: HostgroupId(10),
+            disabled: false,
+            rule: PromotionRule::Neutral,
+            weight: 1,
+            segment: None,
+            max_lag: 0,
+        };
+        let role = |at| {
+            Assignment::new(
+                if at == 0 { Role::Writer } else { Role::Reader },
+                Reason::FollowDatabase,
+            )
+        };
+        Self {
+            domain: Domain {
+                id: DomainId {
+                    protocol,
+                    writer: HostgroupId(10),
+                },
+                reader: HostgroupId(20),
+                kind: DomainKind::Pair(CheckType::ReadOnly),
+                policy: Policy {
+                    executor: Executor::Managed,
+                    min_copies,
+                    ..Policy::default()
+                },
+                members: (0..count).map(member).collect(),
+            },
+            state: DomainState {
+                phase: Phase::Open,
+                roles: (0..count).map(|at| (address(at), role(at))).collect(),
+                ..DomainState::default()
+            },
+            servers: Servers::new(protocol == Protocol::Pgsql, count),
+            unreached: BTreeSet::new(),
+            alerts: Vec::new(),
+            history: Vec::new(),
+            operations: 0,
+            tasks: VecDeque::new(),
+            inspections: Inspections::new(),
+            findings: Inspections::new(),
+            sessions: BTreeMap::new(),
+            memory: Memory::default(),
+            now: Instant::now(),
+        }
+    }
+
+    pub(super) fn writer(&self) -> Option<usize> {
+        self.state.writers().next().map(index)
+    }
+
+    fn reaches(&self, at: usize) -> bool {
+        self.servers.all[at].is_up && !self.unreached.contains(&at)
+    }
+
+    fn sightings(&self) -> Sightings {
+        let sighting = |at| Sighting {
+            is_healthy: self.reaches(at),
+            is_down: !self.reaches(at),
+            is_gone: !self.servers.all[at].is_up && !self.unreached.contains(&at),
+            ..Sighting::default()
+        };
+        (0..self.servers.all.len())
+            .map(|at| (address(at), sighting(at)))
+            .collect()
+    }
+
+    /// Another node takes the lock, with nothing but the log.
+    pub(super) fn change_holder(&mut self) {
+        (self.tasks, self.memory, self.sessions, self.findings) = Default::default();
+    }
+
+    pub(super) fn command(&mut self, request: &RoleRequest) -> Result<(), Refusal> {
+        let sightings = self.sightings();
+        let situation = Situation {
+            domain: &self.domain,
+            state: &self.state,
+            sightings: &sightings,
+            inspections: &self.findings,
+            is_drained: false,
+            timeout: TIMEOUT,
+            now: self.now,
+        };
+        if let Some(entry) = promotion::request(&situation, request)? {
+            self.commit(&entry);
+        }
+        Ok(())
+    }
+
+    /// Ends the holder's round, as any change of the log does.
+    pub(super) fn interrupt(&mut self) {
+        self.tasks.clear();
+    }
+
+    fn commit(&mut self, entry: &Entry) {
+        self.state.phase = entry.decision(&self.state).phase;
+        self.state.roles.extend(entry.roles.iter().cloned());
+        self.state.promotion = entry.promotion.clone();
+        self.history
+            .push(format!("{}: {}", entry.action, entry.summary));
+        self.interrupt();
+    }
+
+    /// The holder does its next small thing.
+    pub(super) fn tick(&mut self) {
+        self.now += TICK;
+        match self.tasks.pop_front() {
+            None => self.begin_round(),
+            Some(Task::Inspect(at)) => {
+                let inspection = self.reaches(at).then(|| self.servers.inspect(at));
+                self.sessions.insert(at, self.servers.all[at].run);
+                self.inspections
+                    .insert(address(at), inspection.ok_or_else(|| "it is down".into()));
+            }
+            Some(Task::Decide) => self.decide(),
+            Some(Task::Run(at, operation) | Task::Wait(at, operation, ..))
+                if !self.reaches(at) || self.sessions[&at] != self.servers.all[at].run =>
+            {
+                self.end(at, &operation, Err("the connection has ended".into()));
+            }
+            Some(Task::Run(at, operation)) => self.run(at, operation),
+            Some(Task::Wait(at, operation, length, deadline)) => {
+                let is_over = match &operation {
+                    Operation::Barrier(ackers) => self.servers.has_passed(at, length, ackers),
+                    Operation::Await(position) => {
+                        self.servers.inspect(at).applied.contains(position)
+                    }
+                    _ => unreachable!("{operation} does not wait"),
+                };
+                if is_over || self.now >= deadline {
+                    self.end(
+                        at,
+                        &operation,
+                        is_over.then_some(()).ok_or_else(|| "no answer".into()),
+                    );
+                } else {
+                    self.tasks
+                        .push_front(Task::Wait(at, operation, length, deadline));
+                }
+            }
+            Some(Task::Commit(entry)) => self.commit(&entry),
+        }
+    }
+
+    fn begin_round(&mut self) {
+        let promotion = &self.state.promotion;
+        let primary = match promotion.step {
+            Some(promotion::Step::Promote) => promotion.target.as_ref().map(index),
+            _ => self.writer().or(promotion.old_writer.as_ref().map(index)),
+        };
+        let others = (0..self.servers.all.len()).filter(|at| Some(*at) != primary);
+        self.tasks = others
+            .chain(primary)
+            .map(Task::Inspect)
+            .chain([Task::Decide])
+            .collect();
+    }
+
+    fn decide(&mut self) {
+        self.findings = std::mem::take(&mut self.inspections);
+        let sightings = self.sightings();
+        let situation = Situation {
+            domain: &self.domain,
+            state: &self.state,
+            sightings: &sightings,
+            inspections: &self.findings,
+            is_drained: true,
+            timeout: TIMEOUT,
+            now: self.now,
+        };
+        let next = promotion::next(&situation, &mut self.memory);
+        self.alerts = next.alerts;
+        let work = next.work.unwrap_or_default();
+        let operations = work.stages.into_iter().flatten();
+        self.tasks
+            .extend(operations.map(|(server, operation)| Task::Run(index(&server), operation)));
+        self.tasks.extend(work.entry.map(Task::Commit));
+    }
+
+    fn run(&mut self, at: usize, operation: Operation) {
+        self.operations += 1;
+        let length = match operation {
+            Operation::Barrier(_) => self.servers.begin_barrier(at),
+            Operation::Await(_) => 0,
+            _ => {
+                let result = self.servers.run(at, &operation);
+                return self.end(at, &operation, result);
+            }
+        };
+        self.tasks
+            .push_front(Task::Wait(at, operation, length, self.now + TIMEOUT));
+    }
+
+    fn end(&mut self, at: usize, operation: &Operation, result: Result<(), String>) {
+        self.memory
+            .on_done(&address(at), operation, &result, TIMEOUT, self.now);
+        if result.is_err() {
+            self.interrupt();
+        }
+    }
+
+    /// Lets `seconds` pass without a fault, while clients write to every writable server.
+    pub(super) fn pass(&mut self, seconds: u32) {
+        for tick in 0..seconds * 40 {
+            for at in 0..self.servers.all.len() {
+                if tick % 20 == 0 {
+                    self.servers.write(at);
+                }
+                self.servers.receive(at);
+                self.servers.apply(at);
+            }
+            self.tick();
+        }
+    }
+
+    /// Whether a writer takes writes although it lacks an acknowledged one.
+    pub(super) fn has_lost_writes(&self) -> bool {
+        let writer = self.writer().map(|at| &self.servers.all[at]);
+        writer.is_some_and(|writer| {
+            let has: BTreeSet<_> = writer.log.iter().copied().collect();
+            writer.is_writable && !self.servers.acknowledged.is_subset(&has)
+        })
+    }
+}

@@ -1,0 +1,173 @@
+//! The invariant under random writes, confirmations, cuts, crashes, commands and changes of the
+//! holder. A failure prints its seed and the log.
+
+use quorumsql_types::Protocol;
+
+use super::cluster::Cluster;
+use super::servers::address;
+use crate::decide::{AlertKind, RoleRequest};
+
+const EVENTS: usize = 3000;
+
+fn seeds() -> std::ops::Range<u64> {
+    0..if std::env::var_os("QUORUMSQL_LONG").is_some() {
+        10_000
+    } else {
+        240
+    }
+}
+
+/// SplitMix64.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((mixed ^ (mixed >> 31)) % limit as u64) as usize
+    }
+}
+
+/// The cluster after the events of `seed`; an error is the cluster that has lost a write.
+fn simulate(seed: u64, skips_revoke: bool) -> Result<Cluster, Box<Cluster>> {
+    let protocol = [Protocol::Mysql, Protocol::Pgsql][seed as usize % 2];
+    let (count, min_copies) = [(3, 2), (4, 2), (2, 1), (3, 1)][seed as usize / 2 % 4];
+    let (mut cluster, mut random) = (Cluster::new(protocol, count, min_copies), Random(seed));
+    cluster.servers.skips_revoke = skips_revoke;
+    cluster.pass(2);
+    for _ in 0..EVENTS {
+        let at = random.below(count);
+        match random.below(100) {
+            0..6 => cluster.servers.write(at),
+            6..36 => cluster.servers.receive(at),
+            36..58 => cluster.servers.apply(at),
+            58..97 => cluster.tick(),
+            _ => disturb(&mut cluster, &mut random, at),
+        }
+        if cluster.has_lost_writes() {
+            return Err(Box::new(cluster));
+        }
+    }
+    Ok(cluster)
+}
+
+fn disturb(cluster: &mut Cluster, random: &mut Random, at: usize) {
+    let (server, writer) = (address(at), cluster.writer());
+    let victim = writer.filter(|_| random.below(2) == 0).unwrap_or(at);
+    match random.below(40) {
+        0..2 => cluster.servers.crash(victim),
+        2..4 => drop(cluster.unreached.insert(victim)),
+        4 => drop(cluster.servers.isolated.insert(victim)),
+        5..14 => cluster.servers.start(at, random.below(4) == 0),
+        14..23 => {
+            cluster.unreached.remove(&at);
+            cluster.servers.isolated.remove(&at);
+        }
+        23..28 => cluster.change_holder(),
+        28..30 => drop(cluster.command(&RoleRequest::Switchover { server })),
+        30..32 => drop(cluster.command(&RoleRequest::Promote {
+            server,
+            force: false,
+        })),
+        32 => drop(cluster.command(&RoleRequest::Abort)),
+        33 => {
+            cluster.state.downtimes.insert(server);
+            cluster.interrupt();
+        }
+        34..37 => cluster.state.downtimes.clear(),
+        _ => rejoin(cluster, at),
+    }
+}
+
+/// What the alerts tell an operator to do with a server that cannot follow the writer.
+fn rejoin(cluster: &mut Cluster, at: usize) {
+    let Some(writer) = cluster.writer().filter(|writer| *writer != at) else {
+        return;
+    };
+    let (server, log) = (&cluster.servers.all[at], &cluster.servers.all[writer].log);
+    let is_apart = server.is_writable || !log.starts_with(&server.log);
+    if is_apart && !cluster.state.promotion.ackers.contains(&address(at)) {
+        cluster.servers.rebuild(at, writer);
+    }
+}
+
+#[test]
+fn no_acknowledged_write_is_lost_and_every_domain_recovers() {
+    let (mut promotions, mut forced) = (0, 0);
+    for seed in seeds() {
+        let mut cluster = simulate(seed, false)
+            .unwrap_or_else(|lost| panic!("seed {seed} lost a write: {:#?}", lost.history));
+        promotions += cluster
+            .history
+            .iter()
+            .filter(|entry| entry.contains("is promoted at"))
+            .count();
+        let count = cluster.servers.all.len();
+        (
+            cluster.unreached,
+            cluster.servers.isolated,
+            cluster.state.downtimes,
+        ) = Default::default();
+        (0..count).for_each(|at| cluster.servers.start(at, false));
+        cluster.pass(12);
+        assert!(
+            !cluster.has_lost_writes(),
+            "seed {seed}: {:#?}",
+            cluster.history
+        );
+        if cluster.writer().is_none() {
+            // Restarts have destroyed the proof, and the operator is told so.
+            let told = cluster.alerts.iter().find(|alert| {
+                matches!(
+                    alert.kind,
+                    AlertKind::PromotionRefused | AlertKind::PromotionWaits
+                )
+            });
+            assert!(
+                told.is_some_and(|alert| alert.text.contains("FORCE")),
+                "seed {seed}: {:#?} {:#?}",
+                cluster.history,
+                cluster.alerts
+            );
+            let furthest = (0..count).max_by_key(|at| cluster.servers.all[*at].log.len());
+            let force = RoleRequest::Promote {
+                server: address(furthest.unwrap()),
+                force: true,
+            };
+            cluster.command(&force).unwrap();
+            cluster.pass(12);
+            forced += 1;
+        }
+        for _ in 0..2 {
+            (0..count).for_each(|at| rejoin(&mut cluster, at));
+            cluster.pass(6);
+        }
+        let state = &cluster.state.promotion;
+        assert_eq!(
+            (state.step, state.protected, state.ackers.len()),
+            (None, true, count - 1),
+            "seed {seed}: {:#?} {:#?} {:#?}",
+            cluster.history,
+            cluster.alerts,
+            cluster.servers
+        );
+    }
+    let runs = seeds().count();
+    assert!(
+        promotions > runs && forced < runs / 4,
+        "{promotions} promotions, {forced} forced"
+    );
+}
+
+#[test]
+fn without_revoke_writes_are_lost_with_either_protocol() {
+    for first in [0, 1] {
+        assert!(
+            seeds()
+                .skip(first)
+                .step_by(2)
+                .any(|seed| simulate(seed, true).is_err())
+        );
+    }
+}

@@ -1,0 +1,353 @@
+//! Simulated servers that replicate, confirm commits, crash and are cut off, and that carry out the
+//! executor's operations as real ones do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorumsql_types::ServerAddress;
+
+use crate::Position;
+use crate::promotion::{Backlog, Inspection, Operation, Source, Waiting};
+
+/// A commit: the server that made it, and a number that no other has.
+pub(super) type Commit = (usize, u64);
+
+#[derive(Clone, Debug)]
+pub(super) struct Server {
+    pub(super) is_up: bool,
+    /// Counts its starts.
+    pub(super) run: u64,
+    pub(super) is_writable: bool,
+    pub(super) log: Vec<Commit>,
+    /// Received and not applied.
+    pub(super) relay: Vec<Commit>,
+    pub(super) source: Option<usize>,
+    is_running: bool,
+    is_connected: bool,
+    /// The semi-sync flag, or the executor's name for a standby.
+    flag: bool,
+    /// The flag as it was when the connection began.
+    confirms: bool,
+    waiting: Waiting,
+    was_required: bool,
+    has_truncated: bool,
+    /// The commits at the end of `log` that wait, each with its place in it.
+    pending: Vec<(usize, Commit)>,
+    /// The longest prefix of `log` that a replica has confirmed.
+    pub(super) confirmed: usize,
+    /// It says that it is revoked, whatever it does.
+    pretends: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Servers {
+    pub(super) is_pgsql: bool,
+    pub(super) all: Vec<Server>,
+    /// Servers that reach no other.
+    pub(super) isolated: BTreeSet<usize>,
+    pub(super) acknowledged: BTreeSet<Commit>,
+    /// The mutant: `Revoke` does nothing.
+    pub(super) skips_revoke: bool,
+    commits: u64,
+}
+
+pub(super) fn address(at: usize) -> ServerAddress {
+    ServerAddress {
+        host: "db".into(),
+        port: at as u16,
+    }
+}
+
+pub(super) fn index(server: &ServerAddress) -> usize {
+    server.port.into()
+}
+
+impl Servers {
+    /// Server 0 is the primary, and the others replicate from it asynchronously.
+    pub(super) fn new(is_pgsql: bool, count: usize) -> Self {
+        let server = |at| Server {
+            is_up: true,
+            run: 0,
+            is_writable: at == 0,
+            log: Vec::new(),
+            relay: Vec::new(),
+            source: (at > 0).then_some(0),
+            is_running: at > 0,
+            is_connected: false,
+            flag: false,
+            confirms: false,
+            waiting: Waiting::Off,
+            was_required: false,
+            has_truncated: false,
+            pending: Vec::new(),
+            confirmed: 0,
+            pretends: false,
+        };
+        let (isolated, acknowledged) = Default::default();
+        Self {
+            is_pgsql,
+            all: (0..count).map(server).collect(),
+            isolated,
+            acknowledged,
+            skips_revoke: false,
+            commits: 0,
+        }
+    }
+
+    /// A client's commit, also one that bypasses the nodes.
+    pub(super) fn write(&mut self, at: usize) {
+        let server = &mut self.all[at];
+        if server.is_up && server.is_writable {
+            self.commits += 1;
+            server.log.push((at, self.commits));
+            server.pending.push((server.log.len(), (at, self.commits)));
+            self.acknowledge(at);
+        }
+    }
+
+    fn acknowledge(&mut self, at: usize) {
+        let server = &mut self.all[at];
+        let limit = if server.waiting == Waiting::Off {
+            usize::MAX
+        } else {
+            server.confirmed
+        };
+        let done = server.pending.extract_if(.., |(place, _)| *place <= limit);
+        self.acknowledged.extend(done.map(|(_, commit)| commit));
+    }
+
+    fn received(&self, at: usize) -> Vec<Commit> {
+        [&self.all[at].log[..], &self.all[at].relay].concat()
+    }
+
+    /// The replica connects, or fetches and confirms the next commit.
+    pub(super) fn receive(&mut self, at: usize) {
+        let (replica, have) = (&self.all[at], self.received(at));
+        let Some(from) = replica
+            .source
+            .filter(|_| replica.is_up && replica.is_running)
+        else {
+            return;
+        };
+        if self.isolated.contains(&at) || self.isolated.contains(&from) {
+            return;
+        }
+        if !self.all[from].is_up || !self.all[from].log.starts_with(&have) {
+            self.all[at].is_connected = false;
+            return;
+        }
+        let next = self.all[from].log.get(have.len()).copied();
+        let replica = &mut self.all[at];
+        if !replica.is_connected {
+            (replica.is_connected, replica.confirms) = (true, replica.flag);
+            return;
+        }
+        replica.relay.extend(next);
+        // A standby reports its position; a semi-synchronous replica confirms what it fetches.
+        if self.can_confirm(at, from) && (next.is_some() || self.is_pgsql) {
+            self.all[from].confirmed = self.all[from].confirmed.max(self.received(at).len());
+            self.acknowledge(from);
+        }
+    }
+
+    fn can_confirm(&self, at: usize, of: usize) -> bool {
+        let replica = &self.all[at];
+        let is_named =
+            matches!(&self.all[of].waiting, Waiting::For(names) if names.contains(&address(at)));
+        replica.source == Some(of)
+            && replica.is_connected
+            && replica.confirms
+            && (is_named || !self.is_pgsql)
+    }
+
+    pub(super) fn apply(&mut self, at: usize) {
+        let server = &mut self.all[at];
+        if server.is_up && !server.relay.is_empty() {
+            server.log.push(server.relay.remove(0));
+        }
+    }
+
+    pub(super) fn crash(&mut self, at: usize) {
+        for (other, server) in self.all.iter_mut().enumerate() {
+            server.is_connected &= other != at && server.source != Some(at);
+        }
+        self.all[at].is_up = false;
+    }
+
+    /// With `truncates`, MariaDB drops the commits that waited, and one that did not. The option
+    /// stays until the server is attached: a start without it would hide the loss.
+    pub(super) fn start(&mut self, at: usize, truncates: bool) {
+        let server = &mut self.all[at];
+        if std::mem::replace(&mut server.is_up, true) {
+            return;
+        }
+        server.run += 1;
+        let waited = std::mem::take(&mut server.pending).len();
+        if !self.is_pgsql {
+            if truncates && server.is_writable {
+                server
+                    .log
+                    .truncate(server.log.len().saturating_sub(waited + 1));
+            }
+            server.relay.clear();
+            (server.is_writable, server.flag, server.was_required) = (false, false, false);
+            (server.waiting, server.confirmed) = (Waiting::Off, 0);
+            server.has_truncated |= truncates;
+            server.is_running = server.source.is_some();
+        }
+    }
+
+    /// An operator rewinds or rebuilds a server as a replica.
+    pub(super) fn rebuild(&mut self, at: usize, source: usize) {
+        self.crash(at);
+        let fresh = Self::new(self.is_pgsql, 2).all.remove(1);
+        self.all[at] = Server {
+            run: self.all[at].run + 1,
+            source: Some(source),
+            ..fresh
+        };
+    }
+
+    fn position(&self, commits: &[Commit]) -> Position {
+        match commits.last() {
+            _ if self.is_pgsql => Position::Lsn(commits.len() as u64),
+            Some((origin, _)) => Position::GtidList(format!("0-{origin}-{}", commits.len())),
+            None => Position::GtidList(String::new()),
+        }
+    }
+
+    pub(super) fn inspect(&self, at: usize) -> Inspection {
+        let server = &self.all[at];
+        let last: BTreeMap<_, _> = (server.log.iter().zip(1..))
+            .map(|((origin, _), place)| (origin, place))
+            .collect();
+        let last: Vec<_> = last
+            .iter()
+            .map(|(origin, place)| format!("0-{origin}-{place}"))
+            .collect();
+        let is_cut_off = !server.is_running && (!self.is_pgsql || server.relay.is_empty());
+        let has_restarted = !server.is_writable && (self.is_pgsql || !server.was_required);
+        Inspection {
+            is_writable: server.is_writable,
+            has_restarted,
+            may_lack_commits: has_restarted && (self.is_pgsql || server.has_truncated),
+            applied: self.position(&server.log),
+            history: if self.is_pgsql {
+                self.position(&server.log)
+            } else {
+                Position::GtidList(last.join(","))
+            },
+            received: self.position(&self.received(at)),
+            backlog: if server.relay.is_empty() {
+                Backlog::Applied
+            } else {
+                Backlog::Applying
+            },
+            source: server.source.map(|source| Source {
+                address: address(source),
+                is_running: server.is_running,
+                is_receiving: server.is_connected,
+                error: None,
+            }),
+            is_revoked: !server.is_writable && (is_cut_off || server.pretends),
+            confirms: server.confirms,
+            remembers: server.flag || self.is_pgsql,
+            waiting: server.waiting.clone(),
+            confirmers: (0..self.all.len())
+                .filter(|other| self.can_confirm(*other, at))
+                .count(),
+            commits_wait: !server.pending.is_empty(),
+            confirmations: server.confirmed as u64,
+            lacks: Vec::new(),
+        }
+    }
+
+    /// Begins a barrier, and returns the length of the log that must be confirmed.
+    pub(super) fn begin_barrier(&mut self, at: usize) -> usize {
+        if !self.is_pgsql {
+            self.write(at);
+        }
+        self.all[at].log.len()
+    }
+
+    /// Whether the barrier is passed. MySQL and MariaDB do not say who has confirmed.
+    pub(super) fn has_passed(
+        &self,
+        at: usize,
+        length: usize,
+        ackers: &BTreeSet<ServerAddress>,
+    ) -> bool {
+        let has_it =
+            |acker: usize| self.can_confirm(acker, at) && self.received(acker).len() >= length;
+        if self.is_pgsql {
+            ackers.iter().map(index).any(has_it)
+        } else {
+            self.all[at].confirmed >= length
+        }
+    }
+
+    /// Carries out an operation that does not wait.
+    pub(super) fn run(&mut self, at: usize, operation: &Operation) -> Result<(), String> {
+        let (is_pgsql, applied) = (self.is_pgsql, self.position(&self.all[at].log));
+        let server = &mut self.all[at];
+        match operation {
+            Operation::StopWrites if is_pgsql => {}
+            Operation::StopWrites if server.pending.is_empty() => server.is_writable = false,
+            Operation::StopWrites => return Err("a commit waits".into()),
+            Operation::Revoke if self.skips_revoke => server.pretends = true,
+            Operation::Revoke => {
+                (server.is_running, server.is_connected) = (false, false);
+                server.source = server.source.filter(|_| !is_pgsql);
+            }
+            Operation::Require(ackers) => {
+                server.was_required = true;
+                server.waiting = match ackers {
+                    None => Waiting::Off,
+                    Some(ackers) if is_pgsql => Waiting::For(ackers.clone()),
+                    Some(_) => Waiting::ForAny,
+                };
+                self.acknowledge(at);
+            }
+            Operation::Promote(ackers) => {
+                let relay = std::mem::take(&mut server.relay);
+                server.log.extend(relay.into_iter().filter(|_| is_pgsql));
+                (
+                    server.source,
+                    server.is_running,
+                    server.is_connected,
+                    server.flag,
+                ) = (None, false, false, false);
+                (server.is_writable, server.pretends, server.confirmed) = (true, false, 0);
+                self.run(at, &Operation::Require(ackers.clone()))?;
+            }
+            Operation::Attach { .. } if server.is_writable => return Err("it is a primary".into()),
+            Operation::Attach {
+                within: Some(history),
+                ..
+            } if !is_pgsql && !history.includes(&applied) => {
+                return Err("it is ahead".into());
+            }
+            Operation::Attach {
+                source, confirms, ..
+            } => {
+                server.relay.retain(|_| is_pgsql);
+                server.has_truncated = false;
+                (server.source, server.is_running, server.is_connected) =
+                    (Some(index(source)), true, false);
+                (server.flag, server.pretends) = (*confirms || is_pgsql, false);
+                server.waiting = if is_pgsql {
+                    Waiting::For(BTreeSet::new())
+                } else {
+                    Waiting::Off
+                };
+            }
+            Operation::Dismiss => (server.flag, server.is_connected) = (false, false),
+            Operation::Disconnect => {
+                for replica in self.all.iter_mut().filter(|other| other.source == Some(at)) {
+                    replica.is_connected = false;
+                }
+            }
+            Operation::Await(_) | Operation::Barrier(_) => unreachable!("{operation} waits"),
+        }
+        Ok(())
+    }
+}
