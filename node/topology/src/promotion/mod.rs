@@ -20,6 +20,7 @@ mod alerts;
 mod choice;
 mod inspection;
 mod memory;
+mod options;
 mod request;
 mod situation;
 mod state;
@@ -33,7 +34,7 @@ pub use self::memory::Memory;
 pub use self::request::{request, takes};
 pub use self::situation::{Sighting, Sightings, Situation, sightings};
 use self::upkeep::Upkeep;
-pub use self::{inspection::*, state::*, work::*};
+pub use self::{inspection::*, options::*, state::*, work::*};
 
 /// What the executor should do now, and what an operator should know.
 pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
