@@ -14,6 +14,7 @@ mod holders;
 mod ledger;
 mod loads;
 mod lossless;
+mod managed;
 mod mariadb;
 mod mistakes;
 mod monitoring;

@@ -1,0 +1,124 @@
+//! Domains with `executor = 'managed'`: the nodes promote a replica themselves.
+//!
+//! Each case starts and ends with a protected domain, unless it says otherwise, and checks every
+//! write that was acknowledged since the start of its test.
+
+mod features;
+mod holders;
+mod lab;
+mod refusals;
+mod reports;
+mod returns;
+mod switchovers;
+
+use quorumsql_harness::depth;
+use quorumsql_harness::process::Signal;
+use quorumsql_harness::servers::Product;
+
+use self::holders::Step;
+use self::lab::Lab;
+use crate::history::assert_one_history;
+use crate::support::run;
+
+#[test]
+fn a_postgresql_standby_is_promoted() {
+    run(async {
+        let mut lab = Lab::start(Product::Postgres, 3, 3).await;
+        refusals::without_the_setting_no_server_is_touched(&mut lab).await;
+        lab.manage("min_copies = 2").await;
+        features::features_go_on_after_a_switchover(&mut lab).await;
+        reports::rejoin_needs_the_new_primarys_checkpoint(&mut lab).await;
+        if depth(false, true) {
+            switchovers::abort_goes_back(&mut lab).await;
+            holders::all(&mut lab).await;
+        }
+        assert_one_history(&lab.cluster).await;
+    });
+}
+
+#[test]
+fn a_mariadb_switchover_outlasts_its_holder() {
+    run(async {
+        let mut lab = Lab::start(Product::MariaDb, 3, 3).await;
+        if depth(false, true) {
+            refusals::without_the_setting_no_server_is_touched(&mut lab).await;
+        }
+        lab.manage("min_copies = 2").await;
+        features::features_go_on_after_a_switchover(&mut lab).await;
+        switchovers::abort_goes_back(&mut lab).await;
+        if depth(false, true) {
+            holders::all(&mut lab).await;
+        } else {
+            holders::the_holder_is_lost(&mut lab, Step::Drain, Signal::KILL).await;
+            holders::the_holder_is_lost(&mut lab, Step::Revoke, Signal::STOP).await;
+            holders::the_holder_is_lost(&mut lab, Step::Promote, Signal::KILL).await;
+        }
+        assert_one_history(&lab.cluster).await;
+    });
+}
+
+#[test]
+fn postgresql_failovers_lose_nothing_or_are_refused() {
+    run(async {
+        let mut lab = Lab::start(Product::Postgres, depth(1, 3), 3).await;
+        lab.manage("min_copies = 2").await;
+        reports::the_replica_that_has_received_most_wins(&mut lab).await;
+        refusals::a_missing_acker_is_waited_for(&mut lab).await;
+        refusals::an_unprotected_writer_is_not_replaced(&mut lab).await;
+        if depth(false, true) {
+            reports::a_waiting_commit_holds_up_no_failover(&mut lab).await;
+            refusals::a_frozen_domain_promotes_only_for_an_operator(&mut lab).await;
+        }
+        refusals::force_accepts_the_loss(&mut lab).await;
+    });
+}
+
+#[test]
+fn mariadb_failovers_lose_nothing_or_are_refused() {
+    run(async {
+        let mut lab = Lab::start(Product::MariaDb, depth(1, 3), 3).await;
+        lab.manage("min_copies = 2").await;
+        reports::a_stopped_sql_thread_keeps_its_relay_log(&mut lab).await;
+        reports::upkeep_empties_no_relay_log(&mut lab).await;
+        reports::a_waiting_commit_holds_up_no_failover(&mut lab).await;
+        refusals::forked_ackers_are_not_chosen_from(&mut lab).await;
+        refusals::a_frozen_domain_promotes_only_for_an_operator(&mut lab).await;
+        if depth(false, true) {
+            reports::the_replica_that_has_received_most_wins(&mut lab).await;
+            refusals::an_unprotected_writer_is_not_replaced(&mut lab).await;
+            returns::a_writer_that_may_have_dropped_commits_is_replaced(&mut lab).await;
+            switchovers::a_writer_that_dies_in_a_switchover_is_replaced(&mut lab).await;
+        }
+        refusals::force_accepts_the_loss(&mut lab).await;
+    });
+}
+
+#[test]
+fn two_servers_need_min_copies_1() {
+    run(async {
+        for &product in depth(
+            &[Product::MariaDb][..],
+            &[Product::MariaDb, Product::Postgres],
+        ) {
+            let mut lab = Lab::start(product, 1, 2).await;
+            lab.manage("min_copies = 2").await;
+            refusals::a_target_without_an_acker_needs_min_copies_1(&mut lab).await;
+            returns::with_min_copies_1_commits_outlast_the_replica(&mut lab).await;
+            if product == Product::MariaDb {
+                returns::a_restarted_writer_goes_back(&mut lab).await;
+                features::retrieval_follows_the_new_writer(&mut lab).await;
+            }
+        }
+    });
+}
+
+#[test]
+fn a_mysql_replica_is_promoted() {
+    run(async {
+        let mut lab = Lab::start(Product::Mysql, 1, 3).await;
+        lab.manage("min_copies = 2").await;
+        switchovers::no_client_gets_an_error(&mut lab).await;
+        returns::a_former_primary_without_extra_commits_is_attached(&mut lab).await;
+        reports::a_stopped_sql_thread_keeps_its_relay_log(&mut lab).await;
+    });
+}
