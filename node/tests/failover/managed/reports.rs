@@ -36,20 +36,11 @@ pub(super) async fn a_stopped_sql_thread_keeps_its_relay_log(lab: &mut Lab) {
     let [old, ahead, behind] = lab.roles();
     let ledger = lab.start_ledger().await;
     lab[ahead].query("STOP REPLICA SQL_THREAD");
-    let block = match lab.product {
-        Product::MariaDb => Some(lab.cut_off(&[behind])),
-        _ => None,
-    };
+    lab[behind].query("STOP REPLICA IO_THREAD");
     lab.wait_writes(&ledger).await;
     lab.servers[old].kill();
-    let candidates = if block.is_some() {
-        vec![ahead]
-    } else {
-        vec![ahead, behind]
-    };
-    lab.wait_writer(&candidates).await;
+    lab.wait_writer(&[ahead]).await;
     lab.check(ledger).await;
-    drop(block);
     if lab.product == Product::MariaDb {
         lab.rejoin(old).await;
     }
