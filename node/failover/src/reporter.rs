@@ -7,9 +7,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumsql_config::ServerAddress;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::fence::BootTime;
+use quorumsql_topology::promotion::Step;
 use quorumsql_topology::{Domain, DomainId, MinorityPolicy, Observation, ServerId};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
@@ -21,6 +23,19 @@ use super::overrides::named_writers;
 
 /// Renewals in the time of one lease.
 const RENEWALS: u32 = 6;
+
+/// Between two reports while a switchover waits for the work on the old writer.
+const DRAIN_REPORTS: Duration = Duration::from_millis(10);
+
+/// The domains in step `drain`, each with its old writer.
+fn drains(effective: &Effective) -> Vec<(DomainId, &ServerAddress)> {
+    let drains = effective.committed.domains.iter().filter_map(|domain| {
+        let promotion = &effective.states.of(domain).promotion;
+        let old = promotion.old_writer.as_ref()?;
+        (promotion.step == Some(Step::Drain)).then_some((domain.id, old))
+    });
+    drains.collect()
+}
 
 /// What the task owns.
 pub(super) struct Reporter {
@@ -78,6 +93,7 @@ impl Reporter {
                     (self.complete_at, self.back_off) = (Instant::now(), RETRY);
                 }
                 Ok(next) = effective.wait_for(|next| indexes(next) != indexes(&now) || next.overrides != now.overrides) => {
+                    self.probe_opened(&now, &next);
                     if next.committed.index != now.committed.index {
                         self.complete_at = Instant::now();
                     }
@@ -99,6 +115,17 @@ impl Reporter {
         }
     }
 
+    /// Checks the writers that promotions have opened: this node sends no writes to a server that it
+    /// has last seen read-only.
+    fn probe_opened(&self, before: &Effective, now: &Effective) {
+        for domain in now.committed.domains.iter().filter(|domain| domain.is_managed()) {
+            let writer = now.states.of(domain).writers().next();
+            if let Some(writer) = writer.filter(|_| before.states.of(domain).writers().next() != writer) {
+                self.exchange.node.monitor.probe_now(&(domain.id.protocol, writer.clone()));
+            }
+        }
+    }
+
     fn on_news(
         &mut self,
         quorumsql_monitor::ProbeNotice { server, changed }: quorumsql_monitor::ProbeNotice,
@@ -116,12 +143,17 @@ impl Reporter {
             .variables
             .failover()
             .observation_interval;
+        let mut draining = Vec::new();
+        for (id, old) in drains(effective) {
+            let work = self.dataplane.work_on(id.protocol, id.writer, old).await;
+            draining.push((id.to_string(), work));
+        }
         let (started, sent) = (Instant::now(), BootTime::now().0);
         let complete = started >= self.complete_at || !effective.overrides.is_empty();
         let answer = self
             .exchange
             .call_holder(
-                PeerCall::Report(self.compose(effective, complete)),
+                PeerCall::Report(self.compose(effective, complete, draining)),
                 PATIENCE,
             )
             .await;
@@ -158,6 +190,7 @@ impl Reporter {
         let fencing = policies.filter(|policy| policy.minority != MinorityPolicy::ServeLastKnown);
         fencing
             .map(|policy| policy.route_lease / RENEWALS)
+            .chain(drains(effective).first().map(|_| DRAIN_REPORTS))
             .fold(pause, Duration::min)
     }
 
@@ -193,7 +226,7 @@ impl Reporter {
         }));
     }
 
-    fn compose(&self, effective: &Effective, complete: bool) -> Report {
+    fn compose(&self, effective: &Effective, complete: bool, draining: Vec<(String, usize)>) -> Report {
         let (named, fenced) = (named_writers(effective), !self.fenced.is_empty());
         let observed = |server: &ServerId| {
             Some((
@@ -213,6 +246,7 @@ impl Reporter {
                 observations: self.news.keys().filter_map(observed).collect(),
                 stalls: Vec::new(),
                 fenced,
+                draining,
             };
         }
         let members = effective.committed.domains.iter().flat_map(Domain::servers);
@@ -231,6 +265,7 @@ impl Reporter {
             observations: members.filter_map(|server| observed(&server)).collect(),
             stalls: stalls.collect(),
             fenced,
+            draining,
         }
     }
 
