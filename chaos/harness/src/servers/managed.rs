@@ -182,6 +182,22 @@ impl ManagedServer {
         }
     }
 
+    /// Whether this replica confirms the commits of `writer`.
+    #[must_use]
+    pub fn confirms_to(&self, writer: &Self) -> bool {
+        if let Self::Postgres(_) = self {
+            let name = self.query(
+                r"SELECT substring(conninfo FROM 'application_name=(\w+)') FROM pg_stat_wal_receiver",
+            );
+            let state = "SELECT sync_state FROM pg_stat_replication WHERE application_name";
+            return writer.query(&format!("{state} = '{name}'")) == "quorum";
+        }
+        let status = self.query(
+            "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_slave_status', 'Rpl_semi_sync_replica_status')",
+        );
+        status.ends_with("ON")
+    }
+
     /// Lets the first primary take writes: MySQL and MariaDB start read-only.
     pub fn open_primary(&self) {
         if !matches!(self, Self::Postgres(_)) {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use mysql_async::prelude::Queryable as _;
-use quorumsql_harness::process::Signal;
+use quorumsql_harness::process::{Signal, wait_for};
 use quorumsql_harness::servers::{Patroni, Product};
 use tokio::time::sleep;
 
@@ -107,6 +107,12 @@ async fn managed(table: &mut Table, product: Product, runs: usize) -> anyhow::Re
         for _ in 0..runs {
             let protected = "SELECT protected AND step IS NULL AND json_array_length(ackers) = 2";
             nodes.wait_true(protected).await?;
+            // The log names an acker before it confirms.
+            for replica in [1, 2].map(|after| &servers[(old + after) % 3]) {
+                let confirms = || replica.confirms_to(&servers[old]).then_some(());
+                wait_for("an acker that confirms", HANG, confirms);
+            }
+            nodes.wait_readers(2).await?;
             let ledger = nodes.start_ledger().await?;
             match event {
                 Event::Switchover => {

@@ -170,26 +170,11 @@ impl Lab {
         let count = ackers.len();
         let columns = format!("protected, step, json_array_length(ackers) = {count}{each}");
         self.wait_state(&columns, "1 NULL 1").await;
+        // The log names an acker before it confirms.
         for &acker in ackers {
-            let confirms = async || self.confirms(acker);
+            let confirms = async || self[acker].confirms_to(&self[self.writer]);
             eventually("an acker that confirms", LIMIT, confirms).await;
         }
-    }
-
-    /// Whether a replica confirms the writer's commits now. The log names an acker before it does.
-    fn confirms(&self, replica: usize) -> bool {
-        let (writer, replica) = (&self[self.writer], &self[replica]);
-        if self.product == Product::Postgres {
-            let name = replica.query(
-                "SELECT substring(conninfo FROM 'application_name=(\\w+)') FROM pg_stat_wal_receiver",
-            );
-            let state = "SELECT sync_state FROM pg_stat_replication WHERE application_name";
-            return writer.query(&format!("{state} = '{name}'")) == "quorum";
-        }
-        let status = replica.query(
-            "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_slave_status', 'Rpl_semi_sync_replica_status')",
-        );
-        status.ends_with("ON")
     }
 
     /// Waits until one of `candidates` is the writer on every node, and remembers it.
