@@ -138,14 +138,14 @@ impl Effective {
 
     /// How the node's own connections to a server are protected. One whose rows were deleted gets
     /// TLS if any server does.
-    pub fn tls_of(&self, protocol: Protocol, server: &ServerAddress) -> ServerTls {
+    pub fn tls_in_use(&self, protocol: Protocol, server: &ServerAddress) -> ServerTls {
         let rows = &self.committed.side(protocol).servers.rows;
         let has_row = rows.iter().any(|row| row.address == *server);
         if rows
             .iter()
             .any(|row| row.use_ssl && (!has_row || row.address == *server))
         {
-            self.server_tls[protocol.index()].of(server)
+            self.tls_of(protocol, server)
         } else {
             ServerTls::DISABLE
         }

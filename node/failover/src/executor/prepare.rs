@@ -26,7 +26,7 @@ pub(super) fn login(effective: &Effective, id: DomainId, server: &ServerAddress)
         server: ProbedServer {
             protocol: id.protocol,
             address: server.clone(),
-            tls: effective.tls_of(id.protocol, server),
+            tls: effective.tls_in_use(id.protocol, server),
         },
         replication_options: domain.map(|domain| domain.policy.replication_options.clone()).unwrap_or_default(),
     })
