@@ -10,7 +10,7 @@ fn main() {
     let commit = match env::var("QUORUMSQL_COMMIT") {
         Ok(commit) => commit,
         // Debug builds follow every edit; to name the commit too would compile this crate anew after each.
-        Err(_) if env::var("PROFILE").is_ok_and(|profile| profile == "debug") => "debug".to_owned(),
+        Err(_) if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() => "debug".to_owned(),
         Err(_) => from_git(),
     };
     let version = env!("CARGO_PKG_VERSION");
