@@ -40,7 +40,7 @@ pub(super) fn waiting(setting: &str, known: &BTreeSet<ServerAddress>) -> Waiting
     let ackers = || {
         let names = setting.strip_prefix("ANY 1 (")?.strip_suffix(')')?;
         let find = |name| known.iter().find(|one| standby_name(one) == name).cloned();
-        names.split(", ").map(find).collect()
+        names.split(", ").map(find).collect::<Option<_>>()
     };
     match setting {
         "" => Waiting::Off,
