@@ -39,7 +39,11 @@ impl Action {
             | Self::Release { server }
             | Self::Downtime { server, .. }
             | Self::EndDowntime { server } => Some(server),
-            Self::Freeze { .. } | Self::Unfreeze | Self::Acknowledge | Self::AcceptIdentity | Self::Abort => None,
+            Self::Freeze { .. }
+            | Self::Unfreeze
+            | Self::Acknowledge
+            | Self::AcceptIdentity
+            | Self::Abort => None,
         }
     }
 }

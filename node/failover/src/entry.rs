@@ -82,7 +82,8 @@ pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) ->
         token: view.record.lock.map_or(0, |lock| lock.token),
         expected_role_version: view.record.role_version,
         // An operator's promotion goes on in a frozen domain.
-        by_operator: by_operator || view.state.promotion.by_operator && matches!(effect, Effect::Roles(_)),
+        by_operator: by_operator
+            || view.state.promotion.by_operator && matches!(effect, Effect::Roles(_)),
         action: action.into(),
         reason: reason.into(),
         evidence: bounded(evidence),

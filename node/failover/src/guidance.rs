@@ -27,10 +27,14 @@ const HOLDS: [AlertKind; 12] = [
 pub(super) fn hold(alerts: &[Alert]) -> Option<AlertKind> {
     let is_raised = |kind: &AlertKind| alerts.iter().any(|alert| alert.kind == *kind);
     // The others may be raised beside a writer that is well.
-    [AlertKind::NoWritableServer, AlertKind::SeveralMachines, AlertKind::PromotionWaits]
-        .iter()
-        .any(is_raised)
-        .then(|| HOLDS.into_iter().find(is_raised))?
+    [
+        AlertKind::NoWritableServer,
+        AlertKind::SeveralMachines,
+        AlertKind::PromotionWaits,
+    ]
+    .iter()
+    .any(is_raised)
+    .then(|| HOLDS.into_iter().find(is_raised))?
 }
 
 impl Holder {

@@ -118,10 +118,20 @@ impl Reporter {
     /// Checks the writers that promotions have opened: this node sends no writes to a server that it
     /// has last seen read-only.
     fn probe_opened(&self, before: &Effective, now: &Effective) {
-        for domain in now.committed.domains.iter().filter(|domain| domain.is_managed()) {
+        for domain in now
+            .committed
+            .domains
+            .iter()
+            .filter(|domain| domain.is_managed())
+        {
             let writer = now.states.of(domain).writers().next();
-            if let Some(writer) = writer.filter(|_| before.states.of(domain).writers().next() != writer) {
-                self.exchange.node.monitor.probe_now(&(domain.id.protocol, writer.clone()));
+            if let Some(writer) =
+                writer.filter(|_| before.states.of(domain).writers().next() != writer)
+            {
+                self.exchange
+                    .node
+                    .monitor
+                    .probe_now(&(domain.id.protocol, writer.clone()));
             }
         }
     }
@@ -226,7 +236,12 @@ impl Reporter {
         }));
     }
 
-    fn compose(&self, effective: &Effective, complete: bool, draining: Vec<(String, usize)>) -> Report {
+    fn compose(
+        &self,
+        effective: &Effective,
+        complete: bool,
+        draining: Vec<(String, usize)>,
+    ) -> Report {
         let (named, fenced) = (named_writers(effective), !self.fenced.is_empty());
         let observed = |server: &ServerId| {
             Some((

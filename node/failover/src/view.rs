@@ -46,7 +46,10 @@ impl DomainView {
         if promotion::takes(&situation, request) {
             return Ok(match promotion::request(&situation, request)? {
                 Some(entry) => entry.plan(&self.state, &self.plan),
-                None => Plan { decision: None, ..self.plan.clone() },
+                None => Plan {
+                    decision: None,
+                    ..self.plan.clone()
+                },
             });
         }
         decide::request(

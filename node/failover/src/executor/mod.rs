@@ -63,14 +63,21 @@ impl Executors {
             let Some(held) = holder.domains.borrow().get(&id).cloned() else {
                 continue;
             };
-            let kept = before.remove(&id).filter(|(own, _)| Arc::ptr_eq(own, &held));
+            let kept = before
+                .remove(&id)
+                .filter(|(own, _)| Arc::ptr_eq(own, &held));
             if let Some(task) = kept.or_else(|| self.start(holder, id, held)) {
                 self.running.insert(id, task);
             }
         }
     }
 
-    fn start(&mut self, holder: &Arc<Holder>, id: DomainId, held: Arc<HeldDomain>) -> Option<(Arc<HeldDomain>, oneshot::Sender<()>)> {
+    fn start(
+        &mut self,
+        holder: &Arc<Holder>,
+        id: DomainId,
+        held: Arc<HeldDomain>,
+    ) -> Option<(Arc<HeldDomain>, oneshot::Sender<()>)> {
         if self.thread.is_none() {
             let thread = holder.node.dataplane.start_executor();
             self.thread = thread.inspect_err(|error| tracing::error!(%error, domain = %id, "the executor's thread did not start")).ok();
@@ -95,7 +102,12 @@ impl Executors {
     }
 }
 
-async fn run<S: Server>(holder: &Holder, id: DomainId, held: &HeldDomain, connector: &ProbeConnector) {
+async fn run<S: Server>(
+    holder: &Holder,
+    id: DomainId,
+    held: &HeldDomain,
+    connector: &ProbeConnector,
+) {
     loop {
         let mut executor = Executor::<S> {
             holder,
@@ -106,7 +118,11 @@ async fn run<S: Server>(holder: &Holder, id: DomainId, held: &HeldDomain, connec
             worked_at: Instant::now(),
         };
         // A panic is logged by its hook, and must not leave the domain without an executor.
-        while AssertUnwindSafe(executor.step()).catch_unwind().await.is_ok() {}
+        while AssertUnwindSafe(executor.step())
+            .catch_unwind()
+            .await
+            .is_ok()
+        {}
         tokio::time::sleep(PAUSES.1).await;
     }
 }
@@ -125,8 +141,15 @@ impl<S: Server> Executor<'_, S> {
     /// One round with its entry, or with the pause after it.
     async fn step(&mut self) {
         let (holder, held) = (self.holder, self.held);
-        let is_confirmed = holder.node.consensus.confirmed_leader(holder.term).is_some();
-        let Some(view) = holder.view(self.id).filter(|view| is_confirmed && view.domain.is_managed()) else {
+        let is_confirmed = holder
+            .node
+            .consensus
+            .confirmed_leader(holder.term)
+            .is_some();
+        let Some(view) = holder
+            .view(self.id)
+            .filter(|view| is_confirmed && view.domain.is_managed())
+        else {
             return tokio::time::sleep(PAUSES.1).await;
         };
         let entry = tokio::select! {
@@ -144,7 +167,11 @@ impl<S: Server> Executor<'_, S> {
     async fn round(&mut self, view: &DomainView) -> Option<Entry> {
         let variables = self.holder.node.variables();
         let (sightings, timeout) = (view.sightings(), variables.executor_timeout);
-        let is_drained = self.holder.reports.borrow().is_drained(self.id, view.record.closed_index);
+        let is_drained = self
+            .holder
+            .reports
+            .borrow()
+            .is_drained(self.id, view.record.closed_index);
         let inspections = Arc::new(self.sessions.inspect(view, &sightings, timeout).await);
         let situation = promotion::Situation {
             domain: &view.domain,
@@ -157,7 +184,10 @@ impl<S: Server> Executor<'_, S> {
         };
         let promotion::Next { work, alerts } = promotion::next(&situation, &mut self.memory);
         let is_new = self.held.findings.lock().alerts != alerts;
-        *self.held.findings.lock() = Findings { inspections, alerts };
+        *self.held.findings.lock() = Findings {
+            inspections,
+            alerts,
+        };
         if is_new {
             self.held.wake.notify_one();
         }
@@ -165,7 +195,11 @@ impl<S: Server> Executor<'_, S> {
             return self.carry_out(work, timeout).await;
         }
         let pause = (self.worked_at.elapsed() / 10).max(PAUSES.0);
-        let longest = view.state.promotion.step.map_or(variables.observation_interval, |_| PAUSES.1);
+        let longest = view
+            .state
+            .promotion
+            .step
+            .map_or(variables.observation_interval, |_| PAUSES.1);
         tokio::time::sleep(pause.min(longest)).await;
         None
     }
@@ -173,13 +207,19 @@ impl<S: Server> Executor<'_, S> {
     /// Returns the entry of `work` if all its operations have succeeded.
     async fn carry_out(&mut self, work: Work, timeout: Duration) -> Option<Entry> {
         for stage in &work.stages {
-            let running = stage.iter().map(|(server, operation)| self.sessions.run(server, operation, timeout));
+            let running = stage
+                .iter()
+                .map(|(server, operation)| self.sessions.run(server, operation, timeout));
             let results = join_all(running).await;
             for ((server, operation), result) in stage.iter().zip(&results) {
-                let is_news = self.memory.on_done(server, operation, result, timeout, Instant::now());
+                let is_news =
+                    self.memory
+                        .on_done(server, operation, result, timeout, Instant::now());
                 match result {
                     Ok(()) => tracing::info!(domain = %self.id, %server, "executor: {operation}"),
-                    Err(error) if is_news => tracing::warn!(domain = %self.id, %server, %error, "executor: {operation} failed"),
+                    Err(error) if is_news => {
+                        tracing::warn!(domain = %self.id, %server, %error, "executor: {operation} failed")
+                    }
                     Err(_) => {}
                 }
             }
@@ -203,7 +243,9 @@ impl<S: Server> Executor<'_, S> {
             return Ok(());
         }
         let plan = Box::new(entry.plan(&view.state, &view.plan));
-        turn.commit(DomainChange::Roles(decision, plan), &Author::Holder).await.map(drop)
+        turn.commit(DomainChange::Roles(decision, plan), &Author::Holder)
+            .await
+            .map(drop)
     }
 }
 
@@ -211,9 +253,13 @@ impl<S: Server> Executor<'_, S> {
 async fn outdated(holder: &Holder, held: &HeldDomain, seen: &DomainView) {
     let down = |view: &DomainView| {
         let sightings = view.sightings().into_values();
-        sightings.map(|Sighting { is_down, .. }| is_down).collect::<Vec<_>>()
+        sightings
+            .map(|Sighting { is_down, .. }| is_down)
+            .collect::<Vec<_>>()
     };
-    let is_same = |view: DomainView| (&view.state, &view.domain, down(&view)) == (&seen.state, &seen.domain, down(seen));
+    let is_same = |view: DomainView| {
+        (&view.state, &view.domain, down(&view)) == (&seen.state, &seen.domain, down(seen))
+    };
     loop {
         held.stir.notified().await;
         if !holder.view(seen.domain.id).is_some_and(is_same) {

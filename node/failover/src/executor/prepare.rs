@@ -18,17 +18,28 @@ use super::server::{Login, Server as _};
 use super::sessions::within;
 
 /// How the executor logs in to `server` now.
-pub(super) fn login(effective: &Effective, id: DomainId, server: &ServerAddress) -> Result<Login, String> {
+pub(super) fn login(
+    effective: &Effective,
+    id: DomainId,
+    server: &ServerAddress,
+) -> Result<Login, String> {
     let account = effective.executor_account(id.protocol);
-    let domain = effective.committed.domains.iter().find(|domain| domain.id == id);
+    let domain = effective
+        .committed
+        .domains
+        .iter()
+        .find(|domain| domain.id == id);
     Ok(Login {
-        account: account.ok_or_else(|| format!("{}-executor_username is empty", id.protocol_name()))?,
+        account: account
+            .ok_or_else(|| format!("{}-executor_username is empty", id.protocol_name()))?,
         server: ProbedServer {
             protocol: id.protocol,
             address: server.clone(),
             tls: effective.tls_in_use(id.protocol, server),
         },
-        replication_options: domain.map(|domain| domain.policy.replication_options.clone()).unwrap_or_default(),
+        replication_options: domain
+            .map(|domain| domain.policy.replication_options.clone())
+            .unwrap_or_default(),
     })
 }
 
@@ -36,8 +47,20 @@ pub(super) fn login(effective: &Effective, id: DomainId, server: &ServerAddress)
 ///
 /// # Errors
 /// The server does not answer a question.
-pub async fn lacks(connection: ProbeConnection, server: ProbedServer, account: ProbeAccount) -> Result<Vec<Lack>, String> {
-    read_lacks(connection, Login { server, account, replication_options: String::new() }).await
+pub async fn lacks(
+    connection: ProbeConnection,
+    server: ProbedServer,
+    account: ProbeAccount,
+) -> Result<Vec<Lack>, String> {
+    read_lacks(
+        connection,
+        Login {
+            server,
+            account,
+            replication_options: String::new(),
+        },
+    )
+    .await
 }
 
 async fn read_lacks(connection: ProbeConnection, login: Login) -> Result<Vec<Lack>, String> {
@@ -48,8 +71,15 @@ async fn read_lacks(connection: ProbeConnection, login: Login) -> Result<Vec<Lac
 }
 
 /// The rows of the answer.
-pub(crate) async fn problems(dataplane: &DataPlane, effective: &Effective, domain: &Domain) -> Result<Vec<ServerProblem>, String> {
-    let logins = domain.members.iter().map(|member| login(effective, domain.id, &member.address));
+pub(crate) async fn problems(
+    dataplane: &DataPlane,
+    effective: &Effective,
+    domain: &Domain,
+) -> Result<Vec<ServerProblem>, String> {
+    let logins = domain
+        .members
+        .iter()
+        .map(|member| login(effective, domain.id, &member.address));
     let logins = match logins.collect::<Result<Vec<_>, _>>() {
         Ok(logins) => logins,
         Err(problem) => {
@@ -58,29 +88,49 @@ pub(crate) async fn problems(dataplane: &DataPlane, effective: &Effective, domai
                 "SET {protocol}-executor_username = 'executor'; SET {protocol}-executor_password = '…'; LOAD {} VARIABLES TO RUNTIME",
                 protocol.to_uppercase()
             );
-            return Ok(vec![ServerProblem { server: String::new(), problem, remedy }]);
+            return Ok(vec![ServerProblem {
+                server: String::new(),
+                problem,
+                remedy,
+            }]);
         }
     };
     let timeout = effective.committed.variables.failover().executor_timeout;
-    let thread = dataplane.start_executor().map_err(|error| error.to_string())?;
+    let thread = dataplane
+        .start_executor()
+        .map_err(|error| error.to_string())?;
     let (answer, answered) = oneshot::channel();
     thread.spawn(async move |connector| {
         let each = logins.iter().map(async |login| {
             let found = within(timeout, of_server(&connector, login)).await;
             let found = found.unwrap_or_else(|error| {
-                vec![(format!("it could not be checked: {error}"), "start it, or correct its row".into())]
+                vec![(
+                    format!("it could not be checked: {error}"),
+                    "start it, or correct its row".into(),
+                )]
             });
             let server = login.server.address.to_string();
-            found.into_iter().map(move |(problem, remedy)| ServerProblem { server: server.clone(), problem, remedy })
+            found
+                .into_iter()
+                .map(move |(problem, remedy)| ServerProblem {
+                    server: server.clone(),
+                    problem,
+                    remedy,
+                })
         });
         let _ = answer.send(join_all(each).await.into_iter().flatten().collect());
     });
-    answered.await.map_err(|_| "the check has failed; see this node's log".into())
+    answered
+        .await
+        .map_err(|_| "the check has failed; see this node's log".into())
 }
 
 /// Problems with their remedies. The holder ends the account's other sessions when it connects, so
 /// there is a second try.
-async fn of_server(connector: &ProbeConnector, login: &Login) -> Result<Vec<(String, String)>, String> {
+async fn of_server(
+    connector: &ProbeConnector,
+    login: &Login,
+) -> Result<Vec<(String, String)>, String> {
     let attempt = async || match connector.connect(&login.server, &login.account).await {
         Ok(connection) => {
             let lacks = read_lacks(connection, login.clone()).await?.into_iter();
@@ -88,11 +138,18 @@ async fn of_server(connector: &ProbeConnector, login: &Login) -> Result<Vec<(Str
         }
         Err(error @ ConnectError::Server { .. }) => {
             let remedy = match login.server.protocol {
-                Protocol::Mysql => "CREATE USER with the name and password of mysql-executor_*, for the nodes and the other servers",
-                Protocol::Pgsql => "CREATE ROLE … LOGIN REPLICATION with the name and password of pgsql-executor_*; let pg_hba.conf admit \
-                                    the nodes to the database postgres, and the other servers to postgres and replication",
+                Protocol::Mysql => {
+                    "CREATE USER with the name and password of mysql-executor_*, for the nodes and the other servers"
+                }
+                Protocol::Pgsql => {
+                    "CREATE ROLE … LOGIN REPLICATION with the name and password of pgsql-executor_*; let pg_hba.conf admit \
+                                    the nodes to the database postgres, and the other servers to postgres and replication"
+                }
             };
-            Ok(vec![(format!("it refuses the executor's login: {error}"), remedy.into())])
+            Ok(vec![(
+                format!("it refuses the executor's login: {error}"),
+                remedy.into(),
+            )])
         }
         Err(error) => Err(error.to_string()),
     };

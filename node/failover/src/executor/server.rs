@@ -33,5 +33,9 @@ pub(crate) trait Server {
     async fn inspect(&mut self, known: &BTreeSet<ServerAddress>) -> Result<Inspection, String>;
 
     /// Carries out one operation. `connector` opens the connection of a barrier.
-    async fn run(&mut self, operation: &Operation, connector: &ProbeConnector) -> Result<(), String>;
+    async fn run(
+        &mut self,
+        operation: &Operation,
+        connector: &ProbeConnector,
+    ) -> Result<(), String>;
 }

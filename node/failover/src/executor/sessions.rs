@@ -42,24 +42,48 @@ struct Session<S> {
 }
 
 /// `work`, or an error after `limit`.
-pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub(super) async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
     let late = |_| format!("no answer within {} ms", limit.as_millis());
     tokio::time::timeout(limit, work).await.map_err(late)?
 }
 
 impl<'a, S: Server> Sessions<'a, S> {
-    pub(super) fn new(holder: &'a Holder, id: DomainId, token: u64, connector: &'a ProbeConnector) -> Self {
+    pub(super) fn new(
+        holder: &'a Holder,
+        id: DomainId,
+        token: u64,
+        connector: &'a ProbeConnector,
+    ) -> Self {
         let (idle, failures) = Default::default();
-        Self { holder, id, token, connector, idle, failures }
+        Self {
+            holder,
+            id,
+            token,
+            connector,
+            idle,
+            failures,
+        }
     }
 
     /// Inspects the members and the ackers. The primary comes last, so that its position includes
     /// what the others had received.
-    pub(super) async fn inspect(&self, view: &DomainView, sightings: &Sightings, timeout: Duration) -> Inspections {
+    pub(super) async fn inspect(
+        &self,
+        view: &DomainView,
+        sightings: &Sightings,
+        timeout: Duration,
+    ) -> Inspections {
         let promotion = &view.state.promotion;
         let known: BTreeSet<_> = sightings.keys().chain(&promotion.ackers).cloned().collect();
-        self.idle.borrow_mut().retain(|server, _| known.contains(server));
-        self.failures.borrow_mut().retain(|_, (_, until)| *until > Instant::now());
+        self.idle
+            .borrow_mut()
+            .retain(|server, _| known.contains(server));
+        self.failures
+            .borrow_mut()
+            .retain(|_, (_, until)| *until > Instant::now());
         let primary = match promotion.step {
             None => view.state.writers().next(),
             Some(Step::Promote) => promotion.target.as_ref(),
@@ -74,35 +98,58 @@ impl<'a, S: Server> Sessions<'a, S> {
                 return (server.clone(), Err(error.clone()));
             }
             let began = Instant::now();
-            let result = within(timeout, self.inspect_one(server, &known, promotion.step.is_some())).await;
+            let result = within(
+                timeout,
+                self.inspect_one(server, &known, promotion.step.is_some()),
+            )
+            .await;
             if let Err(error) = &result {
                 // A silent server must not hold up every round.
-                let rest = began.elapsed().max(promotion.step.map_or(RETRIES.1, |_| RETRIES.0));
-                self.failures.borrow_mut().insert(server.clone(), (error.clone(), Instant::now() + rest));
+                let rest = began
+                    .elapsed()
+                    .max(promotion.step.map_or(RETRIES.1, |_| RETRIES.0));
+                self.failures
+                    .borrow_mut()
+                    .insert(server.clone(), (error.clone(), Instant::now() + rest));
             }
             (server.clone(), result)
         };
-        let (last, first): (Vec<_>, Vec<_>) = known.iter().partition(|server| Some(*server) == primary);
-        let mut inspections: Inspections = join_all(first.into_iter().map(&inspect)).await.into_iter().collect();
+        let (last, first): (Vec<_>, Vec<_>) =
+            known.iter().partition(|server| Some(*server) == primary);
+        let mut inspections: Inspections = join_all(first.into_iter().map(&inspect))
+            .await
+            .into_iter()
+            .collect();
         inspections.extend(join_all(last.into_iter().map(&inspect)).await);
         inspections
     }
 
     /// A kept session may have ended with a restart of its server, so a new one gets a second try.
-    async fn inspect_one(&self, server: &ServerAddress, known: &BTreeSet<ServerAddress>, is_urgent: bool) -> Result<Inspection, String> {
+    async fn inspect_one(
+        &self,
+        server: &ServerAddress,
+        known: &BTreeSet<ServerAddress>,
+        is_urgent: bool,
+    ) -> Result<Inspection, String> {
         let was_open = self.idle.borrow().contains_key(server);
         let attempt = async || {
             let mut session = self.take(server).await?;
             let (lacks, read_at) = match session.lacks.take() {
-                Some((lacks, at)) if at.elapsed() < LACKS_AGE || is_urgent && lacks.is_empty() => (lacks, at),
+                Some((lacks, at)) if at.elapsed() < LACKS_AGE || is_urgent && lacks.is_empty() => {
+                    (lacks, at)
+                }
                 _ => (session.server.lacks().await?, Instant::now()),
             };
             let inspection = session.server.inspect(known).await;
             // A missing grant is the likeliest reason, and the more helpful one.
-            let inspection = inspection.map_err(|error| lacks.first().map_or(error, |lack| lack.problem.clone()))?;
+            let inspection = inspection
+                .map_err(|error| lacks.first().map_or(error, |lack| lack.problem.clone()))?;
             session.lacks = Some((lacks.clone(), read_at));
             self.idle.borrow_mut().insert(server.clone(), session);
-            Ok(Inspection { lacks, ..inspection })
+            Ok(Inspection {
+                lacks,
+                ..inspection
+            })
         };
         match attempt().await {
             Err(_) if was_open => attempt().await,
@@ -112,7 +159,12 @@ impl<'a, S: Server> Sessions<'a, S> {
 
     /// Runs an operation on the session that brought the server's last inspection. On another the
     /// server may have restarted since, and the operation would rest on old facts.
-    pub(super) async fn run(&self, server: &ServerAddress, operation: &Operation, timeout: Duration) -> Result<(), String> {
+    pub(super) async fn run(
+        &self,
+        server: &ServerAddress,
+        operation: &Operation,
+        timeout: Duration,
+    ) -> Result<(), String> {
         let session = self.idle.borrow_mut().remove(server);
         let mut session = session.ok_or("the connection has ended")?;
         within(timeout, session.server.run(operation, self.connector)).await?;
@@ -127,20 +179,34 @@ impl<'a, S: Server> Sessions<'a, S> {
             return Ok(session);
         }
         let connection = self.connector.connect(&login.server, &login.account).await;
-        let mut server = S::new(connection.map_err(|error| error.to_string())?, login.clone());
+        let mut server = S::new(
+            connection.map_err(|error| error.to_string())?,
+            login.clone(),
+        );
         if !self.holds_lock().await {
             return Err("no quorum confirms this node's lock".into());
         }
         server.end_other_sessions().await?;
-        Ok(Session { server, login, lacks: None })
+        Ok(Session {
+            server,
+            login,
+            lacks: None,
+        })
     }
 
     async fn holds_lock(&self) -> bool {
         let node = &self.holder.node;
         let has_token = || {
-            let lock = self.holder.effective().states.record(self.id).and_then(|record| record.lock);
+            let lock = self
+                .holder
+                .effective()
+                .states
+                .record(self.id)
+                .and_then(|record| record.lock);
             lock.is_some_and(|lock| lock.token == self.token)
         };
-        node.catch_up().await && node.consensus.confirmed_leader(self.holder.term).is_some() && has_token()
+        node.catch_up().await
+            && node.consensus.confirmed_leader(self.holder.term).is_some()
+            && has_token()
     }
 }

@@ -48,8 +48,15 @@ impl Operator {
     }
 
     /// The committed steps and openings of a domain that follow one of its decisions, oldest first.
-    pub(super) async fn steps_after(&self, first: &Decision) -> Result<Vec<Decision>, CommandError> {
-        let key = (first.protocol.clone(), first.writer_hostgroup, first.decision_id.clone());
+    pub(super) async fn steps_after(
+        &self,
+        first: &Decision,
+    ) -> Result<Vec<Decision>, CommandError> {
+        let key = (
+            first.protocol.clone(),
+            first.writer_hostgroup,
+            first.decision_id.clone(),
+        );
         self.read(move |connection| {
             let mut statement = connection.prepare(&format!(
                 "{SELECT} AND seq > (SELECT seq FROM main.failover_decisions WHERE decision_id = ?3)

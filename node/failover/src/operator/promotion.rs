@@ -26,7 +26,10 @@ impl Operator {
         if domain.kind.group().is_some() || domain.has_independent_writers() {
             return Err(CommandError::Refused {
                 reason: "configured".into(),
-                text: format!("{} cannot be managed: that takes a replication domain with writers = 'single'", domain.id),
+                text: format!(
+                    "{} cannot be managed: that takes a replication domain with writers = 'single'",
+                    domain.id
+                ),
             });
         }
         let problems = executor::problems(&self.dataplane, &effective, domain).await;
@@ -35,18 +38,35 @@ impl Operator {
 
     /// The decision that ends what `first` began: itself, or the opening of `target` after a
     /// promotion. This node's own log tells it, so the wait outlasts a change of the leader.
-    pub(super) async fn outcome(&self, domain: &Domain, first: Decision, target: Option<&str>) -> Result<Decision, CommandError> {
-        if !matches!(first.action.parse(), Ok(Action::Drain | Action::Revoke | Action::Promote)) {
+    pub(super) async fn outcome(
+        &self,
+        domain: &Domain,
+        first: Decision,
+        target: Option<&str>,
+    ) -> Result<Decision, CommandError> {
+        if !matches!(
+            first.action.parse(),
+            Ok(Action::Drain | Action::Revoke | Action::Promote)
+        ) {
             return Ok(first);
         }
         let mut effective = self.runtime.watch();
-        let timeout = effective.borrow().committed.variables.failover().executor_timeout;
+        let timeout = effective
+            .borrow()
+            .committed
+            .variables
+            .failover()
+            .executor_timeout;
         let limit: Duration = domain.policy.drain + domain.policy.route_lease + timeout * TIMEOUTS;
         let is_over = |state: &DomainState| state.promotion.step.is_none();
-        let end = effective.wait_for(|now| now.states.index >= first.index && is_over(now.states.of(domain)));
+        let end = effective
+            .wait_for(|now| now.states.index >= first.index && is_over(now.states.of(domain)));
         drop(tokio::time::timeout(limit, end).await);
         let steps = self.steps_after(&first).await?;
-        let Some(open) = steps.iter().find(|step| step.action == Action::Open.as_str()) else {
+        let Some(open) = steps
+            .iter()
+            .find(|step| step.action == Action::Open.as_str())
+        else {
             return Err(CommandError::Unknown(format!(
                 "the promotion in {} has begun, and has not opened a writer yet; SHOW FAILOVER STATUS says what it waits for",
                 domain.id
@@ -55,8 +75,12 @@ impl Operator {
         match target {
             Some(target) if open.writers_after != [target] => {
                 let before = steps.iter().take_while(|step| step.index < open.index);
-                let why = before.filter(|step| step.action == Action::Promote.as_str()).last();
-                let why = why.map(|step| committed_plan(step.clone()).summary).unwrap_or_default();
+                let why = before
+                    .filter(|step| step.action == Action::Promote.as_str())
+                    .last();
+                let why = why
+                    .map(|step| committed_plan(step.clone()).summary)
+                    .unwrap_or_default();
                 Err(CommandError::Refused {
                     reason: open.reason.clone(),
                     text: format!("{target} has not become the writer of {}: {why}", domain.id),
