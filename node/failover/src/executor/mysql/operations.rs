@@ -57,15 +57,10 @@ impl Mysql {
         // A commit that waits makes this fail after lock_wait_timeout, unless the server is
         // read-only already.
         let result = self.set(&[(variable, "1")]).await;
-        if self
-            .status()
-            .await
-            .is_ok_and(|status| !status.commits_wait())
-        {
-            return result;
+        if self.status().await?.commits_wait() {
+            return Err("a commit still waits for a replica".into());
         }
-        result?;
-        Err("a commit still waits for a replica".into())
+        result
     }
 
     pub(super) async fn revoke(&mut self) -> Result<(), String> {
