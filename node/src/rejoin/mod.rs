@@ -43,7 +43,7 @@ pub(crate) struct RejoinArgs {
     #[arg(long, value_name = "NAME")]
     user: String,
     /// Further connection settings, such as 'sslmode=verify-full sslrootcert=/etc/ssl/db-ca.pem'.
-    #[arg(long, value_name = "SETTINGS")]
+    #[arg(long, value_name = "SETTINGS", value_parser = source::parse_options)]
     replication_options: Option<String>,
     /// Where the configuration files are kept during the rewind [default: the parent of --pgdata].
     #[arg(long, value_name = "DIR")]

@@ -1,7 +1,8 @@
 //! The new primary: how to connect to it, and what it says about itself.
 
 use anyhow::{Context as _, bail, ensure};
-use quorumsql_config::ServerAddress;
+use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_topology::promotion::{check_replication_options, parse_conninfo};
 
 use super::programs::Programs;
 use super::wal::History;
@@ -38,6 +39,11 @@ pub(super) fn parse_address(text: &str) -> Result<ServerAddress, &'static str> {
     parse().ok_or("expected HOST:PORT")
 }
 
+/// Accepts what `failover_domains.replication_options` does, so that no option names another server.
+pub(super) fn parse_options(text: &str) -> Result<String, String> {
+    check_replication_options(Protocol::Pgsql, text).map(|()| text.to_owned())
+}
+
 impl<'a> Source<'a> {
     pub(super) fn new(address: &'a ServerAddress, user: &'a str, options: &'a str) -> Self {
         Self {
@@ -51,28 +57,31 @@ impl<'a> Source<'a> {
     /// its account, except those with this `application_name`.
     pub(super) fn conninfo(&self) -> String {
         let settings = self.settings();
-        format!("{TIMEOUTS} dbname=postgres {settings} application_name=pg_rewind")
+        format!("{TIMEOUTS} {settings} dbname=postgres application_name=pg_rewind")
     }
 
     /// The standby's connection string. Its name is none that a primary waits for, so the standby
     /// confirms no commit before the executor has logged it as an acker.
     pub(super) fn primary_conninfo(&self, password: Option<&str>) -> String {
+        let options = parse_conninfo(self.options).unwrap_or_default();
         let password = password
-            .filter(|_| !self.options.contains("passfile"))
+            .filter(|_| options.iter().all(|option| option.name != "passfile"))
             .map(|password| format!(" password={}", quote(password)));
         let (settings, password) = (self.settings(), password.unwrap_or_default());
         format!("{settings}{password} application_name=rejoined")
     }
 
-    /// The options come first, because libpq takes the last of two values.
     fn settings(&self) -> String {
         let (host, port, user) = (
             quote(&self.address.host),
             self.address.port,
             quote(self.user),
         );
-        let settings = format!("{} host={host} port={port} user={user}", self.options);
-        settings.trim_start().to_owned()
+        let options = parse_conninfo(self.options).unwrap_or_default();
+        let options: String = (options.iter())
+            .map(|option| format!("{}={} ", option.name, quote(&option.value)))
+            .collect();
+        format!("{options}host={host} port={port} user={user}")
     }
 
     pub(super) fn inspect(&self, programs: &Programs) -> anyhow::Result<Primary> {
@@ -133,7 +142,7 @@ mod tests {
         );
         assert_eq!(
             conninfo("passfile=/p"),
-            "passfile=/p host='::1' port=5432 user='a b' application_name=rejoined"
+            "passfile='/p' host='::1' port=5432 user='a b' application_name=rejoined"
         );
         for wrong in ["db", ":5432", "db:0", "db:x", "a,b:5432"] {
             assert!(parse_address(wrong).is_err(), "{wrong}");
