@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::{
     EntryPayload,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use prost::Message;
@@ -215,17 +215,33 @@ pub(crate) fn append_request_from(
     })
 }
 
+/// The first and the last log id that an answer to `request` can name. An answer on the wire leaves them out.
+#[derive(Clone, Copy)]
+pub(crate) struct AppendRange {
+    previous: Option<LogId>,
+    last: Option<LogId>,
+}
+
+impl AppendRange {
+    pub(crate) fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
+        let last_entry = request.entries.last().map(|entry| entry.log_id);
+        Self {
+            previous: request.prev_log_id,
+            last: last_entry.or(request.prev_log_id),
+        }
+    }
+}
+
 pub(crate) fn append_response_to(
-    response: &AppendEntriesResponse<TypeConfig>,
+    response: &AppendResult<TypeConfig>,
+    range: AppendRange,
 ) -> pb::AppendResponse {
     use pb::append_response::Result as Pb;
     let result = match response {
-        AppendEntriesResponse::Success => Pb::Success(pb::Blank {}),
-        AppendEntriesResponse::PartialSuccess(Some(id)) => Pb::Partial(log_id_to(id)),
-        AppendEntriesResponse::PartialSuccess(None) | AppendEntriesResponse::Conflict => {
-            Pb::Conflict(pb::Blank {})
-        }
-        AppendEntriesResponse::HigherVote(vote) => Pb::HigherVote(vote_to(vote)),
+        Ok(matched) if *matched == range.last => Pb::Success(pb::Blank {}),
+        Ok(Some(matched)) => Pb::Partial(log_id_to(matched)),
+        Ok(None) | Err(AppendError::Conflict { .. }) => Pb::Conflict(pb::Blank {}),
+        Err(AppendError::HigherVote(vote)) => Pb::HigherVote(vote_to(vote)),
     };
     pb::AppendResponse {
         result: Some(result),
@@ -234,13 +250,24 @@ pub(crate) fn append_response_to(
 
 pub(crate) fn append_response_from(
     response: pb::AppendResponse,
-) -> Result<AppendEntriesResponse<TypeConfig>, Malformed> {
+    range: AppendRange,
+) -> Result<AppendResult<TypeConfig>, Malformed> {
     use pb::append_response::Result as Pb;
     Ok(match response.result.ok_or(Malformed("append response"))? {
-        Pb::Success(pb::Blank {}) => AppendEntriesResponse::Success,
-        Pb::Partial(id) => AppendEntriesResponse::PartialSuccess(Some(log_id_from(&id))),
-        Pb::Conflict(pb::Blank {}) => AppendEntriesResponse::Conflict,
-        Pb::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote_from(&vote)),
+        Pb::Success(pb::Blank {}) => Ok(range.last),
+        Pb::Partial(id) => {
+            let matched = Some(log_id_from(&id));
+            if !(range.previous..=range.last).contains(&matched) {
+                return Err(Malformed("append response: it names an entry not sent"));
+            }
+            Ok(matched)
+        }
+        Pb::Conflict(pb::Blank {}) => match range.previous {
+            Some(log_id) => Err(AppendError::Conflict { log_id, hint: None }),
+            // Nothing can conflict with the start of the log, so no entry was accepted.
+            None => Ok(None),
+        },
+        Pb::HigherVote(vote) => Err(AppendError::HigherVote(vote_from(&vote))),
     })
 }
 
@@ -250,17 +277,26 @@ pub(crate) fn vote_request_to(request: &VoteRequest<TypeConfig>) -> pb::VoteRequ
     pb::VoteRequest {
         vote: Some(vote_to(&request.vote)),
         last_log_id: some_log_id_to(request.last_log_id.as_ref()),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// `own` is the vote of the node that is asked.
+///
+/// The message says that a leader has handed over, but not which one. It is the only leader of the term before the candidate's, so
+/// the transfer overrides the lease of that leader and of no other.
 pub(crate) fn vote_request_from(
     request: &pb::VoteRequest,
+    own: Vote,
 ) -> Result<VoteRequest<TypeConfig>, Malformed> {
+    let vote = need_vote(request.vote.as_ref())?;
+    let follows_former_leader =
+        own.committed && own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
     Ok(VoteRequest {
-        vote: need_vote(request.vote.as_ref())?,
+        vote,
         last_log_id: some_log_id_from(request.last_log_id.as_ref()),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: (request.leadership_transfer && follows_former_leader)
+            .then_some(own),
     })
 }
 

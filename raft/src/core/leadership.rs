@@ -69,7 +69,7 @@ pub(crate) async fn follow(
     let mut metrics = raft.metrics();
     let mut seen = (0, None, false);
     loop {
-        // The metrics change at every tick of openraft, so they are not copied.
+        // The metrics change at every heartbeat, so they are not copied.
         let current @ (term, leader, leads) = {
             let now = metrics.borrow_watched();
             if let Err(fatal) = &now.running_state {

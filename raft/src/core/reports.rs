@@ -264,7 +264,7 @@ pub(super) async fn run(core: Arc<Core>) {
         }
         let membership = core.metrics().membership_config;
         core.reports
-            .forget_calls(membership.membership().learner_ids());
+            .forget_calls(membership.membership().non_write_voter_ids());
         // While all is well, a voter without news skips every other round: reports were a fifth of an idle node's work.
         let report = core.report();
         let settled = report.role() != pb::Role::Learner

@@ -169,8 +169,7 @@ pub(crate) fn config(
         election_timeout_min: ms(timings.election_min),
         election_timeout_max: ms(timings.election_max),
         enable_pre_vote: Some(true),
-        // R1. A leader sends entries before its own flush. Restored in the same term after a crash,
-        // it would give their log ids to other entries.
+        // A restarted leader would campaign at once and without a pre-vote, and so could depose its successor.
         enable_leader_restore: Some(false),
         // Without it, a leader that reaches only one member keeps the others from electing a new
         // one. It must be at least the lease plus the longest election timeout.
@@ -182,7 +181,7 @@ pub(crate) fn config(
         // Must exceed the distance between two snapshots.
         replication_lag_threshold: 20_000,
         max_in_snapshot_log_to_keep: 10_000,
-        backoff: "100ms 200ms 400ms ...1s".into(),
+        backoff: Some("100ms 200ms 400ms ...1s".into()),
         ..Config::default()
     };
     config

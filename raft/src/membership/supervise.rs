@@ -83,7 +83,7 @@ fn is_settled(metrics: &Metrics, rows: &Rows) -> bool {
         .map(|(id, row)| row.voter.then_some(*id));
     let membership = metrics.membership_config.membership();
     !is_joint(metrics)
-        && membership.learner_ids().next().is_none()
+        && membership.non_write_voter_ids().next().is_none()
         && members.eq(membership.voter_ids().map(Some))
 }
 
@@ -199,7 +199,7 @@ fn note_ready(
     let learners: BTreeSet<u64> = metrics
         .membership_config
         .membership()
-        .learner_ids()
+        .non_write_voter_ids()
         .filter(waits)
         .collect();
     ready_since.retain(|id, _| learners.contains(id));

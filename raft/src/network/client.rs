@@ -12,7 +12,7 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{RPCOption, RPCTypes},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -291,7 +291,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Rpc> {
+    ) -> Result<AppendResult<TypeConfig>, Rpc> {
         let mut client = self.client()?;
         let option = patience(&rpc, option);
         let response = self
@@ -301,7 +301,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 client.append(convert::append_request_to(&rpc)),
             )
             .await?;
-        convert::append_response_from(response).map_err(malformed)
+        convert::append_response_from(response, convert::AppendRange::of(&rpc)).map_err(malformed)
     }
 
     async fn vote(
@@ -329,7 +329,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let mut client = self.election_client()?;
         let response = self
             .call(
-                RPCTypes::Vote,
+                RPCTypes::PreVote,
                 &option,
                 client.pre_vote(convert::vote_request_to(&rpc)),
             )

@@ -95,27 +95,24 @@ impl RaftTransport for Service {
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendResponse>, Status> {
         let request = convert::append_request_from(request.into_inner())?;
-        let vote = request.vote;
+        let (vote, range) = (request.vote, convert::AppendRange::of(&request));
         let response = self
             .core
             .raft
             .append_entries(request)
             .await
             .map_err(stopped)?;
-        if !matches!(
-            response,
-            openraft::raft::AppendEntriesResponse::HigherVote(_)
-        ) {
+        if !matches!(response, Err(openraft::raft::AppendError::HigherVote(_))) {
             self.core.contact.heard(vote.leader_id.voted_for);
         }
-        Ok(Response::new(convert::append_response_to(&response)))
+        Ok(Response::new(convert::append_response_to(&response, range)))
     }
 
     async fn vote(
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
-        let request = convert::vote_request_from(request.get_ref())?;
+        let request = convert::vote_request_from(request.get_ref(), self.core.metrics().vote)?;
         let response = self.core.raft.vote(request).await.map_err(stopped)?;
         Ok(Response::new(convert::vote_response_to(&response)))
     }
@@ -124,7 +121,7 @@ impl RaftTransport for Service {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
-        let request = convert::vote_request_from(request.get_ref())?;
+        let request = convert::vote_request_from(request.get_ref(), self.core.metrics().vote)?;
         let response = self.core.raft.pre_vote(request).await.map_err(stopped)?;
         Ok(Response::new(convert::vote_response_to(&response)))
     }

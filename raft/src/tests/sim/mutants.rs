@@ -46,13 +46,10 @@ fn index_of(outcome: &Outcome) -> u64 {
 }
 
 /// R1. The leader sends an entry before its own flush, and comes back without it before anybody misses it.
-fn leader_that_lost_its_tail_comes_back_at_once(restore: bool) -> Vec<Violation> {
+/// This rule has no mutant, because no setting makes openraft break it.
+fn leader_that_lost_its_tail_comes_back_at_once() -> Vec<Violation> {
     simulate(async {
-        let mut plan = plan();
-        if restore {
-            plan.config.enable_leader_restore = Some(true);
-        }
-        let cluster = Cluster::form(plan).await;
+        let cluster = Cluster::form(plan()).await;
         let (leader, [follower, ..]) = roles(&cluster).await;
         let mut client = Client::new(1, 1);
         let index = index_of(&client.insert(&cluster, Some(leader.id), ms(5000)).await) + 1;
@@ -79,20 +76,7 @@ fn leader_that_lost_its_tail_comes_back_at_once(restore: bool) -> Vec<Violation>
 
 #[test]
 fn a_restarted_leader_does_not_go_on_in_its_term() {
-    assert_eq!(leader_that_lost_its_tail_comes_back_at_once(false), []);
-    let failures = leader_that_lost_its_tail_comes_back_at_once(true);
-    assert!(
-        failures
-            .iter()
-            .any(|failure| matches!(failure, Violation::Lost { .. })),
-        "{failures:?}"
-    );
-    assert!(
-        failures
-            .iter()
-            .any(|failure| matches!(failure, Violation::Differ { .. })),
-        "{failures:?}"
-    );
+    assert_eq!(leader_that_lost_its_tail_comes_back_at_once(), []);
 }
 
 /// A quorum of three acknowledges; then its power is lost.
@@ -215,6 +199,8 @@ fn apply_is_never_ahead_of_the_own_log() {
 fn isolated_node_comes_back(plan: Plan, prepare: impl FnOnce(&Cluster)) -> Vec<Violation> {
     simulate(async {
         let cluster = Cluster::form(plan).await;
+        // A node campaigns only once it has the entry that makes it a voter.
+        cluster.settle().await;
         prepare(&cluster);
         let (leader, [alone, others @ ..]) = roles(&cluster).await;
         let term = leader.metrics().current_term;

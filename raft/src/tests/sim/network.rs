@@ -16,7 +16,7 @@ use openraft::{
     },
     network::{RPCOption, RPCTypes},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -280,14 +280,15 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Rpc> {
+    ) -> Result<AppendResult<TypeConfig>, Rpc> {
         let timeout = patience(&rpc, option).soft_ttl();
-        let serve = |node: Arc<Node>, request| async move {
+        let range = convert::AppendRange::of(&rpc);
+        let serve = move |node: Arc<Node>, request| async move {
             let response = node
                 .raft
                 .append_entries(convert::append_request_from(request).ok()?)
                 .await;
-            answered(response).map(|response| convert::append_response_to(&response))
+            answered(response).map(|response| convert::append_response_to(&response, range))
         };
         let answer = self
             .call(
@@ -297,7 +298,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
                 serve,
             )
             .await?;
-        convert::append_response_from(answer).map_err(malformed)
+        convert::append_response_from(answer, range).map_err(malformed)
     }
 
     async fn vote(
@@ -308,7 +309,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         let serve = |node: Arc<Node>, request| async move {
             let response = node
                 .raft
-                .vote(convert::vote_request_from(&request).ok()?)
+                .vote(convert::vote_request_from(&request, node.metrics().vote).ok()?)
                 .await;
             answered(response).map(|response| convert::vote_response_to(&response))
         };
@@ -334,7 +335,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         let serve = |node: Arc<Node>, request| async move {
             let response = node
                 .raft
-                .pre_vote(convert::vote_request_from(&request).ok()?)
+                .pre_vote(convert::vote_request_from(&request, node.metrics().vote).ok()?)
                 .await;
             answered(response).map(|response| convert::vote_response_to(&response))
         };
