@@ -199,6 +199,8 @@ fn apply_is_never_ahead_of_the_own_log() {
 fn isolated_node_comes_back(plan: Plan, prepare: impl FnOnce(&Cluster)) -> Vec<Violation> {
     simulate(async {
         let cluster = Cluster::form(plan).await;
+        // A node campaigns only once it has the entry that makes it a voter.
+        cluster.settle().await;
         prepare(&cluster);
         let (leader, [alone, others @ ..]) = roles(&cluster).await;
         let term = leader.metrics().current_term;
