@@ -230,7 +230,8 @@ impl Reason {
             }
             Self::FailBack => "a better candidate is back",
             Self::LastResort => "it is desynced, a donor or behind, but no better member is left",
-            Self::Operator | Self::Switchover => "an operator asked for it",
+            Self::Operator => "an operator asked for it",
+            Self::Switchover => "an operator asked for a switchover",
             Self::New => "there is no verdict on it yet",
             Self::Downtime => "it is in a downtime",
             Self::Starting => "it is starting, joining or shutting down",

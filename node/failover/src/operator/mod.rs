@@ -33,7 +33,6 @@ use self::selector::{listed, with_server};
 pub use self::status::phase_in_effect;
 use crate::Failover;
 use crate::command::{ChangeOrder, CommandError, HolderRequest, Outcome};
-use crate::reply::committed_plan;
 
 /// For the holder's answer to a question.
 const QUESTION_TIME: Duration = Duration::from_secs(3);
@@ -169,8 +168,7 @@ impl Operator {
                 ));
                 let found = self.history(Selector::default(), 1, Some(id)).await;
                 let first = found.ok().and_then(|mut found| found.pop()).ok_or(late)?;
-                let last = self.outcome(domain, first, order.action.server()).await;
-                last.map(committed_plan)
+                self.outcome(domain, first, order.action.server()).await
             }
             _ => Err(unexpected_answer()),
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_proto::admin::{Decision, ServerProblem};
+use quorumsql_proto::admin::{Decision, Plan, ServerProblem};
 use quorumsql_topology::decide::Action;
 use quorumsql_topology::{Domain, DomainState};
 
@@ -36,19 +36,19 @@ impl Operator {
         problems.map_err(CommandError::Unavailable)
     }
 
-    /// The decision that ends what `first` began: itself, or the opening of `target` after a
+    /// The answer to a command whose first decision is `first`: that decision, or the opening of `target` after a
     /// promotion. This node's own log tells it, so the wait outlasts a change of the leader.
     pub(super) async fn outcome(
         &self,
         domain: &Domain,
         first: Decision,
         target: Option<&str>,
-    ) -> Result<Decision, CommandError> {
+    ) -> Result<Plan, CommandError> {
         if !matches!(
             first.action.parse(),
             Ok(Action::Drain | Action::Revoke | Action::Promote)
         ) {
-            return Ok(first);
+            return Ok(committed_plan(first));
         }
         let mut effective = self.runtime.watch();
         let timeout = effective
@@ -86,7 +86,15 @@ impl Operator {
                     text: format!("{target} has not become the writer of {}: {why}", domain.id),
                 })
             }
-            _ => Ok(open.clone()),
+            _ => {
+                let (before, mut plan) =
+                    (committed_plan(first).servers, committed_plan(open.clone()));
+                for server in &mut plan.servers {
+                    let earlier = before.iter().find(|one| one.server == server.server);
+                    server.role = earlier.map(|one| one.role.clone()).unwrap_or_default();
+                }
+                Ok(plan)
+            }
         }
     }
 }

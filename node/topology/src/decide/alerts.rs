@@ -22,7 +22,10 @@ pub(super) fn raise(draft: &mut Draft<'_>) {
     for at in draft.select(|server| !server.in_downtime) {
         of_role(draft, at);
         of_votes(draft, at);
-        if !draft.servers[at].is_writer() && !draft.servers[at].member.disabled {
+        let server = draft.servers[at];
+        // The executor says what to do with a former writer.
+        let is_advised = draft.is_managed() && server.after.latched && !server.is_exempt();
+        if !server.is_writer() && !server.member.disabled && !is_advised {
             of_unreached_replica(draft, at);
             of_stopped_replica(draft, at);
         }

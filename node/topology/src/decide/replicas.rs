@@ -7,6 +7,7 @@ use super::memory::Topic;
 use super::plan::Witness;
 use super::server::{DraftServer, writable};
 use super::{machines, overrides};
+use crate::promotion::SWITCHED_OVER;
 use crate::verdict::Verdict;
 use crate::{Position, Reason, Role, ServerFacts};
 
@@ -17,7 +18,9 @@ const TIME_TO_FOLLOW: Duration = Duration::from_secs(30);
 
 /// Quarantines servers of another cluster and primaries of an old timeline.
 pub(super) fn quarantine_faulty(draft: &mut Draft<'_>) {
-    let keeps_role = |server: &DraftServer<'_>| server.was_writer() && draft.is_managed();
+    let keeps_role = |server: &DraftServer<'_>| {
+        draft.is_managed() && (server.was_writer() || server.before == SWITCHED_OVER)
+    };
     for at in draft.select(|server| !server.is_exempt() && !keeps_role(server)) {
         if let Some(reason) = draft.confirmed_fault(at) {
             draft.quarantine(at, reason, reason == Reason::StaleTimeline);
@@ -81,7 +84,9 @@ fn assign_writable(draft: &mut Draft<'_>, at: usize) {
 
 fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
-    if follows_second_primary(draft, &server) {
+    // Right after a promotion, the monitors' last answers may still show the old order.
+    let is_acker = draft.state.promotion.ackers.contains(server.address());
+    if !is_acker && follows_second_primary(draft, &server) {
         return draft.quarantine(at, Reason::Diverged, false);
     }
     let may_differ = matches!(server.after.role, Role::Offline | Role::Quarantined)
@@ -89,7 +94,11 @@ fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
     if may_differ {
         let Some(writer) = draft.writer() else { return };
         if !has_rejoined(draft, at, writer) {
-            return draft.quarantine(at, Reason::Diverged, false);
+            // Another reason would end the reads that are still running on it.
+            if server.after != SWITCHED_OVER {
+                draft.quarantine(at, Reason::Diverged, false);
+            }
+            return;
         }
         draft.memory.were_writable.remove(server.address());
     }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use quorumsql_types::ServerAddress;
 
 use super::choice::{self, Hindrance};
+use super::memory::Topic;
 use super::upkeep::Upkeep;
-use super::{Memory, Situation, Step, Waiting};
+use super::{Gap, Memory, Situation, Step, Waiting};
 use crate::decide::{Alert, AlertKind};
 
 fn alert(kind: AlertKind, server: Option<&ServerAddress>, text: String) -> Alert {
@@ -18,13 +19,13 @@ fn alert(kind: AlertKind, server: Option<&ServerAddress>, text: String) -> Alert
 }
 
 /// What members lack, and the former writers that are not back.
-pub(super) fn of_members(situation: &Situation<'_>) -> Vec<Alert> {
+pub(super) fn of_members(situation: &Situation<'_>, memory: &mut Memory) -> Vec<Alert> {
     let watched = situation
         .members()
         .filter(|server| !situation.state.downtimes.contains(server));
     let each = watched.flat_map(|server| {
         [
-            unprepared(situation, server),
+            unprepared(situation, memory, server),
             needs_rejoin(situation, server),
         ]
     });
@@ -45,7 +46,11 @@ pub(super) fn of_members(situation: &Situation<'_>) -> Vec<Alert> {
     alerts
 }
 
-fn unprepared(situation: &Situation<'_>, server: &ServerAddress) -> Option<Alert> {
+fn unprepared(
+    situation: &Situation<'_>,
+    memory: &mut Memory,
+    server: &ServerAddress,
+) -> Option<Alert> {
     let problem = match situation.inspections.get(server)? {
         Ok(own) => own
             .lacks
@@ -53,7 +58,11 @@ fn unprepared(situation: &Situation<'_>, server: &ServerAddress) -> Option<Alert
             .min_by_key(|lack| !lack.blocks)?
             .problem
             .clone(),
-        Err(error) if situation.is(server, |one| one.is_healthy) => {
+        // The nodes take a moment to notice a server that has just died.
+        Err(error)
+            if situation.is(server, |one| one.is_healthy)
+                && memory.note(server, Topic::Uninspected, situation.now) >= situation.timeout =>
+        {
             format!("the executor cannot inspect it: {error}")
         }
         Err(_) => return None,
@@ -68,13 +77,21 @@ fn unprepared(situation: &Situation<'_>, server: &ServerAddress) -> Option<Alert
 fn needs_rejoin(situation: &Situation<'_>, server: &ServerAddress) -> Option<Alert> {
     let writer = situation.state.writers().next()?;
     let own = situation.answer(server);
-    if !situation.is_former_writer(server) || own.is_some_and(|own| own.receives_from(writer)) {
+    let both = own.zip(situation.answer(writer));
+    let gap = both.and_then(|(own, writer)| own.gap(writer));
+    let is_back =
+        !situation.is_former_writer(server) || own.is_some_and(|own| own.receives_from(writer));
+    if is_back && gap != Some(Gap::Skipped) {
         return None;
     }
-    let is_ahead = own
-        .zip(situation.answer(writer))
-        .is_some_and(|(own, writer)| !writer.history.includes(&own.applied));
-    let advice = if situation.is_pgsql() {
+    let is_ahead = both.is_some_and(|(own, writer)| !own.can_follow(writer));
+    let advice = if gap == Some(Gap::Skipped) {
+        "it has replicated without the semi-sync flag, and so has skipped commits of its own that it had dropped. Rebuild it as a replica".into()
+    } else if let Some(objection) = situation.objection(server).filter(|_| gap.is_some()) {
+        format!(
+            "only as an acker can it fetch the commits that it has dropped, but it {objection}. Change that for a moment"
+        )
+    } else if situation.is_pgsql() {
         format!(
             "stop it, run `quorumsql rejoin --pgdata DIR --bindir DIR --source {writer} --user EXECUTOR` as its owner, and start it"
         )
@@ -197,14 +214,15 @@ pub(super) fn of_hindrance(
     });
     match hindrance {
         Hindrance::Refused(server, why) => {
-            let missing = server
-                .iter()
-                .filter(|server| situation.answer(server).is_none());
-            let awaited: Vec<_> = missing.chain(old).map(ToString::to_string).collect();
-            let text = format!(
-                "no server is promoted: {why}. Writes wait. To do: bring back {}.{force}",
-                awaited.join(" or ")
-            );
+            let missing =
+                (server.iter().chain(old)).filter(|server| situation.answer(server).is_none());
+            let awaited: Vec<_> = missing.map(ToString::to_string).collect();
+            let advice = if awaited.is_empty() {
+                String::new()
+            } else {
+                format!(" To do: bring back {}.", awaited.join(" or "))
+            };
+            let text = format!("no server is promoted: {why}. Writes wait.{advice}{force}");
             Some(alert(AlertKind::PromotionRefused, server.as_ref(), text))
         }
         Hindrance::Waits(server, why) => {

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use quorumsql_types::ServerAddress;
 
-use super::situation::names;
 use super::{Backlog, Inspection, Situation};
 
 /// Why no server is promoted now.
@@ -105,10 +104,10 @@ pub(super) fn choose<'a>(situation: &Situation<'a>) -> Result<Choice<'a>, Hindra
             "is applying what it has received",
         ));
     }
-    if !ackers
-        .iter()
-        .all(|(_, other)| inspection.history.includes(&other.received))
-    {
+    let has_all_of = |other: &Inspection| {
+        inspection.history.includes(&other.received) && inspection.gap(other).is_none()
+    };
+    if !ackers.iter().all(|(_, other)| has_all_of(other)) {
         return Err(forked());
     }
     let choice = of(situation, target, inspection);
@@ -129,13 +128,20 @@ pub(super) fn of<'a>(
         *server != target
             && situation.objection(server).is_none()
             && own.is_revoked
-            && inspection.history.includes(&own.applied)
+            && own.can_follow(inspection)
     };
-    let ackers = situation.answers().filter(follows);
+    let mut ackers: BTreeSet<_> = (situation.answers().filter(follows))
+        .map(|(server, _)| server.clone())
+        .collect();
+    // MySQL takes up to a second to end semi-sync, so the old writer is attached afterwards if
+    // another replica can confirm.
+    if let Some(old) = (situation.promotion().old_writer.as_ref()).filter(|_| ackers.len() > 1) {
+        ackers.remove(old);
+    }
     Choice {
         target,
         inspection,
-        ackers: ackers.map(|(server, _)| server.clone()).collect(),
+        ackers,
     }
 }
 
@@ -153,14 +159,11 @@ fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindranc
     let others: Vec<_> = situation
         .members()
         .filter(|server| *server != target && Some(*server) != old)
+        // It takes a writer to rewind an earlier primary of PostgreSQL.
+        .filter(|server| !(situation.is_pgsql() && situation.is_former_writer(server)))
         .collect();
-    let missing = if others.is_empty() {
-        "a second replica".into()
-    } else {
-        names(others.iter().copied())
-    };
     let text = format!(
-        "{target} has every acknowledged write, but min_copies is 2 and no replica could confirm its commits; it waits for {missing}, or for min_copies = 1"
+        "{target} has every acknowledged write, but min_copies is 2 and no replica could confirm its commits; min_copies = 1 would open it unprotected"
     );
     Hindrance::Refused(others.first().map(|server| (*server).clone()), text)
 }
@@ -176,13 +179,23 @@ pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String 
                 .all(|(_, other)| own.received.contains(&other.received))
         })
     };
+    let could_confirm = |(server, other): (&ServerAddress, &Inspection)| {
+        server != target
+            && situation.objection(server).is_none()
+            && !(situation.is_pgsql() && other.is_writable)
+    };
+    let wait = if situation.domain.policy.min_copies < 2 || situation.answers().any(could_confirm) {
+        ""
+    } else {
+        "; commits then wait for a replica, unless min_copies is 1"
+    };
     let is_cut_off = promotion.step.is_some()
         && promotion
             .ackers
             .iter()
             .all(|acker| situation.answer(acker).is_some_and(|own| own.is_revoked));
     if is_cut_off && witnesses(situation).is_ok_and(is_whole) {
-        return "loses no acknowledged write".into();
+        return format!("loses no acknowledged write{wait}");
     }
     let writers = situation
         .state
@@ -198,7 +211,7 @@ pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String 
         .chain(others)
         .map(|server| situation.whereabouts(server));
     format!(
-        "loses every acknowledged write that {target} lacks ({})",
+        "loses every acknowledged write that {target} lacks ({}){wait}",
         positions.collect::<Vec<_>>().join(", ")
     )
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorumsql_types::ServerAddress;
 
 use crate::Position;
+use crate::position::Gtid;
 
 /// One round of inspections; an error says why the server gave none. The writer, or in step
 /// `promote` the target, is inspected after all others.
@@ -29,6 +30,8 @@ pub struct Inspection {
     /// `applied` and what it has yet to apply. A standby that has replayed all that it can gives
     /// its replayed LSN: the rest is a torn record, of which no client was told.
     pub received: Position,
+    /// MariaDB's `server_id`; see [`Gap`].
+    pub origin: Option<u64>,
     /// Whether `received` is applied.
     pub backlog: Backlog,
     /// The server that it is set to replicate from.
@@ -63,6 +66,16 @@ pub enum Backlog {
     /// Some are left that it cannot apply, for this reason: an error of the SQL thread, or MariaDB
     /// has both threads stopped and would drop them at the next start.
     Stuck(String),
+}
+
+/// Commits that a MariaDB made as a primary, dropped in a restart, and that its source has. Without
+/// the semi-sync flag a replica skips all commits of its own `server_id`, and reports no error.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Gap {
+    /// It has yet to fetch them, so it must be attached as an acker or not at all.
+    Ahead,
+    /// It has passed them, and lacks their rows for good.
+    Skipped,
 }
 
 /// A replica's connection to its source.
@@ -108,6 +121,29 @@ impl Inspection {
     /// Whether it lacks nothing that the executor relies on.
     pub fn is_prepared(&self) -> bool {
         self.lacks.iter().all(|lack| !lack.blocks)
+    }
+
+    /// Whether `source` has commits of this server that this server lacks.
+    pub(super) fn gap(&self, source: &Self) -> Option<Gap> {
+        let is_own = |gtid: &Gtid| Some(gtid.server_id) == self.origin;
+        let gap = |wanted: Gtid| {
+            let last = |position: &Position, is_alike: &dyn Fn(&Gtid) -> bool| {
+                let mut gtids = position.gtids().filter(|gtid| gtid.domain == wanted.domain);
+                gtids.find(is_alike).map(|gtid| gtid.sequence)
+            };
+            if last(&self.applied, &|_| true) < Some(wanted.sequence) {
+                return Some(Gap::Ahead);
+            }
+            // A server that was restored from a backup has the rows, but not their history.
+            (last(&self.history, &is_own)? < wanted.sequence).then_some(Gap::Skipped)
+        };
+        let gaps = source.history.gtids().filter(is_own).filter_map(gap);
+        gaps.max_by_key(|gap| *gap == Gap::Skipped)
+    }
+
+    /// Whether its data is a prefix of the data of `source`.
+    pub(super) fn can_follow(&self, source: &Self) -> bool {
+        source.history.includes(&self.applied) && self.gap(source) != Some(Gap::Skipped)
     }
 
     /// Its connection to `writer`, if that is its source.

@@ -38,6 +38,8 @@ pub(super) enum Topic {
     Unwell,
     /// An attached standby has replayed all that it has, and gets no more.
     Stranded,
+    /// The nodes reach it, but the executor does not.
+    Uninspected,
 }
 
 impl Memory {
@@ -87,6 +89,9 @@ impl Memory {
             ) => LONG_REST,
             (_, Ok(())) => timeout,
         };
+        if let (Operation::Barrier(_), Ok(())) = (operation, result) {
+            self.current.remove(&(server.clone(), Topic::Stalled));
+        }
         // A later operation may undo an earlier one, which is then due again.
         let undoes = result.is_ok() && !rest.is_zero();
         self.rests.retain(|(other, earlier, _)| {

@@ -40,7 +40,7 @@ pub use self::{inspection::*, options::*, state::*, work::*};
 pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
     let (domain, state) = (situation.domain, situation.state);
     memory.begin(situation);
-    let mut alerts = alerts::of_members(situation);
+    let mut alerts = alerts::of_members(situation, memory);
     let writer = state.writers().next().filter(|_| state.is_managed(domain));
     let (work, hindrance) = match (state.promotion.step, writer) {
         (Some(step), _) => steps::advance(situation, memory, step),

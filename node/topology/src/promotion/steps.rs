@@ -332,7 +332,8 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
             .is_some_and(|position| !own.history.includes(position))
     };
     if has_lost {
-        return (None, wait(target, "may have lost commits in a restart"));
+        let why = format!("{target} may have lost commits in a restart");
+        return (None, Some(Hindrance::Refused(Some(target.clone()), why)));
     }
     if promotion.protected {
         return commit(go_back(

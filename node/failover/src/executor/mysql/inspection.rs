@@ -148,10 +148,10 @@ impl Channel {
 }
 
 impl Mysql {
-    /// Reads `read_only`, the variables of semi-sync and `others`. Needs no privilege, and on MySQL
+    /// Reads `read_only`, `server_id`, the variables of semi-sync and `others`. Needs no privilege, and on MySQL
     /// works with `performance_schema` off.
     pub(super) async fn variables(&mut self, others: &[&str]) -> Result<Variables, String> {
-        let always = ["read_only", SOURCE_FLAG, REPLICA_FLAG];
+        let always = ["read_only", "server_id", SOURCE_FLAG, REPLICA_FLAG];
         let names = (always.iter().chain(others)).chain(PROTECTING.iter().map(|(name, _)| name));
         let names: Vec<_> = (names.map(|name| literal(&self.dialect.variable(name)))).collect();
         let select = match self.dialect {
@@ -272,6 +272,7 @@ fn inspection(
         applied: positions.applied,
         history: positions.history,
         received: positions.received,
+        origin: (variables.values.number("server_id").ok()).filter(|_| dialect == Dialect::Mariadb),
         backlog,
         source: channel.map(Channel::source),
         is_revoked: !is_writable && is_cut_off,

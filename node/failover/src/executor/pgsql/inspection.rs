@@ -94,6 +94,7 @@ impl Pgsql {
             applied: Position::Lsn(progress.applied),
             history: Position::Lsn(progress.applied),
             received: Position::Lsn(progress.received),
+            origin: None,
             backlog,
             source: source(&state).filter(|_| in_recovery),
             is_revoked: in_recovery

@@ -20,6 +20,11 @@ const CHECKPOINTER_RESTS: &str = "SELECT 1 FROM pg_stat_activity \
     WHERE backend_type = 'checkpointer' \
     AND wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')";
 
+/// Commits that a standby had flushed before it was listed end only at its next reply, which an idle
+/// one sends every ten seconds. An empty transaction makes it reply, and waits for nothing itself.
+const NUDGE: &str = "SELECT pg_current_xact_id() \
+    WHERE EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')";
+
 type Ackers = BTreeSet<ServerAddress>;
 
 impl Pgsql {
@@ -167,6 +172,7 @@ impl Pgsql {
         if ackers.is_empty() {
             return Err("it has no standby that could confirm".into());
         }
+        self.connection.execute(NUDGE).await?;
         let names: Vec<_> = ackers.iter().map(standby_name).collect();
         self.await_row(&format!(
             "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'quorum' \

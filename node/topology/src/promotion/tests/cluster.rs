@@ -276,6 +276,7 @@ impl Cluster {
         let writer = self.writer().map(|at| &self.servers.all[at]);
         writer.is_some_and(|writer| {
             let has: BTreeSet<_> = writer.log.iter().copied().collect();
+            let has = &has - &writer.skipped;
             writer.is_writable && !self.servers.acknowledged.is_subset(&has)
         })
     }

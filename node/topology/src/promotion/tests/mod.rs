@@ -196,3 +196,18 @@ fn a_replica_that_must_not_write_follows_the_new_writer_and_confirms_nothing() {
         );
     }
 }
+
+#[test]
+fn an_old_primary_gets_back_the_commits_that_it_has_dropped() {
+    let mut cluster = protected(Mysql, 3, 2);
+    cluster.servers.crash(0);
+    cluster.pass(2);
+    cluster.servers.start(0, true);
+    cluster.pass(3);
+    cluster
+        .command(&RoleRequest::Switchover { server: address(0) })
+        .unwrap();
+    cluster.pass(2);
+    assert_eq!(cluster.writer(), Some(0));
+    assert!(!cluster.has_lost_writes());
+}

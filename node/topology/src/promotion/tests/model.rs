@@ -86,7 +86,8 @@ fn rejoin(cluster: &mut Cluster, at: usize) {
         return;
     };
     let (server, log) = (&cluster.servers.all[at], &cluster.servers.all[writer].log);
-    let is_apart = server.is_writable || !log.starts_with(&server.log);
+    let is_apart =
+        server.is_writable || !server.skipped.is_empty() || !log.starts_with(&server.log);
     if is_apart && !cluster.state.promotion.ackers.contains(&address(at)) {
         cluster.servers.rebuild(at, writer);
     }

@@ -18,6 +18,8 @@ pub(super) struct Server {
     pub(super) run: u64,
     pub(super) is_writable: bool,
     pub(super) log: Vec<Commit>,
+    /// The commits in `log` and `relay` that it has passed without taking their rows.
+    pub(super) skipped: BTreeSet<Commit>,
     /// Received and not applied.
     pub(super) relay: Vec<Commit>,
     pub(super) source: Option<usize>,
@@ -69,6 +71,7 @@ impl Servers {
             run: 0,
             is_writable: at == 0,
             log: Vec::new(),
+            skipped: BTreeSet::new(),
             relay: Vec::new(),
             source: (at > 0).then_some(0),
             is_running: at > 0,
@@ -142,6 +145,10 @@ impl Servers {
             return;
         }
         replica.relay.extend(next);
+        if let Some(own) = next.filter(|(origin, _)| *origin == at && !self.is_pgsql) {
+            replica.skipped.remove(&own);
+            replica.skipped.extend((!replica.flag).then_some(own));
+        }
         // A standby reports its position; a semi-synchronous replica confirms what it fetches.
         if self.can_confirm(at, from) && (next.is_some() || self.is_pgsql) {
             self.all[from].confirmed = self.all[from].confirmed.max(self.received(at).len());
@@ -203,6 +210,7 @@ impl Servers {
         self.all[at] = Server {
             run: self.all[at].run + 1,
             source: Some(source),
+            log: self.all[source].log.clone(),
             ..fresh
         };
     }
@@ -218,6 +226,7 @@ impl Servers {
     pub(super) fn inspect(&self, at: usize) -> Inspection {
         let server = &self.all[at];
         let last: BTreeMap<_, _> = (server.log.iter().zip(1..))
+            .filter(|(commit, _)| !server.skipped.contains(commit))
             .map(|((origin, _), place)| (origin, place))
             .collect();
         let last: Vec<_> = last
@@ -237,6 +246,7 @@ impl Servers {
                 Position::GtidList(last.join(","))
             },
             received: self.position(&self.received(at)),
+            origin: (!self.is_pgsql).then_some(at as u64),
             backlog: if server.relay.is_empty() {
                 Backlog::Applied
             } else {

@@ -1,5 +1,8 @@
-//! Keeps a domain protected while its writer answers: adds and removes ackers, and attaches the
-//! other replicas.
+//! Keeps a domain protected while its writer answers. This file decides what the writer's commits
+//! wait for, and when the domain counts as protected.
+
+mod ackers;
+mod others;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,9 +11,9 @@ use quorumsql_types::ServerAddress;
 
 use super::memory::Topic;
 use super::situation::{entry, names};
-use super::{Backlog, Entry, Inspection, Memory, Operation, Promotion, Situation, Waiting, Work};
+use super::{Backlog, Gap, Inspection, Memory, Operation, Promotion, Situation, Waiting, Work};
+use crate::Reason;
 use crate::decide::Action;
-use crate::{Assignment, Reason, Role};
 
 /// For how long an attached standby may get no WAL before it counts as diverged. It tries every
 /// five seconds.
@@ -193,7 +196,9 @@ impl<'a> Upkeep<'a> {
             .iter()
             .filter_map(|acker| Some((acker, self.situation.answer(acker)?)));
         answers.filter(|(acker, replica)| {
-            is_well(replica, self.writer) && !self.overdue.contains(acker)
+            is_well(replica, self.writer)
+                && !self.overdue.contains(acker)
+                && replica.gap(self.own) != Some(Gap::Skipped)
         })
     }
 
@@ -207,23 +212,21 @@ impl<'a> Upkeep<'a> {
             .filter(move |(server, _)| is_other(server))
     }
 
-    fn ackers_but(&self, acker: &ServerAddress) -> BTreeSet<ServerAddress> {
-        let others = self.promotion.ackers.iter().filter(|other| *other != acker);
-        others.cloned().collect()
-    }
-
     fn on_writer(&self, operation: Operation) -> (ServerAddress, Operation) {
         (self.writer.clone(), operation)
     }
 
     /// The operation that makes a read-only server a replica, if it has nothing that the writer
-    /// lacks. One that keeps trying by itself is left to it.
+    /// lacks. One that is connecting is left to it, unless its settings may be outdated.
     fn attachment(&self, replica: &Inspection, confirms: bool) -> Option<Operation> {
-        let is_linked = replica
-            .link_to(self.writer)
-            .is_some_and(|link| link.is_running || link.is_receiving);
-        let is_due =
-            !replica.is_writable && !is_linked && self.own.history.includes(&replica.applied);
+        let is_linked = replica.link_to(self.writer).is_some_and(|link| {
+            link.is_receiving
+                || link.is_running && link.error.is_none() && !self.situation.is_pgsql()
+        });
+        let is_due = !replica.is_writable
+            && !is_linked
+            && replica.can_follow(self.own)
+            && (confirms || replica.gap(self.own).is_none());
         is_due.then(|| Operation::Attach {
             source: self.writer.clone(),
             confirms,
@@ -240,35 +243,6 @@ impl<'a> Upkeep<'a> {
             && (self.is_stalled() || self.promotion.ackers.is_empty());
         self.memory
             .at_once(is_due.then(|| self.on_writer(Operation::Require(None))))
-    }
-
-    /// Makes the ackers confirm. That empties a relay log, so in a protected domain another acker
-    /// must first have all that this one may have confirmed before a restart.
-    fn attach_ackers(&self) -> Option<Work> {
-        let mut due = self.promotion.ackers.iter().filter_map(|acker| {
-            let replica = self
-                .situation
-                .answer(acker)
-                .filter(|_| self.situation.objection(acker).is_none())?;
-            let is_new =
-                replica.receives_from(self.writer) && !replica.is_writable && !replica.confirms;
-            let operation = match self.attachment(replica, true) {
-                _ if is_new => Operation::Attach {
-                    source: self.writer.clone(),
-                    confirms: true,
-                    within: None,
-                },
-                operation => operation.filter(|_| !self.promotion.protected)?,
-            };
-            Some((acker.clone(), operation))
-        });
-        if !self.promotion.protected {
-            return self.memory.at_once(due);
-        }
-        due.find_map(|attach| {
-            let barrier = self.on_writer(Operation::Barrier(self.ackers_but(&attach.0)));
-            (self.memory.in_turn([barrier, attach], None)).filter(|_| self.own.confirmers > 0)
-        })
     }
 
     /// Makes the writer wait for its ackers. Where it did not, one of them must keep up.
@@ -320,146 +294,6 @@ impl<'a> Upkeep<'a> {
         self.memory.in_turn(
             [self.on_writer(Operation::Barrier(ackers.clone()))],
             Some(entry),
-        )
-    }
-
-    /// Whether a replica has shown that it can become an acker.
-    fn is_addable(&self, server: &ServerAddress, replica: &Inspection) -> bool {
-        self.situation.objection(server).is_none()
-            && !replica.is_writable
-            && replica
-                .link_to(self.writer)
-                .is_some_and(|link| link.is_running && link.is_receiving)
-            && self.own.history.includes(&replica.applied)
-    }
-
-    /// A replica is logged before it can confirm.
-    fn add(&self) -> Option<Work> {
-        let new = self
-            .others()
-            .filter(|(server, replica)| self.is_addable(server, replica));
-        let new: Vec<_> = new.map(|(server, _)| server).collect();
-        let mut promotion = self.promotion.clone();
-        promotion
-            .ackers
-            .extend(new.iter().map(|server| (*server).clone()));
-        let summary = format!("{} may confirm commits", names(new.iter().copied()));
-        (!new.is_empty())
-            .then(|| entry(Action::AddAcker, Reason::Upkeep, summary, promotion).into())
-    }
-
-    /// An acker leaves the log when it can no longer confirm, and another has all that it has
-    /// confirmed. The first barrier shows that commits will go on without it.
-    fn remove(&self, acker: &ServerAddress) -> Option<Work> {
-        let (situation, protected) = (self.situation, self.promotion.protected);
-        let why = situation.objection(acker).or_else(|| {
-            self.overdue
-                .contains(acker)
-                .then_some("does not keep receiving and applying")
-        })?;
-        let takes_over = |(other, _): (&ServerAddress, _)| {
-            other != acker && situation.objection(other).is_none()
-        };
-        if protected && !self.well().any(takes_over) {
-            return None;
-        }
-        let ackers = self.ackers_but(acker);
-        let dismissal = if situation.is_pgsql() {
-            matches!(self.own.waiting, Waiting::For(_))
-                .then(|| self.on_writer(Operation::Require(Some(ackers.clone()))))
-        } else if situation.answer(acker).is_some() {
-            Some((acker.clone(), Operation::Dismiss))
-        } else if !situation.is(acker, |one| one.is_gone) && !situation.is_given_up(acker) {
-            // It may still reach the writer, and confirm.
-            return None;
-        } else if self.own.confirmers > self.known_confirmers() {
-            // The writer notices the end of a silent replica only after minutes.
-            return self.memory.at_once([self.on_writer(Operation::Disconnect)]);
-        } else {
-            None
-        };
-        let barrier = protected.then(|| self.on_writer(Operation::Barrier(ackers.clone())));
-        let promotion = Promotion {
-            ackers,
-            ..self.promotion.clone()
-        };
-        let entry = entry(
-            Action::RemoveAcker,
-            Reason::Upkeep,
-            format!("{acker} {why}, and confirms no more commits"),
-            promotion,
-        );
-        self.memory.in_turn(
-            [barrier.clone(), dismissal, barrier].into_iter().flatten(),
-            Some(entry),
-        )
-    }
-
-    fn known_confirmers(&self) -> usize {
-        let replicas = self
-            .promotion
-            .ackers
-            .iter()
-            .filter_map(|acker| self.situation.answer(acker));
-        replicas
-            .filter(|replica| replica.confirms && replica.receives_from(self.writer))
-            .count()
-    }
-
-    /// Brings the other members to the writer, without letting them confirm.
-    fn attach_others(&self) -> Option<Work> {
-        let situation = self.situation;
-        let strangers: Vec<_> = self.strangers().collect();
-        self.memory
-            .at_once(self.others().filter_map(|(server, replica)| {
-                let operation = if strangers.contains(&server) {
-                    Operation::Dismiss
-                } else if situation.exemption(server).is_some() {
-                    return None;
-                } else if !replica.is_writable {
-                    self.attachment(replica, false)?
-                } else if situation.is_former_writer(server)
-                    && !situation.is_pgsql()
-                    && !replica.commits_wait
-                {
-                    Operation::StopWrites
-                } else {
-                    return None;
-                };
-                Some((server.clone(), operation))
-            }))
-    }
-
-    /// A reader that cannot follow the writer would serve old rows for ever.
-    fn quarantine_diverged(&self) -> Option<Work> {
-        let (server, _) = self.others().find(|(server, replica)| {
-            let role = self.situation.state.roles.get(*server);
-            let is_ahead =
-                !replica.receives_from(self.writer) && !self.own.history.includes(&replica.applied);
-            role.is_some_and(|role| role.role == Role::Reader)
-                && !replica.is_writable
-                && self.situation.exemption(server).is_none()
-                && (is_ahead || self.stranded.contains(server))
-        })?;
-        let summary = format!(
-            "{server} cannot follow {}, and may have rows that it lacks",
-            self.writer
-        );
-        let roles = vec![(
-            server.clone(),
-            Assignment::new(Role::Quarantined, Reason::Diverged),
-        )];
-        Some(
-            Entry {
-                roles,
-                ..entry(
-                    Action::Quarantine,
-                    Reason::Diverged,
-                    summary,
-                    self.promotion.clone(),
-                )
-            }
-            .into(),
         )
     }
 }

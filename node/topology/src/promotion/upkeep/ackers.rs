@@ -1,0 +1,139 @@
+//! Adds, attaches and removes ackers, so that every replica that can confirm is in the log.
+
+use std::collections::BTreeSet;
+
+use quorumsql_types::ServerAddress;
+
+use super::Upkeep;
+use crate::Reason;
+use crate::decide::Action;
+use crate::promotion::situation::{entry, names};
+use crate::promotion::{Gap, Inspection, Operation, Promotion, Waiting, Work};
+
+impl Upkeep<'_> {
+    /// Makes the ackers confirm. That empties a relay log, so in a protected domain another acker
+    /// must first have all that this one may have confirmed before a restart.
+    pub(super) fn attach_ackers(&self) -> Option<Work> {
+        let mut due = self.promotion.ackers.iter().filter_map(|acker| {
+            let replica = self
+                .situation
+                .answer(acker)
+                .filter(|_| self.situation.objection(acker).is_none())?;
+            let is_new =
+                replica.receives_from(self.writer) && !replica.is_writable && !replica.confirms;
+            let operation = match self.attachment(replica, true) {
+                _ if is_new => Operation::Attach {
+                    source: self.writer.clone(),
+                    confirms: true,
+                    within: None,
+                },
+                operation => {
+                    operation.filter(|_| !self.promotion.protected || !replica.remembers)?
+                }
+            };
+            Some((acker.clone(), operation))
+        });
+        if !self.promotion.protected {
+            return self.memory.at_once(due);
+        }
+        due.find_map(|attach| {
+            let barrier = self.on_writer(Operation::Barrier(self.ackers_but(&attach.0)));
+            (self.memory.in_turn([barrier, attach], None)).filter(|_| self.own.confirmers > 0)
+        })
+    }
+
+    /// Whether a replica has shown that it can follow the writer, or can do so only as an acker.
+    fn is_addable(&self, server: &ServerAddress, replica: &Inspection) -> bool {
+        let follows =
+            (replica.link_to(self.writer)).is_some_and(|link| link.is_running && link.is_receiving);
+        self.situation.objection(server).is_none()
+            && !replica.is_writable
+            && replica.can_follow(self.own)
+            && (follows || replica.gap(self.own).is_some())
+    }
+
+    /// A replica is logged before it can confirm.
+    pub(super) fn add(&self) -> Option<Work> {
+        let new = self
+            .others()
+            .filter(|(server, replica)| self.is_addable(server, replica));
+        let new: Vec<_> = new.map(|(server, _)| server).collect();
+        let mut promotion = self.promotion.clone();
+        promotion
+            .ackers
+            .extend(new.iter().map(|server| (*server).clone()));
+        let summary = format!("{} may confirm commits", names(new.iter().copied()));
+        (!new.is_empty())
+            .then(|| entry(Action::AddAcker, Reason::Upkeep, summary, promotion).into())
+    }
+
+    /// An acker leaves the log when it can no longer confirm, and another has all that it has
+    /// confirmed. The first barrier shows that commits will go on without it.
+    pub(super) fn remove(&self, acker: &ServerAddress) -> Option<Work> {
+        let (situation, protected) = (self.situation, self.promotion.protected);
+        let gap = situation
+            .answer(acker)
+            .and_then(|replica| replica.gap(self.own));
+        let why = situation.objection(acker).or(match gap {
+            Some(Gap::Skipped) => Some("has skipped commits of its own"),
+            None if self.overdue.contains(acker) => Some("does not keep receiving and applying"),
+            Some(Gap::Ahead) | None => None,
+        })?;
+        let takes_over = |(other, _): (&ServerAddress, _)| {
+            other != acker && situation.objection(other).is_none()
+        };
+        if protected && !self.well().any(takes_over) {
+            return None;
+        }
+        let ackers = self.ackers_but(acker);
+        let dismissal = if situation.is_pgsql() {
+            matches!(self.own.waiting, Waiting::For(_))
+                .then(|| self.on_writer(Operation::Require(Some(ackers.clone()))))
+        } else if situation.answer(acker).is_some() {
+            Some((acker.clone(), Operation::Dismiss))
+        } else if !situation.is(acker, |one| one.is_gone) && !situation.is_given_up(acker) {
+            // It may still reach the writer, and confirm.
+            return None;
+        } else if self.own.confirmers > self.known_confirmers() {
+            // The writer notices the end of a silent replica only after minutes.
+            return self.memory.at_once([self.on_writer(Operation::Disconnect)]);
+        } else {
+            None
+        };
+        // Without its flag it must not go on fetching.
+        let stop = gap.map(|_| (acker.clone(), Operation::Revoke));
+        let barrier = protected.then(|| self.on_writer(Operation::Barrier(ackers.clone())));
+        let promotion = Promotion {
+            ackers,
+            ..self.promotion.clone()
+        };
+        let entry = entry(
+            Action::RemoveAcker,
+            Reason::Upkeep,
+            format!("{acker} {why}, and confirms no more commits"),
+            promotion,
+        );
+        self.memory.in_turn(
+            [barrier.clone(), stop, dismissal, barrier]
+                .into_iter()
+                .flatten(),
+            Some(entry),
+        )
+    }
+
+    fn known_confirmers(&self) -> usize {
+        let replicas = self
+            .promotion
+            .ackers
+            .iter()
+            .filter_map(|acker| self.situation.answer(acker));
+        replicas
+            .filter(|replica| replica.confirms && replica.receives_from(self.writer))
+            .count()
+    }
+
+    fn ackers_but(&self, acker: &ServerAddress) -> BTreeSet<ServerAddress> {
+        let others = self.promotion.ackers.iter().filter(|other| *other != acker);
+        others.cloned().collect()
+    }
+}

@@ -1,0 +1,70 @@
+//! The members that are neither writer nor acker: they follow the writer, or serve no reads.
+
+use super::Upkeep;
+use crate::decide::Action;
+use crate::promotion::situation::entry;
+use crate::promotion::{Entry, Operation, Work};
+use crate::{Assignment, Reason, Role};
+
+impl Upkeep<'_> {
+    /// Brings the other members to the writer, without letting them confirm.
+    pub(super) fn attach_others(&self) -> Option<Work> {
+        let situation = self.situation;
+        let strangers: Vec<_> = self.strangers().collect();
+        self.memory
+            .at_once(self.others().filter_map(|(server, replica)| {
+                let gap = replica
+                    .gap(self.own)
+                    .filter(|_| !replica.is_writable && !replica.is_revoked);
+                let operation = if gap.is_some() && !situation.is_given_up(server) {
+                    Operation::Revoke
+                } else if strangers.contains(&server) {
+                    Operation::Dismiss
+                } else if situation.exemption(server).is_some() {
+                    return None;
+                } else if !replica.is_writable {
+                    self.attachment(replica, false)?
+                } else if situation.is_former_writer(server)
+                    && !situation.is_pgsql()
+                    && !replica.commits_wait
+                {
+                    Operation::StopWrites
+                } else {
+                    return None;
+                };
+                Some((server.clone(), operation))
+            }))
+    }
+
+    /// A reader that cannot follow the writer would serve old rows for ever.
+    pub(super) fn quarantine_diverged(&self) -> Option<Work> {
+        let (server, _) = self.others().find(|(server, replica)| {
+            let role = self.situation.state.roles.get(*server);
+            let is_ahead = !replica.receives_from(self.writer) && !replica.can_follow(self.own);
+            role.is_some_and(|role| role.role == Role::Reader)
+                && !replica.is_writable
+                && self.situation.exemption(server).is_none()
+                && (is_ahead || self.stranded.contains(server))
+        })?;
+        let summary = format!(
+            "{server} cannot follow {}, and may have rows that it lacks",
+            self.writer
+        );
+        let roles = vec![(
+            server.clone(),
+            Assignment::new(Role::Quarantined, Reason::Diverged),
+        )];
+        Some(
+            Entry {
+                roles,
+                ..entry(
+                    Action::Quarantine,
+                    Reason::Diverged,
+                    summary,
+                    self.promotion.clone(),
+                )
+            }
+            .into(),
+        )
+    }
+}
