@@ -12,7 +12,7 @@ const MEANINGS = {
     frozen: "a writer that dies is not replaced",
     blocked: "writers failed too often; none is replaced until you acknowledge",
     fenced: "this node has lost the leader and refuses writes",
-    protected: "every acknowledged write is on a replica, so a writer that fails is replaced",
+    protected: "every acknowledged write is on a replica",
     unprotected: "a replica may lack acknowledged writes, so a writer that fails is not replaced",
   },
   step: {

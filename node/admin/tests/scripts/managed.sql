@@ -83,9 +83,9 @@ LOAD MYSQL SERVERS TO RUNTIME
 ----
 error 1045 28000: …failover_domains (mysql, 10): a:3306 is also in mysql_replication_hostgroups (30)…
 
-DELETE FROM mysql_replication_hostgroups
+UPDATE mysql_replication_hostgroups SET writer_hostgroup = 11 WHERE writer_hostgroup = 10
 ----
-ok 2
+ok 1
 
 UPDATE mysql_galera_hostgroups SET writer_hostgroup = 10
 ----

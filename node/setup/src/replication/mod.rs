@@ -186,6 +186,8 @@ impl<'a> Judge<'a> {
             (self.seen.iter().copied()).partition(|seen| seen.facts.read_only() == Some(false));
         let (primaries, followers): (Vec<_>, Vec<_>) =
             (writable.iter().copied()).partition(|seen| sources(seen).is_empty());
+        let decided = self.group.decided_writer.clone();
+        let is_decided = |seen: &Seen<'_>| Some(seen.server.to_string()) == decided;
         let writer = match (&writable[..], &primaries[..]) {
             ([], _) => {
                 self.no_writer();
@@ -205,6 +207,18 @@ impl<'a> Judge<'a> {
                     self.replica(replica, Some(primary));
                 }
                 Some(*primary)
+            }
+            // A switchover leaves the former primary of PostgreSQL writable.
+            _ if self.group.executor.is_some() && writable.iter().any(is_decided) => {
+                for former in writable.iter().filter(|seen| !is_decided(seen)) {
+                    let action = "quorumsql ctl failover status says how to bring it back.";
+                    self.error(
+                        former,
+                        "it is a second primary, and gets no traffic",
+                        action,
+                    );
+                }
+                writable.iter().copied().find(is_decided)
             }
             _ => {
                 let message = format!(

@@ -28,7 +28,10 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
     wait_for("protection", PATIENCE, || {
         (lab.ctl("failover status").stdout.contains(&protected)).then_some(())
     });
-    let exported = lab.ctl("config get").exits(0).says("executor: managed");
+    let exported = lab
+        .ctl("config get")
+        .exits(0)
+        .says(r#"executor: "managed""#);
     assert!(!exported.stdout.contains("Qs-"), "{}", exported.stdout);
 
     let revoke = "REVOKE EXECUTE ON FUNCTION pg_promote FROM executor";

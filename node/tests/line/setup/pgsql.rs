@@ -39,7 +39,8 @@ async fn connect(mut config: Config) -> Client {
 }
 
 pub(super) fn set_up(lab: &Lab) -> [Postgres; 2] {
-    let primary = Postgres::start(&[]);
+    // The domain is later handed to the executor, which needs `fsync`.
+    let primary = Postgres::start(&["fsync=on"]);
     let _dropped = primary.root("postgres", "DROP ROLE monitor");
     let standby = primary.standby();
     let servers = [primary, standby];

@@ -202,10 +202,10 @@ export function promotions(context, summaryOf) {
         element("b", {}, nameOf(domain)),
         quiet(ackers.length > 0 ? "Ackers:" : "No ackers"),
         ackers.length > 0 && element("ul", {}, ackers.map(acker)),
-        step !== "" && step !== "promote" && offer("Abort", domain, abort),
       ),
       obstacles.map(({ name, message }) => notice("bad", element("b", {}, name), ` ${message}`)),
       stepList(domain, stages(domain, decisions), summaryOf),
+      step !== "" && step !== "promote" && element("div", {}, offer("Abort", domain, abort)),
     );
   };
 
