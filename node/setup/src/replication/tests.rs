@@ -114,3 +114,27 @@ fn the_writer_is_found_and_faults_are_named() {
         assert!(is_expected, "case {number}: {findings:?}");
     }
 }
+
+#[test]
+fn a_managed_domain_knows_which_of_two_primaries_is_the_former() {
+    let account = Account {
+        name: String::new(),
+        password: String::new(),
+        database: String::new(),
+        origin: Origin::Stored,
+    };
+    let mut group = Group::new(Protocol::Mysql, Kind::Replication, vec![10, 20], &account);
+    group.servers.extend(["old", "new"].map(|host| Server {
+        host: host.into(),
+        port: 3306,
+        use_ssl: false,
+        is_new: false,
+    }));
+    (group.executor, group.decided_writer) = (Some(account), Some("new:3306".into()));
+    let (old, new) = (mysql(1, false, None), mysql(2, false, None));
+    let mut findings = Findings::default();
+    let layout = judge(&group, &[Some(&old), Some(&new)], &mut findings);
+    assert_eq!(layout.writer, Some(1));
+    let servers: Vec<_> = findings.0.iter().map(|it| it.server.as_str()).collect();
+    assert_eq!(servers, ["old:3306"]);
+}
