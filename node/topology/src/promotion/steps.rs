@@ -326,10 +326,10 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     let has_lost = if promotion.goes_back() && !promotion.forced {
         own.may_lack_commits || promotion.protected && !is_whole(situation, own)
     } else {
-        promotion
-            .position
-            .as_ref()
-            .is_some_and(|position| !own.history.includes(position))
+        // A MariaDB without a source has been a primary, and may have acknowledged writes since.
+        let has_dropped = own.may_lack_commits && own.source.is_none() && !situation.is_pgsql();
+        has_dropped && !promotion.forced
+            || (promotion.position.as_ref()).is_some_and(|position| !own.history.includes(position))
     };
     if has_lost {
         let why = format!("{target} may have lost commits in a restart");

@@ -7,9 +7,9 @@ use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::Backlog;
 
-use super::Mysql;
 use super::dialect::{Dialect, literal};
-use super::inspection::{Channel, PROTECTING, REPLICA_FLAG, SOURCE_FLAG};
+use super::inspection::{Channel, PROTECTING, REPLICA_FLAG, SOURCE_FLAG, TIMEOUT};
+use super::{FOR_EVER, Mysql};
 use crate::executor::connection::pause;
 
 /// How long a promotion tries to get rid of a partial transaction with the help of one acker.
@@ -113,6 +113,8 @@ impl Mysql {
         &mut self,
         ackers: Option<&BTreeSet<ServerAddress>>,
     ) -> Result<(), String> {
+        // From here on, an inspection knows a restart.
+        self.set(&[(TIMEOUT, FOR_EVER)]).await?;
         if let Some(channel) = self.channel().await? {
             if self.dialect == Dialect::Mysql && channel.sql_runs() {
                 for acker in ackers.into_iter().flatten() {

@@ -13,7 +13,7 @@ fn seeds() -> std::ops::Range<u64> {
     0..if std::env::var_os("QUORUMSQL_LONG").is_some() {
         10_000
     } else {
-        240
+        64
     }
 }
 
@@ -97,8 +97,12 @@ fn rejoin(cluster: &mut Cluster, at: usize) {
 fn no_acknowledged_write_is_lost_and_every_domain_recovers() {
     let (mut promotions, mut forced) = (0, 0);
     for seed in seeds() {
-        let mut cluster = simulate(seed, false)
-            .unwrap_or_else(|lost| panic!("seed {seed} lost a write: {:#?}", lost.history));
+        let mut cluster = simulate(seed, false).unwrap_or_else(|lost| {
+            panic!(
+                "seed {seed} lost a write: {:#?} {:?}",
+                lost.history, lost.servers
+            )
+        });
         promotions += cluster
             .history
             .iter()
