@@ -106,7 +106,7 @@ pub(crate) async fn problems(
             let found = found.unwrap_or_else(|error| {
                 vec![(
                     format!("it could not be checked: {error}"),
-                    "start it, or correct its row".into(),
+                    "bring it back as a replica (a former primary as its alert says), or correct its row".into(),
                 )]
             });
             let server = login.server.address.to_string();

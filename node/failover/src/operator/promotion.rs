@@ -15,6 +15,9 @@ use crate::reply::committed_plan;
 /// step, and one for going back.
 const TIMEOUTS: u32 = 4;
 
+/// gRPC and REST calls end after five minutes.
+const LONGEST_WAIT: Duration = Duration::from_secs(270);
+
 impl Operator {
     /// What each server of a domain lacks for `executor = 'managed'`.
     pub async fn prepare(&self, selector: Selector) -> Result<Vec<ServerProblem>, CommandError> {
@@ -61,7 +64,7 @@ impl Operator {
         let is_over = |state: &DomainState| state.promotion.step.is_none();
         let end = effective
             .wait_for(|now| now.states.index >= first.index && is_over(now.states.of(domain)));
-        drop(tokio::time::timeout(limit, end).await);
+        drop(tokio::time::timeout(limit.min(LONGEST_WAIT), end).await);
         let steps = self.steps_after(&first).await?;
         let Some(open) = steps
             .iter()

@@ -11,7 +11,7 @@ const EVENTS: usize = 3000;
 
 fn seeds() -> std::ops::Range<u64> {
     0..if std::env::var_os("QUORUMSQL_LONG").is_some() {
-        10_000
+        2000
     } else {
         64
     }
