@@ -1,227 +1,175 @@
-//! The same load over several ways, interleaved, as medians over the passes.
+//! Runs one load over several ways in turns, and prints the ratios and figures of a comparison.
 
-use std::time::Instant;
+use super::load::Load;
+use super::pass::{self, Measure, Pass};
+use super::report::{Table, figure, fine, median};
+use super::rig::{Role, Way};
+use super::rounds::{End, Entrant, Limits, Rounds, TAIL_ALLOWANCE};
 
-use super::load::{Done, Load, Query};
-use super::report::{figure, fine, median, spread};
-use super::rig::{NODE, Protocol, Way};
-use super::usage::Cpu;
-
-/// How often each way has its turn; the order is reversed every other time.
+/// The number of runs in the parts on AI, which print medians.
 pub(crate) const PASSES: usize = 3;
 
-/// What one way did with one load in one pass.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Pass {
-    done: Done,
-    /// Of the process in between, microseconds a query; NaN without one.
-    user: f64,
-    system: f64,
+/// Starts a comparison of `ways`.
+pub(crate) fn rounds(limits: Limits, ways: &[&Way]) -> Rounds {
+    Rounds::new(limits, ways.iter().map(|way| (way.name, way.role)))
 }
 
-impl Pass {
-    pub(crate) fn new(done: Done, used: Cpu) -> Self {
-        let micros = |seconds: f64| seconds / done.queries * 1e6;
-        Self {
-            done,
-            user: micros(used.user),
-            system: micros(used.system),
+/// Compares `ways` under `load`, and prints the result. A peer that fails is left out.
+pub(crate) fn run(title: &str, load: &Load, ways: &[&Way], limits: Limits) -> anyhow::Result<()> {
+    let mut rounds = rounds(limits, ways);
+    while let Some(turn) = rounds.next_turn() {
+        let way = ways[turn.way];
+        match pass::measure(load, way, turn.is_first) {
+            Ok(pass) => rounds.record(turn, pass),
+            Err(error) if way.role == Role::Peer => {
+                println!("{} is left out: {error:#}", way.name);
+                rounds.withdraw(turn);
+            }
+            Err(error) => return Err(error.context(format!("{title}, {}", way.name))),
         }
     }
-
-    fn cpu(&self) -> f64 {
-        self.user + self.system
-    }
+    print(title, &rounds);
+    Ok(())
 }
 
-/// Medians over the passes of one way.
-#[derive(Clone, Debug)]
-pub(crate) struct Cell {
-    pub(crate) way: &'static str,
-    pub(crate) per_second: f64,
-    pub(crate) p50_ms: f64,
-    pub(crate) p99_ms: f64,
-    /// Processor time of the process in between: microseconds a query, which is seconds a million queries.
-    pub(crate) user: f64,
-    pub(crate) system: f64,
-    pub(crate) cpu: f64,
-    passes: Vec<Pass>,
+/// Prints a comparison that has ended.
+pub(crate) fn print(title: &str, rounds: &Rounds) {
+    println!(
+        "\n### {title}\n\n{}\n{}{}",
+        ending(rounds),
+        ratios(rounds),
+        figures(rounds)
+    );
 }
 
-impl Cell {
-    pub(crate) fn new(way: &'static str, passes: &[Pass]) -> Self {
-        let of = |field: fn(&Pass) -> f64| median(passes.iter().map(field));
-        Self {
-            way,
-            per_second: of(|pass| pass.done.per_second),
-            p50_ms: of(|pass| pass.done.p50_ms),
-            p99_ms: of(|pass| pass.done.p99_ms),
-            user: of(|pass| pass.user),
-            system: of(|pass| pass.system),
-            cpu: of(Pass::cpu),
-            passes: passes.to_vec(),
+fn ending(rounds: &Rounds) -> String {
+    let Limits {
+        seconds,
+        precision,
+        budget,
+        ..
+    } = rounds.limits;
+    let percent = precision * 100.0;
+    let narrow = format!(
+        "within {percent:.0} % ({:.0} % for p99)",
+        percent * TAIL_ALLOWANCE
+    );
+    let reason = match rounds.end {
+        Some(End::Narrow) => format!("The intervals are {narrow}"),
+        Some(End::TimeLimit) => format!(
+            "The time limit of {} s came before the intervals were {narrow}",
+            budget.as_secs()
+        ),
+        Some(End::RoundLimit) | None => {
+            format!("The limit of rounds came before the intervals were {narrow}")
+        }
+    };
+    format!("{} rounds, {seconds} s a turn. {reason}.", rounds.count)
+}
+
+/// A column for each subject, and a row for each measure and other way.
+fn ratios(rounds: &Rounds) -> Table {
+    let is_subject = |entrant: &&Entrant| matches!(entrant.role, Role::Subject(_));
+    let subjects: Vec<_> = rounds.entrants.iter().filter(is_subject).collect();
+    let names = subjects.iter().map(|subject| subject.name);
+    let mut table = Table::new(
+        "Ratios with their 95 % intervals. Below 1 is better, but for q/s.",
+        &Vec::from_iter(["ratio of", "to", "best peer"].into_iter().chain(names)),
+    );
+    for measure in Measure::ALL {
+        let best = best_peer(rounds, measure);
+        for other in &rounds.entrants {
+            let cell = |subject: &&Entrant| {
+                (subject.ratio(other, measure))
+                    .filter(|_| subject.role.is_compared_with(other.role))
+                    .map_or_else(String::new, |ratio| ratio.to_string())
+            };
+            let cells: Vec<_> = subjects.iter().map(cell).collect();
+            if cells.iter().all(String::is_empty) {
+                continue;
+            }
+            let mark = if best == Some(other.name) { "yes" } else { "" };
+            let labels = [measure.name(), other.name, mark].map(String::from);
+            table.row(labels.into_iter().chain(cells).collect());
         }
     }
+    table
 }
 
-/// One run over one way. Logins are no queries: what they cost is taken off, and pgbench, whose time begins with them, gets so much more of it.
-pub(crate) fn pass(load: &Load, way: &Way) -> anyhow::Result<Pass> {
-    if load.query == Query::Login {
-        let (done, used) = measured(load, way)?;
-        return Ok(Pass::new(done, used));
-    }
-    let begin = Instant::now();
-    let (_, logins) = measured(
-        &Load {
-            seconds: 0,
-            ..*load
-        },
-        way,
-    )?;
-    let more = if load.protocol == Protocol::Pgsql {
-        begin.elapsed().as_secs_f64().round() as u64
-    } else {
-        0
-    };
-    let (done, used) = measured(
-        &Load {
-            seconds: load.seconds + more,
-            ..*load
-        },
-        way,
-    )?;
-    Ok(Pass::new(done, used.since(logins)))
+/// The best of the peers that have run to the end.
+fn best_peer(rounds: &Rounds, measure: Measure) -> Option<&'static str> {
+    let peers = rounds.active().filter(|way| way.role == Role::Peer);
+    let best = peers.max_by(|one, other| one.lead(other, measure).total_cmp(&1.0));
+    best.map(|peer| peer.name)
 }
 
-/// A run, and what the process in between has used for it; NaN without one.
-fn measured(load: &Load, way: &Way) -> anyhow::Result<(Done, Cpu)> {
-    let before = way.pid.map(Cpu::of).transpose()?;
-    let done = load.run(way)?;
-    let used = match (way.pid, before) {
-        (Some(pid), Some(before)) => Cpu::of(pid)?.since(before),
-        _ => Cpu {
-            user: f64::NAN,
-            system: f64::NAN,
-        },
-    };
-    Ok((done, used))
-}
-
-/// Runs `load` over `ways` in turns.
-pub(crate) fn interleaved(load: &Load, ways: &[&Way]) -> anyhow::Result<Vec<Cell>> {
-    let mut passes: Vec<Vec<Pass>> = vec![Vec::new(); ways.len()];
-    let warm_up = Load {
-        seconds: 1,
-        ..*load
-    };
-    for way in ways {
-        warm_up.run(way)?;
-    }
-    for turn in 0..PASSES {
-        let forwards = 0..ways.len();
-        let order: Vec<usize> = if turn % 2 == 0 {
-            forwards.collect()
-        } else {
-            forwards.rev().collect()
+fn figures(rounds: &Rounds) -> Table {
+    let columns = [
+        "way",
+        "rounds",
+        "q/s",
+        "p50 ms",
+        "p99 ms",
+        "CPU µs",
+        "user µs",
+        "system µs",
+        "switches",
+        "system calls",
+        "server CPU µs",
+    ];
+    let mut table = Table::new("Medians. The costs are those of one query.", &columns);
+    for entrant in rounds.entrants.iter().filter(|it| !it.passes.is_empty()) {
+        let of = |field: fn(&Pass) -> f64| {
+            median(entrant.passes.iter().map(field).filter(|it| !it.is_nan()))
         };
-        for position in order {
-            passes[position].push(pass(load, ways[position])?);
-        }
+        table.row(vec![
+            entrant.name.into(),
+            entrant.passes.len().to_string(),
+            figure(of(|pass| pass.done.per_second)),
+            fine(of(|pass| pass.done.p50_ms)),
+            fine(of(|pass| pass.done.p99_ms)),
+            figure(of(|pass| pass.get(Measure::Cpu))),
+            figure(of(|pass| pass.user)),
+            figure(of(|pass| pass.system)),
+            fine(of(|pass| pass.switches)),
+            fine(of(|pass| pass.syscalls)),
+            figure(of(|pass| pass.server)),
+        ]);
     }
-    Ok(ways
-        .iter()
-        .zip(&passes)
-        .map(|(way, passes)| Cell::new(way.name, passes))
-        .collect())
-}
-
-/// The headings of what [`compared`] and [`row`] give.
-pub(crate) const COMPARED: &[&str] = &["to", "CPU", "spread", "q/s", "p50", "p99"];
-pub(crate) const ROW: &[&str] = &[
-    "way", "q/s", "p50 ms", "p99 ms", "CPU", "spread", "user", "system",
-];
-
-/// The node's cell divided by each other one. The ratio of CPU is the median of the passes' ratios.
-pub(crate) fn compared(cells: &[Cell]) -> Vec<Vec<String>> {
-    let Some(node) = cells.iter().find(|cell| cell.way == NODE) else {
-        return Vec::new();
-    };
-    let others = cells.iter().filter(|cell| cell.way != NODE);
-    let ratios = others.map(|other| {
-        let pairs = node.passes.iter().zip(&other.passes);
-        let cpu: Vec<f64> = pairs.map(|(own, other)| own.cpu() / other.cpu()).collect();
-        vec![
-            other.way.to_owned(),
-            fine(median(cpu.iter().copied())),
-            spread(&cpu, fine),
-            fine(node.per_second / other.per_second),
-            fine(node.p50_ms / other.p50_ms),
-            fine(node.p99_ms / other.p99_ms),
-        ]
-    });
-    ratios.collect()
-}
-
-pub(crate) fn row(cell: &Cell) -> Vec<String> {
-    let cpu: Vec<f64> = cell.passes.iter().map(Pass::cpu).collect();
-    vec![
-        cell.way.into(),
-        format!("{:.0}", cell.per_second),
-        fine(cell.p50_ms),
-        fine(cell.p99_ms),
-        figure(cell.cpu),
-        spread(&cpu, figure),
-        figure(cell.user),
-        figure(cell.system),
-    ]
+    table
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::rig::DIRECT;
-
-    fn pass_of(per_second: f64, user: f64) -> Pass {
-        Pass {
-            done: Done {
-                queries: 10.0,
-                per_second,
-                p50_ms: 1.0,
-                p99_ms: 4.0,
-            },
-            user,
-            system: 2.0 * user,
-        }
-    }
+    use crate::bench::rig::Driver;
+    use crate::bench::rounds::tests::{LIMITS, simulate};
 
     #[test]
-    fn cells_are_medians_and_ratios_are_the_node_to_the_others() {
-        let node = Cell::new(
-            NODE,
-            &[
-                pass_of(50.0, 9.0),
-                pass_of(100.0, 10.0),
-                pass_of(400.0, 99.0),
-            ],
-        );
-        assert_eq!((node.per_second, node.user, node.cpu), (100.0, 10.0, 30.0));
-        let peer = Cell::new("HAProxy", &[pass_of(200.0, 20.0); 3]);
-        let direct = Cell::new(
-            DIRECT,
-            &[Pass {
-                user: f64::NAN,
-                system: f64::NAN,
-                ..pass_of(400.0, 0.0)
-            }],
-        );
-        let rows = compared(&[direct, peer, node]);
+    fn drivers_stand_side_by_side_and_meet_only_their_own_baseline() {
+        let ways = [
+            ("cheap", Role::Peer),
+            ("fast", Role::Peer),
+            ("before", Role::Baseline(Some(Driver::Epoll))),
+            ("io_uring", Role::Subject(Some(Driver::IoUring))),
+            ("epoll", Role::Subject(Some(Driver::Epoll))),
+        ];
+        let (cpu, per_second) = ([10.0, 20.0, 24.0, 8.0, 12.0], [1.0, 2.0, 1.0, 2.0, 1.0]);
+        let rounds = simulate(LIMITS, &ways, |way, _| (cpu[way], per_second[way]));
+        let table = ratios(&rounds).to_string();
+        for row in [
+            "| ratio of | to     | best peer | io_uring         | epoll            |",
+            "| CPU      | cheap  | yes       | 0.80 (0.80–0.80) | 1.20 (1.20–1.20) |",
+            "| CPU      | fast   |           | 0.40 (0.40–0.40) | 0.60 (0.60–0.60) |",
+            "| CPU      | before |           |                  | 0.50 (0.50–0.50) |",
+            "| q/s      | fast   | yes       | 1.00 (1.00–1.00) | 0.50 (0.50–0.50) |",
+        ] {
+            assert!(table.contains(row), "{row} is not in {table}");
+        }
+        assert!(!table.contains("server CPU"), "{table}");
         assert_eq!(
-            rows,
-            [
-                vec!["direct", "", "", "0.25", "1.00", "1.00"],
-                vec!["HAProxy", "0.50", "0.45–4.95", "0.50", "1.00", "1.00"]
-            ]
+            ending(&rounds),
+            "5 rounds, 1 s a turn. The intervals are within 5 % (15 % for p99)."
         );
-        assert!(compared(&[]).is_empty());
     }
 }

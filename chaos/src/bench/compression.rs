@@ -9,14 +9,17 @@ use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::MariaDb;
 
 use super::clients::{admin, execute};
-use super::compare::PASSES;
-use super::report::{Table, figure, fine, median};
+use super::compare;
+use super::generator::Done;
+use super::pass::Pass;
+use super::rig::{DIRECT, NODE, Role};
+use super::rounds::{Limits, Rounds};
 
 const ROWS: usize = 50_000;
 /// Five times a hash and some words: it compresses to about a half, as tables do.
 const ROW_BYTES: usize = 200;
 
-pub(crate) async fn run(seconds: u64) -> anyhow::Result<()> {
+pub(crate) async fn run(limits: Limits) -> anyhow::Result<()> {
     let server = MariaDb::start(1, &[]);
     let cells = (1..=5).map(|cell| format!("MD5(seq * 5 + {cell}), ' status '"));
     let _filled = server.root(&format!(
@@ -29,31 +32,22 @@ pub(crate) async fn run(seconds: u64) -> anyhow::Result<()> {
         "LOAD MYSQL SERVERS TO RUNTIME".into(),
     ];
     execute(&mut admin(&demos[1].host(1)).await?, &compress).await?;
-    let mut ways = [
-        (
-            "direct",
-            connect("127.0.0.1", server.port).await?,
-            Vec::new(),
-        ),
-        ("node", connect(&demos[0].host(1), 6033).await?, Vec::new()),
-        (
-            "node, compression = 1",
-            connect(&demos[1].host(1), 6033).await?,
-            Vec::new(),
-        ),
+    let ways = [
+        (DIRECT, Role::Baseline(None)),
+        (NODE, Role::Subject(None)),
+        ("node, compression = 1", Role::Subject(None)),
     ];
-    for _ in 0..PASSES {
-        for (_, conn, rates) in &mut ways {
-            rates.push(megabytes_per_second(conn, seconds).await?);
-        }
+    let mut conns = [
+        connect("127.0.0.1", server.port).await?,
+        connect(&demos[0].host(1), 6033).await?,
+        connect(&demos[1].host(1), 6033).await?,
+    ];
+    let mut rounds = Rounds::new(limits, ways);
+    while let Some(turn) = rounds.next_turn() {
+        let done = read_results(&mut conns[turn.way], limits.seconds).await?;
+        rounds.record(turn, Pass::unmetered(done));
     }
-    let title = "### A result of 10 MB for one client with zlib";
-    let mut table = Table::new(title, &["way", "MB/s", "of direct"]);
-    let rates = ways.map(|(name, _, rates)| (name, median(rates)));
-    for (name, rate) in rates {
-        table.row(vec![name.into(), figure(rate), fine(rate / rates[0].1)]);
-    }
-    println!("{table}");
+    compare::print("MySQL results of 10 MB with zlib, one client", &rounds);
     Ok(())
 }
 
@@ -69,13 +63,13 @@ async fn connect(host: &str, port: u16) -> mysql_async::Result<Conn> {
     Conn::new(options).await
 }
 
-async fn megabytes_per_second(conn: &mut Conn, seconds: u64) -> anyhow::Result<f64> {
-    let (start, mut bytes) = (Instant::now(), 0);
-    while start.elapsed().as_secs() < seconds {
-        let add = |sum, row: Vec<u8>| sum + row.len();
+async fn read_results(conn: &mut Conn, seconds: f64) -> anyhow::Result<Done> {
+    let (start, mut latencies) = (Instant::now(), Vec::new());
+    while start.elapsed().as_secs_f64() < seconds {
+        let (sent, add) = (Instant::now(), |sum, row: Vec<u8>| sum + row.len());
         let read = conn.query_fold("SELECT v FROM wide", 0, add).await?;
         ensure!(read == ROWS * ROW_BYTES, "the result has {read} bytes");
-        bytes += read;
+        latencies.push(sent.elapsed().as_secs_f64() * 1000.0);
     }
-    Ok(bytes as f64 / 1e6 / start.elapsed().as_secs_f64())
+    Ok(Done::of(&latencies, start.elapsed().as_secs_f64()))
 }

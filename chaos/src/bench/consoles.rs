@@ -10,16 +10,17 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use quorumsql_harness::cluster::Demo;
 
-use super::compare::{COMPARED, Cell, PASSES, Pass, ROW, compared, pass, row};
+use super::compare;
 use super::load::{Load, Query};
-use super::report::Table;
-use super::rig::{Duty, Field, NODE, Protocol, Rig, Way};
+use super::pass::{self, Pass};
+use super::rig::{Duty, Field, Protocol, Rig, Role, Way};
+use super::rounds::{Limits, Rounds};
 
 const CLIENTS: usize = 16;
 /// As in `node/web/assets/main.js`.
 const REFRESH: Duration = Duration::from_secs(2);
 /// A run covers at least one renewal of the lists that a node keeps longest.
-const MIN_SECONDS: u64 = 6;
+const MIN_SECONDS: f64 = 6.0;
 /// What each console asks for besides `overview`.
 const PAGES: [&[&str]; 10] = [
     &["stats/servers", "stats/breakers"],
@@ -34,7 +35,11 @@ const PAGES: [&[&str]; 10] = [
     &["failover/verdicts"],
 ];
 
-pub(crate) fn run(seconds: u64) -> anyhow::Result<()> {
+pub(crate) fn run(limits: Limits) -> anyhow::Result<()> {
+    let limits = Limits {
+        seconds: limits.seconds.max(MIN_SECONDS),
+        ..limits
+    };
     let rig = Rig::start(Protocol::Mysql, &Field::without_peers(), Duty::default())?;
     let direct = &rig.ways[0];
     let demo = Demo::start(3, &["--mysql", &format!("{}:{}", direct.host, direct.port)]);
@@ -48,34 +53,26 @@ pub(crate) fn run(seconds: u64) -> anyhow::Result<()> {
         query: Query::PointSelect,
         prepared: false,
         clients: CLIENTS,
-        seconds: seconds.max(MIN_SECONDS),
+        seconds: limits.seconds,
     };
-    Load { seconds: 1, ..load }.run(&node)?;
-    let (mut alone, mut watched) = (Vec::new(), Vec::new());
-    for turn in 0..PASSES {
-        for has_consoles in [turn % 2 == 0, turn % 2 != 0] {
-            if has_consoles {
-                watched.push(pass_with_consoles(&load, &node)?);
-            } else {
-                alone.push(pass(&load, &node)?);
-            }
-        }
+    let cases = [
+        ("no console", Role::Baseline(None)),
+        ("ten consoles", Role::Subject(None)),
+    ];
+    let mut rounds = Rounds::new(limits, cases);
+    while let Some(turn) = rounds.next_turn() {
+        let pass = match turn.way {
+            0 => pass::measure(&load, &node, turn.is_first)?,
+            _ => pass_with_consoles(&load, &node, turn.is_first)?,
+        };
+        rounds.record(turn, pass);
     }
-    let cells = [Cell::new("no console", &alone), Cell::new(NODE, &watched)];
-    let about = format!("### MySQL point selects, {CLIENTS} clients, ten consoles on the node");
-    let mut ratios = Table::new(format!("{about}: in relation to none"), COMPARED);
-    let mut figures = Table::new(format!("{about}: figures"), ROW);
-    for cells in compared(&cells) {
-        ratios.row(cells);
-    }
-    for cell in &cells {
-        figures.row(row(cell));
-    }
-    println!("{ratios}{figures}");
+    let title = format!("MySQL point selects beside consoles, {CLIENTS} clients");
+    compare::print(&title, &rounds);
     Ok(())
 }
 
-fn pass_with_consoles(load: &Load, node: &Way) -> anyhow::Result<Pass> {
+fn pass_with_consoles(load: &Load, node: &Way, is_first: bool) -> anyhow::Result<Pass> {
     let is_over = &AtomicBool::new(false);
     thread::scope(|scope| {
         let open = |(views, place): (&'static [&'static str], u32)| {
@@ -86,7 +83,7 @@ fn pass_with_consoles(load: &Load, node: &Way) -> anyhow::Result<Pass> {
             })
         };
         let consoles: Vec<_> = PAGES.into_iter().zip(0..).map(open).collect();
-        let measured = pass(load, node);
+        let measured = pass::measure(load, node, is_first);
         is_over.store(true, Relaxed);
         for console in consoles {
             console

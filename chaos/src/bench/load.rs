@@ -1,16 +1,20 @@
-//! Point selects, transactions and logins by sysbench (MySQL) and pgbench (PostgreSQL), and what they print.
+//! The loads of sysbench (MySQL) and pgbench (PostgreSQL): point selects, transactions and logins.
 
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use quorumsql_harness::own_file;
+use anyhow::{Context as _, anyhow};
+use quorumsql_harness::process::try_output;
+use quorumsql_harness::servers::Postgres;
 use tempfile::{NamedTempFile, TempDir};
 
-use super::report::{percentile, weighted_percentile};
-use super::rig::{Protocol, Way};
+pub(crate) use super::generator::Done;
+use super::generator::{Generator, LOG_PREFIX, PATIENCE, Stop, now};
+use super::rig::{CLIENT_OPENSSL_CONF, Protocol, Way};
 
 const TABLE_SIZE: &str = "--table-size=10000";
 /// Version 1.0 has no test that reconnects.
@@ -34,8 +38,10 @@ pub(crate) enum Query {
     Call,
     /// `SELECT 6`: the same answer without the call (PostgreSQL).
     Constant,
-    /// sysbench's `oltp_read_write`, or `pgbench -N`, whose five statements count as one query.
+    /// sysbench's `oltp_read_write`, or `pgbench -N`, whose statements count as one query.
     Transaction,
+    /// A sum over 4,000 rows, which keeps the server busy (PostgreSQL).
+    Sum,
     /// A point select on a new connection.
     Login,
 }
@@ -48,25 +54,16 @@ pub(crate) struct Load {
     /// Prepared statements; else text.
     pub(crate) prepared: bool,
     pub(crate) clients: usize,
-    /// 0 = each client logs in and runs one query.
-    pub(crate) seconds: u64,
-}
-
-/// What one run did.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) struct Done {
-    pub(crate) queries: f64,
-    pub(crate) per_second: f64,
-    pub(crate) p50_ms: f64,
-    pub(crate) p99_ms: f64,
+    /// The length of the period that counts.
+    pub(crate) seconds: f64,
 }
 
 impl Load {
     /// How the tables call the kind of statement.
     pub(crate) fn kind(&self) -> &'static str {
         match (self.query, self.prepared) {
-            (Query::PointSelect | Query::FewRows, false) => "text",
-            (Query::PointSelect | Query::FewRows, true) => "prepared",
+            (Query::PointSelect | Query::FewRows | Query::Sum, false) => "text",
+            (Query::PointSelect | Query::FewRows | Query::Sum, true) => "prepared",
             (Query::Transaction, false) => "text, read-write",
             (Query::Transaction, true) => "prepared, read-write",
             (Query::Login, _) => "a login a query",
@@ -77,119 +74,80 @@ impl Load {
         }
     }
 
-    /// Runs it to its end.
-    ///
-    /// # Errors
-    /// When the tool fails, with what it printed.
+    /// Runs the load for its `seconds`.
     pub(crate) fn run(&self, way: &Way) -> anyhow::Result<Done> {
-        self.run_over(way).with_context(|| {
-            format!(
-                "{} queries ({}, {} clients), {}",
-                self.protocol.name(),
-                self.kind(),
-                self.clients,
-                way.name
-            )
-        })
+        let generator = self.start(way).context(way.name)?;
+        let start = now();
+        thread::sleep(Duration::from_secs_f64(self.seconds));
+        let period = start..now();
+        generator.stop().context(way.name)?.ended_in(period)
     }
 
-    fn run_over(&self, way: &Way) -> anyhow::Result<Done> {
-        match self.protocol {
-            Protocol::Mysql => {
-                let options = [
-                    "--db-ps-mode",
-                    if self.prepared { "auto" } else { "disable" },
-                ]
-                .join("=");
-                let (threads, time) = (
-                    format!("--threads={}", self.clients),
-                    format!("--time={}", self.seconds),
-                );
-                let events = format!(
-                    "--events={}",
-                    if self.seconds == 0 { self.clients } else { 0 }
-                );
-                let rows = if self.query == Query::FewRows {
-                    "--table-size=100"
-                } else {
-                    TABLE_SIZE
-                };
-                let mut login = NamedTempFile::with_suffix(".lua")?;
-                login.write_all(LOGIN_SCRIPT.as_bytes())?;
-                let login = login.path().display().to_string();
-                let test = match self.query {
-                    Query::Transaction => "oltp_read_write",
-                    Query::Login => &login,
-                    _ => "oltp_point_select",
-                };
-                let text = sysbench(
-                    way,
-                    test,
-                    &[
-                        &options,
-                        &threads,
-                        &time,
-                        &events,
-                        rows,
-                        "--histogram",
-                        "run",
-                    ],
-                )?;
-                parse_sysbench(&text)
-                    .with_context(|| format!("sysbench printed no figures:\n{text}"))
-            }
-            Protocol::Pgsql => self.pgbench(way),
-        }
+    /// Starts the clients, and returns when they have logged in and send queries.
+    pub(crate) fn start(&self, way: &Way) -> anyhow::Result<Generator> {
+        let directory = TempDir::with_prefix("quorumsql-load-")?;
+        let (mut command, stop) = match self.protocol {
+            Protocol::Mysql => (self.sysbench(way, directory.path())?, Stop::File),
+            Protocol::Pgsql => (self.pgbench(way, directory.path())?, Stop::Alarm),
+        };
+        // The generator ends by itself only if the benchmark is killed.
+        let longest = (2 * PATIENCE).as_secs() + self.seconds as u64;
+        command.arg(format!("--time={longest}"));
+        let mut generator = Generator::spawn(&mut command, stop, directory)?;
+        // Logins begin at once, and would take long to fill the buffer of pgbench's log.
+        generator.wait_for_log(if self.query == Query::Login { 0 } else { 1 })?;
+        Ok(generator)
     }
 
-    fn pgbench(&self, way: &Way) -> anyhow::Result<Done> {
-        let dir = TempDir::with_prefix("quorumsql-pgbench-")?;
-        let (prefix, clients) = (
-            dir.path().join("log").display().to_string(),
-            self.clients.to_string(),
-        );
-        let (threads, time) = (self.clients.min(2).to_string(), self.seconds.to_string());
-        let kind = if self.prepared { "prepared" } else { "simple" };
-        let script = dir.path().join("query.sql").display().to_string();
-        fs::write(
-            &script,
-            match self.query {
-                Query::Call => "SELECT f(5);\n",
-                Query::FewRows => {
-                    "\\set aid random(1, 400)\nSELECT abalance FROM pgbench_accounts WHERE aid = :aid;\n"
-                }
-                _ => "SELECT 6;\n",
-            },
-        )?;
+    fn sysbench(&self, way: &Way, directory: &Path) -> anyhow::Result<Command> {
+        let test = match self.query {
+            Query::Transaction => "require('oltp_read_write')",
+            Query::Login => LOGIN_SCRIPT,
+            _ => "require('oltp_point_select')",
+        };
+        let script = directory.join("test.lua");
+        fs::write(&script, [test, include_str!("logged.lua")].concat())?;
+        let rows = match self.query {
+            Query::FewRows => "--table-size=100",
+            _ => TABLE_SIZE,
+        };
+        let mode = if self.prepared { "auto" } else { "disable" };
+        let mut command = sysbench(way);
+        command
+            .env("BENCH_DIRECTORY", directory)
+            .arg(format!("--db-ps-mode={mode}"))
+            .arg(format!("--threads={}", self.clients))
+            .arg(rows)
+            .arg(script)
+            .arg("run");
+        Ok(command)
+    }
+
+    fn pgbench(&self, way: &Way, directory: &Path) -> anyhow::Result<Command> {
+        let script = |sql: &str| {
+            let path = directory.join("query.sql");
+            fs::write(&path, sql).map(|()| format!("--file={}", path.display()))
+        };
         let query = match self.query {
-            Query::PointSelect => vec!["-S"],
-            Query::Login => vec!["-S", "-C"],
-            Query::Transaction => vec!["-N"],
-            Query::FewRows | Query::Call | Query::Constant => vec!["-f", &script],
+            Query::PointSelect => "-S".into(),
+            Query::Login => "-SC".into(),
+            Query::Transaction => "-N".into(),
+            Query::FewRows => script(
+                "\\set aid random(1, 400)\nSELECT abalance FROM pgbench_accounts WHERE aid = :aid;",
+            )?,
+            Query::Sum => script("SELECT sum(abalance) FROM pgbench_accounts WHERE aid < 4000;")?,
+            Query::Call => script("SELECT f(5);")?,
+            Query::Constant => script("SELECT 6;")?,
         };
-        let length = if self.seconds == 0 {
-            ["-t", "1"]
-        } else {
-            ["-T", &time]
-        };
-        // A fifth of the transactions is enough for percentiles and spares the log.
-        let options = [
-            "-n",
-            "-M",
-            kind,
-            "-c",
-            &clients,
-            "-j",
-            &threads,
-            "-l",
-            "--log-prefix",
-            &prefix,
-            "--sampling-rate=0.2",
-        ];
-        let text = pgbench(way, &[&options[..], &query, &length, &["demo"]].concat())?;
-        let latencies = logged_latencies(dir.path())?;
-        parse_pgbench(&text, &latencies)
-            .with_context(|| format!("pgbench printed no figures:\n{text}"))
+        let mode = if self.prepared { "prepared" } else { "simple" };
+        let mut command = pgbench(way);
+        command
+            .args(["-n", "-M", mode, &query])
+            .arg(format!("--client={}", self.clients))
+            .arg(format!("--jobs={}", self.clients.min(2)))
+            .args(["--log", "--log-prefix"])
+            .arg(directory.join(LOG_PREFIX));
+        Ok(command)
     }
 }
 
@@ -198,194 +156,43 @@ pub(crate) fn prepare(protocol: Protocol, way: &Way) -> anyhow::Result<()> {
     const FUNCTION: &str =
         "CREATE FUNCTION f(a int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN a + 1; END'\n";
     if protocol == Protocol::Mysql {
-        sysbench(way, "oltp_point_select", &[TABLE_SIZE, "prepare"])?;
-        return Ok(());
+        return finish(sysbench(way).args([TABLE_SIZE, "oltp_point_select", "prepare"]));
     }
-    pgbench(way, &["-i", "-q", "demo"])?;
+    finish(pgbench(way).args(["-i", "-q"]))?;
     let mut script = NamedTempFile::new()?;
     script.write_all(FUNCTION.as_bytes())?;
-    pgbench(
-        way,
-        &[
-            "-n",
-            "-t",
-            "1",
-            "-f",
-            &script.path().display().to_string(),
-            "demo",
-        ],
-    )?;
-    Ok(())
+    finish(pgbench(way).args(["-n", "-t1", "-f"]).arg(script.path()))
 }
 
-fn sysbench(way: &Way, test: &str, options: &[&str]) -> anyhow::Result<String> {
+fn sysbench(way: &Way) -> Command {
     let mut command = Command::new("sysbench");
     if let Some(files) = &way.tls {
         command.current_dir(files).arg("--mysql-ssl=on");
+        command.env("OPENSSL_CONF", files.join(CLIENT_OPENSSL_CONF));
     }
-    command.args([
-        test,
-        "--db-driver=mysql",
-        "--mysql-user=demo",
-        "--mysql-password=demo",
-        "--mysql-db=sbtest",
-    ]);
-    command.args([
-        format!("--mysql-host={}", way.host),
-        format!("--mysql-port={}", way.port),
-    ]);
-    output(
-        command
-            .args(["--tables=4", "--rand-type=uniform"])
-            .args(options),
-    )
+    command
+        .args(["--db-driver=mysql", "--mysql-db=sbtest"])
+        .args(["--mysql-user=demo", "--mysql-password=demo"])
+        .arg(format!("--mysql-host={}", way.host))
+        .arg(format!("--mysql-port={}", way.port))
+        .args(["--tables=4", "--rand-type=uniform"]);
+    command
 }
 
-fn pgbench(way: &Way, options: &[&str]) -> anyhow::Result<String> {
-    let mut command = Command::new("pgbench");
-    let tls = way.tls.as_ref().map_or("disable", |_| "require");
-    command.env("PGSSLMODE", tls);
-    command.env("PGPASSWORD", "demo").args([
-        "-h",
-        &way.host,
-        "-p",
-        &way.port.to_string(),
-        "-U",
-        "demo",
-    ]);
-    output(command.args(options))
-}
-
-fn output(command: &mut Command) -> anyhow::Result<String> {
-    let output = command
-        .output()
-        .with_context(|| format!("cannot start {command:?}"))?;
-    let (text, error) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
-    ensure!(
-        output.status.success(),
-        "{command:?} failed:\n{text}{error}"
-    );
-    Ok(text.into_owned())
-}
-
-/// Figures of `sysbench … --histogram run` (1.0.20).
-fn parse_sysbench(text: &str) -> Option<Done> {
-    // "    queries:                             84362  (16868.44 per sec.)"
-    let (_, counts) = text.split_once("queries:                ")?;
-    let mut words = counts.split_ascii_whitespace();
-    let queries = words.next()?.parse().ok()?;
-    let per_second = words.next()?.strip_prefix('(')?.parse().ok()?;
-    // "       0.052 |****                                     123"
-    let bucket = |line: &str| -> Option<(f64, u64)> {
-        let (value, bar) = line.split_once('|')?;
-        Some((
-            value.trim().parse().ok()?,
-            bar.split_ascii_whitespace().next_back()?.parse().ok()?,
-        ))
-    };
-    let buckets: Vec<(f64, u64)> = text.lines().filter_map(bucket).collect();
-    Some(Done {
-        queries,
-        per_second,
-        p50_ms: weighted_percentile(&buckets, 0.5),
-        p99_ms: weighted_percentile(&buckets, 0.99),
-    })
-}
-
-/// Figures of `pgbench -S` (15), with the latencies of its log in milliseconds.
-fn parse_pgbench(text: &str, latencies: &[f64]) -> Option<Done> {
-    let after = |label: &str| -> Option<f64> {
-        let (_, rest) = text.split_once(label)?;
-        // With a number of transactions a client that is "16/16".
-        rest.split([' ', '\n', '/']).next()?.parse().ok()
-    };
-    Some(Done {
-        queries: after("number of transactions actually processed: ")?,
-        // Without a single transaction this line is missing.
-        per_second: after("\ntps = ").unwrap_or_default(),
-        p50_ms: percentile(latencies.iter().copied(), 0.5),
-        p99_ms: percentile(latencies.iter().copied(), 0.99),
-    })
-}
-
-fn logged_latencies(dir: &Path) -> anyhow::Result<Vec<f64>> {
-    let mut latencies = Vec::new();
-    for file in fs::read_dir(dir)? {
-        latencies.extend(
-            own_file::read_to_string(file?.path())?
-                .lines()
-                .filter_map(parse_log_line),
-        );
+fn pgbench(way: &Way) -> Command {
+    let mut command = Command::new(Postgres::client_program("pgbench"));
+    command.env("PGSSLMODE", "disable");
+    if let Some(files) = &way.tls {
+        command.env("PGSSLMODE", "require");
+        command.env("OPENSSL_CONF", files.join(CLIENT_OPENSSL_CONF));
     }
-    Ok(latencies)
+    command
+        .envs([("PGPASSWORD", "demo"), ("PGDATABASE", "demo")])
+        .args(["-h", &way.host, "-p", &way.port.to_string(), "-U", "demo"]);
+    command
 }
 
-/// Third field of a line of pgbench's transaction log: microseconds, or a word for a transaction that failed.
-fn parse_log_line(line: &str) -> Option<f64> {
-    let micros: f64 = line.split_ascii_whitespace().nth(2)?.parse().ok()?;
-    Some(micros / 1000.0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SYSBENCH: &str = "Latency histogram (values are in milliseconds)
-       value  ------------- distribution ------------- count
-       0.075 |****************************************  97
-       0.077 |*                                         2
-      12.300 |                                          1
-
-SQL statistics:
-    queries performed:
-        read:                            100
-        total:                           100
-    transactions:                        100    (49.90 per sec.)
-    queries:                             100    (49.90 per sec.)
-    ignored errors:                      0      (0.00 per sec.)
-";
-
-    #[test]
-    fn sysbench_is_understood() {
-        let done = Done {
-            queries: 100.0,
-            per_second: 49.9,
-            p50_ms: 0.075,
-            p99_ms: 0.077,
-        };
-        assert_eq!(parse_sysbench(SYSBENCH), Some(done));
-        assert_eq!(parse_sysbench("FATAL: unable to connect"), None);
-    }
-
-    #[test]
-    fn pgbench_is_understood() {
-        let text = "transaction type: <builtin: select only>\nnumber of transactions actually processed: 9876\n\
-            number of failed transactions: 0 (0.000%)\nlatency average = 0.1 ms\ntps = 4938.5 (without initial connection time)\n";
-        let latencies: Vec<f64> = [
-            "0 5 199 0 1412881037 912698",
-            "0 6 207 0 1412881037 914578",
-            "1 1 failed 0 1 1",
-            "",
-        ]
-        .iter()
-        .filter_map(|l| parse_log_line(l))
-        .collect();
-        let done = Done {
-            queries: 9876.0,
-            per_second: 4938.5,
-            p50_ms: 0.199,
-            p99_ms: 0.207,
-        };
-        assert_eq!(parse_pgbench(text, &latencies), Some(done));
-        assert_eq!(
-            parse_pgbench(&text.replace("9876", "9876/9876"), &latencies),
-            Some(done)
-        );
-        let none = parse_pgbench("number of transactions actually processed: 0\nnumber of failed transactions: 0 (NaN%)\n", &[]).unwrap();
-        assert!(none.queries == 0.0 && none.per_second == 0.0 && none.p50_ms.is_nan());
-        assert_eq!(parse_pgbench("pgbench: error", &latencies), None);
-    }
+fn finish(command: &mut Command) -> anyhow::Result<()> {
+    try_output(command).map_err(|error| anyhow!("{command:?} failed: {error}"))?;
+    Ok(())
 }

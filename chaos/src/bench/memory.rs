@@ -3,11 +3,14 @@
 use std::time::{Duration, Instant};
 
 use super::clients::{Client, admin, execute, idle};
-use super::compare::{Cell, PASSES, pass};
+use super::compare;
+use super::generator::Done;
 use super::load::{Load, Query};
-use super::report::{Table, figure, fine, median, spread};
-use super::rig::{HAPROXY, NODE, Protocol, Rig, Way};
-use super::usage::{Cpu, settled_rss};
+use super::pass::{self, Pass, Reading};
+use super::report::{Table, figure, fine};
+use super::rig::{Protocol, Rig, Role, Way};
+use super::rounds::{Limits, Rounds};
+use super::usage::settled_rss;
 
 /// Idle connections through each proxy.
 const IDLE: usize = 1_000;
@@ -17,12 +20,12 @@ const ACTIVE: usize = 16;
 const RULES: usize = 1_000;
 
 /// Everything of this kind for one protocol.
-pub(crate) async fn run(rig: &Rig, seconds: u64) -> anyhow::Result<()> {
+pub(crate) async fn run(rig: &Rig, limits: Limits) -> anyhow::Result<()> {
     idle_memory(rig).await?;
-    big_results(rig, seconds).await?;
+    big_results(rig, limits).await?;
     if rig.protocol == Protocol::Mysql {
         for node in rig.nodes() {
-            rules(node, seconds).await?;
+            rules(node, limits).await?;
         }
     }
     Ok(())
@@ -56,81 +59,38 @@ pub(crate) async fn idle_memory(rig: &Rig) -> anyhow::Result<()> {
 }
 
 /// A result of 10 MB, again and again, by one client.
-async fn big_results(rig: &Rig, seconds: u64) -> anyhow::Result<()> {
+async fn big_results(rig: &Rig, limits: Limits) -> anyhow::Result<()> {
     let name = rig.protocol.name();
     let sql = match rig.protocol {
         // seq_… is MariaDB's sequence engine.
         Protocol::Mysql => "SELECT REPEAT('x', 1000) FROM seq_1_to_10000",
         Protocol::Pgsql => "SELECT repeat('x', 1000) FROM generate_series(1, 10000)",
     };
-    let mut measured: Vec<Vec<(f64, f64)>> = vec![Vec::new(); rig.proxies().count()];
-    for turn in 0..PASSES {
-        eprintln!("{name}, results of 10 MB, pass {}", turn + 1);
-        for ((way, pid), of_way) in rig.proxies().zip(&mut measured) {
-            of_way.push(stream(rig.protocol, way, pid, sql, seconds).await?);
-        }
+    let ways: Vec<&Way> = rig.proxies().map(|(way, _)| way).collect();
+    let mut rounds = compare::rounds(limits, &ways);
+    while let Some(turn) = rounds.next_turn() {
+        let pass = stream(rig.protocol, ways[turn.way], sql, limits.seconds).await?;
+        rounds.record(turn, pass);
     }
-    let columns = [
-        "way",
-        "to HAProxy",
-        "MB a CPU second",
-        "spread",
-        "MB a second",
-    ];
-    let mut table = Table::new(
-        format!("### {name} results of 10 MB, one client (above 1 is better)"),
-        &columns,
-    );
-    let medians = |of_way: &[(f64, f64)]| {
-        (
-            median(of_way.iter().map(|m| m.0)),
-            median(of_way.iter().map(|m| m.1)),
-        )
-    };
-    let peer = rig
-        .proxies()
-        .zip(&measured)
-        .find(|((way, _), _)| way.name == HAPROXY)
-        .map_or(f64::NAN, |(_, of_way)| medians(of_way).0);
-    for ((way, _), of_way) in rig.proxies().zip(&measured) {
-        let (per_cpu, per_second) = medians(of_way);
-        table.row(vec![
-            way.name.into(),
-            fine(per_cpu / peer),
-            format!("{per_cpu:.0}"),
-            spread(&Vec::from_iter(of_way.iter().map(|m| m.0)), |it| {
-                format!("{it:.0}")
-            }),
-            format!("{per_second:.0}"),
-        ]);
-    }
-    println!("{table}");
+    compare::print(&format!("{name} results of 10 MB, one client"), &rounds);
     Ok(())
 }
 
-/// MB a second of the process's time, and of the clock.
-async fn stream(
-    protocol: Protocol,
-    way: &Way,
-    pid: u32,
-    sql: &str,
-    seconds: u64,
-) -> anyhow::Result<(f64, f64)> {
+async fn stream(protocol: Protocol, way: &Way, sql: &str, seconds: f64) -> anyhow::Result<Pass> {
     let mut client = Client::over(protocol, way).await?;
     client.read(sql).await?;
-    let (before, begin, mut bytes) = (Cpu::of(pid)?, Instant::now(), 0);
-    while begin.elapsed() < Duration::from_secs(seconds) {
-        bytes += client.read(sql).await?;
+    let (before, begin, mut latencies) = (Reading::of(way)?, Instant::now(), Vec::new());
+    while begin.elapsed() < Duration::from_secs_f64(seconds) {
+        let sent = Instant::now();
+        client.read(sql).await?;
+        latencies.push(sent.elapsed().as_secs_f64() * 1000.0);
     }
-    let megabytes = bytes as f64 / 1e6;
-    Ok((
-        megabytes / Cpu::of(pid)?.since(before).total(),
-        megabytes / begin.elapsed().as_secs_f64(),
-    ))
+    let done = Done::of(&latencies, begin.elapsed().as_secs_f64());
+    Ok(Pass::between(&before, &Reading::of(way)?, done))
 }
 
 /// Point selects with and without [`RULES`] rules before the one that matches.
-async fn rules(node: &Way, seconds: u64) -> anyhow::Result<()> {
+async fn rules(node: &Way, limits: Limits) -> anyhow::Result<()> {
     let mut conn = admin(&node.host).await?;
     let rule = |id: usize, pattern: &str, hostgroup: usize| {
         format!(
@@ -152,48 +112,24 @@ async fn rules(node: &Way, seconds: u64) -> anyhow::Result<()> {
         query: Query::PointSelect,
         prepared: false,
         clients: ACTIVE,
-        seconds,
+        seconds: limits.seconds,
     };
-    let mut passes = [Vec::new(), Vec::new()];
-    for turn in 0..PASSES {
-        eprintln!("MySQL, {RULES} rules that do not match, pass {}", turn + 1);
-        // Each has the first turn as often as the other, but for one.
-        let order = if turn % 2 == 0 { [0, 1] } else { [1, 0] };
-        for active in order {
-            let update =
-                format!("UPDATE mysql_query_rules SET active = {active} WHERE rule_id <= {RULES}");
-            execute(
-                &mut conn,
-                &[update, "LOAD MYSQL QUERY RULES TO RUNTIME".into()],
-            )
-            .await?;
-            Load { seconds: 1, ..load }.run(node)?;
-            passes[active].push(pass(&load, node)?);
-        }
-    }
-    let off = [
-        format!("UPDATE mysql_query_rules SET active = 0 WHERE rule_id <= {RULES}"),
-        "LOAD MYSQL QUERY RULES TO RUNTIME".into(),
+    let cases = [
+        ("rules off", Role::Baseline(None)),
+        ("rules on", Role::Subject(None)),
     ];
-    execute(&mut conn, &off[..]).await?;
-    let [without, with] = passes.map(|of_kind| Cell::new(NODE, &of_kind));
-    let columns = ["rules", "CPU more %", "CPU s/million", "q/s"];
-    let mut table = Table::new(
-        format!(
-            "### {RULES} MySQL rules that do not match, {ACTIVE} clients, {}",
-            node.name
-        ),
-        &columns,
-    );
-    for (count, cell) in [(0, &without), (RULES, &with)] {
-        let more = (cell.cpu / without.cpu - 1.0) * 100.0;
-        table.row(vec![
-            count.to_string(),
-            figure(more),
-            figure(cell.cpu),
-            format!("{:.0}", cell.per_second),
-        ]);
+    let mut rounds = Rounds::new(limits, cases);
+    while let Some(turn) = rounds.next_turn() {
+        let active = turn.way;
+        let switch = [
+            format!("UPDATE mysql_query_rules SET active = {active} WHERE rule_id <= {RULES}"),
+            "LOAD MYSQL QUERY RULES TO RUNTIME".into(),
+        ];
+        execute(&mut conn, &switch).await?;
+        rounds.record(turn, pass::measure(&load, node, turn.is_first)?);
     }
-    println!("{table}");
+    let name = node.name;
+    let title = format!("{RULES} MySQL rules that do not match, {ACTIVE} clients, {name}");
+    compare::print(&title, &rounds);
     Ok(())
 }

@@ -3,28 +3,34 @@
 
 mod ai;
 pub(crate) mod clients;
+mod cold_crowd;
 mod compare;
 mod compression;
 mod consensus;
 mod consoles;
 mod crowd;
+mod generator;
 mod leader_loss;
 mod learners;
 mod load;
 mod memory;
 mod monitor;
+mod pass;
 mod promotion;
+mod ratio;
 mod report;
 pub(crate) mod rig;
+mod rounds;
 mod rules;
 mod snapshot;
+mod syscalls;
 mod traffic;
 mod usage;
 mod workload;
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
@@ -34,16 +40,17 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 
 use self::rig::{Duty, Field, Protocol, Rig, TlsSide, wanted};
-use self::traffic::Series;
+use self::rounds::Limits;
+use self::traffic::{Selection, Series};
 
 const BOTH: &[Protocol] = &[Protocol::Mysql, Protocol::Pgsql];
 
 /// What is measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Part {
-    /// MySQL point selects by sysbench: directly, through HAProxy, MySQL Router and one node.
+    /// MySQL point selects by sysbench: directly, through HAProxy, MySQL Router and a node on each I/O driver.
     Mysql,
-    /// PostgreSQL point selects by pgbench: directly, through HAProxy, PgBouncer, Odyssey and one node.
+    /// PostgreSQL point selects by pgbench: directly, through HAProxy, PgBouncer, Odyssey and a node on each I/O driver.
     Pgsql,
     /// Calls of a PostgreSQL function, beside a constant.
     Calls,
@@ -51,10 +58,12 @@ enum Part {
     Transactions,
     /// Point selects of 16 clients with TLS towards the clients, and towards the server.
     Tls,
-    /// A login for each query, with and without TLS.
+    /// A login for each query: without TLS, and with an ECDSA and an RSA certificate.
     Logins,
     /// Point selects of 128 clients on 40 connections.
     FullPool,
+    /// The first queries of 256 new PostgreSQL clients, with empty pools, beside HAProxy.
+    ColdCrowd,
     /// Point selects of 1,000 and 10,000 clients on 40 connections.
     Crowd,
     /// Point selects with the query cache, with 10,000 rules and a million fast routes, and with mirroring to a silent server.
@@ -101,12 +110,20 @@ impl Part {
 pub(crate) struct BenchArgs {
     /// Parts to run; all without any.
     parts: Vec<Part>,
-    /// Length of one run; each way has three.
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
-    seconds: u64,
-    /// Numbers of clients for point selects, up to 400 each.
-    #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256], value_parser = clap::value_parser!(u16).range(1..=400))]
-    clients: Vec<u16>,
+    /// Seconds that are timed in one turn, from 0.1 to 600.
+    #[arg(long, default_value_t = 1.0, value_parser = turn_seconds)]
+    seconds: f64,
+    /// A comparison ends when the 95 % interval of each ratio is within so many percent of it; three times as many for p99.
+    #[arg(long, value_name = "PERCENT", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=100))]
+    precision: u8,
+    /// A comparison ends after so many rounds at the latest.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(2..))]
+    rounds: u16,
+    /// After its third round, a comparison starts none that would end later than this.
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    budget: u32,
+    #[command(flatten)]
+    selection: Selection,
     /// Users in the snapshot.
     #[arg(long, default_value_t = 100_000)]
     users: usize,
@@ -116,8 +133,8 @@ pub(crate) struct BenchArgs {
     /// Changes of each kind of writer.
     #[arg(long, default_value_t = 50)]
     failovers: usize,
-    /// All figures in half the time: runs of a second, no cluster of five, one end of a leader of each kind, 21,000 users, 5 failovers.
-    #[arg(long, conflicts_with_all = ["seconds", "users", "failovers"])]
+    /// All figures sooner: turns of half a second, a budget of 15 s, no cluster of five, one end of a leader of each kind, 21,000 users, 5 failovers.
+    #[arg(long, conflicts_with_all = ["seconds", "budget", "users", "failovers"])]
     short: bool,
     #[command(flatten)]
     field: Field,
@@ -135,9 +152,15 @@ pub(crate) struct BenchArgs {
     rows: u32,
 }
 
+fn turn_seconds(text: &str) -> Result<f64, &'static str> {
+    let seconds = text.parse().ok().filter(|it| (0.1..=600.0).contains(it));
+    seconds.ok_or("expected a number from 0.1 to 600")
+}
+
 /// How much is measured.
 #[derive(Clone, Copy, Debug)]
 struct Extent {
+    /// The length of a run, in the parts that take no turns.
     seconds: u64,
     users: usize,
     /// Sizes of clusters.
@@ -148,6 +171,15 @@ struct Extent {
 }
 
 impl BenchArgs {
+    fn limits(&self) -> Limits {
+        Limits {
+            seconds: if self.short { 0.5 } else { self.seconds },
+            precision: f64::from(self.precision) / 100.0,
+            rounds: self.rounds.into(),
+            budget: Duration::from_secs(if self.short { 15 } else { self.budget.into() }),
+        }
+    }
+
     fn extent(&self) -> Extent {
         if self.short {
             return Extent {
@@ -159,7 +191,7 @@ impl BenchArgs {
             };
         }
         Extent {
-            seconds: self.seconds,
+            seconds: self.seconds.ceil() as u64,
             users: self.users,
             clusters: &[1, 3, 5],
             ends: 20,
@@ -182,15 +214,14 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
     let (extent, started) = (args.extent(), Instant::now());
-    let field = &args.field;
-    let clients: Vec<usize> = args.clients.iter().copied().map(usize::from).collect();
+    let (field, limits) = (&args.field, args.limits());
     let mut failed = 0_u32;
     let traffic = |series: &[Series], protocols: &[Protocol]| -> Vec<anyhow::Result<()>> {
         let protocols = protocols.iter().filter(|protocol| generator(**protocol));
         let pairs = protocols.flat_map(|protocol| series.iter().map(|series| (*series, *protocol)));
         pairs
             .map(|(series, protocol)| {
-                traffic::run(series, protocol, field, &clients, extent.seconds)
+                traffic::run(series, protocol, field, &args.selection, limits)
             })
             .collect()
     };
@@ -210,24 +241,26 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Tls => traffic(&traffic::TLS, BOTH),
             Part::Logins => traffic(&traffic::LOGINS, BOTH),
             Part::FullPool => traffic(&[traffic::FULL_POOL], BOTH),
+            Part::ColdCrowd if !generator(Protocol::Pgsql) => Vec::new(),
+            Part::ColdCrowd => vec![cold_crowd::run(field, limits)],
             Part::Crowd => (BOTH.iter().filter(|protocol| generator(**protocol)))
-                .map(|protocol| runtime.block_on(crowd::run(*protocol, field, extent.seconds)))
+                .map(|protocol| runtime.block_on(crowd::run(*protocol, field, limits)))
                 .collect(),
             Part::Rules => [Protocol::Mysql, Protocol::Pgsql]
                 .into_iter()
                 .filter(|protocol| generator(*protocol))
-                .map(|protocol| runtime.block_on(rules::run(protocol, extent.seconds, args.routes)))
+                .map(|protocol| runtime.block_on(rules::run(protocol, limits, args.routes)))
                 .collect(),
-            Part::Workload => vec![runtime.block_on(workload::run(extent.seconds))],
+            Part::Workload => vec![runtime.block_on(workload::run(limits))],
             Part::Consoles if !generator(Protocol::Mysql) => Vec::new(),
-            Part::Consoles => vec![consoles::run(extent.seconds)],
+            Part::Consoles => vec![consoles::run(limits)],
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
-                .map(|protocol| memory(&runtime, protocol, field, extent.seconds))
+                .map(|protocol| memory(&runtime, protocol, field, limits))
                 .into(),
             Part::Ai | Part::AiMcp | Part::AiScifact | Part::AiScan | Part::AiIngest => {
                 vec![agents(&runtime, part, args, extent.seconds)]
             }
-            Part::Compression => vec![runtime.block_on(compression::run(extent.seconds))],
+            Part::Compression => vec![runtime.block_on(compression::run(limits))],
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
             Part::Failover => vec![runtime.block_on(promotion::run_pairs(extent.failovers))],
             Part::Galera => vec![runtime.block_on(promotion::run_galera(extent.failovers))],
@@ -256,19 +289,19 @@ fn memory(
     runtime: &Runtime,
     protocol: Protocol,
     field: &Field,
-    seconds: u64,
+    limits: Limits,
 ) -> anyhow::Result<()> {
     if !generator(protocol) {
         return Ok(());
     }
     runtime.block_on(memory::run(
         &Rig::start(protocol, field, Duty::default())?,
-        seconds,
+        limits,
     ))?;
     if protocol == Protocol::Mysql {
         let duty = Duty {
             tls: Some(TlsSide::Clients),
-            connections: None,
+            ..Duty::default()
         };
         runtime.block_on(memory::idle_memory(&Rig::start(protocol, field, duty)?))?;
     }
@@ -342,15 +375,14 @@ fn machine() -> String {
         });
     let kernel = read("/proc/sys/kernel/osrelease");
     let profile = if cfg!(debug_assertions) {
-        "; a debug build: its figures say nothing about speed"
+        "; this program is a debug build, which slows its own clients, but not sysbench and pgbench"
     } else {
         ""
     };
     format!(
-        "{cores} cores ({model}), Linux {}, load {} at the start; node {}{profile}; everything on loopback, medians of {} interleaved runs",
+        "{cores} cores ({model}), Linux {}, load {} at the start; node {}{profile}; everything on loopback",
         kernel.trim(),
         load(),
         binary().display(),
-        compare::PASSES,
     )
 }

@@ -69,16 +69,6 @@ pub(crate) fn fine(value: f64) -> String {
     }
 }
 
-/// The least and the greatest value; empty when they are unknown.
-pub(crate) fn spread(values: &[f64], show: fn(f64) -> String) -> String {
-    match [0.0, 1.0].map(|share| percentile(values.iter().copied(), share)) {
-        [least, most] if least.is_finite() && most.is_finite() => {
-            format!("{}–{}", show(least), show(most))
-        }
-        _ => String::new(),
-    }
-}
-
 /// The middle value; NaN without values.
 pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     percentile(values, 0.5)
@@ -90,18 +80,6 @@ pub(crate) fn percentile(values: impl IntoIterator<Item = f64>, share: f64) -> f
     sorted.sort_by(f64::total_cmp);
     let rank = (sorted.len() as f64 * share).ceil() as usize;
     sorted.get(rank.max(1) - 1).copied().unwrap_or(f64::NAN)
-}
-
-/// As [`percentile`], of values that are each there `count` times, in ascending order.
-pub(crate) fn weighted_percentile(sorted: &[(f64, u64)], share: f64) -> f64 {
-    let total: u64 = sorted.iter().map(|(_, count)| count).sum();
-    let rank = ((total as f64 * share).ceil() as u64).max(1);
-    let mut seen = 0;
-    let reached = sorted.iter().find(|(_, count)| {
-        seen += count;
-        seen >= rank
-    });
-    reached.map_or(f64::NAN, |(value, _)| *value)
 }
 
 #[cfg(test)]
@@ -117,15 +95,6 @@ mod tests {
         assert_eq!(median([3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median([7.0]), 7.0);
         assert!(median([]).is_nan());
-    }
-
-    #[test]
-    fn weighted_percentiles_count_every_value() {
-        let buckets = [(0.1, 50), (0.2, 49), (5.0, 1)];
-        for (share, expected) in [(0.5, 0.1), (0.51, 0.2), (0.99, 0.2), (1.0, 5.0)] {
-            assert_eq!(weighted_percentile(&buckets, share), expected, "{share}");
-        }
-        assert!(weighted_percentile(&[], 0.5).is_nan());
     }
 
     #[test]

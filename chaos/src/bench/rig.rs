@@ -1,18 +1,27 @@
-//! One server, and the ways that lead to it: directly, through other proxies, through one node, and
-//! through nodes of another build or with other settings.
+//! One server, and the ways that lead to it: directly, through other proxies, through a node on each
+//! I/O driver, and through nodes of another build or with other settings.
 
 use std::any::Any;
-use std::path::PathBuf;
+use std::panic::catch_unwind;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorumsql_harness::certificates::{Authority, Certified, Files, Validity};
 use quorumsql_harness::cluster::{Demo, binary};
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::run;
 use quorumsql_harness::servers::{
     HaProxy, MariaDb, MysqlRouter, Odyssey, PeerOptions, PgBouncer, Postgres,
 };
 
 use super::load;
+
+/// The file, among a way's TLS files, that makes sysbench and pgbench exchange keys by X25519.
+/// That is OpenSSL's default, but a machine's own settings may prefer a curve that costs a login
+/// several times as much.
+pub(crate) const CLIENT_OPENSSL_CONF: &str = "client.cnf";
+const X25519_ONLY: &str = "openssl_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = tls\n[tls]\nGroups = X25519\n";
+const DRIVER_VARIABLE: &str = "QUORUMSQL_NODE__IO";
 
 /// What is spoken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,14 +47,61 @@ impl Protocol {
     }
 }
 
+/// A node's I/O driver.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Driver {
+    IoUring,
+    Epoll,
+}
+
+impl Driver {
+    fn name(self) -> &'static str {
+        match self {
+            Self::IoUring => "io_uring",
+            Self::Epoll => "epoll",
+        }
+    }
+}
+
+/// A way's part in a comparison. A node has no driver here if it chooses its own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Role {
+    Direct,
+    /// Another proxy.
+    Peer,
+    /// The way whose figures are divided by those of the others.
+    Subject(Option<Driver>),
+    /// What a subject is measured against to the last round, such as another build.
+    Baseline(Option<Driver>),
+}
+
+impl Role {
+    /// Whether this way's figures are divided by the other's.
+    pub(crate) fn is_compared_with(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Subject(_), Self::Direct | Self::Peer) => true,
+            (Self::Subject(own), Self::Baseline(other)) => own == other,
+            _ => false,
+        }
+    }
+
+    /// Whether a rig's way of this role leads through a node.
+    pub(crate) fn is_node(self) -> bool {
+        matches!(self, Self::Subject(_) | Self::Baseline(_))
+    }
+}
+
 /// An address that leads to the server.
 #[derive(Clone, Debug)]
 pub(crate) struct Way {
     pub(crate) name: &'static str,
+    pub(crate) role: Role,
     pub(crate) host: String,
     pub(crate) port: u16,
     /// The process in between; `None` = directly.
     pub(crate) pid: Option<u32>,
+    /// The database server, if its processor time is measured.
+    pub(crate) server_pid: Option<u32>,
     /// Whether prepared statements get through.
     pub(crate) prepared: bool,
     /// Clients speak TLS, with the files of this directory.
@@ -57,9 +113,11 @@ impl Way {
     pub(crate) fn plain(name: &'static str, host: String, port: u16) -> Self {
         Self {
             name,
+            role: Role::Direct,
             host,
             port,
             pid: None,
+            server_pid: None,
             prepared: true,
             tls: None,
         }
@@ -82,12 +140,15 @@ pub(crate) struct Field {
     /// Another build of the node, which has its turns wherever peers have.
     #[arg(long, value_name = "BINARY")]
     against: Option<PathBuf>,
-    /// The same for a node with this variable in its environment, such as QUORUMSQL_NODE__IO=epoll. May be repeated.
+    /// The same for a node with this variable in its environment, such as QUORUMSQL_NODE__THREADS=1. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
     variant: Vec<(String, String)>,
-    /// Peers that are left out: HAProxy, PgBouncer, Odyssey, Router.
-    #[arg(long, value_delimiter = ',', value_name = "PEERS")]
+    /// Ways that are left out: direct, HAProxy, PgBouncer, Odyssey, Router, and nodes on io_uring or epoll.
+    #[arg(long, value_delimiter = ',', value_name = "WAYS")]
     without: Vec<String>,
+    /// The node chooses its driver, instead of running on each.
+    #[arg(skip)]
+    has_default_driver: bool,
 }
 
 fn assignment(text: &str) -> Result<(String, String), &'static str> {
@@ -96,16 +157,35 @@ fn assignment(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl Field {
-    /// For parts that compare the node with itself.
+    /// One node on its default driver, for parts that compare the node with itself.
     pub(crate) fn without_peers() -> Self {
-        Self {
-            without: [HAPROXY, PGBOUNCER, ODYSSEY, ROUTER].map(Into::into).into(),
+        let field = Self {
+            has_default_driver: true,
             ..Self::default()
-        }
+        };
+        field.without(&[HAPROXY, PGBOUNCER, ODYSSEY, ROUTER])
+    }
+
+    pub(crate) fn without(mut self, names: &[&str]) -> Self {
+        self.without.extend(names.iter().map(|&name| name.into()));
+        self
+    }
+
+    pub(crate) fn includes(&self, name: &str) -> bool {
+        !self.without.iter().any(|it| it.eq_ignore_ascii_case(name))
     }
 
     fn has(&self, program: &str, name: &str) -> bool {
-        !self.without.iter().any(|it| it.eq_ignore_ascii_case(name)) && wanted(program, name)
+        self.includes(name) && wanted(program, name)
+    }
+
+    fn drivers(&self) -> Vec<Option<Driver>> {
+        if self.has_default_driver {
+            return vec![None];
+        }
+        let drivers = [Driver::IoUring, Driver::Epoll].into_iter();
+        let drivers = drivers.filter(|driver| self.includes(driver.name()));
+        drivers.map(Some).collect()
     }
 }
 
@@ -122,22 +202,24 @@ pub(crate) struct Duty {
     pub(crate) tls: Option<TlsSide>,
     /// All clients share so many server connections.
     pub(crate) connections: Option<u32>,
+    /// The certificate's key is RSA-2048 instead of ECDSA P-256.
+    pub(crate) has_rsa_key: bool,
 }
 
 /// A server with everything in front of it; all stopped on drop.
 pub(crate) struct Rig {
     pub(crate) protocol: Protocol,
-    /// Direct first, then the peers, then the nodes, with this build's last.
+    /// Direct first, then the peers, then the nodes.
     pub(crate) ways: Vec<Way>,
     nodes: Vec<Demo>,
     peers: Vec<Box<dyn Any>>,
     _server: Box<dyn Any>,
-    /// One certificate (ECDSA P-256) for all, under the names that sysbench expects.
+    /// One certificate for all, under the names that sysbench expects.
     files: Files,
 }
 
-/// The server and its port.
-fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, Box<dyn Any>) {
+/// The server's port and process id, and the server.
+fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, u32, Box<dyn Any>) {
     let [cert, key] = ["client-cert.pem", "server-key.pem"].map(|name| files.path().join(name));
     let (cert, key) = (cert.display(), key.display());
     let with_tls = |plain: &[&str], tls: &[String]| -> Vec<String> {
@@ -160,7 +242,7 @@ fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, Box<d
             );
             files.give("server-key.pem", "mysql");
             let server = MariaDb::start(1, &Vec::from_iter(options.iter().map(String::as_str)));
-            (server.port, Box::new(server))
+            (server.port, server.process.pid(), Box::new(server))
         }
         Protocol::Pgsql => {
             let tls = [
@@ -171,28 +253,45 @@ fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, Box<d
             let options = with_tls(&["max_connections=2000"], &tls);
             files.give("server-key.pem", "postgres");
             let server = Postgres::start(&Vec::from_iter(options.iter().map(String::as_str)));
-            (server.port, Box::new(server))
+            (server.port, server.process.pid(), Box::new(server))
         }
     }
+}
+
+/// Writes a certificate, its key and its authority into `files`.
+fn certify(files: &Files, duty: Duty) -> anyhow::Result<Certified> {
+    let authority = Authority::new("bench");
+    let mut certified = authority.issue(&["localhost", "127.0.0.1"], Validity::Long);
+    let mut trusted = authority.pem;
+    if duty.has_rsa_key {
+        // The harness makes no RSA keys.
+        let paths = ["rsa-cert.pem", "rsa-key.pem"].map(|name| files.path().join(name));
+        let [cert, key] = paths.map(|path| path.display().to_string());
+        let request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost";
+        let request = request.split(' ').chain(["-out", &cert, "-keyout", &key]);
+        let _quiet = run(&Vec::from_iter(request));
+        certified.certificate = own_file::read_to_string(cert)?;
+        certified.key = own_file::read_to_string(key)?;
+        trusted.clone_from(&certified.certificate);
+    }
+    files.write("cacert.pem", &trusted);
+    files.write("client-cert.pem", &certified.certificate);
+    files.write("client-key.pem", &certified.key);
+    files.write("server-key.pem", &certified.key);
+    files.write(CLIENT_OPENSSL_CONF, X25519_ONLY);
+    Ok(certified)
 }
 
 impl Rig {
     /// Starts the server with the tables of the loads, and what is installed of the ways.
     pub(crate) fn start(protocol: Protocol, field: &Field, duty: Duty) -> anyhow::Result<Self> {
-        let (authority, files) = (Authority::new("bench"), Files::default());
-        let certified = authority.issue(&["localhost", "127.0.0.1"], Validity::Long);
-        files.write("cacert.pem", &authority.pem);
-        files.write("client-cert.pem", &certified.certificate);
-        files.write("client-key.pem", &certified.key);
-        files.write("server-key.pem", &certified.key);
-        let (port, server) = start_server(protocol, &files, duty.tls.is_some());
+        let files = Files::default();
+        let certified = certify(&files, duty)?;
+        let (port, server_pid, server) = start_server(protocol, &files, duty.tls.is_some());
         let direct = Way {
-            name: DIRECT,
-            host: "127.0.0.1".into(),
-            port,
-            pid: None,
-            prepared: true,
+            server_pid: Some(server_pid),
             tls: (duty.tls == Some(TlsSide::Clients)).then(|| files.path().to_owned()),
+            ..Way::plain(DIRECT, "127.0.0.1".into(), port)
         };
         load::prepare(protocol, &direct)?;
         let mut rig = Self {
@@ -204,16 +303,35 @@ impl Rig {
             files,
         };
         rig.start_peers(field, duty, &certified);
-        if let Some(other) = &field.against {
-            rig.start_node(BEFORE, other.clone(), None, duty);
+        for driver in field.drivers() {
+            rig.start_nodes(field, driver, duty);
         }
-        for (name, value) in &field.variant {
-            let key = name.rsplit("__").next().unwrap_or(name).to_lowercase();
-            let shown = format!("node, {key}={value}").leak();
-            rig.start_node(shown, binary(), Some((name, value)), duty);
-        }
-        rig.start_node(NODE, binary(), None, duty);
+        anyhow::ensure!(rig.nodes().count() > 0, "no node takes part");
         Ok(rig)
+    }
+
+    /// Starts this build's node and its baselines on one driver.
+    fn start_nodes(&mut self, field: &Field, driver: Option<Driver>, duty: Duty) {
+        let named = |name: &str| -> &'static str {
+            let suffix = driver.map_or_else(String::new, |it| format!(", {}", it.name()));
+            format!("{name}{suffix}").leak()
+        };
+        let environment = Vec::from_iter(driver.map(|it| (DRIVER_VARIABLE, it.name())));
+        let (subject, baseline) = (Role::Subject(driver), Role::Baseline(driver));
+        if !self.start_node(named(NODE), subject, &binary(), &environment, duty) {
+            return;
+        }
+        if let Some(other) = &field.against {
+            self.start_node(named(BEFORE), baseline, other, &environment, duty);
+        }
+        // Both drivers run anyway.
+        let variants = field.variant.iter().filter(|it| it.0 != DRIVER_VARIABLE);
+        for (name, value) in variants {
+            let key = name.rsplit("__").next().unwrap_or(name).to_lowercase();
+            let environment = [&environment[..], &[(name, value)]].concat();
+            let name = named(&format!("{key}={value}"));
+            self.start_node(name, baseline, &binary(), &environment, duty);
+        }
     }
 
     fn start_peers(&mut self, field: &Field, duty: Duty, certified: &Certified) {
@@ -258,6 +376,7 @@ impl Rig {
         self.peers.push(Box::new(peer));
         self.ways.push(Way {
             name,
+            role: Role::Peer,
             port,
             pid: Some(pid),
             ..direct
@@ -265,13 +384,15 @@ impl Rig {
         &mut self.ways[place]
     }
 
+    /// Returns whether the node has started. A kernel or sandbox may refuse io_uring.
     fn start_node(
         &mut self,
         name: &'static str,
-        binary: PathBuf,
-        variable: Option<(&str, &str)>,
+        role: Role,
+        binary: &Path,
+        environment: &[(&str, &str)],
         duty: Duty,
-    ) {
+    ) -> bool {
         let (prefix, direct) = (self.protocol.prefix(), self.ways[0].clone());
         let [cert, key] = ["client-cert.pem", "client-key.pem"]
             .map(|name| self.files.path().join(name).display().to_string());
@@ -280,14 +401,23 @@ impl Rig {
             ("QUORUMSQL_TLS__SERVER_KEY", &*key),
         ];
         let tls = tls.into_iter().filter(|_| direct.tls.is_some());
-        let environment: Vec<_> = tls.chain(variable).collect();
+        let environment: Vec<_> = tls.chain(environment.iter().copied()).collect();
         let (option, server) = (format!("--{prefix}"), format!("127.0.0.1:{}", direct.port));
-        let demo = Demo::start_binary(&binary, 1, &[&option, &server], &environment);
+        let start = || Demo::start_binary(binary, 1, &[&option, &server], &environment);
+        let demo = if environment.contains(&(DRIVER_VARIABLE, Driver::IoUring.name())) {
+            catch_unwind(start).ok()
+        } else {
+            Some(start())
+        };
+        let Some(demo) = demo else {
+            println!("{name} is left out: it did not start, for the reason above");
+            return false;
+        };
         let host = demo.host(1);
-        let admin = ["mariadb", "-h", &host, "-P6032", "-uadmin", "-padmin", "-e"];
-        let _done = run(&[&admin[..], &[&settings(duty).replace("{p}", prefix)]].concat());
+        configure(&host, &settings(duty).replace("{p}", prefix));
         self.ways.push(Way {
             name,
+            role,
             host,
             port: match self.protocol {
                 Protocol::Mysql => 6033,
@@ -297,16 +427,12 @@ impl Rig {
             ..direct
         });
         self.nodes.push(demo);
-    }
-
-    /// Whether `way` leads through another proxy.
-    pub(crate) fn is_peer(&self, way: &Way) -> bool {
-        way.pid.is_some() && self.nodes().all(|node| node.pid != way.pid)
+        true
     }
 
     /// The ways through nodes; their hosts have admin ports.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Way> {
-        self.ways[1 + self.peers.len()..].iter()
+        self.ways.iter().filter(|way| way.role.is_node())
     }
 
     /// The ways with a process in between.
@@ -315,6 +441,13 @@ impl Rig {
             .iter()
             .filter_map(|way| way.pid.map(|pid| (way, pid)))
     }
+}
+
+/// Runs admin statements on the node at `host`.
+pub(crate) fn configure(host: &str, sql: &str) {
+    let _done = run(&[
+        "mariadb", "-h", host, "-P6032", "-uadmin", "-padmin", "-e", sql,
+    ]);
 }
 
 /// The admin statements that give a node this duty; `{p}` stands for the protocol.

@@ -8,10 +8,10 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::Demo;
 
 use super::clients::{admin, execute};
-use super::compare::{COMPARED, ROW, compared, interleaved, row};
+use super::compare;
 use super::load::{Load, Query};
-use super::report::Table;
-use super::rig::{DIRECT, Duty, Field, NODE, Protocol, Rig, Way};
+use super::rig::{DIRECT, Duty, Field, NODE, Protocol, Rig, Role, Way};
+use super::rounds::Limits;
 
 const CLIENTS: usize = 16;
 /// The way through the node that has only the demo's rules.
@@ -29,26 +29,16 @@ struct Case {
 }
 
 /// `routes` is the number of fast routes; there are a hundredth as many rules.
-pub(crate) async fn run(protocol: Protocol, seconds: u64, routes: usize) -> anyhow::Result<()> {
+pub(crate) async fn run(protocol: Protocol, limits: Limits, routes: usize) -> anyhow::Result<()> {
     let rig = Rig::start(protocol, &Field::without_peers(), Duty::default())?;
     let plain = rig.nodes().last().context("the rig has no node")?;
     let plain = Way {
         name: PLAIN,
+        role: Role::Baseline(None),
         ..plain.clone()
     };
     // It takes connections, and never says a word.
     let silent = TcpListener::bind("127.0.0.1:0")?;
-    let about = format!("### {} point selects, {CLIENTS} clients", protocol.name());
-    let mut tables = [
-        Table::new(
-            format!("{about}: a node with rules in relation to the others"),
-            &[&["rules", "statements"], COMPARED].concat(),
-        ),
-        Table::new(
-            format!("{about}: figures"),
-            &[&["rules", "statements"], ROW].concat(),
-        ),
-    ];
     let cases = [
         cache(),
         mirror(silent.local_addr()?.port()),
@@ -56,10 +46,9 @@ pub(crate) async fn run(protocol: Protocol, seconds: u64, routes: usize) -> anyh
     ];
     let mut outcome = Ok(());
     for case in &cases {
-        let measured = measure(&rig, &plain, case, seconds, &mut tables).await;
+        let measured = measure(&rig, &plain, case, limits).await;
         outcome = outcome.and(measured.with_context(|| case.name.clone()));
     }
-    println!("{}{}", tables[0], tables[1]);
     outcome
 }
 
@@ -132,20 +121,14 @@ fn lists(protocol: Protocol, routes: usize) -> Case {
     }
 }
 
-async fn measure(
-    rig: &Rig,
-    plain: &Way,
-    case: &Case,
-    seconds: u64,
-    [ratios, figures]: &mut [Table; 2],
-) -> anyhow::Result<()> {
+async fn measure(rig: &Rig, plain: &Way, case: &Case, limits: Limits) -> anyhow::Result<()> {
     let (protocol, direct) = (rig.protocol, &rig.ways[0]);
     let prefix = protocol.prefix();
-    eprintln!("{}, {}", protocol.name(), case.name);
     let server = format!("{}:{}", direct.host, direct.port);
     let demo = Demo::start(1, &[&format!("--{prefix}"), &server]);
     let node = Way {
         name: NODE,
+        role: Role::Subject(None),
         host: demo.host(1),
         pid: Some(demo.pid(1)),
         ..plain.clone()
@@ -165,16 +148,11 @@ async fn measure(
             query: case.query,
             prepared,
             clients: CLIENTS,
-            seconds,
+            seconds: limits.seconds,
         };
-        let about = vec![case.name.clone(), load.kind().to_owned()];
-        let cells = interleaved(&load, &ways)?;
-        for cells in compared(&cells) {
-            ratios.row([about.clone(), cells].concat());
-        }
-        for cell in &cells {
-            figures.row([about.clone(), row(cell)].concat());
-        }
+        let (name, kind) = (protocol.name(), load.kind());
+        let title = format!("{name} {}, {kind}, {CLIENTS} clients", case.name);
+        compare::run(&title, &load, &ways, limits)?;
     }
     let proof: Option<u64> = admin.query_first(case.proof.replace("{p}", prefix)).await?;
     ensure!(proof > Some(0), "the load has not met the rules");

@@ -1,9 +1,28 @@
 //! The loads that users run, through the node and its peers.
 
-use super::compare::{COMPARED, Cell, ROW, compared, interleaved, row};
+use clap::{Args, ValueEnum};
+
+use super::compare;
 use super::load::{Load, Query};
-use super::report::Table;
-use super::rig::{Duty, Field, Protocol, Rig, TlsSide, Way};
+use super::rig::{DIRECT, Duty, Field, Protocol, Rig, Role, TlsSide, Way};
+use super::rounds::Limits;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Statements {
+    Text,
+    Prepared,
+}
+
+/// Which loads of a series run.
+#[derive(Args, Debug)]
+pub(crate) struct Selection {
+    /// Numbers of clients for point selects, up to 400 each.
+    #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256], value_parser = clap::value_parser!(u16).range(1..=400))]
+    clients: Vec<u16>,
+    /// Only loads with this kind of statements, in the parts from mysql to full-pool.
+    #[arg(long)]
+    statements: Option<Statements>,
+}
 
 /// Loads on one rig.
 #[derive(Clone, Copy, Debug)]
@@ -13,12 +32,13 @@ pub(crate) struct Series {
     /// Each with whether its statements are prepared.
     queries: &'static [(Query, bool)],
     /// `None` = those of `--clients`.
-    clients: Option<usize>,
+    clients: Option<u16>,
 }
 
 const NO_DUTY: Duty = Duty {
     tls: None,
     connections: None,
+    has_rsa_key: false,
 };
 const CLIENT_TLS: Duty = Duty {
     tls: Some(TlsSide::Clients),
@@ -75,11 +95,19 @@ const PLAIN_LOGINS: Series = Series {
     queries: &[(Query::Login, false)],
     clients: Some(4),
 };
-pub(crate) const LOGINS: [Series; 2] = [
+pub(crate) const LOGINS: [Series; 3] = [
     PLAIN_LOGINS,
     Series {
-        title: "logins with TLS",
+        title: "logins with TLS and ECDSA P-256",
         duty: CLIENT_TLS,
+        ..PLAIN_LOGINS
+    },
+    Series {
+        title: "logins with TLS and RSA-2048",
+        duty: Duty {
+            has_rsa_key: true,
+            ..CLIENT_TLS
+        },
         ..PLAIN_LOGINS
     },
 ];
@@ -90,81 +118,39 @@ pub(crate) const FULL_POOL: Series = Series {
     ..POINT_SELECTS
 };
 
-/// The ratios of the node to the other ways, and the figures, of some cells.
-pub(crate) struct Tables([Table; 2]);
-
-impl Tables {
-    pub(crate) fn new(about: &str) -> Self {
-        let table =
-            |title, columns| Table::new(title, &[&["statements", "clients"][..], columns].concat());
-        Self([
-            table(
-                format!(
-                    "### {about}: the node in relation to the others (CPU a query and p99: below 1 is better; q/s: above 1)"
-                ),
-                COMPARED,
-            ),
-            table(
-                format!("### {about}: figures (CPU: µs of the process in between for a query)"),
-                ROW,
-            ),
-        ])
-    }
-
-    pub(crate) fn add(&mut self, kind: &str, clients: usize, cells: &[Cell]) {
-        let about = [kind.to_owned(), clients.to_string()];
-        let rows = [compared(cells), cells.iter().map(row).collect()];
-        for (table, rows) in self.0.iter_mut().zip(rows) {
-            (rows.into_iter()).for_each(|row| table.row([about.to_vec(), row].concat()));
-        }
-    }
-
-    pub(crate) fn print(&self) {
-        println!("{}{}", self.0[0], self.0[1]);
-    }
-}
-
-/// Measures a series and prints its tables, also what it has when a load fails.
+/// Measures and prints the selected loads of a series.
 pub(crate) fn run(
     series: Series,
     protocol: Protocol,
     field: &Field,
-    clients: &[usize],
-    seconds: u64,
+    selection: &Selection,
+    limits: Limits,
 ) -> anyhow::Result<()> {
     let rig = Rig::start(protocol, field, series.duty)?;
-    let about = format!("{} {}", protocol.name(), series.title);
-    let mut tables = Tables::new(&about);
-    let counts = series.clients.map_or(clients.to_vec(), |count| vec![count]);
-    let outcome = series.queries.iter().try_for_each(|&(query, prepared)| {
-        // The server alone has no such duty.
-        let takes_part = |way: &&Way| {
-            (way.prepared || !prepared) && (way.pid.is_some() || series.duty == NO_DUTY)
-        };
-        let trial = Load {
-            protocol,
-            query,
-            prepared,
-            clients: 1,
-            seconds: 0,
-        };
-        let works = |way: &&Way| {
-            let failure = rig.is_peer(way).then(|| trial.run(way).err()).flatten();
-            let tell = |error: &anyhow::Error| println!("{} is left out: {error:#}", way.name);
-            failure.inspect(tell).is_none()
-        };
-        let ways: Vec<&Way> = rig.ways.iter().filter(takes_part).filter(works).collect();
-        counts.iter().try_for_each(|&clients| {
+    let counts = (series.clients).map_or(selection.clients.clone(), |count| vec![count]);
+    // The server alone has no duty.
+    let has_direct = series.duty == NO_DUTY && field.includes(DIRECT);
+    for &(query, prepared) in series.queries {
+        let is_other_kind = |kind| prepared != (kind == Statements::Prepared);
+        if selection.statements.is_some_and(is_other_kind) {
+            continue;
+        }
+        let ways: Vec<&Way> = (rig.ways.iter())
+            .filter(|way| way.prepared || !prepared)
+            .filter(|way| way.role != Role::Direct || has_direct)
+            .collect();
+        for &clients in &counts {
             let load = Load {
-                clients,
-                seconds,
-                ..trial
+                protocol,
+                query,
+                prepared,
+                clients: clients.into(),
+                seconds: limits.seconds,
             };
-            eprintln!("{about}, {}, {clients} clients", load.kind());
-            tables.add(load.kind(), clients, &interleaved(&load, &ways)?);
-            Ok(())
-        })
-    });
-    tables.print();
-    outcome
+            let (name, kind) = (protocol.name(), load.kind());
+            let title = format!("{name} {}, {kind}, {clients} clients", series.title);
+            compare::run(&title, &load, &ways, limits)?;
+        }
+    }
+    Ok(())
 }

@@ -1,5 +1,9 @@
-//! What a process has used: processor time and resident memory, from its clock and /proc (proc(5)).
+//! What a process has used: processor time, context switches and resident memory, from its clock
+//! and /proc (proc(5)).
 
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::fs;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -9,6 +13,9 @@ use quorumsql_harness::own_file;
 
 /// Ticks a second in /proc: `USER_HZ`, the same on all architectures that we build for (time(7)).
 const TICKS: f64 = 100.0;
+/// Fields of `/proc/PID/stat`, counted from 1.
+const USER_TIME: usize = 14;
+const TIMES_OF_ENDED_CHILDREN: [usize; 2] = [16, 17];
 
 /// Processor time of a process with all its threads, in seconds. The total is exact to the
 /// nanosecond; the kernel only samples how it divides.
@@ -23,10 +30,9 @@ impl Cpu {
     pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
         let stat = own_file::read_to_string(format!("/proc/{pid}/stat"))
             .with_context(|| format!("process {pid} has ended"))?;
-        let user = user_time(&stat)
+        let user = stat_seconds(&stat, USER_TIME)
             .with_context(|| format!("/proc/{pid}/stat is not understood: {stat}"))?;
-        let clock = clock_getcpuclockid(Pid::from_raw(pid.try_into()?))?;
-        let system = Duration::from(clock.now()?).as_secs_f64() - user;
+        let system = clock_seconds(pid)? - user;
         Ok(Self { user, system })
     }
 
@@ -44,11 +50,64 @@ impl Cpu {
     }
 }
 
-/// Field 14, counted behind the name, which may itself hold blanks and brackets.
-fn user_time(stat: &str) -> Option<f64> {
+fn clock_seconds(pid: u32) -> anyhow::Result<f64> {
+    let clock = clock_getcpuclockid(Pid::from_raw(pid.try_into()?))?;
+    Ok(Duration::from(clock.now()?).as_secs_f64())
+}
+
+/// A field of `/proc/PID/stat` that counts ticks. Field 2, the name, may hold blanks and brackets.
+fn stat_seconds(stat: &str, field: usize) -> Option<f64> {
     let (_, fields) = stat.rsplit_once(')')?;
-    let ticks: f64 = fields.split_ascii_whitespace().nth(11)?.parse().ok()?;
-    Some(ticks / TICKS)
+    let ticks = fields.split_ascii_whitespace().nth(field - 3)?;
+    Some(ticks.parse::<f64>().ok()? / TICKS)
+}
+
+/// The processes that the first thread of `pid` has started.
+pub(crate) fn children(pid: u32) -> Vec<u32> {
+    let list = own_file::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+    let list = list.unwrap_or_default();
+    let pids = list.split_ascii_whitespace().map(str::parse);
+    pids.flatten().collect()
+}
+
+/// The processor seconds of a process and of its children, also those that have ended.
+pub(crate) fn family_seconds(pid: u32) -> anyhow::Result<f64> {
+    let stat = own_file::read_to_string(format!("/proc/{pid}/stat"))
+        .with_context(|| format!("process {pid} has ended"))?;
+    let ended = TIMES_OF_ENDED_CHILDREN.map(|field| stat_seconds(&stat, field));
+    let living = children(pid).into_iter().flat_map(clock_seconds);
+    Ok(clock_seconds(pid)? + ended.into_iter().flatten().chain(living).sum::<f64>())
+}
+
+/// The context switches of each thread of a process, voluntary or not.
+#[derive(Debug)]
+pub(crate) struct Switches(HashMap<OsString, u64>);
+
+impl Switches {
+    pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
+        let threads = fs::read_dir(format!("/proc/{pid}/task"))
+            .with_context(|| format!("process {pid} has ended"))?;
+        let count = |thread: fs::DirEntry| {
+            let status = own_file::read_to_string(thread.path().join("status")).ok()?;
+            Some((thread.file_name(), parse_switches(&status)))
+        };
+        Ok(Self(threads.flatten().filter_map(count).collect()))
+    }
+
+    /// The switches since `before`, without those of threads that have ended meanwhile.
+    pub(crate) fn since(&self, before: &Self) -> u64 {
+        let earlier = |thread| before.0.get(thread).copied().unwrap_or_default();
+        (self.0.iter())
+            .map(|(thread, count)| count.saturating_sub(earlier(thread)))
+            .sum()
+    }
+}
+
+fn parse_switches(status: &str) -> u64 {
+    let counts = status.split("voluntary_ctxt_switches:").skip(1);
+    counts
+        .filter_map(|rest| rest.split_ascii_whitespace().next()?.parse::<u64>().ok())
+        .sum()
 }
 
 /// Percent of a core that each process takes during the next `interval`.
@@ -103,7 +162,7 @@ mod tests {
         let rest = "S 1 2 3 4 5 6 7 8 9 10 250 75 0 0 20 0 5 0 100";
         for name in ["haproxy", "a b", "odd) (name"] {
             assert_eq!(
-                user_time(&format!("42 ({name}) {rest}")),
+                stat_seconds(&format!("42 ({name}) {rest}"), USER_TIME),
                 Some(2.5),
                 "{name}"
             );
@@ -114,7 +173,7 @@ mod tests {
             "42 (x) S 1 2",
             "42 (x) S 1 2 3 4 5 6 7 8 9 10 many 75",
         ] {
-            assert_eq!(user_time(broken), None, "{broken}");
+            assert_eq!(stat_seconds(broken, USER_TIME), None, "{broken}");
         }
         let (before, after) = (
             Cpu {
@@ -127,6 +186,15 @@ mod tests {
             },
         );
         assert_eq!(after.since(before).total(), 2.5);
+    }
+
+    #[test]
+    fn switches_of_both_kinds_count_for_the_threads_that_live() {
+        let status = "Name:\tx\nvoluntary_ctxt_switches:\t30\nnonvoluntary_ctxt_switches:\t4\n";
+        assert_eq!(parse_switches(status), 34);
+        let before = Switches([("1".into(), 10), ("2".into(), 500)].into());
+        let after = Switches([("1".into(), 15), ("3".into(), 2)].into());
+        assert_eq!(after.since(&before), 7);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Workload control in front of PostgreSQL with pgvector: a vector flood, a noisy tenant, and
 //! adaptive concurrency. Each is measured with and without its rows, in turns.
 
+use std::iter::{once, repeat_n};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -11,9 +12,12 @@ use tokio::task::JoinSet;
 use tokio_postgres::{Client, NoTls};
 
 use super::clients::{admin, execute};
-use super::compare::PASSES;
-use super::report::{Table, figure, fine, median, percentile};
-use super::rig::{HAPROXY, wanted};
+use super::compare;
+use super::generator::Done;
+use super::pass::Pass;
+use super::report::{Table, figure, median};
+use super::rig::{HAPROXY, Role, wanted};
+use super::rounds::{Limits, Rounds};
 
 const SCHEMA: &str = "CREATE EXTENSION vector; CREATE ROLE noisy LOGIN PASSWORD 'noisy' IN ROLE demo; SET ROLE demo; \
     CREATE TABLE accounts AS SELECT id, id % 100 AS balance FROM generate_series(1, 10000) id; \
@@ -42,7 +46,7 @@ struct Case<'a> {
     rows: &'a [&'a str],
 }
 
-pub(crate) async fn run(seconds: u64) -> anyhow::Result<()> {
+pub(crate) async fn run(limits: Limits) -> anyhow::Result<()> {
     let postgres = Postgres::start_with_pgvector(&["max_connections=900"]);
     let _quiet = postgres.root("demo", SCHEMA);
     let demo = Demo::start(1, &["--pgsql", &postgres.address()]);
@@ -94,7 +98,7 @@ pub(crate) async fn run(seconds: u64) -> anyhow::Result<()> {
         "Point selects of 2 clients beside 32 that search vectors",
         &mut admin,
         &cases,
-        seconds,
+        limits,
     )
     .await?;
 
@@ -117,7 +121,7 @@ pub(crate) async fn run(seconds: u64) -> anyhow::Result<()> {
         "A tenant of 4 clients beside another",
         &mut admin,
         &cases,
-        seconds,
+        limits,
     )
     .await?;
 
@@ -143,7 +147,7 @@ pub(crate) async fn run(seconds: u64) -> anyhow::Result<()> {
         "256 clients",
         &mut admin,
         &Vec::from_iter(peer.into_iter().chain(own)),
-        seconds,
+        limits,
     )
     .await
 }
@@ -153,43 +157,31 @@ async fn compare(
     title: &str,
     admin: &mut Conn,
     cases: &[Case<'_>],
-    seconds: u64,
+    limits: Limits,
 ) -> anyhow::Result<()> {
-    let mut passes = vec![Vec::new(); cases.len()];
-    for _ in 0..PASSES {
-        for (case, passes) in cases.iter().zip(&mut passes) {
-            passes.push(measure(admin, case, seconds).await.context(case.name)?);
+    let roles = once(Role::Baseline(None)).chain(repeat_n(Role::Subject(None), cases.len()));
+    let mut rounds = Rounds::new(limits, cases.iter().map(|case| case.name).zip(roles));
+    let mut others_rates = vec![Vec::new(); cases.len()];
+    while let Some(turn) = rounds.next_turn() {
+        let case = &cases[turn.way];
+        let measured = measure(admin, case, limits.seconds).await;
+        let [own, others] = measured.context(case.name)?;
+        rounds.record(turn, Pass::unmetered(own));
+        others_rates[turn.way].push(others.per_second);
+    }
+    compare::print(title, &rounds);
+    if cases.iter().any(|case| case.crowds.len() > 1) {
+        let mut table = Table::new("Medians of the other clients.", &["way", "q/s"]);
+        for (case, rates) in cases.iter().zip(others_rates) {
+            table.row(vec![case.name.into(), figure(median(rates))]);
         }
+        println!("{table}");
     }
-    let columns = [
-        "case",
-        "q/s",
-        "p99 ms",
-        "others' q/s",
-        "q/s to first",
-        "p99 to first",
-    ];
-    let mut table = Table::new(format!("### {title}"), &columns);
-    let medians =
-        |passes: &[[f64; 3]]| [0, 1, 2].map(|at| median(passes.iter().map(|pass| pass[at])));
-    let first = medians(&passes[0]);
-    for (case, passes) in cases.iter().zip(&passes) {
-        let [rate, p99, others] = medians(passes);
-        let cells = [
-            figure(rate),
-            fine(p99),
-            figure(others),
-            fine(rate / first[0]),
-            fine(p99 / first[1]),
-        ];
-        table.row([case.name.to_owned()].into_iter().chain(cells).collect());
-    }
-    println!("{table}");
     Ok(())
 }
 
-/// The first crowd's statements a second and p99, and the others' statements a second.
-async fn measure(admin: &mut Conn, case: &Case<'_>, seconds: u64) -> anyhow::Result<[f64; 3]> {
+/// What the first crowd did, and what the others did.
+async fn measure(admin: &mut Conn, case: &Case<'_>, seconds: f64) -> anyhow::Result<[Done; 2]> {
     let empty =
         ["limits", "tenants", "breakers"].map(|table| format!("DELETE FROM workload_{table}"));
     let rows = case
@@ -213,7 +205,7 @@ async fn measure(admin: &mut Conn, case: &Case<'_>, seconds: u64) -> anyhow::Res
     }
     // Pools fill and breakers open before the time counts.
     let start = Instant::now() + Duration::from_secs(2);
-    let (end, mut running) = (start + Duration::from_secs(seconds), JoinSet::new());
+    let (end, mut running) = (start + Duration::from_secs_f64(seconds), JoinSet::new());
     for (position, client, sql) in clients {
         running.spawn(async move { (position, repeat(&client, sql, start, end).await) });
     }
@@ -221,12 +213,7 @@ async fn measure(admin: &mut Conn, case: &Case<'_>, seconds: u64) -> anyhow::Res
     for (position, times) in running.join_all().await {
         if position == 0 { &mut own } else { &mut others }.extend(times?);
     }
-    let rate = |times: &[f64]| times.len() as f64 / seconds as f64;
-    Ok([
-        rate(&own),
-        percentile(own.iter().copied(), 0.99),
-        rate(&others),
-    ])
+    Ok([own, others].map(|times| Done::of(&times, seconds)))
 }
 
 /// The milliseconds of the statements that succeed between `start` and `end`.

@@ -185,7 +185,7 @@ fn floods(way: &Way, node: &Server, limited: &Endpoint, seconds: u64) -> anyhow:
         query: Query::PointSelect,
         prepared: false,
         clients: CLIENTS,
-        seconds,
+        seconds: seconds as f64,
     };
     let kinds = [
         ("none", None),

@@ -92,7 +92,7 @@ fn point_selects(
         query: Query::PointSelect,
         prepared: false,
         clients: CLIENTS,
-        seconds,
+        seconds: seconds as f64,
     };
     load.run(way)?;
     let (mut alone, mut beside, mut indexed) = (Vec::new(), Vec::new(), Vec::new());
