@@ -2,7 +2,7 @@
 
 use super::load::Load;
 use super::pass::{self, Measure, Pass};
-use super::report::{Table, figure, fine, median};
+use super::report::{Table, figure, fine, median, spread};
 use super::rig::{Role, Way};
 use super::rounds::{End, Entrant, Limits, Rounds, TAIL_ALLOWANCE};
 
@@ -111,8 +111,8 @@ fn figures(rounds: &Rounds) -> Table {
         "p50 ms",
         "p99 ms",
         "CPU µs",
-        "user µs",
-        "system µs",
+        "least–most",
+        "kernel %",
         "switches",
         "system calls",
         "server CPU µs",
@@ -122,6 +122,7 @@ fn figures(rounds: &Rounds) -> Table {
         let of = |field: fn(&Pass) -> f64| {
             median(entrant.passes.iter().map(field).filter(|it| !it.is_nan()))
         };
+        let cpu = Vec::from_iter(entrant.passes.iter().map(|pass| pass.get(Measure::Cpu)));
         table.row(vec![
             entrant.name.into(),
             entrant.passes.len().to_string(),
@@ -129,14 +130,21 @@ fn figures(rounds: &Rounds) -> Table {
             fine(of(|pass| pass.done.p50_ms)),
             fine(of(|pass| pass.done.p99_ms)),
             figure(of(|pass| pass.get(Measure::Cpu))),
-            figure(of(|pass| pass.user)),
-            figure(of(|pass| pass.system)),
+            spread(&cpu, figure),
+            figure(100.0 * kernel_share(&entrant.passes)),
             fine(of(|pass| pass.switches)),
             fine(of(|pass| pass.syscalls)),
             figure(of(|pass| pass.server)),
         ]);
     }
     table
+}
+
+/// Over all passes, because the kernel samples this share in ticks, and one pass has few of them.
+fn kernel_share(passes: &[Pass]) -> f64 {
+    let system: f64 = passes.iter().map(|pass| pass.system).sum();
+    let total: f64 = passes.iter().map(|pass| pass.get(Measure::Cpu)).sum();
+    (system / total).clamp(0.0, 1.0)
 }
 
 #[cfg(test)]

@@ -69,6 +69,16 @@ pub(crate) fn fine(value: f64) -> String {
     }
 }
 
+/// The least and the greatest value; empty when they are unknown.
+pub(crate) fn spread(values: &[f64], show: fn(f64) -> String) -> String {
+    match [0.0, 1.0].map(|share| percentile(values.iter().copied(), share)) {
+        [least, most] if least.is_finite() && most.is_finite() => {
+            format!("{}–{}", show(least), show(most))
+        }
+        _ => String::new(),
+    }
+}
+
 /// The middle value; NaN without values.
 pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     percentile(values, 0.5)

@@ -5,7 +5,7 @@ use std::any::Any;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use quorumsql_harness::certificates::{Authority, Certified, Files, Validity};
 use quorumsql_harness::cluster::{Demo, binary};
 use quorumsql_harness::own_file;
@@ -18,13 +18,13 @@ use super::load;
 
 /// The file, among a way's TLS files, that makes sysbench and pgbench exchange keys by X25519.
 /// That is OpenSSL's default, but a machine's own settings may prefer a curve that costs a login
-/// several times as much.
+/// twice as much. PostgreSQL itself accepts only P-256.
 pub(crate) const CLIENT_OPENSSL_CONF: &str = "client.cnf";
-const X25519_ONLY: &str = "openssl_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = tls\n[tls]\nGroups = X25519\n";
+const X25519_FIRST: &str = "openssl_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = tls\n[tls]\nGroups = X25519:P-256\n";
 const DRIVER_VARIABLE: &str = "QUORUMSQL_NODE__IO";
 
 /// What is spoken.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Protocol {
     Mysql,
     Pgsql,
@@ -278,7 +278,7 @@ fn certify(files: &Files, duty: Duty) -> anyhow::Result<Certified> {
     files.write("client-cert.pem", &certified.certificate);
     files.write("client-key.pem", &certified.key);
     files.write("server-key.pem", &certified.key);
-    files.write(CLIENT_OPENSSL_CONF, X25519_ONLY);
+    files.write(CLIENT_OPENSSL_CONF, X25519_FIRST);
     Ok(certified)
 }
 

@@ -139,7 +139,11 @@ async fn measure(rig: &Rig, plain: &Way, case: &Case, limits: Limits) -> anyhow:
     let mut admin = admin(&node.host).await?;
     execute(&mut admin, &setup).await?;
     // Only the cache is meant to beat the server itself.
-    let ways = [direct, plain, &node].into_iter();
+    let direct = Way {
+        role: Role::Baseline(None),
+        ..direct.clone()
+    };
+    let ways = [&direct, plain, &node].into_iter();
     let ways = ways.filter(|way| way.name != DIRECT || case.query == Query::FewRows);
     let ways: Vec<_> = ways.collect();
     for prepared in [false, true] {

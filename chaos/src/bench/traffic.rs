@@ -22,6 +22,9 @@ pub(crate) struct Selection {
     /// Only loads with this kind of statements, in the parts from mysql to full-pool.
     #[arg(long)]
     statements: Option<Statements>,
+    /// Only loads of this protocol, in the same parts.
+    #[arg(long)]
+    protocol: Option<Protocol>,
 }
 
 /// Loads on one rig.
@@ -126,6 +129,9 @@ pub(crate) fn run(
     selection: &Selection,
     limits: Limits,
 ) -> anyhow::Result<()> {
+    if selection.protocol.is_some_and(|only| only != protocol) {
+        return Ok(());
+    }
     let rig = Rig::start(protocol, field, series.duty)?;
     let counts = (series.clients).map_or(selection.clients.clone(), |count| vec![count]);
     // The server alone has no duty.
