@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use quorumsql_harness::cluster::binary;
-use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, Signal, run, wait_for};
+use quorumsql_harness::{depth, own_file};
 use tempfile::TempDir;
 
 const README: &str = include_str!("../README.md");
@@ -22,6 +22,8 @@ const SQLITE: &str = "LOG_STORE=sqlite HEARTBEAT=1s ELECTION_MIN=1500ms ELECTION
 const ALONE: &str = "reset";
 const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer silence one-way flapping database-links client-links kill \
     restart pause pause-in-fsync clock-jump full-disk slow-fsync cpu transfers mixed";
+/// These repeat or combine the faults of other scenarios.
+const LONG_ONLY: [&str; 3] = ["jitter", "flapping", "mixed"];
 const ON_FIVE_NODES: &str = "split bridge kill-majority";
 
 /// One run at a time: two clusters of debug builds would take the CPU from each other. This is for
@@ -120,7 +122,11 @@ fn all_invariants_hold_while_links_are_reset() {
 
 #[test]
 fn all_invariants_hold_on_three_nodes() {
-    let [report, page] = Run::start(SLED, ON_THREE_NODES).finish(0);
+    let scenarios: Vec<&str> = ON_THREE_NODES
+        .split(' ')
+        .filter(|scenario| depth(!LONG_ONLY.contains(scenario), true))
+        .collect();
+    let [report, page] = Run::start(SLED, &scenarios.join(" ")).finish(0);
     // The faults do reach the nodes.
     for scenario in [
         "kill-all",

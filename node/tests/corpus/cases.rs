@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
+use quorumsql_harness::depth;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+/// The drivers that run large cases without `--long`: the one that sees every byte, and JDBC.
+const LARGE_CASE_DRIVERS: [&str; 3] = ["bytes", "Connector/J", "pgjdbc"];
 
 /// One case: steps that a client runs in order.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -21,6 +25,9 @@ pub(crate) struct Case {
     /// Drivers that cannot run it, with the reason.
     #[serde(default, skip_serializing)]
     not: BTreeMap<String, String>,
+    /// Whether its results have megabytes, which take long to print and compare.
+    #[serde(default, skip_serializing)]
+    large: bool,
     /// What is done.
     pub(crate) steps: Vec<Step>,
 }
@@ -143,9 +150,11 @@ pub(crate) fn parse(file: &str) -> Vec<Case> {
 /// The cases that `driver` runs on `server`, given the kinds of step that it knows.
 pub(crate) fn select(all: &[Case], driver: &str, server: &str, kinds: &[&str]) -> Vec<Case> {
     let knows = |step: &Step| kinds.contains(&step.kind.as_str());
+    let runs_large = depth(LARGE_CASE_DRIVERS.contains(&driver), true);
     let wanted = |case: &&Case| {
         (case.only.is_empty() || case.only == server)
             && !case.not.contains_key(driver)
+            && (runs_large || !case.large)
             && case.steps.iter().all(knows)
     };
     all.iter().filter(wanted).cloned().collect()

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Instant;
 
+use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
 use crate::node::{Node, Target};
@@ -85,8 +86,10 @@ fn pgx_passes_its_tests_through_a_node() {
         package,
         environment: pgx_environment,
     });
+    // `pgxpool` and `stdlib` are layers over the first two packages.
+    let count: usize = depth(2, suites.len());
     same(
-        &suites,
+        &suites[..count],
         server.port,
         &Node::pgsql(&server.address(), version.trim()),
     );

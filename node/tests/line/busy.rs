@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::depth;
 
 use super::support::{admin, eventually, leader, mysql, one, run};
 
 /// Clients per node: more than cores.
 const CLIENTS: usize = 8;
-/// Messages of the leader that each follower gets while the load runs, at several a second.
-const MESSAGES: u64 = 100;
 
 fn messages(demo: &Demo, node: usize) -> u64 {
     let (_, body) = demo.http(node, "/metrics").expect("metrics");
@@ -59,10 +58,12 @@ fn a_saturated_data_plane_changes_no_term() {
         })
         .await;
         let followers: Vec<usize> = (1..=3).filter(|node| *node != leads).collect();
+        // The leader sends each follower several messages a second.
+        let per_follower: u64 = depth(25, 100);
         for follower in followers {
             let from = messages(&demo, follower);
             eventually("heartbeats", Duration::from_secs(120), async || {
-                messages(&demo, follower) >= from + MESSAGES
+                messages(&demo, follower) >= from + per_follower
             })
             .await;
         }

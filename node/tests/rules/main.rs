@@ -24,18 +24,24 @@ mod together;
 mod traffic;
 
 use lab::{Lab, Server};
+use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+
+/// The modules with timeouts and kills, where MySQL 9 differs from MariaDB. The others run on MySQL 9 with `--long`.
+const MYSQL_9_FEATURES: [&str; 3] = ["attempts", "hints", "cache"];
 
 /// `QUORUMSQL_FEATURE=rewrite` runs one module only.
 async fn check_all(server: Server) {
+    let runs_all = depth(!matches!(server, Server::Mysql9(_)), true);
     let lab = &Lab::start(server).await;
     let only = std::env::var("QUORUMSQL_FEATURE").ok();
+    let is_wanted = |feature: &str| match only.as_deref() {
+        Some(only) => only == feature,
+        None => runs_all || MYSQL_9_FEATURES.contains(&feature),
+    };
     macro_rules! check {
         ($feature:ident) => {
-            if only
-                .as_deref()
-                .is_none_or(|only| only == stringify!($feature))
-            {
+            if is_wanted(stringify!($feature)) {
                 Box::pin($feature::check(lab)).await;
             }
         };

@@ -1,6 +1,7 @@
 //! The meta-commands and the completion of each installed psql on the admin port.
 
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::depth;
 
 use super::super::support::{admin, execute, run};
 use super::shells::COMPLETION;
@@ -60,7 +61,7 @@ fn every_psql_lists_and_describes() {
     let demo = Demo::start_with(1, &[], &[]);
     let host = demo.host(1);
     // psql chooses its queries by the server's version.
-    for version in ["16.1", "18.0"] {
+    for (version, most_programs) in [("16.1", depth(1, usize::MAX)), ("18.0", usize::MAX)] {
         let set = format!("SET pgsql-server_version = '{version}'");
         run(async {
             execute(
@@ -69,7 +70,7 @@ fn every_psql_lists_and_describes() {
             )
             .await
         });
-        for program in programs() {
+        for program in programs().into_iter().rev().take(most_programs) {
             let psql = connect(&program, &host, "admin");
             for (command, expected) in LISTINGS {
                 let found = ask(&psql, command);

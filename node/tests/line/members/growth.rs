@@ -3,7 +3,7 @@
 use std::fs;
 
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::own_file;
+use quorumsql_harness::{depth, own_file};
 
 use super::sandbox::sandboxed;
 use super::traffic::{Statements, Traffic};
@@ -67,17 +67,20 @@ fn one_three_five_three_nodes_fail_no_statement() {
 }
 
 #[test]
-fn twenty_learners_follow_and_serve_without_a_vote() {
+fn many_learners_follow_and_serve_without_a_vote() {
     let mut demo = Demo::start_with(1, &[], SLOW_TIMINGS);
-    let learners = 2..=21;
+    let last: usize = depth(5, 21);
+    let learners = 2..=last;
     run(async {
         allow_for_a_busy_machine(&demo).await;
         let mut conn = admin(&demo.host(1)).await;
         learners
             .clone()
             .for_each(|node| demo.join_member(node, "learner", 1));
-        // The learners inherit this thread's priority: they must not starve the clusters of other tests.
-        rustix::process::setpriority_process(None, 10).expect("root may do this");
+        if depth(false, true) {
+            // The learners inherit this thread's priority: twenty must not starve the clusters of other tests.
+            rustix::process::setpriority_process(None, 10).expect("root may do this");
+        }
         for node in learners.clone() {
             demo.launch(node, &[], SLOW_TIMINGS);
         }
@@ -95,12 +98,12 @@ fn twenty_learners_follow_and_serve_without_a_vote() {
                 "SELECT count(*) || ' ' || sum(voter) FROM stats_cluster_nodes"
             )
             .await,
-            "21 1"
+            format!("{last} 1")
         );
 
         let rule = "INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES (0, 1, '.', 10, 1)";
         execute(
-            &mut admin(&demo.host(21)).await,
+            &mut admin(&demo.host(last)).await,
             &[rule, "LOAD MYSQL QUERY RULES TO RUNTIME"],
         )
         .await;
