@@ -22,11 +22,11 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::join_all;
-use quorumsql_config::Protocol;
+use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_runtime::Effective;
 use quorumsql_servers::probe::{ProbeConnector, Prober};
 use quorumsql_topology::DomainId;
-use quorumsql_topology::promotion::{self, Entry, Memory, Sighting, Work};
+use quorumsql_topology::promotion::{self, Entry, Memory, Operation, Sighting, Work};
 use tokio::sync::oneshot;
 
 pub use self::grants::grants;
@@ -152,21 +152,30 @@ impl<S: Server> Executor<'_, S> {
         else {
             return tokio::time::sleep(PAUSES.1).await;
         };
-        let entry = tokio::select! {
+        let timeout = holder.node.variables().executor_timeout;
+        let work = tokio::select! {
             biased;
             () = outdated(holder, held, &view) => None,
-            entry = self.round(&view) => entry,
+            work = self.round(&view, timeout) => work,
         };
-        if let Some(entry) = entry
-            && self.commit(&view, &entry).await.is_err()
-        {
-            tokio::time::sleep(PAUSES.1).await;
+        let Some(Work {
+            entry: Some(entry),
+            afterwards,
+            ..
+        }) = work
+        else {
+            return;
+        };
+        match self.commit(&view, &entry).await {
+            Ok(()) => drop(self.carry_out(&afterwards, timeout).await),
+            Err(CommitError::VersionConflict) => {}
+            Err(_) => tokio::time::sleep(PAUSES.1).await,
         }
     }
 
-    async fn round(&mut self, view: &DomainView) -> Option<Entry> {
-        let variables = self.holder.node.variables();
-        let (sightings, timeout) = (view.sightings(), variables.executor_timeout);
+    /// Returns the work of the round if all its stages have succeeded.
+    async fn round(&mut self, view: &DomainView, timeout: Duration) -> Option<Work> {
+        let (sightings, variables) = (view.sightings(), self.holder.node.variables());
         let is_drained = self
             .holder
             .reports
@@ -192,7 +201,13 @@ impl<S: Server> Executor<'_, S> {
             self.held.wake.notify_one();
         }
         if let Some(work) = work {
-            return self.carry_out(work, timeout).await;
+            for stage in &work.stages {
+                if !self.carry_out(stage, timeout).await {
+                    return None;
+                }
+            }
+            self.worked_at = Instant::now();
+            return Some(work);
         }
         let pause = (self.worked_at.elapsed() / 10).max(PAUSES.0);
         let longest = view
@@ -204,31 +219,25 @@ impl<S: Server> Executor<'_, S> {
         None
     }
 
-    /// Returns the entry of `work` if all its operations have succeeded.
-    async fn carry_out(&mut self, work: Work, timeout: Duration) -> Option<Entry> {
-        for stage in &work.stages {
-            let running = stage
-                .iter()
-                .map(|(server, operation)| self.sessions.run(server, operation, timeout));
-            let results = join_all(running).await;
-            for ((server, operation), result) in stage.iter().zip(&results) {
-                let is_news =
-                    self.memory
-                        .on_done(server, operation, result, timeout, Instant::now());
-                match result {
-                    Ok(()) => tracing::info!(domain = %self.id, %server, "executor: {operation}"),
-                    Err(error) if is_news => {
-                        tracing::warn!(domain = %self.id, %server, %error, "executor: {operation} failed")
-                    }
-                    Err(_) => {}
+    /// Runs operations at once, and returns whether all have succeeded.
+    async fn carry_out(&mut self, stage: &[(ServerAddress, Operation)], timeout: Duration) -> bool {
+        let running = stage
+            .iter()
+            .map(|(server, operation)| self.sessions.run(server, operation, timeout));
+        let results = join_all(running).await;
+        for ((server, operation), result) in stage.iter().zip(&results) {
+            let is_news = self
+                .memory
+                .on_done(server, operation, result, timeout, Instant::now());
+            match result {
+                Ok(()) => tracing::info!(domain = %self.id, %server, "executor: {operation}"),
+                Err(error) if is_news => {
+                    tracing::warn!(domain = %self.id, %server, %error, "executor: {operation} failed")
                 }
-            }
-            if results.iter().any(Result::is_err) {
-                return None;
+                Err(_) => {}
             }
         }
-        self.worked_at = Instant::now();
-        work.entry
+        results.iter().all(Result::is_ok)
     }
 
     /// Commits `entry` unless the domain has changed since `seen`.
@@ -240,7 +249,7 @@ impl<S: Server> Executor<'_, S> {
         let turn = self.holder.turn(self.id).await?;
         let view = turn.view();
         if (&view.state, &view.domain) != (&seen.state, &seen.domain) {
-            return Ok(());
+            return Err(CommitError::VersionConflict);
         }
         let plan = Box::new(entry.plan(&view.state, &view.plan));
         turn.commit(DomainChange::Roles(decision, plan), &Author::Holder)

@@ -19,7 +19,9 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
         return follow_each(draft);
     }
     replicas::quarantine_faulty(draft);
-    if !draft.is_managed() {
+    if draft.is_managed() {
+        overrides::weigh(draft);
+    } else {
         follow_writer(draft);
     }
     if let Some(at) = draft

@@ -72,6 +72,17 @@ pub fn request(
         }
         RoleRequest::Quarantine { server } => {
             on(&mut draft, server, "be quarantined", |draft, at| {
+                let server = draft.servers[at];
+                // Without a writer the domain is unprotected, and only FORCE would open another.
+                if server.was_writer()
+                    && draft.state.promotion.protected
+                    && server.is_down(&domain.policy)
+                {
+                    return Err((
+                        Reason::WriterDown,
+                        "it is down and gets no traffic; FAILOVER PROMOTE one of its ackers first",
+                    ));
+                }
                 draft.quarantine(at, reason, true);
                 Ok(())
             })?

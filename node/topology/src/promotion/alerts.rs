@@ -234,6 +234,8 @@ pub(super) fn of_hindrance(
             };
             let way_out = if situation.answer(&server).is_some() {
                 String::new()
+            } else if situation.is(&server, |one| one.is_healthy) {
+                " To do: other nodes reach it, so see the alert unprepared, or run quorumsql ctl transfer-leadership.".into()
             } else {
                 format!(" To do: bring it back.{force}")
             };

@@ -147,7 +147,11 @@ impl Memory {
     ) -> Option<Work> {
         let stages: Vec<_> = operations.into_iter().map(|one| vec![one]).collect();
         let is_due = !stages.iter().flatten().any(|one| self.rests(one));
-        is_due.then_some(Work { stages, entry })
+        is_due.then_some(Work {
+            stages,
+            entry,
+            ..Work::default()
+        })
     }
 
     /// Those of the operations that do not rest, at once.
@@ -161,7 +165,7 @@ impl Memory {
             .collect();
         (!stage.is_empty()).then(|| Work {
             stages: vec![stage],
-            entry: None,
+            ..Work::default()
         })
     }
 }

@@ -42,6 +42,7 @@ pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
     memory.begin(situation);
     let mut alerts = alerts::of_members(situation, memory);
     let writer = state.writers().next().filter(|_| state.is_managed(domain));
+    let mut is_weakened = false;
     let (work, hindrance) = match (state.promotion.step, writer) {
         (Some(step), _) => steps::advance(situation, memory, step),
         (None, Some(writer)) => steps::begin(situation, writer).unwrap_or_else(|| {
@@ -54,6 +55,8 @@ pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
                 upkeep.as_ref(),
                 &failures,
             ));
+            is_weakened =
+                state.promotion.protected && upkeep.as_ref().and_then(Upkeep::weakness).is_some();
             (upkeep.and_then(|upkeep| upkeep.work()), None)
         }),
         (None, None) => (None, None),
@@ -61,7 +64,8 @@ pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
     alerts.extend(hindrance.and_then(|one| alerts::of_hindrance(situation, memory, one)));
     alerts.sort();
     memory.earlier.clone_from(situation.inspections);
-    let may_act = domain.policy.active && !state.frozen || state.promotion.by_operator;
+    // Not even a freeze may leave a domain marked as protected when it is not.
+    let may_act = situation.is_automatic() || state.promotion.by_operator || is_weakened;
     Next {
         work: work.filter(|_| may_act),
         alerts,

@@ -142,16 +142,35 @@ fn is_well(situation: &Situation<'_>, writer: &ServerAddress) -> bool {
 fn promote(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
     let before = situation.promotion();
     let writer = situation.state.writers().next();
-    if writer.is_some_and(|writer| writer == server || is_well(situation, writer)) {
+    if writer.is_some_and(|writer| is_well(situation, writer)) {
         return switch_over(situation, server);
     }
+    if writer == Some(server) {
+        check_target(situation, server)?;
+        return Ok(Some(steps::fail_over(
+            situation,
+            server,
+            "is read-only, and an operator wants it opened again",
+        )));
+    }
     if before.step.is_some() && before.target.as_ref() == Some(server) {
-        return Ok(None);
+        return Ok(take_over(situation));
     }
     if before.old_writer.as_ref() == Some(server) {
         return abort(situation);
     }
     check_proof(situation, server)?;
+    let has_more = |acker: &&ServerAddress| {
+        let both = situation.answer(server).zip(situation.answer(acker));
+        both.is_some_and(|(own, other)| !own.received.contains(&other.received))
+    };
+    if let Some(acker) = before.ackers.iter().find(has_more) {
+        let why = format!(
+            "{acker} has received more; promote that. PROMOTE … FORCE {}",
+            choice::loss(situation, server)
+        );
+        return Err((Reason::StaleData, why));
+    }
     let Some(old) = before.old_writer.as_ref().or(writer) else {
         return Err((
             Reason::WriterDown,
@@ -162,6 +181,22 @@ fn promote(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
     (entry.reason, entry.promotion.target, entry.promotion.forced) =
         (Reason::Operator, Some(server.clone()), false);
     Ok(Some(entry))
+}
+
+/// Makes a promotion that is under way the operator's, so that it goes on in a frozen domain.
+fn take_over(situation: &Situation<'_>) -> Option<Entry> {
+    let promotion = situation.promotion();
+    let action = match promotion.step.filter(|_| !promotion.by_operator)? {
+        Step::Drain => Action::Drain,
+        Step::Revoke => Action::Revoke,
+        Step::Promote => Action::Promote,
+    };
+    Some(entry(
+        action,
+        Reason::Operator,
+        "an operator lets the promotion go on".into(),
+        promotion.clone(),
+    ))
 }
 
 fn force(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
@@ -204,7 +239,7 @@ fn force(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
 fn abort(situation: &Situation<'_>) -> Outcome {
     let before = situation.promotion();
     if before.step.is_none() || before.goes_back() {
-        return Ok(None);
+        return Ok(take_over(situation));
     }
     // After step `promote` has begun, the ackers are those of another primary, even if FORCE has
     // named a new target since. The domain is then unprotected.

@@ -79,6 +79,11 @@ impl<'a> Situation<'a> {
         self.domain.id.protocol == Protocol::Pgsql
     }
 
+    /// Whether the executor may act without an operator's command.
+    pub(super) fn is_automatic(&self) -> bool {
+        self.domain.policy.active && !self.state.frozen
+    }
+
     /// Whether the nodes say so of a member.
     pub(super) fn is(&self, server: &ServerAddress, so: fn(&Sighting) -> bool) -> bool {
         self.sightings.get(server).is_some_and(so)

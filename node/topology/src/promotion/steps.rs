@@ -240,7 +240,8 @@ fn is_whole(situation: &Situation<'_>, old: &Inspection) -> bool {
         .ackers
         .iter()
         .filter_map(|acker| situation.answer(acker));
-    !old.may_lack_commits && ackers.all(|acker| old.history.includes(&acker.received))
+    !old.may_lack_commits
+        && ackers.all(|acker| !acker.is_writable && old.history.includes(&acker.received))
 }
 
 /// Step `revoke` of `PROMOTE … FORCE`. Replicas that answer get the timeout to be cut off.
@@ -323,6 +324,15 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     let Some(own) = situation.answer(target) else {
         return (None, wait(target, "does not answer"));
     };
+    if situation.is_given_up(target) {
+        return (
+            None,
+            wait(
+                target,
+                "is quarantined or has no row; FAILOVER RELEASE lets it go on",
+            ),
+        );
+    }
     let has_lost = if promotion.goes_back() && !promotion.forced {
         own.may_lack_commits || promotion.protected && !is_whole(situation, own)
     } else {
@@ -354,6 +364,11 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     let is_late = memory.age(situation.now) > situation.timeout;
     let upkeep = Upkeep::new(situation, memory, target, own);
     let opens_anyway = promotion.ackers.is_empty() || is_late && upkeep.can_commit_unprotected();
+    // Nothing would attach them after the opening.
+    let others = upkeep.attach_others().filter(|_| !situation.is_automatic());
+    if others.is_some() {
+        return (others, None);
+    }
     let mut work = upkeep.work();
     match work.as_mut().map(|work| &mut work.entry) {
         Some(Some(entry)) if entry.promotion.protected => *entry = open(situation, target, true),

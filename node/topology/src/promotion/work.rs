@@ -24,8 +24,10 @@ pub struct Next {
 pub struct Work {
     /// The operations, each with its server.
     pub stages: Vec<Vec<(ServerAddress, Operation)>>,
-    /// What to commit afterwards.
+    /// What to commit after the stages.
     pub entry: Option<Entry>,
+    /// Operations that follow the entry at once, without a new inspection.
+    pub afterwards: Vec<(ServerAddress, Operation)>,
 }
 
 /// A change of one server. Each can be repeated, also after it was interrupted.
@@ -145,8 +147,8 @@ impl Entry {
 impl From<Entry> for Work {
     fn from(entry: Entry) -> Self {
         Self {
-            stages: Vec::new(),
             entry: Some(entry),
+            ..Self::default()
         }
     }
 }

@@ -160,7 +160,7 @@ fn wrong_settings(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
 fn wrong_start_options(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
     let mut lacks = Vec::new();
     if variables.is_writable() && !variables.is_set_by_sql("read_only") {
-        lacks.push(advisory(
+        lacks.push(blocking(
             "it starts writable, so after a crash it would take writes that no replica confirms",
             "put read_only = 1 into the option file; on the writer, then run SET GLOBAL read_only = 0",
         ));

@@ -141,6 +141,7 @@ impl Cluster {
         };
         if let Some(entry) = promotion::request(&situation, request)? {
             self.commit(&entry);
+            self.interrupt();
         }
         Ok(())
     }
@@ -156,7 +157,6 @@ impl Cluster {
         self.state.promotion = entry.promotion.clone();
         self.history
             .push(format!("{}: {}", entry.action, entry.summary));
-        self.interrupt();
     }
 
     /// The holder does its next small thing.
@@ -229,10 +229,11 @@ impl Cluster {
         let next = promotion::next(&situation, &mut self.memory);
         self.alerts = next.alerts;
         let work = next.work.unwrap_or_default();
+        let run = |(server, operation)| Task::Run(index(&server), operation);
         let operations = work.stages.into_iter().flatten();
-        self.tasks
-            .extend(operations.map(|(server, operation)| Task::Run(index(&server), operation)));
+        self.tasks.extend(operations.map(run));
         self.tasks.extend(work.entry.map(Task::Commit));
+        self.tasks.extend(work.afterwards.into_iter().map(run));
     }
 
     fn run(&mut self, at: usize, operation: Operation) {

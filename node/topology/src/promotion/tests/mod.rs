@@ -211,3 +211,50 @@ fn an_old_primary_gets_back_the_commits_that_it_has_dropped() {
     assert_eq!(cluster.writer(), Some(0));
     assert!(!cluster.has_lost_writes());
 }
+
+#[test]
+fn a_freeze_does_not_hide_that_the_protection_has_ended() {
+    let mut cluster = protected(Mysql, 3, 2);
+    cluster.state.frozen = true;
+    cluster.servers.crash(0);
+    cluster.servers.start(0, false);
+    cluster.servers.all[0].is_writable = true;
+    let before = cluster.operations;
+    cluster.pass(5);
+    assert_eq!(
+        (cluster.actions(), cluster.operations),
+        (vec!["unprotect"], before)
+    );
+}
+
+#[test]
+fn an_operator_opens_a_restarted_writer_of_a_frozen_domain() {
+    let mut cluster = protected(Mysql, 3, 2);
+    cluster.state.frozen = true;
+    cluster.servers.crash(0);
+    cluster.servers.start(0, false);
+    cluster.pass(1);
+    cluster
+        .command(&RoleRequest::Promote {
+            server: address(0),
+            force: false,
+        })
+        .unwrap();
+    cluster.pass(3);
+    assert!(cluster.servers.all[0].is_writable && cluster.state.promotion.protected);
+}
+
+#[test]
+fn a_switchover_in_a_frozen_domain_leaves_no_replica_behind() {
+    let mut cluster = protected(Mysql, 3, 2);
+    cluster.state.frozen = true;
+    cluster
+        .command(&RoleRequest::Switchover { server: address(1) })
+        .unwrap();
+    cluster.pass(3);
+    let sources: Vec<_> = cluster.servers.all.iter().map(|one| one.source).collect();
+    assert_eq!(
+        (cluster.writer(), sources),
+        (Some(1), vec![Some(1), None, Some(1)])
+    );
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorumsql_types::ServerAddress;
 
-use super::Upkeep;
+use super::{Upkeep, keeps_up};
 use crate::Reason;
 use crate::decide::Action;
 use crate::promotion::situation::{entry, names};
@@ -19,19 +19,13 @@ impl Upkeep<'_> {
                 .situation
                 .answer(acker)
                 .filter(|_| self.situation.objection(acker).is_none())?;
-            let is_new =
-                replica.receives_from(self.writer) && !replica.is_writable && !replica.confirms;
-            let operation = match self.attachment(replica, true) {
-                _ if is_new => Operation::Attach {
-                    source: self.writer.clone(),
-                    confirms: true,
-                    within: None,
-                },
-                operation => {
-                    operation.filter(|_| !self.promotion.protected || !replica.remembers)?
-                }
-            };
-            Some((acker.clone(), operation))
+            let is_harmless = !self.promotion.protected
+                || !replica.remembers
+                || replica.receives_from(self.writer);
+            Some((
+                acker.clone(),
+                self.enlistment(replica).filter(|_| is_harmless)?,
+            ))
         });
         if !self.promotion.protected {
             return self.memory.at_once(due);
@@ -49,22 +43,59 @@ impl Upkeep<'_> {
         self.situation.objection(server).is_none()
             && !replica.is_writable
             && replica.can_follow(self.own)
-            && (follows || replica.gap(self.own).is_some())
+            && (follows && keeps_up(replica, self.writer, self.memory)
+                || replica.gap(self.own).is_some())
     }
 
-    /// A replica is logged before it can confirm.
+    /// A replica is logged before it can confirm. It gets its flag at once, because an acker
+    /// without one would keep a failover from happening.
     pub(super) fn add(&self) -> Option<Work> {
-        let new = self
+        let new: Vec<_> = (self
             .others()
-            .filter(|(server, replica)| self.is_addable(server, replica));
-        let new: Vec<_> = new.map(|(server, _)| server).collect();
+            .filter(|(server, replica)| self.is_addable(server, replica)))
+        .collect();
+        if new.is_empty() {
+            return None;
+        }
+        let servers = new
+            .iter()
+            .map(|(server, _)| *server)
+            .chain(self.unknown_flags());
+        let servers: Vec<_> = servers.collect();
+        let summary = format!("{} may confirm commits", names(servers.iter().copied()));
         let mut promotion = self.promotion.clone();
-        promotion
-            .ackers
-            .extend(new.iter().map(|server| (*server).clone()));
-        let summary = format!("{} may confirm commits", names(new.iter().copied()));
-        (!new.is_empty())
-            .then(|| entry(Action::AddAcker, Reason::Upkeep, summary, promotion).into())
+        promotion.ackers.extend(servers.into_iter().cloned());
+        let enlist = |(server, replica): (&ServerAddress, _)| {
+            Some((server.clone(), self.enlistment(replica)?))
+        };
+        Some(Work {
+            afterwards: new.into_iter().filter_map(enlist).collect(),
+            ..entry(Action::AddAcker, Reason::Upkeep, summary, promotion).into()
+        })
+    }
+
+    /// The silent replicas that may have the semi-sync flag from before the first acker.
+    fn unknown_flags(&self) -> impl Iterator<Item = &ServerAddress> {
+        let situation = self.situation;
+        situation.members().filter(move |server| {
+            let is_ruled_out = situation.answer(server).is_some()
+                || situation.is(server, |one| one.is_gone)
+                || situation.is_given_up(server)
+                || situation.is_former_writer(server);
+            self.promotion.ackers.is_empty() && !situation.is_pgsql() && !is_ruled_out
+        })
+    }
+
+    /// The operation that makes a replica confirm, unless it does.
+    fn enlistment(&self, replica: &Inspection) -> Option<Operation> {
+        if replica.receives_from(self.writer) && !replica.is_writable && !replica.confirms {
+            return Some(Operation::Attach {
+                source: self.writer.clone(),
+                confirms: true,
+                within: None,
+            });
+        }
+        self.attachment(replica, true)
     }
 
     /// An acker leaves the log when it can no longer confirm, and another has all that it has

@@ -155,7 +155,7 @@ impl<'a> Upkeep<'a> {
     }
 
     /// Why the writer may acknowledge a commit that no acker has.
-    fn weakness(&self) -> Option<String> {
+    pub(super) fn weakness(&self) -> Option<String> {
         let (writer, ackers) = (self.writer, &self.promotion.ackers);
         if let Some(lack) = self.own.lacks.iter().find(|lack| lack.blocks) {
             return Some(format!("{writer}: {}", lack.problem));

@@ -8,7 +8,7 @@ use crate::{Assignment, Reason, Role};
 
 impl Upkeep<'_> {
     /// Brings the other members to the writer, without letting them confirm.
-    pub(super) fn attach_others(&self) -> Option<Work> {
+    pub(in crate::promotion) fn attach_others(&self) -> Option<Work> {
         let situation = self.situation;
         let strangers: Vec<_> = self.strangers().collect();
         self.memory
@@ -20,11 +20,11 @@ impl Upkeep<'_> {
                     Operation::Revoke
                 } else if strangers.contains(&server) {
                     Operation::Dismiss
-                } else if situation.exemption(server).is_some() {
-                    return None;
-                } else if !replica.is_writable {
+                } else if !replica.is_writable && situation.exemption(server).is_none() {
                     self.attachment(replica, false)?
-                } else if situation.is_former_writer(server)
+                } else if replica.is_writable
+                    && situation.is_former_writer(server)
+                    && !situation.state.downtimes.contains(server)
                     && !situation.is_pgsql()
                     && !replica.commits_wait
                 {

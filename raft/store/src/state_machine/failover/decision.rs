@@ -86,7 +86,11 @@ fn check(op: &pb::Decision, domain: &DomainRecord, term: u64, openings_max: u32)
     }
     match &op.effect {
         _ if op.by_operator => DecisionResult::Committed,
-        Some(Effect::Roles(_)) if domain.freeze.is_some() => DecisionResult::Frozen,
+        Some(Effect::Roles(change))
+            if domain.freeze.is_some() && !promotion::only_unprotects(change) =>
+        {
+            DecisionResult::Frozen
+        }
         Some(Effect::Roles(change))
             if change.counts_as_opening
                 && (domain.blocked || domain.openings_in_window >= openings_max) =>

@@ -60,3 +60,11 @@ pub(super) fn clear_unmanaged(connection: &Connection) -> rusqlite::Result<usize
 pub(crate) fn unprotect_all(connection: &Connection) -> rusqlite::Result<()> {
     connection.execute_batch(&format!("UPDATE failover_state SET {UNPROTECT}"))
 }
+
+/// Whether a change says no more than that the domain is unprotected, which no freeze may hide.
+pub(super) fn only_unprotects(change: &pb::RoleChange) -> bool {
+    let is_unprotected = |state: &pb::Promotion| !state.protected && state.step.is_none();
+    change.roles.is_empty()
+        && change.removed.is_empty()
+        && change.promotion.as_ref().is_some_and(is_unprotected)
+}
