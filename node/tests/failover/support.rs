@@ -70,7 +70,10 @@ impl Cluster {
     }
 
     pub(crate) async fn remove_servers(&self) {
-        let p = self.protocol;
+        self.remove_servers_of(self.protocol).await;
+    }
+
+    pub(crate) async fn remove_servers_of(&self, p: &str) {
         let (servers, pairs) = (
             format!("DELETE FROM {p}_servers"),
             format!("DELETE FROM {p}_replication_hostgroups"),

@@ -231,7 +231,7 @@ impl Nodes {
     /// Waits for readers under writes: a former writer reads only after it has replicated something.
     async fn wait_readers(&mut self, count: usize) -> anyhow::Result<()> {
         let _writes = self.start_ledger().await?;
-        let readers = "SELECT COUNT(*) FROM failover_roles WHERE role = 'reader'";
+        let readers = "SELECT COUNT(*) FROM failover_roles WHERE role = 'reader' AND protocol = failover_state.protocol";
         (self.wait_true(&format!("SELECT ({readers}) >= {count}"))).await
     }
 }

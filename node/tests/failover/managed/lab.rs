@@ -53,6 +53,16 @@ impl Lab {
             protocol,
             nodes: (1..=nodes).collect(),
         };
+        // The demo has embedded servers for the other protocol. Without them, there is one domain.
+        let other = if protocol == "mysql" {
+            "pgsql"
+        } else {
+            "mysql"
+        };
+        cluster.remove_servers_of(other).await;
+        cluster
+            .wait("SELECT COUNT(*) FROM failover_state", "1")
+            .await;
         let account = product.account_statements();
         cluster
             .execute(&account.each_ref().map(String::as_str))
@@ -337,10 +347,23 @@ impl Lab {
         self.try_client(node, "demo").await.expect("a login")
     }
 
-    /// A client that bypasses the nodes.
-    pub(super) async fn direct_client(&self, server: usize) -> Client {
-        let client = self.connect("127.0.0.1", self[server].port(), "demo");
-        client.await.expect("a login on the server")
+    /// Inserts a row of the ledger directly on the writer, while no replica confirms. Returns when
+    /// the commit waits.
+    pub(super) async fn begin_waiting_commit(&self, id: i64) -> JoinHandle<anyhow::Result<()>> {
+        let writer = &self[self.writer];
+        let client = self.connect("127.0.0.1", writer.port(), "demo").await;
+        let mut client = client.expect("a login on the server");
+        let insert = format!("INSERT INTO ledger VALUES ({id}, 0)");
+        let sessions = match self.product {
+            Product::Postgres => "pg_stat_activity WHERE wait_event = 'SyncRep' AND query",
+            // With group commit, only the first of several commits shows that it waits.
+            _ => "information_schema.processlist WHERE state RLIKE 'semi-sync|commit' AND info",
+        };
+        let waiting = format!("SELECT COUNT(*) FROM {sessions} = '{insert}'");
+        let commit = tokio::spawn(async move { client.try_query(&insert).await.map(drop) });
+        let waits = async || writer.query(&waiting) == "1";
+        eventually("a commit to wait", LIMIT, waits).await;
+        commit
     }
 
     async fn connect(&self, host: &str, port: u16, user: &str) -> anyhow::Result<Client> {

@@ -77,7 +77,7 @@ pub(super) async fn force_accepts_the_loss(lab: &mut Lab) {
             "promotion_refused",
             &lab[ahead].address(),
             "semi-sync flag",
-            "FORCE",
+            "FORCE loses",
         ];
         lab.wait_alert(&alert).await;
         lab.servers[ahead].kill();
@@ -122,7 +122,7 @@ pub(super) async fn an_unprotected_writer_is_not_replaced(lab: &mut Lab) {
         "promotion_refused",
         "not protected",
         &lab[old].address(),
-        "FORCE",
+        "FORCE loses",
     ])
     .await;
     lab.assert_refused(lab.promote(first), "not protected")
@@ -152,7 +152,7 @@ pub(super) async fn forked_ackers_are_not_chosen_from(lab: &mut Lab) {
     let alert = [
         "promotion_refused",
         "no acker has all that the others have",
-        "FORCE",
+        "FORCE loses",
     ];
     lab.wait_alert(&alert).await;
     assert!(!lab[first].is_writable() && !lab[second].is_writable());

@@ -61,7 +61,7 @@ pub(super) async fn upkeep_empties_no_relay_log(lab: &mut Lab) {
     lab.wait_rounds(ahead).await;
     lab.servers[old].kill();
     let acker = lab[ahead].address();
-    lab.wait_alert(&["promotion_refused", &acker, "cannot apply", "FORCE"])
+    lab.wait_alert(&["promotion_refused", &acker, "cannot apply", "FORCE loses"])
         .await;
     assert!(!lab[ahead].is_writable() && !lab[behind].is_writable());
     assert_eq!(relay_log(lab), before);
@@ -80,19 +80,9 @@ pub(super) async fn upkeep_empties_no_relay_log(lab: &mut Lab) {
 /// The old primary is silent, and wakes with that commit. Its client is never told of success.
 pub(super) async fn a_waiting_commit_holds_up_no_failover(lab: &mut Lab) {
     let [old, first, second] = lab.roles();
-    let (ledger, mut direct) = (lab.start_ledger().await, lab.direct_client(old).await);
+    let ledger = lab.start_ledger().await;
     let block = lab.cut_off(&[first, second]);
-    const INSERT: &str = "INSERT INTO ledger VALUES (-3, 0)";
-    let commit = tokio::spawn(async move { direct.try_query(INSERT).await });
-    let waiting = match lab.product {
-        Product::Postgres => "pg_stat_activity WHERE wait_event = 'SyncRep' AND query",
-        _ => "information_schema.processlist WHERE info",
-    };
-    let waiting = format!("SELECT COUNT(*) FROM {waiting} = '{INSERT}'");
-    eventually("a commit to wait", LIMIT, async || {
-        lab[old].query(&waiting) == "1"
-    })
-    .await;
+    let commit = lab.begin_waiting_commit(-3).await;
 
     // Only the old writer is to be found down, so the monitor is patient again once it is.
     lab[old].signal(Signal::STOP);

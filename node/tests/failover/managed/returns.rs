@@ -1,8 +1,10 @@
 //! Servers that come back.
 
+use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::ManagedServer;
 
 use super::lab::{Lab, PATIENT_MS};
+use crate::support::{LIMIT, eventually};
 
 /// MySQL and MariaDB need no operator if the writer was idle when it died.
 pub(super) async fn a_former_primary_without_extra_commits_is_attached(lab: &mut Lab) {
@@ -12,6 +14,30 @@ pub(super) async fn a_former_primary_without_extra_commits_is_attached(lab: &mut
     lab.wait_alert(&["needs_rejoin", &lab[old].address()]).await;
     lab.check(lab.start_ledger().await).await;
     lab.servers[old].restart();
+    lab.wait_whole().await;
+}
+
+/// MariaDB's recovery drops a commit that waited, although the replicas have received it. The
+/// former primary must fetch that commit again, which has its own `server_id`.
+pub(super) async fn a_former_primary_gets_its_own_dropped_commit_back(lab: &mut Lab) {
+    let (old, replicas) = (lab.writer, lab.replicas());
+    let signal_replicas =
+        |lab: &Lab, signal| replicas.iter().for_each(|it| lab[*it].signal(signal));
+    // Their sockets still take the commit.
+    signal_replicas(lab, Signal::STOP);
+    let commit = lab.begin_waiting_commit(-4).await;
+    let unsent = "SELECT COUNT(*) FROM information_schema.processlist \
+        WHERE command = 'Binlog Dump' AND state NOT LIKE '%sent all%'";
+    let is_sent = async || lab[old].query(unsent) == "0";
+    eventually("the commit to be sent", LIMIT, is_sent).await;
+    lab.servers[old].kill();
+    signal_replicas(lab, Signal::CONT);
+    assert!(commit.await.expect("no panic").is_err());
+    lab.wait_writer(&replicas).await;
+    lab.check(lab.start_ledger().await).await;
+    assert!(lab.rows(lab.writer).starts_with("-4"));
+    lab.rejoin(old).await;
+    lab[lab.writer].query("DELETE FROM ledger WHERE id = -4");
     lab.wait_whole().await;
 }
 
