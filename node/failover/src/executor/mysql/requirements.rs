@@ -7,7 +7,7 @@ use quorumsql_topology::promotion::Lack;
 use super::Mysql;
 use super::dialect::{Dialect, literal};
 use super::inspection::{Channel, REPLICA_FLAG, SOURCE_FLAG, Variables};
-use crate::executor::connection::{advisory, blocking, unreachable_socket};
+use crate::executor::connection::{blocking, unreachable_socket};
 use crate::executor::grants::{mysql_account, mysql_privileges};
 
 type Version = [u32; 3];
