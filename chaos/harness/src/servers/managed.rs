@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::process::Command;
 
 use super::{MariaDb, Mysql9, Postgres};
-use crate::process::{Signal, run};
+use crate::process::{Signal, run, signal_pid};
 
 const POSTGRES_ACCOUNT: &str = "\
     CREATE ROLE executor LOGIN REPLICATION PASSWORD 'executor' IN ROLE pg_monitor, pg_checkpoint; \
@@ -226,14 +226,23 @@ impl ManagedServer {
     }
 
     /// Ends a replica's connection to its source. The replica keeps trying to connect.
+    ///
+    /// # Panics
+    /// For a standby that has no connection.
     pub fn reconnect(&self) {
-        self.query(match self {
-            Self::Postgres(_) => {
-                "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_wal_receiver"
-            }
-            Self::MariaDb(_) => "STOP SLAVE IO_THREAD; START SLAVE IO_THREAD",
-            Self::Mysql(_) => "STOP REPLICA IO_THREAD; START REPLICA IO_THREAD",
-        });
+        let Self::Postgres(server) = self else {
+            self.query("STOP REPLICA IO_THREAD; START REPLICA IO_THREAD");
+            return;
+        };
+        // `pg_terminate_backend` does not end a WAL receiver.
+        let receiver = self.query("SELECT pid FROM pg_stat_wal_receiver");
+        signal_pid(
+            receiver.parse().expect("the standby receives"),
+            Signal::TERM,
+        );
+        server.wait_true(&format!(
+            "SELECT NOT EXISTS (SELECT FROM pg_stat_wal_receiver WHERE pid = {receiver})"
+        ));
     }
 
     /// Refuses new connections of replicas to this server, until the result is dropped. Nodes and

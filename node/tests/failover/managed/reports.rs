@@ -8,6 +8,7 @@ use crate::support::{LIMIT, eventually};
 
 /// Orchestrator 1312: the replica that had applied most had not received most.
 pub(super) async fn the_replica_that_has_received_most_wins(lab: &mut Lab) {
+    const MARK: &str = "SELECT id FROM ledger WHERE id = 0";
     let [old, ahead, behind] = lab.roles();
     let hold = lab.hold_replay(ahead).await;
     let ledger = lab.start_ledger().await;
@@ -15,6 +16,7 @@ pub(super) async fn the_replica_that_has_received_most_wins(lab: &mut Lab) {
     eventually("one replica to apply more", LIMIT, has_applied_more).await;
     let block = lab.cut_off(&[behind]);
     lab.wait_writes(&ledger).await;
+    lab[old].query("INSERT INTO ledger VALUES (0, 0)");
     lab.servers[old].kill();
     lab.wait_state("step", "revoke").await;
 
@@ -23,9 +25,11 @@ pub(super) async fn the_replica_that_has_received_most_wins(lab: &mut Lab) {
         .await;
     lab.set_timeout(PATIENT_MS).await;
     assert!(!lab[behind].is_writable());
+    assert_eq!(lab[behind].query(MARK), "");
     hold.release(lab).await;
     lab.wait_writer(&[ahead]).await;
     lab.check(ledger).await;
+    assert_eq!(lab[ahead].query(MARK), "0");
     drop(block);
     lab.rejoin(old).await;
 }
