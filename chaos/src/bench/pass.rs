@@ -133,9 +133,10 @@ pub(crate) fn measure(load: &Load, way: &Way, is_first: bool) -> anyhow::Result<
     Ok(pass)
 }
 
-/// The untimed start of a run. A new PostgreSQL backend takes milliseconds to fill its caches, and
-/// in a first run, a pooler must also start the backends.
+/// The untimed start of a run. A node takes some tenths of a second to adapt its workers to a load,
+/// a new PostgreSQL backend takes milliseconds to fill its caches, and in a first run, a pooler
+/// must also start the backends.
 fn lead_in(clients: usize, is_first: bool) -> Duration {
-    let (fixed_ms, client_ms) = if is_first { (400, 6) } else { (100, 2) };
-    Duration::from_millis(fixed_ms + client_ms * clients as u64)
+    let client_ms = if is_first { 8 } else { 2 };
+    Duration::from_millis((client_ms * clients as u64).max(400))
 }
