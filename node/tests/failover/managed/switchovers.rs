@@ -45,7 +45,9 @@ pub(super) async fn abort_goes_back(lab: &mut Lab) {
     lab.command(format!("FAILOVER ABORT {}", lab.domain()))
         .await;
     let answer = command.await.expect("no panic");
-    let is_told = answer.as_ref().is_err_and(|error| error.contains("abort"));
+    let is_told = answer
+        .as_ref()
+        .is_err_and(|error| error.contains("went_back"));
     assert!(is_told, "{answer:?}");
 
     lab.cluster
