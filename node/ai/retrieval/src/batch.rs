@@ -250,6 +250,11 @@ impl Layout {
         self.has_bigrams && !self.tokenizer.to_ascii_lowercase().contains("trigram")
     }
 
+    /// Whether a change from `old` to this layout removes all documents.
+    pub(crate) fn empties(&self, old: &Self) -> bool {
+        (&old.target_id, &old.origin) != (&self.target_id, &self.origin)
+    }
+
     /// The active and the next model.
     pub(crate) fn models(&self) -> impl Iterator<Item = &Model> {
         self.active.iter().chain(&self.next)

@@ -44,6 +44,7 @@ mod context;
 pub mod control;
 mod copy;
 pub mod embed;
+mod filter;
 mod hash;
 mod ingest;
 pub mod nearest;

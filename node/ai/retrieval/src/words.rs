@@ -10,6 +10,10 @@ pub(crate) const DEFAULT_TOKENIZER: &str = "porter unicode61 remove_diacritics 2
 /// The most distinct words of a query.
 pub(crate) const MAX_TERMS: usize = 1024;
 
+/// The memory in which FTS5 collects words before it writes a segment. With the default of 1 MiB,
+/// a large batch becomes dozens of segments, and merging them takes longer than indexing.
+const PENDING_BYTES: usize = 32 << 20;
+
 /// English words that almost every text has. Terms are joined by OR, so a stop word would match
 /// nearly everything.
 const STOP_WORDS: &[&str] = &[
@@ -59,7 +63,8 @@ pub(crate) fn create_words(connection: &Connection, tokenizer: &str) -> rusqlite
     };
     connection.execute_batch(&format!(
         "CREATE VIRTUAL TABLE words USING fts5(title, body, content = 'chunk_texts',
-             content_rowid = 'id', tokenize = '{tokenizer}')"
+             content_rowid = 'id', tokenize = '{tokenizer}');
+         INSERT INTO words (words, rank) VALUES ('hashsize', {PENDING_BYTES})"
     ))
 }
 

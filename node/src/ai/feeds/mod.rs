@@ -28,6 +28,10 @@ use self::log::Log;
 
 /// The least time between two batches that a node appends to one feed.
 const BATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time after a batch of [`LARGE_BATCH_BYTES`]. Waiting longer would gather no more
+/// changes into the next batch, and only slow down the indexing of a large table.
+const LARGE_BATCH_INTERVAL: Duration = Duration::from_millis(200);
+const LARGE_BATCH_BYTES: u64 = MAX_BATCH_BYTES / 4;
 /// The longest time for which a batch is sent to peers.
 const SHIPPING_TIME: Duration = Duration::from_secs(60);
 /// A file that no entry names is kept this long, because its entry may be on its way.
@@ -89,7 +93,7 @@ impl Feeds {
                 "there would be {size} bytes in a batch; the limit is {MAX_BATCH_BYTES}"
             )));
         }
-        tokio::time::sleep_until(self.take_turn(&request.feed).await).await;
+        tokio::time::sleep_until(self.take_turn(&request.feed, size).await).await;
         let sha256 = self.ship(request.content).await?;
         let entry = pb::FeedAppend {
             feed: request.feed.clone(),
@@ -113,12 +117,16 @@ impl Feeds {
         })
     }
 
-    async fn take_turn(&self, feed: &str) -> Instant {
+    async fn take_turn(&self, feed: &str, size: u64) -> Instant {
+        let interval = match size {
+            LARGE_BATCH_BYTES.. => LARGE_BATCH_INTERVAL,
+            _ => BATCH_INTERVAL,
+        };
         let now = Instant::now();
         let mut next = self.next_batch.lock().await;
         next.retain(|_, at| *at > now);
         let turn = next.get(feed).copied().unwrap_or(now);
-        next.insert(feed.to_owned(), turn + BATCH_INTERVAL);
+        next.insert(feed.to_owned(), turn + interval);
         turn
     }
 

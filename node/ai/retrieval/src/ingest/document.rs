@@ -38,6 +38,17 @@ pub(super) enum Change {
     Delete,
 }
 
+impl Change {
+    /// The hash that the index has of the row after this change.
+    pub(super) fn row_hash(&self) -> Option<Hash> {
+        match self {
+            Self::Put(document, _) => Some(document.row_hash.clone()),
+            Self::Skip(skipped, _) => Some(skipped.row_hash.clone()),
+            Self::Delete => None,
+        }
+    }
+}
+
 /// A row as a source reads it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Row {

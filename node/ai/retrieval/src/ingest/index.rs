@@ -39,6 +39,9 @@ pub(super) struct Index {
     /// The log index of the feed's head; `None` until it is loaded.
     head: Option<u64>,
     is_applied: bool,
+    /// The hash of each row that the head changes, or `None` for a deleted row, while the store may
+    /// still be applying the head. With these, the next rows are read meanwhile.
+    applying: Option<HashMap<String, Option<Hash>>>,
     /// The cursor is never ahead of the staged changes, so a commit is correct at any moment.
     pub(super) cursor: Cursor,
     pub(super) layout: Layout,
@@ -65,6 +68,7 @@ impl Index {
             is_dry: false,
             head: None,
             is_applied: false,
+            applying: None,
             cursor: Cursor::default(),
             layout: Layout::default(),
             committed: Default::default(),
@@ -97,6 +101,7 @@ impl Index {
                 .unwrap_or_default();
             self.committed = (self.cursor.clone(), self.layout.clone());
         }
+        self.applying = None;
         self.is_applied = *self.head.get_or_insert(index) == index;
         self.is_applied.then_some(()).ok_or(IngestError::Moved)
     }
@@ -117,17 +122,19 @@ impl Index {
         &mut self,
         keys: Vec<String>,
     ) -> Result<HashMap<String, Hash>, IngestError> {
-        let (staged, stored): (Vec<_>, Vec<_>) =
-            keys.into_iter().partition(|it| self.is_staged(it));
-        let mut hashes = self.read(move |store| store.row_hashes(&stored)).await?;
-        for key in staged {
-            let hash = match &self.staged.changes[&key] {
-                Change::Put(document, _) => document.row_hash.clone(),
-                Change::Skip(skipped, _) => skipped.row_hash.clone(),
-                Change::Delete => continue,
-            };
-            hashes.insert(key, hash);
+        let (mut hashes, mut stored) = (HashMap::new(), Vec::new());
+        for key in keys {
+            let staged = self.staged.changes.get(&key).map(Change::row_hash);
+            match staged.or_else(|| self.applying.as_ref()?.get(&key).cloned()) {
+                Some(hash) => hashes.extend(hash.map(|hash| (key, hash))),
+                None => stored.push(key),
+            }
         }
+        if self.applying.is_none() && !self.is_applied {
+            self.catch_up().await?;
+        }
+        let read = move |store: &Snapshot<'_>| store.row_hashes(&stored);
+        hashes.extend(self.replica.read(self.source_id, read).await?);
         Ok(hashes)
     }
 
@@ -148,10 +155,6 @@ impl Index {
         self.staged
             .vectors
             .insert((model_id.into(), text_hash), values);
-    }
-
-    fn is_staged(&self, key: &str) -> bool {
-        self.staged.changes.contains_key(key)
     }
 
     /// Whether the deletion of `key` is staged.
@@ -222,6 +225,16 @@ impl Index {
     /// Appends the staged changes and the cursor as a batch, unless another batch has become the
     /// feed's head.
     pub(super) async fn commit(&mut self) -> Result<(), IngestError> {
+        // A large batch probably has more rows behind it. The store must have all batches before
+        // this one, and this one must change no rows but its own.
+        let keeps_rows = self.head == Some(0) || !self.layout.empties(&self.committed.1);
+        let reads_ahead = self.staged.bytes >= SMALL_BATCH_BYTES && keeps_rows && !self.is_dry;
+        if reads_ahead && !self.is_applied {
+            self.catch_up().await?;
+        }
+        let changes = self.staged.changes.iter();
+        let hashes = changes.map(|(key, change)| (key.clone(), change.row_hash()));
+        let applying = reads_ahead.then(|| hashes.collect());
         let (batch, _large) = self.take_batch();
         if !self.is_dry {
             let after = self.head.ok_or(IngestError::Moved)?;
@@ -235,6 +248,7 @@ impl Index {
                 other => other.into(),
             })?;
             (self.head, self.is_applied) = (Some(head.index), false);
+            self.applying = applying;
             self.committed = (self.cursor.clone(), self.layout.clone());
         }
         self.committed_at = Instant::now();

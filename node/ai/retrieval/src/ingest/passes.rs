@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_ai_sql::raw::hex;
+use quorumsql_ai_sql::raw::{Page, hex};
 use quorumsql_ai_tool::now_ms;
 use serde_json::json;
 use tokio::time::Instant;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::chunks::WindowFit;
 use super::cursor::{Pass, Place};
 use super::document::{Change, Row, Skip};
-use super::table::{PAGE_ROWS, Table, Window};
+use super::table::{PAGE_ROWS, Rows, Table, Window};
 use super::task::Task;
 use super::{Cursor, Definition, IngestError, Progress, State};
 use crate::batch::Hash;
@@ -70,10 +70,15 @@ impl ReadState {
         }
     }
 
-    fn note_page(&mut self, rows: usize, is_cut: bool) {
-        let next = if is_cut { rows / 2 } else { rows * 2 };
-        let floor = if is_cut { 1 } else { self.page_rows() };
-        self.page_rows = next.clamp(floor, PAGE_ROWS);
+    /// Sizes the next page after one of `rows` rows. Pages aim below their limit on bytes, because
+    /// a cut page wastes the rest of the server's answer.
+    fn note_page(&mut self, rows: usize, page: &Rows) {
+        let fitting = (rows * (Page::MAX_BYTES / 4 * 3)).checked_div(page.bytes);
+        let next = match page.is_cut {
+            true => rows / 2,
+            false => self.page_rows().max(rows * 2),
+        };
+        self.page_rows = next.min(fitting.unwrap_or(next)).clamp(1, PAGE_ROWS);
     }
 }
 
@@ -270,7 +275,7 @@ impl Task {
             let after = pass.after.as_ref().map(|place| place.key.as_str());
             let rows = table.rows_after(after, limit, position.as_ref()).await?;
             let (count, is_cut) = (rows.len(), rows.is_cut);
-            self.reading.note_page(count, is_cut);
+            self.reading.note_page(count, &rows);
             pass.rows += rows.live.len() as u64;
             if let Some(key) = rows.last_key {
                 let mark = String::new();
@@ -425,8 +430,7 @@ impl Task {
         while !keys.is_empty() {
             let (asked, rest) = keys.split_at(self.reading.page_rows().min(keys.len()));
             let rows = table.rows_of(asked, position).await?;
-            self.reading
-                .note_page(rows.len().min(asked.len()), rows.is_cut);
+            self.reading.note_page(rows.len().min(asked.len()), &rows);
             if rows.is_cut {
                 continue;
             }

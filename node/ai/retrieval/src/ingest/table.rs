@@ -33,6 +33,8 @@ pub(super) struct Rows {
     pub(super) last_key: Option<String>,
     /// Whether the page ended at its limit on bytes.
     pub(super) is_cut: bool,
+    /// The size of all values, as the server has sent them.
+    pub(super) bytes: usize,
 }
 
 impl Rows {
@@ -406,7 +408,12 @@ impl Table {
     }
 
     fn rows(&self, page: Page) -> Result<Rows, IngestError> {
+        let size = |cell: &Cell| match cell {
+            Cell::Bytes(bytes) => bytes.len(),
+            Cell::Null | Cell::TooLarge => 0,
+        };
         let mut rows = Rows {
+            bytes: page.rows.iter().flatten().map(size).sum(),
             live: Vec::new(),
             tombstoned: Vec::new(),
             last_key: None,

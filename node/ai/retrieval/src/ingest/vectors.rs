@@ -299,7 +299,7 @@ impl Task {
         };
         let counts = self
             .index
-            .read(move |it| Ok((it.refused_count(&id)?, it.coverage()?)));
+            .read(move |it| Ok((it.refused_count(&id)?, it.coverage())));
         let (refused, (embedded, chunks)) = counts.await?;
         let accepted = chunks.saturating_sub(refused);
         Ok((accepted < refused && accepted < embedded).then(|| {

@@ -129,7 +129,7 @@ pub(super) fn answer(
             vector.map_err(|gap| gaps.insert(gap)).ok()
         });
         if vector.is_some() {
-            let (embedded, chunks) = stores.on(store, |store| store.coverage())?;
+            let (embedded, chunks) = stores.on(store, |store| Ok(store.coverage()))?;
             if embedded < chunks {
                 let name = &source.name;
                 gaps.insert(VectorGap::Vectors(format!(

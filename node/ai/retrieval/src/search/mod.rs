@@ -3,7 +3,6 @@
 //! Each source is ranked by itself, and the rankings are merged. Every order ends in the chunk's
 //! id, so equal stores and equal query vectors give equal answers.
 
-mod filter;
 #[cfg(test)]
 mod tests;
 
@@ -13,7 +12,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::filter::Filter;
+use crate::filter::Condition;
+pub(crate) use crate::filter::Filter;
 use crate::store::{ChunkSet, Error, Metric, Ranked, Snapshot, Snapshots};
 
 /// The parameters of a search.
@@ -112,11 +112,17 @@ impl Hit {
 impl Search {
     /// The hits, the best first.
     pub(crate) fn run(&self, stores: &Snapshots<'_>, parts: &[Part]) -> Result<Vec<Hit>, Error> {
+        let (doc_ids, conditions) = (self.filter.doc_ids.as_deref(), self.filter.conditions());
         let mut sources = Vec::new();
         for part in parts {
-            sources.push((part, stores.on(part.store, |store| self.admitted(store))?));
+            let among = stores.on(part.store, |it| it.select_chunks(doc_ids, &conditions))?;
+            sources.push((part, among));
         }
-        let rankings = Rankings { stores, sources };
+        let rankings = Rankings {
+            stores,
+            sources,
+            conditions,
+        };
         let (words, depth) = (self.words.as_deref(), self.offset + self.k);
         let mut hits = match self.method {
             Method::Words => rankings.by_words(words, depth)?,
@@ -132,15 +138,6 @@ impl Search {
         };
         hits.retain(|hit| self.min_score.is_none_or(|least| hit.score >= least));
         Ok(hits.into_iter().take(depth).skip(self.offset).collect())
-    }
-
-    /// The chunks that the filter admits; `None` for all.
-    fn admitted(&self, store: &Snapshot<'_>) -> Result<Option<ChunkSet>, Error> {
-        let filter = &self.filter;
-        let types = store.layout().field_types.clone().unwrap_or_default();
-        let select =
-            || store.select_chunks(filter.doc_ids.as_deref(), |it| filter.admits(it, &types));
-        (*filter != Filter::default()).then(select).transpose()
     }
 }
 
@@ -174,6 +171,7 @@ fn join(by_words: Vec<Hit>, by_vectors: Vec<Hit>) -> Vec<Hit> {
 struct Rankings<'a> {
     stores: &'a Snapshots<'a>,
     sources: Vec<(&'a Part, Option<ChunkSet>)>,
+    conditions: Vec<Condition>,
 }
 
 impl Rankings<'_> {
@@ -229,9 +227,9 @@ impl Rankings<'_> {
     ) -> Result<Vec<Hit>, Error> {
         let mut hits = Vec::new();
         for (part, among) in &self.sources {
-            let ranking = self
-                .stores
-                .on(part.store, |store| rank(store, part, among.as_ref()))?;
+            let ranking = self.stores.on(part.store, |store| {
+                store.confirm(rank(store, part, among.as_ref())?, &self.conditions)
+            })?;
             hits.extend(ranking.into_iter().map(|chunk| Hit {
                 store: part.store,
                 score: score(chunk.cost),

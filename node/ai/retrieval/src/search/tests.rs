@@ -3,6 +3,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::batch::{Batch, Document, Layout};
+use crate::filter::meets;
 use crate::store::read_all;
 use crate::store::tests::{Scratch, document, model, vector};
 use crate::words::{MAX_TERMS, any_of, terms};
@@ -207,7 +208,11 @@ fn metadata_is_matched_in_the_forms_that_servers_give() {
             .or_insert(json!({}));
         let filter: Filter = serde_json::from_value(filter).unwrap();
         assert_eq!(
-            filter.admits(&metadata.to_string(), &Default::default()),
+            meets(
+                &filter.conditions(),
+                &metadata.to_string(),
+                &Default::default()
+            ),
             expected,
             "{metadata}"
         );

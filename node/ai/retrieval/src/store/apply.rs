@@ -10,7 +10,8 @@ use rusqlite::{Connection, params};
 use serde_json::json;
 
 use super::matrix::{self, Matrix};
-use super::{Error, Position, Store, all, bigrams, document_ids};
+use super::metadata::MetadataIndex;
+use super::{ChunkSet, Error, Memory, Position, Store, all, bigrams};
 use crate::batch::{Batch, Document, Hash, Layout};
 use crate::vector::to_bytes;
 use crate::words::create_words;
@@ -24,7 +25,7 @@ impl Store {
         let new = &batch.layout;
         let is_emptied = change_layout(&transaction, &old, new)?;
         let removed = remove_documents(&transaction, batch)?;
-        let mut embedded = add_documents(&transaction, entry.number, batch)?;
+        let added = add_documents(&transaction, entry.number, batch)?;
         add_vectors(&transaction, batch)?;
         let vector_texts = batch.vectors.iter().map(|vector| &vector.text_hash);
         let removed_texts = removed.iter().map(|(_, text_hash)| text_hash);
@@ -37,20 +38,17 @@ impl Store {
         };
         write_state(&transaction, &position, new)?;
 
-        embedded.extend(chunks_with_new_vectors(&transaction, batch)?);
-        let mut stale = embedded.clone();
-        stale.extend(removed.iter().map(|(id, _)| id));
-        let change = {
-            let matrix = &self.memory.read().matrix;
-            match is_emptied {
-                true => matrix.reload(&transaction, new.active.as_ref())?,
-                false => matrix.follow(&transaction, new.active.as_ref(), stale, &embedded)?,
-            }
+        let difference = Difference {
+            is_emptied,
+            removed: removed.into_iter().map(|(id, _)| id).collect(),
+            added,
+            embedded: chunks_with_new_vectors(&transaction, batch)?,
         };
+        let update = self.memory.read().prepare(&transaction, new, difference)?;
 
         let mut memory = self.memory.write();
         transaction.commit()?;
-        memory.matrix.change(change);
+        memory.update(update);
         memory.position = position;
         memory.layout = new.clone();
         memory.counts = OnceLock::new();
@@ -64,12 +62,87 @@ impl Store {
         if memory.matrix.flat_max_bytes() == bytes {
             return Ok(());
         }
-        let model = memory.layout.active.clone();
+        let (model, chunks) = (memory.layout.active.clone(), memory.chunks);
         drop(memory);
-        let matrix = Matrix::load(&writer, model.as_ref(), bytes)?;
+        let matrix = Matrix::load(&writer, model.as_ref(), chunks, bytes)?;
         let change = matrix::Change::Whole(matrix);
         self.memory.write().matrix.change(change);
         Ok(())
+    }
+}
+
+/// The chunks that a batch has changed in the file.
+struct Difference {
+    /// Whether all documents were removed first.
+    is_emptied: bool,
+    removed: Vec<i64>,
+    added: BTreeSet<i64>,
+    /// The chunks that have got a vector of the active model.
+    embedded: Vec<i64>,
+}
+
+/// A change of a store's memory, prepared while searches continue.
+struct Update {
+    chunks: u64,
+    matrix: matrix::Change,
+    /// The chunks to remove from the index of metadata; `None` for all.
+    removed: Option<ChunkSet>,
+    metadata: MetadataIndex,
+}
+
+impl Memory {
+    fn prepare(
+        &self,
+        connection: &Connection,
+        layout: &Layout,
+        difference: Difference,
+    ) -> Result<Update, Error> {
+        let Difference {
+            is_emptied,
+            removed,
+            mut added,
+            embedded,
+        } = difference;
+        let kept = if is_emptied {
+            0
+        } else {
+            self.chunks - removed.len() as u64
+        };
+        let chunks = kept + added.len() as u64;
+
+        let keeps_metadata = !is_emptied && layout.field_types == self.layout.field_types;
+        let metadata = match added.first() {
+            _ if !keeps_metadata => MetadataIndex::load(connection, layout, None)?,
+            Some(first) => MetadataIndex::load(connection, layout, Some(*first))?,
+            None => MetadataIndex::default(),
+        };
+
+        added.extend(embedded);
+        let (model, old) = (layout.active.as_ref(), &self.matrix);
+        let stale = removed.iter().chain(&added).copied().collect();
+        let change = match is_emptied {
+            true => None,
+            false => old.follow(connection, model, stale, &added)?,
+        };
+        let load = || Matrix::load(connection, model, chunks, old.flat_max_bytes());
+        Ok(Update {
+            chunks,
+            matrix: change.map_or_else(|| load().map(matrix::Change::Whole), Ok)?,
+            removed: keeps_metadata.then(|| removed.into_iter().collect()),
+            metadata,
+        })
+    }
+
+    fn update(&mut self, update: Update) {
+        self.chunks = update.chunks;
+        self.matrix.change(update.matrix);
+        match update.removed {
+            Some(removed) => {
+                self.metadata.remove(&removed);
+                self.metadata.add(update.metadata);
+            }
+            None => self.metadata = update.metadata,
+        }
     }
 }
 
@@ -101,7 +174,7 @@ fn add_words(connection: &Connection, layout: &Layout, first: i64) -> rusqlite::
 
 /// Returns whether all documents were removed.
 fn change_layout(connection: &Connection, old: &Layout, new: &Layout) -> Result<bool, Error> {
-    let is_emptied = (&old.target_id, &old.origin) != (&new.target_id, &new.origin);
+    let is_emptied = new.empties(old);
     if is_emptied {
         connection
             .execute_batch("DELETE FROM documents; DELETE FROM chunks; DELETE FROM vectors")?;
@@ -124,7 +197,15 @@ fn remove_documents(connection: &Connection, batch: &Batch) -> Result<Vec<(i64, 
     let skipped = batch.skipped.iter().map(|row| &row.key);
     let written = batch.documents.iter().map(|document| &document.key);
     let keys = batch.deleted.iter().chain(skipped).chain(written);
-    let ids: Vec<i64> = document_ids(connection, keys)?;
+    let (mut ids, sql) = (Vec::<i64>::new(), "SELECT id FROM documents WHERE key = ?1");
+    for key in keys {
+        ids.extend(all(
+            connection,
+            sql,
+            [key],
+            |row| Ok(row.get::<_, i64>(0)?),
+        )?);
+    }
     let ids = [json!(ids).to_string()];
     // FTS5 writes a segment at each statement and whenever an id is less than the one before.
     let sql = format!(

@@ -1,171 +1,207 @@
-//! The active model's vectors in memory, and the distances between vectors.
+//! The active model's vectors in memory, and the scan over them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::{Connection, params};
 
-use super::{Error, all, blob, count};
+use super::chunk_set::{BLOCK_IDS, Bitmap, chunk_at, locate};
+use super::distance::{Probe, length};
+use super::rounded::{self, Bounds, Estimator, STREAMS, Scale};
+use super::{ChunkSet, Error, blob};
 use crate::batch::Model;
 use crate::vector::floats;
 
-/// The number of separate partial sums. They let the compiler use vector instructions without
-/// reordering additions, so the result is the same on every processor.
-const LANES: usize = 16;
 /// Chunks with their vectors of the model `?1`.
-const EMBEDDED: &str = "FROM chunks CROSS JOIN vectors
+const EMBEDDED: &str = "SELECT chunks.id, document, vector FROM chunks CROSS JOIN vectors
     ON model = ?1 AND vectors.text_hash = chunks.text_hash AND length(vector) > 0";
 
-/// A distance between vectors. Less is nearer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
-pub(crate) enum Metric {
-    /// One minus the cosine of the angle. Undefined for a vector of length zero.
-    Cosine,
-    /// The length of the difference.
-    Euclidean,
-    /// The square of the Euclidean distance.
-    EuclideanSquared,
-    /// The negative inner product.
-    Dot,
-    /// The sum of the absolute differences.
-    Manhattan,
-}
-
-/// A vector and its length.
-pub(super) struct Point {
-    values: Values,
-    length: f32,
-}
-
-enum Values {
-    Exact(Box<[f32]>),
-    /// 8-bit values, each a multiple of the step in the second field.
-    Rounded(Box<[i8]>, f32),
-}
-
-/// A vector to which distances are measured.
-pub(super) struct Probe<'a> {
-    values: &'a [f32],
-    length: f32,
-    metric: Metric,
-}
-
-/// The vector of a chunk.
-pub(super) struct Row {
-    pub(super) chunk: i64,
-    pub(super) document: i64,
-    pub(super) point: Point,
-}
-
-/// The vectors of all chunks that have a vector, in no particular order.
+/// The vectors of all chunks that have a vector.
+#[derive(Default)]
 pub(super) struct Matrix {
     model: Option<Model>,
     flat_max_bytes: u64,
     /// Whether vectors are held with 8 bits a value. This depends only on the number of rows, so
     /// that all nodes agree.
     is_rounded: bool,
-    rows: Vec<Row>,
-    /// The position of each chunk in `rows`.
-    slots: HashMap<i64, usize>,
+    blocks: BTreeMap<i64, Block>,
+}
+
+/// The vectors of a block of chunk ids, in no particular order. A row's position is its *slot*.
+#[derive(Default)]
+pub(super) struct Block {
+    number: i64,
+    offsets: Vec<u16>,
+    documents: Vec<i64>,
+    lengths: Vec<f32>,
+    /// The values of all rows, unless the matrix is rounded.
+    values: Vec<f32>,
+    /// The words of all rows, if the matrix is rounded.
+    words: Vec<i16>,
+    /// The scale of each row, if the matrix is rounded.
+    scales: Vec<Scale>,
+    /// The greatest `code_length` in `scales`.
+    code_length: f32,
+}
+
+/// The vector of a chunk, as the file has it.
+pub(super) struct Row {
+    pub(super) chunk: i64,
+    pub(super) document: i64,
+    pub(super) values: Vec<f32>,
 }
 
 /// The change that a batch makes to a matrix. The change is prepared while searches continue.
 pub(super) enum Change {
     Whole(Matrix),
-    Rows {
-        removed: BTreeSet<i64>,
-        added: Vec<Row>,
-    },
+    Rows { removed: ChunkSet, added: Matrix },
 }
 
+/// The part of a block's column that belongs to a slot.
 #[inline(always)]
-fn sum<T: Copy>(query: &[f32], values: &[T], term: impl Fn(f32, T) -> f32) -> f32 {
-    let (query_blocks, query_rest) = query.as_chunks::<LANES>();
-    let (blocks, rest) = values.as_chunks::<LANES>();
-    let mut sums = [0.0; LANES];
-    for (query, values) in query_blocks.iter().zip(blocks) {
-        for lane in 0..LANES {
-            sums[lane] += term(query[lane], values[lane]);
-        }
-    }
-    let rest = query_rest.iter().zip(rest).map(|(&q, &v)| term(q, v));
-    sums.into_iter().chain(rest).sum()
+fn part<T>(column: &[T], width: usize, slot: usize) -> &[T] {
+    &column[slot * width..][..width]
 }
 
-fn length(values: &[f32]) -> f32 {
-    sum(values, values, |a, b| a * b).sqrt()
+/// Appends a row to a column. A column grows by a quarter and never beyond a whole block, because
+/// spare room counts towards `genai-memory_mb`.
+fn append<T: Copy>(column: &mut Vec<T>, row: &[T]) {
+    if column.capacity() - column.len() < row.len() {
+        let rows = column.len() / row.len();
+        column.reserve_exact((rows / 4).min(BLOCK_IDS - rows).max(1) * row.len());
+    }
+    column.extend_from_slice(row);
 }
 
-impl Point {
-    pub(super) fn exact(values: Vec<f32>) -> Self {
-        Self {
-            length: length(&values),
-            values: Values::Exact(values.into()),
-        }
-    }
-
-    fn rounded(values: &[f32]) -> Self {
-        let largest = values.iter().fold(0.0, |max, value| value.abs().max(max));
-        let step = largest / f32::from(i8::MAX);
-        let steps = values.iter().map(|value| (value / step).round() as i8);
-        Self {
-            length: length(values),
-            values: Values::Rounded(steps.collect(), step),
-        }
+/// Moves the last of a column's `rows` rows into `slot`.
+fn swap_remove<T: Copy>(column: &mut Vec<T>, rows: usize, slot: usize) {
+    let width = column.len() / rows;
+    let last = column.len() - width;
+    column.copy_within(last.., slot * width);
+    column.truncate(last);
+    if column.len() < column.capacity() / 4 * 3 {
+        column.shrink_to_fit();
     }
 }
 
-impl<'a> Probe<'a> {
-    pub(super) fn new(values: &'a [f32], metric: Metric) -> Self {
-        Self {
-            values,
-            length: length(values),
-            metric,
+impl Block {
+    pub(super) fn chunk(&self, slot: usize) -> i64 {
+        chunk_at(self.number, self.offsets[slot])
+    }
+
+    pub(super) fn document(&self, slot: usize) -> i64 {
+        self.documents[slot]
+    }
+
+    fn push(&mut self, offset: u16, row: &Row, is_rounded: bool) {
+        self.offsets.push(offset);
+        self.documents.push(row.document);
+        self.lengths.push(length(&row.values));
+        if is_rounded {
+            let (words, scale) = rounded::round(&row.values);
+            append(&mut self.words, &words);
+            self.scales.push(scale);
+            self.code_length = self.code_length.max(scale.code_length);
+        } else {
+            append(&mut self.values, &row.values);
         }
     }
 
-    /// The distance to `point`; `None` if it is undefined.
-    pub(super) fn distance(&self, point: &Point) -> Option<f64> {
-        let distance = match &point.values {
-            Values::Exact(values) => self.measure(values, point.length, |value| value),
-            Values::Rounded(values, step) => {
-                self.measure(values, point.length, |value| f32::from(value) * step)
+    fn extend(&mut self, other: &Self) {
+        let rows = other.offsets.len();
+        for slot in 0..rows {
+            append(
+                &mut self.values,
+                part(&other.values, other.values.len() / rows, slot),
+            );
+            append(
+                &mut self.words,
+                part(&other.words, other.words.len() / rows, slot),
+            );
+        }
+        self.offsets.extend(&other.offsets);
+        self.documents.extend(&other.documents);
+        self.lengths.extend(&other.lengths);
+        self.scales.extend(&other.scales);
+        self.code_length = self.code_length.max(other.code_length);
+    }
+
+    fn remove(&mut self, gone: &Bitmap) {
+        for slot in self.slots(gone).into_iter().rev() {
+            let rows = self.offsets.len();
+            swap_remove(&mut self.offsets, rows, slot);
+            swap_remove(&mut self.documents, rows, slot);
+            swap_remove(&mut self.lengths, rows, slot);
+            swap_remove(&mut self.values, rows, slot);
+            swap_remove(&mut self.words, rows, slot);
+            swap_remove(&mut self.scales, rows, slot);
+        }
+        let code_lengths = self.scales.iter().map(|scale| scale.code_length);
+        self.code_length = code_lengths.fold(0.0, f32::max);
+    }
+
+    /// The slots of the rows with these offsets, ascending.
+    fn slots(&self, offsets: &Bitmap) -> Vec<usize> {
+        if *offsets == Bitmap::FULL {
+            return (0..self.offsets.len()).collect();
+        }
+        // No branch, since a processor cannot predict a filter that admits half of the rows.
+        let (mut slots, mut count) = (vec![0; self.offsets.len()], 0);
+        for (slot, offset) in self.offsets.iter().enumerate() {
+            slots[count] = slot;
+            count += usize::from(offsets.contains(*offset));
+        }
+        slots.truncate(count);
+        slots
+    }
+
+    /// Reports the distance of each of `slots`, in a matrix that is not rounded.
+    pub(super) fn measure(
+        &self,
+        probe: &Probe<'_>,
+        slots: &[usize],
+        mut found: impl FnMut(usize, f64),
+    ) {
+        for &slot in slots {
+            let values = part(&self.values, probe.values.len(), slot);
+            if let Some(distance) = probe.distance(values, self.lengths[slot]) {
+                found(slot, distance);
             }
+        }
+    }
+
+    /// Reports the bounds of each of `slots`, in a rounded matrix.
+    pub(super) fn estimate(
+        &self,
+        estimator: &Estimator<'_>,
+        slots: &[usize],
+        mut found: impl FnMut(usize, Bounds),
+    ) {
+        let width = self.words.len() / self.offsets.len();
+        let words = |slot| part(&self.words, width, slot);
+        let mut report = |slot: usize, sum| {
+            let (scale, length) = (self.scales[slot], self.lengths[slot]);
+            found(slot, estimator.bounds(sum, words(slot), scale, length));
         };
-        // Adding zero turns -0.0 into 0.0, which would otherwise sort apart.
-        distance.is_finite().then_some(distance + 0.0)
-    }
-
-    #[inline(always)]
-    fn measure<T: Copy>(&self, values: &[T], length: f32, float: impl Fn(T) -> f32) -> f64 {
-        let query = self.values;
-        let product = || f64::from(sum(query, values, |q, v| q * float(v)));
-        let square = |difference: f32| difference * difference;
-        let squares = || f64::from(sum(query, values, |q, v| square(q - float(v))));
-        match self.metric {
-            Metric::Cosine => {
-                1.0 - (product() / (f64::from(self.length) * f64::from(length))).clamp(-1.0, 1.0)
+        let stride = slots.len() / STREAMS;
+        for at in 0..stride {
+            let group: [_; STREAMS] = std::array::from_fn(|stream| slots[stream * stride + at]);
+            let sums = estimator.sums(std::array::from_fn(|stream| words(group[stream])));
+            for (slot, sum) in group.into_iter().zip(sums) {
+                report(slot, sum);
             }
-            Metric::Euclidean => squares().sqrt(),
-            Metric::EuclideanSquared => squares(),
-            Metric::Dot => -product(),
-            Metric::Manhattan => sum(query, values, |q, v| (q - float(v)).abs()).into(),
+        }
+        for &slot in &slots[stride * STREAMS..] {
+            report(slot, estimator.sums([words(slot); STREAMS])[0]);
         }
     }
-}
-
-/// The cosine distance of two vectors; `None` if their dimensions differ or one has length zero.
-pub fn cosine_distance(first: &[f32], second: Vec<f32>) -> Option<f64> {
-    let is_comparable = first.len() == second.len();
-    let distance = Probe::new(first, Metric::Cosine).distance(&Point::exact(second));
-    distance.filter(|_| is_comparable)
 }
 
 fn exceeds(rows: u64, model: &Model, flat_max_bytes: u64) -> bool {
     rows * u64::from(model.dim) * size_of::<f32>() as u64 > flat_max_bytes
 }
 
-/// Reads a row of chunk id, document id and vector.
-fn read_row(row: &rusqlite::Row<'_>, model: &Model, is_rounded: bool) -> Result<Row, Error> {
+/// Decodes a row of [`EMBEDDED`].
+fn read_row(row: &rusqlite::Row<'_>, model: &Model) -> Result<Row, Error> {
     let values = floats(blob(row, 2)?);
     if values.len() != model.dim as usize {
         return Err(Error::Damaged("a vector has the wrong length".into()));
@@ -173,10 +209,7 @@ fn read_row(row: &rusqlite::Row<'_>, model: &Model, is_rounded: bool) -> Result<
     Ok(Row {
         chunk: row.get(0)?,
         document: row.get(1)?,
-        point: match is_rounded {
-            true => Point::rounded(&values),
-            false => Point::exact(values),
-        },
+        values,
     })
 }
 
@@ -185,70 +218,79 @@ pub(super) fn read_rows(
     connection: &Connection,
     model: &Model,
     chunks: impl IntoIterator<Item = i64>,
-    is_rounded: bool,
-) -> Result<Vec<Row>, Error> {
-    let sql = format!("SELECT chunks.id, document, vector {EMBEDDED} WHERE chunks.id = ?2");
-    let mut rows = Vec::new();
+    mut found: impl FnMut(Row),
+) -> Result<(), Error> {
+    let mut statement = connection.prepare_cached(&format!("{EMBEDDED} WHERE chunks.id = ?2"))?;
     for chunk in chunks {
-        let read = |row: &rusqlite::Row<'_>| read_row(row, model, is_rounded);
-        rows.extend(all(connection, &sql, params![model.id, chunk], read)?);
+        if let Some(row) = statement.query(params![model.id, chunk])?.next()? {
+            found(read_row(row, model)?);
+        }
     }
-    Ok(rows)
+    Ok(())
 }
 
 impl Matrix {
+    /// Reads all vectors of `model` from a file with this number of `chunks`.
     pub(super) fn load(
         connection: &Connection,
         model: Option<&Model>,
+        chunks: u64,
         flat_max_bytes: u64,
     ) -> Result<Self, Error> {
-        let (mut rows, mut is_rounded) = (Vec::new(), false);
-        if let Some(model) = model {
-            let sql = format!("SELECT count(*) {EMBEDDED}");
-            is_rounded = exceeds(count(connection, &sql, [&model.id])?, model, flat_max_bytes);
-            // Reading in the order of chunk ids follows the file, and is far faster than the order
-            // of hashes.
-            let sql = format!("SELECT chunks.id, document, vector {EMBEDDED} ORDER BY chunks.id");
-            let read = |row: &rusqlite::Row<'_>| read_row(row, model, is_rounded);
-            rows = all(connection, &sql, [&model.id], read)?;
-        }
-        let numbered = rows.iter().enumerate();
-        Ok(Self {
+        let mut matrix = Self {
             model: model.cloned(),
             flat_max_bytes,
-            is_rounded,
-            slots: numbered.map(|(slot, row)| (row.chunk, slot)).collect(),
-            rows,
-        })
+            ..Self::default()
+        };
+        let Some(model) = model else {
+            return Ok(matrix);
+        };
+        // Counting the vectors first would take as long as reading them, and most chunks have one.
+        matrix.is_rounded = exceeds(chunks, model, flat_max_bytes);
+        // Reading in the order of chunk ids follows the file, and is far faster than the order of
+        // hashes.
+        let mut statement = connection.prepare(&format!("{EMBEDDED} ORDER BY chunks.id"))?;
+        let mut rows = statement.query([&model.id])?;
+        while let Some(row) = rows.next()? {
+            matrix.push(&read_row(row, model)?);
+        }
+        if exceeds(matrix.len(), model, flat_max_bytes) != matrix.is_rounded {
+            return Self::load(connection, Some(model), matrix.len(), flat_max_bytes);
+        }
+        Ok(matrix)
     }
 
-    /// Prepares to replace all vectors with those in the file.
-    pub(super) fn reload(
-        &self,
-        connection: &Connection,
-        model: Option<&Model>,
-    ) -> Result<Change, Error> {
-        Self::load(connection, model, self.flat_max_bytes).map(Change::Whole)
+    fn push(&mut self, row: &Row) {
+        let (number, offset) = locate(row.chunk);
+        let block = self.blocks.entry(number).or_insert_with(|| Block {
+            number,
+            ..Block::default()
+        });
+        block.push(offset, row, self.is_rounded);
     }
 
-    /// Prepares to drop the chunks `removed`, and to read the vectors of `added` anew.
+    /// Prepares to drop the chunks `removed`, and to read the vectors of `added` anew; `None` if
+    /// the whole matrix must be loaded instead.
     pub(super) fn follow(
         &self,
         connection: &Connection,
         model: Option<&Model>,
-        removed: BTreeSet<i64>,
+        removed: ChunkSet,
         added: &BTreeSet<i64>,
-    ) -> Result<Change, Error> {
-        let Some(kept) = model.filter(|_| model == self.model.as_ref()) else {
-            return self.reload(connection, model);
+    ) -> Result<Option<Change>, Error> {
+        let Some(model) = model.filter(|_| model == self.model.as_ref()) else {
+            return Ok(None);
         };
-        let added = read_rows(connection, kept, added.iter().copied(), self.is_rounded)?;
-        let gone = removed.iter().filter(|id| self.slots.contains_key(id));
-        let rows = self.rows.len() - gone.count() + added.len();
-        if exceeds(rows as u64, kept, self.flat_max_bytes) != self.is_rounded {
-            return self.reload(connection, model);
-        }
-        Ok(Change::Rows { removed, added })
+        let chunks = added.iter().copied();
+        let mut added = Self {
+            is_rounded: self.is_rounded,
+            ..Self::default()
+        };
+        read_rows(connection, model, chunks, |row| added.push(&row))?;
+        let gone = self.select(Some(&removed)).map(|(_, slots)| slots.len());
+        let rows = self.len() - gone.sum::<usize>() as u64 + added.len();
+        let is_same_kind = exceeds(rows, model, self.flat_max_bytes) == self.is_rounded;
+        Ok(is_same_kind.then_some(Change::Rows { removed, added }))
     }
 
     pub(super) fn change(&mut self, change: Change) {
@@ -256,22 +298,43 @@ impl Matrix {
             Change::Whole(matrix) => return *self = matrix,
             Change::Rows { removed, added } => (removed, added),
         };
-        for chunk in removed {
-            if let Some(slot) = self.slots.remove(&chunk) {
-                self.rows.swap_remove(slot);
-                if let Some(moved) = self.rows.get(slot) {
-                    self.slots.insert(moved.chunk, slot);
+        for (number, gone) in &removed.blocks {
+            if let Some(block) = self.blocks.get_mut(number) {
+                block.remove(gone);
+                if block.offsets.is_empty() {
+                    self.blocks.remove(number);
                 }
             }
         }
-        for row in added {
-            self.slots.insert(row.chunk, self.rows.len());
-            self.rows.push(row);
+        for (number, added) in added.blocks {
+            match self.blocks.get_mut(&number) {
+                Some(block) => block.extend(&added),
+                None => drop(self.blocks.insert(number, added)),
+            }
         }
     }
 
-    pub(super) fn rows(&self) -> &[Row] {
-        &self.rows
+    /// The blocks, each with the slots of its chunks that are in `among`, or of all its chunks.
+    pub(super) fn select<'a>(
+        &'a self,
+        among: Option<&'a ChunkSet>,
+    ) -> impl Iterator<Item = (&'a Block, Vec<usize>)> {
+        self.blocks.iter().filter_map(move |(number, block)| {
+            let offsets = among.map_or(&Bitmap::FULL, |set| set.block(*number));
+            (*offsets != Bitmap::EMPTY).then(|| (block, block.slots(offsets)))
+        })
+    }
+
+    /// Prepares a query for [`Block::estimate`].
+    pub(super) fn estimator<'a>(&self, probe: &'a Probe<'a>) -> Estimator<'a> {
+        let code_lengths = self.blocks.values().map(|block| block.code_length);
+        Estimator::new(probe, code_lengths.fold(0.0, f32::max))
+    }
+
+    /// The number of vectors.
+    pub(super) fn len(&self) -> u64 {
+        let rows = self.blocks.values().map(|block| block.offsets.len());
+        rows.sum::<usize>() as u64
     }
 
     pub(super) fn is_rounded(&self) -> bool {

@@ -1,13 +1,20 @@
-//! One source's index on this node: a SQLite file, and its vectors in memory.
+//! One source's index on this node: a SQLite file, and its vectors and metadata in memory.
 //!
 //! A store is a function of the batches applied to it. Answers depend only on the documents that
 //! the store holds, never on the order in which they were added and removed. All methods block.
 
 mod apply;
 mod bigrams;
+mod chunk_set;
+mod distance;
 mod matrix;
+mod metadata;
 mod rank;
 mod read;
+mod rounded;
+#[cfg(test)]
+mod scan_tests;
+mod shortlist;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -20,10 +27,12 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use prost::Message as _;
 use rusqlite::{Connection, OpenFlags, Row};
 
+pub(crate) use self::chunk_set::ChunkSet;
+pub(crate) use self::distance::Metric;
+pub use self::distance::cosine_distance;
 use self::matrix::Matrix;
-pub(crate) use self::matrix::Metric;
-pub use self::matrix::cosine_distance;
-pub(crate) use self::rank::{ChunkSet, Ranked};
+use self::metadata::MetadataIndex;
+pub(crate) use self::rank::Ranked;
 pub(crate) use self::read::{Counts, Passage, Unembedded};
 use crate::batch::Layout;
 use crate::words::create_words;
@@ -103,7 +112,10 @@ pub(crate) struct Store {
 struct Memory {
     position: Position,
     layout: Layout,
+    /// The number of chunks, which every search by vectors needs.
+    chunks: u64,
     matrix: Matrix,
+    metadata: MetadataIndex,
     /// Counted at the first request after each batch.
     counts: OnceLock<Counts>,
 }
@@ -169,7 +181,9 @@ impl Store {
         }
         extend_layout(&writer)?;
         let (position, layout) = read_state(&writer)?;
-        let matrix = Matrix::load(&writer, layout.active.as_ref(), flat_max_bytes)?;
+        let chunks = count(&writer, "SELECT count(*) FROM chunks", [])?;
+        let matrix = Matrix::load(&writer, layout.active.as_ref(), chunks, flat_max_bytes)?;
+        let metadata = MetadataIndex::load(&writer, &layout, None)?;
         Ok(Self {
             path: path.into(),
             readers: Mutex::default(),
@@ -177,7 +191,9 @@ impl Store {
             memory: RwLock::new(Memory {
                 position,
                 layout,
+                chunks,
                 matrix,
+                metadata,
                 counts: OnceLock::new(),
             }),
             damage: OnceLock::new(),
@@ -296,18 +312,6 @@ fn count(
 ) -> Result<u64, Error> {
     let counts = all(connection, sql, parameters, |row| unsigned(row, 0))?;
     Ok(counts.iter().sum())
-}
-
-/// The ids of the documents that have these keys, indexed or skipped.
-fn document_ids<'a, Ids: Default + Extend<i64>>(
-    connection: &Connection,
-    keys: impl IntoIterator<Item = &'a String>,
-) -> Result<Ids, Error> {
-    let (mut ids, sql) = (Ids::default(), "SELECT id FROM documents WHERE key = ?1");
-    for key in keys {
-        ids.extend(all(connection, sql, [key], |row| Ok(row.get(0)?))?);
-    }
-    Ok(ids)
 }
 
 fn unsigned(row: &Row<'_>, column: usize) -> Result<u64, Error> {

@@ -2,20 +2,14 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::collections::{HashMap, HashSet};
 use std::sync::atomic;
 
-use super::matrix::{self, Metric, Probe, Row};
-use super::{Error, Snapshot, all, bigrams, document_ids};
+use super::distance::{Metric, Probe, length};
+use super::matrix::{self, Row};
+use super::rounded::Bounds;
+use super::shortlist::{Entry, Shortlist};
+use super::{ChunkSet, Error, Snapshot, all, bigrams};
 use crate::batch::Model;
-
-/// The number of rows between two checks of whether the caller still waits.
-const SCAN_BLOCK: usize = 4096;
-/// For each wanted result, this many candidates of an 8-bit scan are measured again exactly.
-const OVERSAMPLING: usize = 4;
-
-/// Chunks of one snapshot.
-pub(crate) type ChunkSet = HashSet<i64>;
 
 /// A chunk in a ranking.
 #[derive(Clone, PartialEq, Debug)]
@@ -41,6 +35,24 @@ pub(crate) struct Neighbor {
 
 /// The id of a chunk or a document, and its cost.
 type Candidate = (i64, f64);
+
+/// The kind of result that a search by distance ranks.
+#[derive(Clone, Copy)]
+enum Unit {
+    Chunk,
+    /// A document is as near as its nearest chunk.
+    Document,
+}
+
+impl Unit {
+    fn entry(self, chunk: i64, document: i64, cost: Bounds) -> Entry {
+        let owner = match self {
+            Self::Chunk => chunk,
+            Self::Document => document,
+        };
+        Entry { chunk, owner, cost }
+    }
+}
 
 impl Ranked {
     /// Best first. Keys decide only where a format gives two rows the same `doc_id`.
@@ -74,7 +86,7 @@ impl Snapshot<'_> {
         let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?));
         let mut candidates: Vec<Candidate> =
             all(&self.connection, sql, [self.for_index(query)], read)?;
-        candidates.retain(|(id, _)| among.is_none_or(|set| set.contains(id)));
+        candidates.retain(|(id, _)| among.is_none_or(|set| set.contains(*id)));
         self.rank(candidates, k)
     }
 
@@ -127,21 +139,8 @@ impl Snapshot<'_> {
         among: Option<&ChunkSet>,
         is_exact: bool,
     ) -> Result<Vec<Ranked>, Error> {
-        let (model, probe) = (self.model_for(query)?, Probe::new(query, metric));
-        let admits = |row: &Row| among.is_none_or(|set| set.contains(&row.chunk));
-        let mut candidates = Vec::new();
-        self.scan(&probe, admits, |row, cost| {
-            candidates.push((row.chunk, cost))
-        })?;
-        if self.is_rounded() {
-            if !is_exact {
-                keep_best(&mut candidates, k.saturating_mul(OVERSAMPLING));
-            }
-            let chunks: Vec<_> = candidates.drain(..).map(|(id, _)| id).collect();
-            let found = |row: &Row, cost| candidates.push((row.chunk, cost));
-            self.measure_exactly(model, &probe, &chunks, found)?;
-        }
-        self.rank(candidates, k)
+        let probe = Probe::new(query, metric);
+        self.rank(self.nearest(&probe, Unit::Chunk, k, among, is_exact)?, k)
     }
 
     /// The `k` rows of the source that are nearest to `query`, of all or of those with the keys
@@ -153,22 +152,11 @@ impl Snapshot<'_> {
         k: usize,
         among: Option<&[String]>,
     ) -> Result<Vec<Neighbor>, Error> {
-        let (model, probe) = (self.model_for(query)?, Probe::new(query, metric));
-        let among = among.map(|keys| document_ids(&self.connection, keys));
-        let among: Option<HashSet<i64>> = among.transpose()?;
-        let admits = |row: &Row| among.as_ref().is_none_or(|set| set.contains(&row.document));
-        let mut nearest = Nearest::default();
-        self.scan(&probe, admits, |row, cost| nearest.add(row, cost))?;
-        if self.is_rounded() {
-            let best = std::mem::take(&mut nearest).best(k.saturating_mul(OVERSAMPLING));
-            let documents: HashSet<_> = best.into_iter().map(|(id, _)| id).collect();
-            let rows = self.memory.matrix.rows().iter();
-            let rows = rows.filter(|row| documents.contains(&row.document));
-            let chunks: Vec<_> = rows.map(|row| row.chunk).collect();
-            self.measure_exactly(model, &probe, &chunks, |row, cost| nearest.add(row, cost))?;
-        }
+        let among = among.map(|keys| self.chunks_where("key", keys));
+        let among = among.transpose()?.map(ChunkSet::from_iter);
+        let probe = Probe::new(query, metric);
         let mut neighbors = Vec::new();
-        for (id, distance) in nearest.best(k) {
+        for (id, distance) in self.nearest(&probe, Unit::Document, k, among.as_ref(), false)? {
             let sql = "SELECT key FROM documents WHERE id = ?1";
             let keys = all(&self.connection, sql, [id], |row| Ok(row.get(0)?))?;
             neighbors.extend(keys.into_iter().map(|key| Neighbor { key, distance }));
@@ -194,39 +182,77 @@ impl Snapshot<'_> {
         }
     }
 
-    fn scan(
+    /// The nearest `k` with their exact distances, and all that tie with the last.
+    fn nearest(
         &self,
         probe: &Probe<'_>,
-        admits: impl Fn(&Row) -> bool,
-        mut found: impl FnMut(&Row, f64),
-    ) -> Result<(), Error> {
-        for block in self.memory.matrix.rows().chunks(SCAN_BLOCK) {
-            self.check_caller()?;
-            for row in block.iter().filter(|row| admits(row)) {
-                if let Some(distance) = probe.distance(&row.point) {
-                    found(row, distance);
+        unit: Unit,
+        k: usize,
+        among: Option<&ChunkSet>,
+        is_exact: bool,
+    ) -> Result<Vec<Candidate>, Error> {
+        let (model, matrix) = (self.model_for(probe.values)?, &self.memory.matrix);
+        let preselects = matrix.is_rounded() && !is_exact;
+        let preselected = preselects.then(|| self.preselect(probe, unit, k, among));
+        let preselected = preselected.transpose()?;
+        let mut best = Shortlist::of_exact(k);
+        let mut found = |chunk, document, distance| {
+            let cost = Bounds {
+                least: distance,
+                most: distance,
+            };
+            if best.wants(cost) {
+                best.add(unit.entry(chunk, document, cost));
+            }
+        };
+        let mut read = |chunks: Vec<i64>| {
+            matrix::read_rows(&self.connection, model, chunks, |row: Row| {
+                if let Some(distance) = probe.distance(&row.values, length(&row.values)) {
+                    found(row.chunk, row.document, distance);
                 }
+            })
+        };
+        if let Some(chunks) = preselected {
+            read(chunks)?;
+        } else if matrix.is_rounded() {
+            for (block, slots) in matrix.select(among) {
+                self.check_caller()?;
+                read(slots.into_iter().map(|slot| block.chunk(slot)).collect())?;
+            }
+        } else {
+            for (block, slots) in matrix.select(among) {
+                self.check_caller()?;
+                block.measure(probe, &slots, |slot, distance| {
+                    found(block.chunk(slot), block.document(slot), distance);
+                });
             }
         }
-        Ok(())
+        let entries = best.finish().into_iter();
+        let mut candidates: Vec<_> = entries.map(|it| (it.owner, it.cost.least)).collect();
+        candidates.sort_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)));
+        candidates.dedup_by_key(|(owner, _)| *owner);
+        Ok(candidates)
     }
 
-    fn measure_exactly(
+    /// The chunks that may give the nearest `k`, judged by the 8-bit copy.
+    fn preselect(
         &self,
-        model: &Model,
         probe: &Probe<'_>,
-        chunks: &[i64],
-        mut found: impl FnMut(&Row, f64),
-    ) -> Result<(), Error> {
-        for block in chunks.chunks(SCAN_BLOCK) {
+        unit: Unit,
+        k: usize,
+        among: Option<&ChunkSet>,
+    ) -> Result<Vec<i64>, Error> {
+        let matrix = &self.memory.matrix;
+        let (estimator, mut list) = (matrix.estimator(probe), Shortlist::of_estimates(k));
+        for (block, slots) in matrix.select(among) {
             self.check_caller()?;
-            for row in matrix::read_rows(&self.connection, model, block.iter().copied(), false)? {
-                if let Some(distance) = probe.distance(&row.point) {
-                    found(&row, distance);
+            block.estimate(&estimator, &slots, |slot, cost| {
+                if list.wants(cost) {
+                    list.add(unit.entry(block.chunk(slot), block.document(slot), cost));
                 }
-            }
+            });
         }
-        Ok(())
+        Ok(list.finish().iter().map(|entry| entry.chunk).collect())
     }
 
     fn rank(&self, mut candidates: Vec<Candidate>, k: usize) -> Result<Vec<Ranked>, Error> {
@@ -247,22 +273,5 @@ impl Snapshot<'_> {
         ranking.sort_by(Ranked::order);
         ranking.truncate(k);
         Ok(ranking)
-    }
-}
-
-/// The distance of each document's nearest chunk.
-#[derive(Default)]
-struct Nearest(HashMap<i64, f64>);
-
-impl Nearest {
-    fn add(&mut self, row: &Row, distance: f64) {
-        let least = self.0.entry(row.document).or_insert(distance);
-        *least = least.min(distance);
-    }
-
-    fn best(self, k: usize) -> Vec<Candidate> {
-        let mut candidates = self.0.into_iter().collect();
-        keep_best(&mut candidates, k);
-        candidates
     }
 }

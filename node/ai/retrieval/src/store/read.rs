@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use rusqlite::{Row, params};
 
-use super::{ChunkSet, Error, Snapshot, all, blob, count, unsigned};
+use super::{ChunkSet, Error, Ranked, Snapshot, all, blob, count, unsigned};
 use crate::batch::{Chunk, Document, Hash, Model};
+use crate::filter::{Condition, meets};
 use crate::vector::floats;
 
 /// The size of a store.
@@ -158,29 +159,53 @@ impl Snapshot<'_> {
         found.pop().ok_or_else(missing)
     }
 
-    /// The chunks of the documents, all or those with `doc_ids`, whose metadata `admits` accepts.
+    /// The chunks of the documents, all or those with `doc_ids`, that meet `conditions`; `None` if
+    /// nothing is asked. Hits among these chunks must pass [`Self::confirm`].
     pub(crate) fn select_chunks(
         &self,
         doc_ids: Option<&[String]>,
-        admits: impl Fn(&str) -> bool,
-    ) -> Result<ChunkSet, Error> {
-        let sql = "SELECT chunks.id, metadata FROM documents CROSS JOIN chunks
-                   ON documents.id = document";
-        let mut chunks = ChunkSet::new();
-        let mut add = |row: &Row<'_>| {
-            if admits(&row.get::<_, String>(1)?) {
-                chunks.insert(row.get(0)?);
-            }
-            Ok(())
+        conditions: &[Condition],
+    ) -> Result<Option<ChunkSet>, Error> {
+        let by_metadata = (!conditions.is_empty()).then(|| self.memory.metadata.select(conditions));
+        let Some(doc_ids) = doc_ids else {
+            return Ok(by_metadata);
         };
-        if doc_ids.is_none() {
-            all(&self.connection, sql, [], &mut add)?;
-        }
-        let sql = format!("{sql} WHERE doc_id = ?1");
-        for doc_id in doc_ids.unwrap_or_default() {
-            all(&self.connection, &sql, [doc_id], &mut add)?;
+        let mut chunks = self.chunks_where("doc_id", doc_ids)?;
+        chunks.retain(|chunk| by_metadata.as_ref().is_none_or(|set| set.contains(*chunk)));
+        Ok(Some(chunks.into_iter().collect()))
+    }
+
+    /// The chunks of the documents that have one of `values` in `column`.
+    pub(super) fn chunks_where(&self, column: &str, values: &[String]) -> Result<Vec<i64>, Error> {
+        let sql = format!(
+            "SELECT chunks.id FROM documents CROSS JOIN chunks ON documents.id = document
+             WHERE {column} = ?1"
+        );
+        let mut chunks = Vec::new();
+        for value in values {
+            chunks.extend(all(&self.connection, &sql, [value], |row| {
+                Ok(row.get::<_, i64>(0)?)
+            })?);
         }
         Ok(chunks)
+    }
+
+    /// Keeps the chunks whose stored metadata meets `conditions`, so that not even a collision of
+    /// hashes in the index shows a document that a filter excludes.
+    pub(crate) fn confirm(
+        &self,
+        ranking: Vec<Ranked>,
+        conditions: &[Condition],
+    ) -> Result<Vec<Ranked>, Error> {
+        let types = self.layout().field_types.clone().unwrap_or_default();
+        let mut confirmed = Vec::new();
+        for chunk in ranking {
+            if conditions.is_empty() || meets(conditions, &self.passage(chunk.id)?.metadata, &types)
+            {
+                confirmed.push(chunk);
+            }
+        }
+        Ok(confirmed)
     }
 
     /// The vectors that a model has for these texts. An empty vector means that the model has
@@ -280,9 +305,8 @@ impl Snapshot<'_> {
 
     /// The number of chunks with a vector of the active model, and of all chunks. Unlike
     /// [`Self::counts`], it is cheap enough for every search.
-    pub(crate) fn coverage(&self) -> Result<(u64, u64), Error> {
-        let chunks = count(&self.connection, "SELECT count(*) FROM chunks", [])?;
-        Ok((self.memory.matrix.rows().len() as u64, chunks))
+    pub(crate) fn coverage(&self) -> (u64, u64) {
+        (self.memory.matrix.len(), self.memory.chunks)
     }
 
     /// The size of the store.
@@ -296,26 +320,26 @@ impl Snapshot<'_> {
 
     fn count_all(&self) -> Result<Counts, Error> {
         let total = |sql| count(&self.connection, sql, []);
-        let count_chunks = |model: &Option<Model>| {
+        let answered = |model: &Model| {
             let sql = "SELECT count(*) FROM vectors CROSS JOIN chunks USING (text_hash)
                        WHERE model = ?1";
-            model
-                .as_ref()
-                .map_or(Ok(0), |it| count(&self.connection, sql, [&it.id]))
+            count(&self.connection, sql, [&model.id])
         };
         let sql = "SELECT skipped, count(*) FROM documents WHERE skipped IS NOT NULL GROUP BY 1";
         let read = |row: &Row<'_>| Ok((row.get(0)?, unsigned(row, 1)?));
-        let (embedded, chunks) = self.coverage()?;
+        let skipped = BTreeMap::from_iter(all(&self.connection, sql, [], read)?);
+        let (embedded, chunks) = self.coverage();
         let active = self.layout().active.as_ref();
         Ok(Counts {
-            docs: total("SELECT count(doc_id) FROM documents")?,
+            // `count(*)` reads no rows, and is ten times as fast as any other count.
+            docs: total("SELECT count(*) FROM documents")? - skipped.values().sum::<u64>(),
             chunks,
             truncated: total("SELECT count(*) FROM chunks WHERE is_truncated")?,
             refused_chunks: active.map_or(Ok(Vec::new()), |model| self.refused_chunks(model))?,
             embedded,
-            refused: count_chunks(&self.layout().active)?.saturating_sub(embedded),
-            next_embedded: count_chunks(&self.layout().next)?,
-            skipped: all(&self.connection, sql, [], read)?.into_iter().collect(),
+            refused: active.map_or(Ok(0), |model| self.refused_count(&model.id))?,
+            next_embedded: self.layout().next.as_ref().map_or(Ok(0), answered)?,
+            skipped,
             file_bytes: total("PRAGMA page_count")? * total("PRAGMA page_size")?,
         })
     }

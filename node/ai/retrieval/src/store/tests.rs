@@ -64,7 +64,7 @@ impl Scratch {
         })
     }
 
-    fn reopen(self, flat_max_bytes: u64) -> Self {
+    pub(super) fn reopen(self, flat_max_bytes: u64) -> Self {
         drop(self.store);
         let store = Store::open(&self.folder.path().join("1.db"), flat_max_bytes).unwrap();
         Self { store, ..self }
@@ -168,10 +168,10 @@ fn answers(scratch: &Scratch) -> String {
     })
 }
 
-struct Dice(u64);
+pub(super) struct Dice(pub(super) u64);
 
 impl Dice {
-    fn below(&mut self, sides: usize) -> usize {
+    pub(super) fn below(&mut self, sides: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005) | 1;
         (self.0 >> 33) as usize % sides
     }
