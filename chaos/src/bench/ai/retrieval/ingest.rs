@@ -19,6 +19,8 @@ const CLIENTS: usize = 16;
 const PAGE: usize = 1000;
 /// Words of a row, which makes about 700 bytes.
 const WORDS: usize = 100;
+/// Further rows repeat the bodies, because drawing words takes longer than indexing them.
+const DISTINCT_BODIES: usize = 100_000;
 
 pub(crate) fn run(runtime: &Runtime, rows: usize, seconds: u64) -> anyhow::Result<()> {
     let postgres = Postgres::start(&[]);
@@ -28,7 +30,10 @@ pub(crate) fn run(runtime: &Runtime, rows: usize, seconds: u64) -> anyhow::Resul
          INSERT INTO notes SELECT id, 'note ' || id, \
              (SELECT string_agg('word' || exp(random() * 10)::int, ' ') \
               FROM generate_series(1, {WORDS}) WHERE id > 0) \
-         FROM generate_series(1, {rows}) id"
+         FROM generate_series(1, least({rows}, {DISTINCT_BODIES})) id; \
+         INSERT INTO notes SELECT n, 'note ' || n, \
+             (SELECT body FROM notes WHERE id = 1 + n % {DISTINCT_BODIES}) \
+         FROM generate_series({DISTINCT_BODIES} + 1, {rows}) n"
     )))?;
     load::prepare(
         Protocol::Pgsql,
@@ -48,20 +53,25 @@ fn speeds(stand: &mut Stand<'_>, way: &Way, rows: usize) -> anyhow::Result<Table
     let reads = (0..PASSES).map(|_| stand.runtime.block_on(read_all(way)));
     let reading = median(reads.collect::<anyhow::Result<Vec<_>>>()?);
     let started = Instant::now();
-    stand.add_source(1, "notes", &json!({"enabled": false}))?;
+    stand.add_source(1, "notes", &json!({"enabled": false}), &[])?;
     stand.await_index(1, rows, false)?;
     let indexing = started.elapsed().as_secs_f64();
+    let peak = figure(stand.worker_mebibytes("VmHWM")?);
     let mut table = Table::new(
         format!("### {rows} rows of {WORDS} words, without a model"),
-        &["work", "s", "rows/s", "speed to reading"],
+        &["work", "s", "rows/s", "speed to reading", "peak MiB"],
     );
-    for (label, seconds) in [("read through the node", reading), ("ingest", indexing)] {
+    for (label, seconds, peak) in [
+        ("read through the node", reading, String::new()),
+        ("ingest", indexing, peak),
+    ] {
         let per_second = figure(rows as f64 / seconds);
         table.row(vec![
             label.into(),
             fine(seconds),
             per_second,
             fine(reading / seconds),
+            peak,
         ]);
     }
     Ok(table)
@@ -98,14 +108,14 @@ fn point_selects(
     let (mut alone, mut beside, mut indexed) = (Vec::new(), Vec::new(), Vec::new());
     for id in 2..2 + PASSES {
         alone.push(load.run(way)?);
-        stand.add_source(id, "notes", &json!({"enabled": false}))?;
+        stand.add_source(id, "notes", &json!({"enabled": false}), &[])?;
         beside.push(load.run(way)?);
         let docs = stand.stats(id)?["docs"].as_f64().unwrap_or_default();
         if docs >= rows as f64 {
             println!("ingest has ended before the point selects: give more --rows");
         }
         indexed.push(docs / seconds as f64);
-        stand.await_index(id, rows, false)?;
+        stand.remove_source(id)?;
     }
     let mut table = Table::new(
         format!("### Point selects of {CLIENTS} clients during ingest"),

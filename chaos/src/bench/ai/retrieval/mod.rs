@@ -23,7 +23,7 @@ use crate::bench::clients::{admin, execute};
 /// The longest time for indexing a source.
 const INDEXING_TIME: Duration = Duration::from_secs(3600);
 /// Between two looks at a source's size, each of which counts its chunks.
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 /// A node with retrieval, in front of the database `demo`.
 struct Stand<'a> {
@@ -71,11 +71,18 @@ impl<'a> Stand<'a> {
     }
 
     /// Has a table with the columns `id`, `title` and `body` indexed, as the source `s<id>`.
-    fn add_source(&self, id: usize, table: &str, embedding: &Value) -> anyhow::Result<()> {
+    fn add_source(
+        &self,
+        id: usize,
+        table: &str,
+        embedding: &Value,
+        metadata: &[&str],
+    ) -> anyhow::Result<()> {
         let map = json!({
             "doc_id": {"format": "{id}"},
             "title": {"concat": [{"col": "title"}]},
             "body": {"concat": [{"col": "body"}]},
+            "metadata": {"pick": metadata},
         });
         let insert = format!(
             "INSERT INTO rag_sources (source_id, name, target_id, table_name, pk_column, \
@@ -84,6 +91,11 @@ impl<'a> Stand<'a> {
              '{{\"mode\": \"pk\"}}', 3600)"
         );
         self.admin(&[&insert, "LOAD RAG TO RUNTIME"])
+    }
+
+    fn remove_source(&self, id: usize) -> anyhow::Result<()> {
+        let delete = format!("DELETE FROM rag_sources WHERE source_id = {id}");
+        self.admin(&[&delete, "LOAD RAG TO RUNTIME"])
     }
 
     fn reconnect(&mut self) -> anyhow::Result<()> {
@@ -119,6 +131,16 @@ impl<'a> Stand<'a> {
             ensure!(!has_failed && started.elapsed() < INDEXING_TIME, "{stats}");
             std::thread::sleep(LOOK_PAUSE);
         }
+    }
+
+    /// A size in the worker's `/proc/PID/status`, such as `VmRSS`.
+    fn worker_mebibytes(&self, name: &str) -> anyhow::Result<f64> {
+        let status = own_file::read_to_string(format!("/proc/{}/status", self.worker()?))?;
+        let mut words = status
+            .split([':', ' ', '\t', '\n'])
+            .filter(|it| !it.is_empty());
+        let kibibytes = words.find(|word| *word == name).and_then(|_| words.next());
+        Ok(kibibytes.context("the worker has ended")?.parse::<f64>()? / 1024.0)
     }
 
     /// The process id of the node's `ai-worker`.

@@ -1,8 +1,8 @@
-//! A search by vector beside pgvector's exact scan of the same rows, at two sizes.
+//! A search by vector beside pgvector's exact scan of the same rows, at two sizes and with filters.
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorumsql_harness::process::{signal_pid, wait_for};
@@ -13,127 +13,176 @@ use tokio::runtime::Runtime;
 
 use super::{Stand, connect};
 use crate::bench::report::{Table, figure, fine, median};
-use crate::bench::usage::rss;
 
 const DIM: usize = 384;
+/// The queries to the node for each filter.
 const QUERIES: usize = 40;
+/// So many of the queries also go to pgvector, whose exact answers give the recall.
+const CHECKED_QUERIES: usize = 10;
 
-/// The medians of one size, and the memory that its index takes.
-struct Sample {
-    node_ms: f64,
-    pgvector_ms: f64,
-    mebibytes: f64,
+/// A condition, for the node and in SQL.
+struct Filter {
+    label: &'static str,
+    json: Value,
+    sql: &'static str,
+}
+
+fn filters() -> [Filter; 4] {
+    let filter = |label, json, sql| Filter { label, json, sql };
+    let since_2000 = json!({"created_after": "2000-01-01T00:00:00Z"});
+    [
+        filter("none", json!({}), "true"),
+        filter("admits all", since_2000, "created_at >= '2000-01-01'"),
+        filter("admits half", json!({"metadata": {"side": 1}}), "side = 1"),
+        filter("admits 1%", json!({"metadata": {"team": 7}}), "team = 7"),
+    ]
 }
 
 pub(crate) fn run(runtime: &Runtime, rows: usize) -> anyhow::Result<()> {
-    // All of the table is to be in the server's own memory, as the node's vectors are.
-    let postgres = Postgres::start_with_pgvector(&["shared_buffers=512MB"]);
+    // Both tables are to be in the server's own memory, as the node's vectors are.
+    let buffers = format!("shared_buffers={}MB", 64 + rows / 500);
+    let postgres = Postgres::start_with_pgvector(&[&buffers]);
     let _quiet = postgres.root("demo", "CREATE EXTENSION IF NOT EXISTS vector");
     let client = connect(runtime, &postgres)?;
     let sizes = [rows / 10, rows];
-    for size in sizes {
-        runtime.block_on(client.batch_execute(&format!(
-            "CREATE TABLE points_{size} (id int PRIMARY KEY, title text, body text, v vector({DIM})); \
-             INSERT INTO points_{size} SELECT id, '', 'point ' || id, \
-                 (SELECT array_agg(random() - 0.5) FROM generate_series(1, {DIM}) WHERE id > 0) \
-             FROM generate_series(1, {size}) id"
-        )))?;
-        runtime.block_on(client.batch_execute(&format!("VACUUM points_{size}")))?;
-    }
+    runtime.block_on(fill(&client, sizes))?;
     let mut stand = Stand::start(runtime, &postgres)?;
-    let mut samples = Vec::new();
-    for (id, size) in (1..).zip(sizes) {
-        let before = fresh_memory(&mut stand)?;
-        let embedding = json!({"enabled": true, "column": "v", "dim": DIM});
-        stand.add_source(id, &format!("points_{size}"), &embedding)?;
-        stand.await_index(id, size, true)?;
-        let mebibytes = fresh_memory(&mut stand)? - before;
-        let (node_ms, pgvector_ms) = measure(&mut stand, &client, id, size)?;
-        samples.push(Sample {
-            node_ms,
-            pgvector_ms,
-            mebibytes,
-        });
-    }
-    println!("{}", table(sizes, &samples));
-    Ok(())
-}
-
-fn table(sizes: [usize; 2], samples: &[Sample]) -> Table {
-    let mut table = Table::new(
-        format!("### The 10 nearest of vectors with {DIM} dimensions, for one client"),
+    let mut indexes = Table::new(
+        format!("### An index of vectors with {DIM} dimensions"),
+        &["rows", "indexed in s", "peak MiB", "opened in s", "MiB"],
+    );
+    let mut searches = Table::new(
+        "### The 10 nearest, for one client",
         &[
             "rows",
+            "filter",
+            "first ms",
             "node ms",
             "pgvector ms",
             "node to pgvector",
-            "node MiB",
+            "recall@10",
         ],
     );
-    for (size, sample) in sizes.iter().zip(samples) {
-        table.row(vec![
-            size.to_string(),
-            fine(sample.node_ms),
-            fine(sample.pgvector_ms),
-            fine(sample.node_ms / sample.pgvector_ms),
-            figure(sample.mebibytes),
-        ]);
+    for (id, size) in (1..).zip(sizes) {
+        indexes.row(index(&mut stand, id, size)?);
+        // The first search of a new worker pays for more than its filter.
+        search(&mut stand, &query(QUERIES), &json!({}))?;
+        for row in measure(&mut stand, &client, size)? {
+            searches.row(row);
+        }
+        stand.remove_source(id)?;
     }
-    let growth = |of: fn(&Sample) -> f64| figure(of(&samples[1]) / of(&samples[0]));
-    table.row(vec![
-        "ten times the rows".into(),
-        growth(|sample| sample.node_ms),
-        growth(|sample| sample.pgvector_ms),
-        String::new(),
-        growth(|sample| sample.mebibytes),
-    ]);
-    table
+    println!("{indexes}\n{searches}");
+    Ok(())
 }
 
-/// The MiB of a new worker that has opened its stores. An old one also has what ingest has left.
-fn fresh_memory(stand: &mut Stand<'_>) -> anyhow::Result<f64> {
-    let old = stand.worker()?;
+/// Each vector is the sum of three out of 3,000 random ones, which takes a tenth of the time of
+/// drawing every value. Whole numbers are quick to print.
+async fn fill(client: &tokio_postgres::Client, sizes: [usize; 2]) -> anyhow::Result<()> {
+    let parts = format!(
+        "CREATE TEMPORARY TABLE parts AS SELECT n, \
+             (SELECT array_agg(round(1000 * random() - 500)) \
+              FROM generate_series(1, {DIM}) WHERE n >= 0)::vector AS v \
+         FROM generate_series(0, 2999) n; \
+         ANALYZE parts; SET work_mem = '64MB'; SET enable_mergejoin = off"
+    );
+    client.batch_execute(&parts).await?;
+    for size in sizes {
+        let points = format!(
+            "CREATE UNLOGGED TABLE points_{size} AS \
+             SELECT id, '' AS title, 'point ' || id AS body, id % 100 AS team, \
+                 (random() < 0.5)::int AS side, \
+                 timestamp '2020-01-01' + id * interval '1 s' AS created_at, a.v + b.v + c.v AS v \
+             FROM generate_series(1, {size}) id JOIN parts a ON a.n = id % 997 \
+                 JOIN parts b ON b.n = 1000 + id % 991 JOIN parts c ON c.n = 2000 + id % 983; \
+             ALTER TABLE points_{size} ADD PRIMARY KEY (id)"
+        );
+        client.batch_execute(&points).await?;
+        client
+            .batch_execute(&format!("VACUUM points_{size}"))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Has a table indexed, and then opened by a new worker, which has no remains of ingest.
+fn index(stand: &mut Stand<'_>, id: usize, size: usize) -> anyhow::Result<Vec<String>> {
+    let embedding = json!({"enabled": true, "column": "v", "dim": DIM});
+    let metadata = ["team", "side", "created_at"];
+    let started = Instant::now();
+    stand.add_source(id, &format!("points_{size}"), &embedding, &metadata)?;
+    stand.await_index(id, size, true)?;
+    let (indexing, peak) = (started.elapsed(), stand.worker_mebibytes("VmHWM")?);
+    let (old, killed) = (stand.worker()?, Instant::now());
     signal_pid(old, Signal::KILL);
-    let worker = wait_for("a new worker", Duration::from_secs(90), || {
-        let worker = stand.worker().ok().filter(|pid| *pid != old)?;
+    wait_for("a new worker", Duration::from_secs(300), || {
+        stand.worker().ok().filter(|pid| *pid != old)?;
         stand.reconnect().ok()?;
-        stand
-            .call("rag.search_fts", json!({"query": "none"}))
-            .ok()?;
-        Some(worker)
+        stand.call("rag.search_fts", json!({"query": "none"})).ok()
     });
-    Ok(rss(worker)? / 1024.0)
+    Ok(vec![
+        size.to_string(),
+        figure(indexing.as_secs_f64()),
+        figure(peak),
+        figure(killed.elapsed().as_secs_f64()),
+        figure(stand.worker_mebibytes("VmRSS")?),
+    ])
 }
 
-/// Asks both in turn, and checks that they find the same nearest row.
+fn query(number: usize) -> Vec<f32> {
+    let value = |at: usize| ((number * DIM + at) as f32).powi(2).sin();
+    (0..DIM).map(value).collect()
+}
+
+/// The milliseconds of a search, and the ids that the node has found.
+fn search(stand: &mut Stand<'_>, query: &[f32], filter: &Value) -> anyhow::Result<(f64, Vec<i32>)> {
+    let bytes: Vec<_> = query.iter().flat_map(|it| it.to_le_bytes()).collect();
+    let arguments = json!({
+        "query_embedding": {"dim": DIM, "values_b64": STANDARD.encode(bytes)},
+        "filters": filter,
+    });
+    let sent = Instant::now();
+    let answer = stand.call("rag.search_vector", arguments)?;
+    let ms = sent.elapsed().as_secs_f64() * 1000.0;
+    let hits = answer["results"].as_array().into_iter().flatten();
+    let ids = hits.map(|hit| hit["doc_id"].as_str()?.parse().ok());
+    Ok((ms, ids.collect::<Option<_>>().context("a hit has no id")?))
+}
+
+/// A row of the table for each filter. The filters take turns, so that noise hits all alike.
 fn measure(
     stand: &mut Stand<'_>,
     client: &tokio_postgres::Client,
-    source_id: usize,
     size: usize,
-) -> anyhow::Result<(f64, f64)> {
-    let sql = format!("SELECT id FROM points_{size} ORDER BY v <=> $1::real[]::vector LIMIT 10");
-    let (mut node, mut pgvector) = (Vec::new(), Vec::new());
-    for number in 0..QUERIES {
-        let value = |at: usize| ((number * DIM + at) as f32).powi(2).sin();
-        let query: Vec<f32> = (0..DIM).map(value).collect();
-        let bytes: Vec<_> = query.iter().flat_map(|it| it.to_le_bytes()).collect();
-        let arguments = json!({
-            "query_embedding": {"dim": DIM, "values_b64": STANDARD.encode(bytes)},
-            "filters": {"source_ids": [source_id]},
-        });
-        let sent = Instant::now();
-        let ours = stand.call("rag.search_vector", arguments)?;
-        node.push(sent.elapsed().as_secs_f64() * 1000.0);
-        let sent = Instant::now();
-        let theirs = stand.runtime.block_on(client.query(&sql, &[&query]))?;
-        pgvector.push(sent.elapsed().as_secs_f64() * 1000.0);
-        let theirs = Value::from(theirs.first().map(|row| row.get::<_, i32>(0).to_string()));
-        let ours = &ours["results"][0]["doc_id"];
-        ensure!(
-            *ours == theirs,
-            "the node has found {ours}, and pgvector {theirs}"
-        );
+) -> anyhow::Result<Vec<Vec<String>>> {
+    let mut samples = filters().map(|filter| (filter, Vec::new()));
+    for query in (0..QUERIES).map(query) {
+        for (filter, answers) in &mut samples {
+            answers.push(search(stand, &query, &filter.json)?);
+        }
     }
-    Ok((median(node), median(pgvector)))
+    let mut rows = Vec::new();
+    for (Filter { label, sql, .. }, answers) in samples {
+        let sql = format!(
+            "SELECT id FROM points_{size} WHERE {sql} ORDER BY v <=> $1::real[]::vector LIMIT 10"
+        );
+        let (mut times, mut found, mut wanted) = (Vec::new(), 0, 0);
+        for (query, (_, ours)) in (0..CHECKED_QUERIES).map(query).zip(&answers) {
+            let sent = Instant::now();
+            let theirs = stand.runtime.block_on(client.query(&sql, &[&query]))?;
+            times.push(sent.elapsed().as_secs_f64() * 1000.0);
+            let counts = (ours.len(), theirs.len());
+            ensure!(
+                counts.0 == counts.1,
+                "node and pgvector have {counts:?} hits"
+            );
+            found += theirs.iter().filter(|it| ours.contains(&it.get(0))).count();
+            wanted += theirs.len();
+        }
+        let (node, pgvector) = (median(answers.iter().map(|(ms, _)| *ms)), median(times));
+        let recall = found as f64 / wanted as f64;
+        let figures = [answers[0].0, node, pgvector, node / pgvector, recall].map(fine);
+        rows.push([&[size.to_string(), label.into()][..], &figures].concat());
+    }
+    Ok(rows)
 }

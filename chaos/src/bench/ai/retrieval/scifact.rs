@@ -46,7 +46,7 @@ pub(crate) fn run(runtime: &Runtime, folder: &Path, model: Option<&str>) -> anyh
         embedding = json!({"enabled": true, "endpoint": "minilm", "dim": 384});
     }
     let started = Instant::now();
-    stand.add_source(1, "papers", &embedding)?;
+    stand.add_source(1, "papers", &embedding, &[])?;
     stand.await_index(1, papers.len(), model.is_some())?;
     let title = format!(
         "### SciFact: {} claims, {} abstracts, indexed in {} s",
