@@ -70,6 +70,9 @@ impl Process {
             .envs(std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|one| name == one)))
             // Local models have threads of their own; rten would add one for each core.
             .env("RTEN_NUM_THREADS", "1")
+            // Freed memory counts towards the limit until it is used again, and jemalloc uses it
+            // again only within an arena.
+            .env("_RJEM_MALLOC_CONF", "narenas:1")
             // Ctrl-C in the node's terminal is not for it either: it serves while the node drains.
             .process_group(0)
             .stdin(stdin)
