@@ -36,6 +36,11 @@ impl Bitmap {
         bitmap
     }
 
+    pub(super) fn len(&self) -> usize {
+        let words = self.0.as_chunks().0.iter().copied().map(u64::from_le_bytes);
+        words.map(u64::count_ones).sum::<u32>() as usize
+    }
+
     #[inline(always)]
     pub(super) fn contains(&self, offset: u16) -> bool {
         self.0[usize::from(offset) % BLOCK_IDS / 8] >> (offset % 8) & 1 == 1

@@ -7,6 +7,7 @@ use rusqlite::{Connection, params};
 use super::chunk_set::{BLOCK_IDS, Bitmap, chunk_at, locate};
 use super::distance::{Probe, length};
 use super::rounded::{self, Bounds, Estimator, STREAMS, Scale};
+use super::shortlist::{Entry, Shortlist};
 use super::{ChunkSet, Error, blob};
 use crate::batch::Model;
 use crate::vector::floats;
@@ -14,6 +15,10 @@ use crate::vector::floats;
 /// Chunks with their vectors of the model `?1`.
 const EMBEDDED: &str = "SELECT chunks.id, document, vector FROM chunks CROSS JOIN vectors
     ON model = ?1 AND vectors.text_hash = chunks.text_hash AND length(vector) > 0";
+
+/// If a filter admits one in this many rounded rows, all are scanned and the filter is applied to
+/// the near ones. Skipping rows defeats the processor's prefetching, and costs more than it saves.
+const DENSE_SHARE: usize = 8;
 
 /// The vectors of all chunks that have a vector.
 #[derive(Default)]
@@ -169,18 +174,25 @@ impl Block {
         }
     }
 
-    /// Reports the bounds of each of `slots`, in a rounded matrix.
+    /// Adds the rows with these `offsets` to `list`, in a rounded matrix. `entry` gets a chunk, its
+    /// document and its cost.
     pub(super) fn estimate(
         &self,
         estimator: &Estimator<'_>,
-        slots: &[usize],
-        mut found: impl FnMut(usize, Bounds),
+        offsets: &Bitmap,
+        list: &mut Shortlist,
+        entry: impl Fn(i64, i64, Bounds) -> Entry,
     ) {
+        let is_dense = offsets.len() * DENSE_SHARE >= self.offsets.len();
+        let slots = self.slots(if is_dense { &Bitmap::FULL } else { offsets });
         let width = self.words.len() / self.offsets.len();
         let words = |slot| part(&self.words, width, slot);
         let mut report = |slot: usize, sum| {
             let (scale, length) = (self.scales[slot], self.lengths[slot]);
-            found(slot, estimator.bounds(sum, words(slot), scale, length));
+            let cost = estimator.bounds(sum, words(slot), scale, length);
+            if list.wants(cost) && offsets.contains(self.offsets[slot]) {
+                list.add(entry(self.chunk(slot), self.document(slot), cost));
+            }
         };
         let stride = slots.len() / STREAMS;
         for at in 0..stride {
@@ -314,15 +326,24 @@ impl Matrix {
         }
     }
 
-    /// The blocks, each with the slots of its chunks that are in `among`, or of all its chunks.
+    /// The blocks, each with the offsets that `among` has in it. `None` has all.
+    pub(super) fn blocks<'a>(
+        &'a self,
+        among: Option<&'a ChunkSet>,
+    ) -> impl Iterator<Item = (&'a Block, &'a Bitmap)> {
+        self.blocks.iter().filter_map(move |(number, block)| {
+            let offsets = among.map_or(&Bitmap::FULL, |set| set.block(*number));
+            (*offsets != Bitmap::EMPTY).then_some((block, offsets))
+        })
+    }
+
+    /// The blocks, each with the slots of its chunks that are in `among`.
     pub(super) fn select<'a>(
         &'a self,
         among: Option<&'a ChunkSet>,
     ) -> impl Iterator<Item = (&'a Block, Vec<usize>)> {
-        self.blocks.iter().filter_map(move |(number, block)| {
-            let offsets = among.map_or(&Bitmap::FULL, |set| set.block(*number));
-            (*offsets != Bitmap::EMPTY).then(|| (block, block.slots(offsets)))
-        })
+        let blocks = self.blocks(among);
+        blocks.map(|(block, offsets)| (block, block.slots(offsets)))
     }
 
     /// Prepares a query for [`Block::estimate`].

@@ -244,13 +244,10 @@ impl Snapshot<'_> {
     ) -> Result<Vec<i64>, Error> {
         let matrix = &self.memory.matrix;
         let (estimator, mut list) = (matrix.estimator(probe), Shortlist::of_estimates(k));
-        for (block, slots) in matrix.select(among) {
+        let entry = |chunk, document, cost| unit.entry(chunk, document, cost);
+        for (block, offsets) in matrix.blocks(among) {
             self.check_caller()?;
-            block.estimate(&estimator, &slots, |slot, cost| {
-                if list.wants(cost) {
-                    list.add(unit.entry(block.chunk(slot), block.document(slot), cost));
-                }
-            });
+            block.estimate(&estimator, offsets, &mut list, entry);
         }
         Ok(list.finish().iter().map(|entry| entry.chunk).collect())
     }

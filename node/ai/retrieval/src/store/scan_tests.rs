@@ -89,6 +89,15 @@ fn an_8_bit_scan_finds_what_an_exact_scan_finds() {
                 assert_eq!(found, expected, "{shape} {metric:?}");
             }
         }
+        // One filter is applied after the scan, and the other before.
+        for step in [2, 30] {
+            let among: Vec<_> = keys.iter().step_by(step).map(usize::to_string).collect();
+            let [found, expected] = [&rounded, &exact].map(|scratch| {
+                scratch.read(|it| it.nearest_documents(&points[0], Metric::Dot, 5, Some(&among)))
+            });
+            assert_eq!(found, expected, "{shape}");
+            assert!(found.len() == 5 && found.iter().all(|it| among.contains(&it.key)));
+        }
         assert_eq!(
             nearest(&rounded, &points[0], Metric::Cosine, true),
             nearest(&exact, &points[0], Metric::Cosine, false)
