@@ -95,7 +95,7 @@ impl<'a> Stand<'a> {
 
     fn remove_source(&self, id: usize) -> anyhow::Result<()> {
         let delete = format!("DELETE FROM rag_sources WHERE source_id = {id}");
-        self.admin(&[&delete, "LOAD RAG TO RUNTIME"])
+        self.admin(&[&delete, "LOAD RAG TO RUNTIME FORCE"])
     }
 
     fn reconnect(&mut self) -> anyhow::Result<()> {
