@@ -92,18 +92,6 @@ pub(crate) fn percentile(values: impl IntoIterator<Item = f64>, share: f64) -> f
     sorted.get(rank.max(1) - 1).copied().unwrap_or(f64::NAN)
 }
 
-/// As [`percentile`], of values that are each there `count` times, in ascending order.
-pub(crate) fn weighted_percentile(sorted: &[(f64, u64)], share: f64) -> f64 {
-    let total: u64 = sorted.iter().map(|(_, count)| count).sum();
-    let rank = ((total as f64 * share).ceil() as u64).max(1);
-    let mut seen = 0;
-    let reached = sorted.iter().find(|(_, count)| {
-        seen += count;
-        seen >= rank
-    });
-    reached.map_or(f64::NAN, |(value, _)| *value)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -117,15 +105,6 @@ mod tests {
         assert_eq!(median([3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median([7.0]), 7.0);
         assert!(median([]).is_nan());
-    }
-
-    #[test]
-    fn weighted_percentiles_count_every_value() {
-        let buckets = [(0.1, 50), (0.2, 49), (5.0, 1)];
-        for (share, expected) in [(0.5, 0.1), (0.51, 0.2), (0.99, 0.2), (1.0, 5.0)] {
-            assert_eq!(weighted_percentile(&buckets, share), expected, "{share}");
-        }
-        assert!(weighted_percentile(&[], 0.5).is_nan());
     }
 
     #[test]
