@@ -77,11 +77,7 @@ impl Operator {
         };
         match target {
             Some(target) if open.writers_after != [target] => {
-                let before = steps.iter().take_while(|step| step.index < open.index);
-                let why = before
-                    .filter(|step| step.action == Action::Promote.as_str())
-                    .last();
-                let why = why
+                let why = (steps.first())
                     .map(|step| committed_plan(step.clone()).summary)
                     .unwrap_or_default();
                 Err(CommandError::Refused {
