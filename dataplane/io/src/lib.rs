@@ -19,7 +19,7 @@ mod tls;
 
 pub use chunk::{Chunk, ChunkPool};
 pub use driver::{DriverKind, NoIoUring};
-pub use link::{Codec, DetachedLink, Endpoint, IdleCheck, Link, Sent};
+pub use link::{Codec, DetachedLink, Endpoint, IdleCheck, Link, Sent, Unwatched};
 pub use listen::{Acceptor, Backlog, Listener};
 pub use ticker::{TICK, Ticker, Timer};
 pub use tls::TlsRole;

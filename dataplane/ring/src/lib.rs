@@ -1,10 +1,11 @@
-//! io_uring for the sockets of one thread, behind a safe interface. All unsafe code of the project
-//! is in this crate.
+//! io_uring for the sockets of one thread, behind a safe interface, and [`WriteBatch`] for threads
+//! without io_uring. All unsafe code of the project is in this crate.
 //!
 //! One rule makes it safe: an operation owns what the kernel may touch, until its last completion.
 //! That is the bytes of a send, and also the descriptor: a closed one's number is soon another
 //! client's, and an operation that still named it would reach that client.
 
+mod batch;
 mod buffers;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use rustix::io::Errno;
 use rustix::net::SendFlags;
 use slab::Slab;
 
+pub use batch::WriteBatch;
 pub use buffers::{BUFFER_SIZE, BUFFERS, Buffer};
 use buffers::{Buffers, GROUP};
 

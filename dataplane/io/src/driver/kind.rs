@@ -7,7 +7,7 @@ use quorumsql_ring::Ring;
 /// How a driver talks to the kernel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DriverKind {
-    /// A system call for each read and write.
+    /// A system call for each read; the writes to many sockets share one.
     Epoll,
     /// One system call for the reads and writes of many sockets.
     IoUring,

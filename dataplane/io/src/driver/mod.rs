@@ -50,6 +50,15 @@ use crate::ticker::TICK;
 const ROUND: usize = 64;
 /// Reads and writes of one task in a row: what always has more to do lets others run.
 const BUDGET: u32 = 128;
+/// Most bytes that are queued for a socket. For more, the copy costs what the system call does.
+const QUEUED: usize = 8 * 1024;
+/// Emptied buffers of sends that are kept for reuse.
+const SPARE_BUFFERS: usize = 128;
+/// A closed socket has so long to take the last bytes that were written to it: as long as the
+/// kernel tries to deliver those that it has itself.
+const LINGER: Duration = Duration::from_secs(60);
+/// The same when the driver ends.
+const LAST_LINGER: Duration = Duration::from_secs(1);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Driver>>> = const { RefCell::new(None) };
@@ -192,8 +201,9 @@ impl Drop for Entered {
         let Some(driver) = driver else { return };
         // The thread has none any more: what is dropped spawns in vain.
         driver.tasks.clear();
-        if let Reactor::Uring(uring) = &driver.reactor {
-            uring.finish();
+        match &driver.reactor {
+            Reactor::Epoll(epoll) => epoll.finish(),
+            Reactor::Uring(uring) => uring.finish(),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::task::{Context, Poll, Waker};
 
-use rustix::net::{Shutdown, shutdown, sockopt};
+use rustix::net::sockopt;
 
 use super::{Reactor, current, epoll, spend, uring};
 
@@ -82,7 +82,7 @@ impl Driven {
     }
 
     /// Ends the watch, and returns another descriptor of the socket, which any driver may watch.
-    /// Fails if this driver holds bytes of it.
+    /// Fails if this driver holds bytes of it; the socket then stays usable here.
     pub(crate) fn unwatch(&self) -> io::Result<OwnedFd> {
         match &self.0 {
             Socket::Epoll(socket) => socket.unwatch(),
@@ -149,7 +149,7 @@ impl Driven {
     #[inline]
     pub(crate) fn poll_flush(&self, waiting: &Waker) -> Poll<io::Result<()>> {
         match &self.0 {
-            Socket::Epoll(_) => Poll::Ready(Ok(())),
+            Socket::Epoll(socket) => socket.poll_flush(Some(waiting)),
             Socket::Uring(socket) => socket.poll_flush(Some(waiting)),
         }
     }
@@ -157,8 +157,7 @@ impl Driven {
     /// Tells the peer, behind all that was written, that nothing more comes.
     pub(crate) fn end_output(&self) {
         match &self.0 {
-            // It fails if the peer has gone, which the next read tells.
-            Socket::Epoll(socket) => drop(shutdown(socket, Shutdown::Write)),
+            Socket::Epoll(socket) => socket.end_output(),
             Socket::Uring(socket) => socket.end_output(),
         }
     }

@@ -44,6 +44,10 @@ pub struct Link {
     ends: Box<Ends>,
 }
 
+/// The socket of a link that its driver no longer watches.
+#[derive(Debug)]
+pub struct Unwatched(OwnedFd);
+
 /// A link on its way to another thread.
 pub struct DetachedLink {
     socket: OwnedFd,
@@ -168,15 +172,28 @@ impl Link {
     }
 
     /// Takes it off this thread. Fails, and closes it, if bytes wait in it in either direction.
-    pub fn detach(mut self) -> io::Result<DetachedLink> {
+    pub fn detach(self) -> io::Result<DetachedLink> {
+        let socket = self.unwatch()?;
+        Ok(self.detach_with(socket))
+    }
+
+    /// The first half of [`Link::detach`], for a link that must survive a failure. After a success
+    /// the link gets no more events, and [`Link::detach_with`] must follow.
+    pub fn unwatch(&self) -> io::Result<Unwatched> {
         if self.early.is_some() || self.unsent.is_some() {
             return Err(io::Error::other("the connection is not idle"));
         }
-        Ok(DetachedLink {
-            socket: self.socket.unwatch()?,
+        self.socket.unwatch().map(Unwatched)
+    }
+
+    /// The second half of [`Link::detach`], with the result of this link's [`Link::unwatch`].
+    #[must_use]
+    pub fn detach_with(mut self, Unwatched(socket): Unwatched) -> DetachedLink {
+        DetachedLink {
+            socket,
             layers: self.layers.take(),
             ends: *self.ends,
-        })
+        }
     }
 
     /// The other side's address.

@@ -21,20 +21,13 @@ use std::time::{Duration, Instant};
 use quorumsql_ring::{Completion, Outcome, Ring};
 use rustix::net::Shutdown;
 
-use super::Signals;
 use super::socket::Origin;
+use super::{LAST_LINGER, LINGER, SPARE_BUFFERS, Signals};
 use input::Input;
 use output::Output;
 
-/// A closed socket has so long to take the last bytes that were written to it: as long as the
-/// kernel tries to deliver those that it has itself.
-const LINGER: Duration = Duration::from_secs(60);
-/// The same when the driver ends.
-const LAST_LINGER: Duration = Duration::from_secs(1);
 /// Further looks at the ring before a tick is told. Each brings 20 completions or more, if there are any.
 const LOOKS_BEFORE_TICK: usize = 64;
-/// Emptied buffers of sends that are kept for reuse.
-const SPARE_BUFFERS: usize = 128;
 
 /// What the operations on one descriptor share. The last of them to end closes it.
 struct Channel {
@@ -220,12 +213,13 @@ impl Socket {
 
     pub(super) fn unwatch(&self) -> io::Result<OwnedFd> {
         let Self { reactor, channel } = self;
-        let is_flushed = matches!(self.poll_flush(None), Poll::Ready(Ok(())));
         // Until its last completion, a receive would take bytes that are the next driver's.
         while channel.awaits_input() {
             channel.cancel_input(reactor);
             reactor.enter(None)?;
         }
+        // Not sooner: the peer's answer to these bytes would reach the receive.
+        let is_flushed = matches!(self.poll_flush(None), Poll::Ready(Ok(())));
         if !is_flushed || channel.holds_input() {
             return Err(io::Error::other("the connection is not idle"));
         }

@@ -14,10 +14,8 @@ use rustix::io::Errno;
 use rustix::net::{SendFlags, Shutdown, send, shutdown};
 
 use super::{Channel, Reactor};
+use crate::driver::QUEUED;
 use crate::driver::socket::Waiter;
-
-/// Most bytes that are queued for a socket. For more, the copy costs what the system call does.
-const QUEUED: usize = 8 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum State {

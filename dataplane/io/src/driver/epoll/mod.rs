@@ -1,22 +1,25 @@
 //! Sockets on epoll. Edge-triggered: the kernel tells once that there is something, and it is there
 //! until a read or a write has found the end of it.
 
+mod output;
+
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::task::{Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mio::event::Event;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Registry, Token};
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendFlags, recv, send};
+use rustix::net::{RecvFlags, recv};
 use slab::Slab;
 
-use super::Signals;
 use super::socket::{Origin, Waiter};
+use super::{LAST_LINGER, LINGER, Signals};
+use output::{Outbox, Output};
 
 /// Events taken from the kernel at once.
 const EVENTS: usize = 1024;
@@ -35,6 +38,7 @@ struct Watched {
     ended: Cell<bool>,
     reader: Waiter,
     writer: Waiter,
+    output: Output,
 }
 
 /// The sockets of one driver by number.
@@ -42,6 +46,9 @@ pub(super) struct Reactor {
     poll: RefCell<(mio::Poll, Events)>,
     registry: Registry,
     all: RefCell<Slab<Rc<Watched>>>,
+    outbox: Outbox,
+    /// Signals that came during [`Self::finish`]. The kernel does not repeat them.
+    missed: Cell<Signals>,
 }
 
 impl Reactor {
@@ -55,13 +62,20 @@ impl Reactor {
             poll: RefCell::new((poll, Events::with_capacity(EVENTS))),
             registry,
             all: RefCell::default(),
+            outbox: Outbox::default(),
+            missed: Cell::default(),
         })
     }
 
-    /// Wakes the tasks whose sockets have news; waits for some, for `patience` at most.
-    pub(super) fn turn(&self, patience: Option<Duration>) -> io::Result<Signals> {
+    /// Sends what has been written and wakes the tasks whose sockets have news; waits for some, for
+    /// `patience` at most.
+    pub(super) fn turn(&self, mut patience: Option<Duration>) -> io::Result<Signals> {
+        self.send_queued();
         let (poll, events) = &mut *self.poll.borrow_mut();
-        let mut signals = Signals::default();
+        let mut signals = self.missed.take();
+        if signals != Signals::default() {
+            patience = Some(Duration::ZERO);
+        }
         match poll.poll(events, patience) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(signals),
             polled => polled?,
@@ -73,7 +87,34 @@ impl Reactor {
                 _ => self.tell(event),
             }
         }
+        if signals.clock {
+            self.end_lingering(Instant::now());
+        }
         Ok(signals)
+    }
+
+    /// Sends the last bytes of sockets that have been closed, and closes their descriptors.
+    pub(super) fn finish(&self) {
+        let (end, mut missed) = (Instant::now() + LAST_LINGER, Signals::default());
+        self.send_queued();
+        while self.has_lingering()
+            && let Some(left) = end.checked_duration_since(Instant::now())
+            && let Ok(signals) = self.turn(Some(left))
+        {
+            missed.bell |= signals.bell;
+            missed.clock |= signals.clock;
+            self.send_queued();
+        }
+        if missed != Signals::default() {
+            self.missed.set(missed);
+        }
+        self.end_lingering(end + LINGER);
+    }
+
+    /// Gives a socket's number back. Closing the descriptor is what makes the kernel forget it.
+    fn forget(&self, socket: &Watched) {
+        let place = self.all.borrow_mut().try_remove(socket.number);
+        drop(place);
     }
 
     /// An event that comes late concerns another socket of the same number, which then looks once in vain.
@@ -94,6 +135,7 @@ impl Reactor {
             // Nobody waits for what is so already; whose waker is left may be another task by now.
             if !socket.writable.replace(true) {
                 socket.writer.wake();
+                self.on_writable(socket);
             }
         }
     }
@@ -104,14 +146,13 @@ pub(super) struct Socket {
     watched: Rc<Watched>,
 }
 
-/// Gives the number back. Closing the descriptor is what makes the kernel forget it.
 impl Drop for Socket {
     fn drop(&mut self) {
-        let Watched {
-            reactor, number, ..
-        } = &*self.watched;
-        let place = reactor.all.borrow_mut().try_remove(*number);
-        drop(place);
+        if self.poll_flush(None).is_pending() {
+            self.watched.reactor.linger(&self.watched);
+        } else {
+            self.watched.reactor.forget(&self.watched);
+        }
     }
 }
 
@@ -135,15 +176,20 @@ impl Socket {
             ended: Cell::new(false),
             reader: Waiter::default(),
             writer: Waiter::default(),
+            output: Output::default(),
         })));
         Ok(Self { watched })
     }
 
     pub(super) fn unwatch(&self) -> io::Result<OwnedFd> {
+        if !matches!(self.poll_flush(None), Poll::Ready(Ok(()))) {
+            return Err(io::Error::other("the connection is not idle"));
+        }
+        let fd = self.watched.fd.try_clone()?;
         // The kernel would go on telling this driver for as long as any descriptor is open.
         let registry = &self.watched.reactor.registry;
         registry.deregister(&mut SourceFd(&self.watched.fd.as_raw_fd()))?;
-        self.watched.fd.try_clone()
+        Ok(fd)
     }
 
     #[inline]
@@ -177,29 +223,6 @@ impl Socket {
             }
         }
         socket.reader.keep(waiting);
-        Poll::Pending
-    }
-
-    pub(super) fn poll_write(
-        &self,
-        waiting: Option<&Waker>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let socket = &*self.watched;
-        while socket.writable.get() {
-            match send(&self.watched.fd, bytes, SendFlags::NOSIGNAL) {
-                Ok(count) => {
-                    if count < bytes.len() {
-                        socket.writable.set(false);
-                    }
-                    return Poll::Ready(Ok(count));
-                }
-                Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => socket.writable.set(false),
-                Err(error) => return Poll::Ready(Err(error.into())),
-            }
-        }
-        socket.writer.keep(waiting);
         Poll::Pending
     }
 
