@@ -22,33 +22,48 @@ pub struct PoolSettings {
 
 /// The rows of `pgsql_pools`, by user and then by database.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Pools(BTreeMap<String, BTreeMap<String, PoolSettings>>);
+pub struct Pools {
+    rows: BTreeMap<String, BTreeMap<String, PoolSettings>>,
+    /// Whether some row has `multiplex` false, and true.
+    modes: [bool; 2],
+}
 
 impl Pools {
     /// Adds a row. Either name may be `*`.
     pub fn insert(&mut self, user: String, database: String, settings: PoolSettings) {
-        self.0.entry(user).or_default().insert(database, settings);
+        if let Some(multiplex) = settings.multiplex {
+            self.modes[usize::from(multiplex)] = true;
+        }
+        self.rows
+            .entry(user)
+            .or_default()
+            .insert(database, settings);
     }
 
     /// Whether the table has no rows.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.rows.is_empty()
+    }
+
+    /// Whether a row may give a session this value of `multiplex`.
+    pub fn has_mode(&self, multiplex: bool) -> bool {
+        self.modes[usize::from(multiplex)]
     }
 
     /// The users that have rows, which may include `*`.
     pub fn users(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.rows.keys().map(String::as_str)
     }
 
     /// The row with exactly these names, without what other rows would fill in.
     pub fn row(&self, user: &str, database: &str) -> PoolSettings {
-        let row = self.0.get(user).and_then(|rows| rows.get(database));
+        let row = self.rows.get(user).and_then(|rows| rows.get(database));
         row.copied().unwrap_or_default()
     }
 
     /// Whether any row limits connections.
     pub fn has_limits(&self) -> bool {
-        let rows = self.0.values().flat_map(BTreeMap::values);
+        let rows = self.rows.values().flat_map(BTreeMap::values);
         rows.flat_map(|row| [row.size, row.database_limit, row.user_limit])
             .any(|limit| limit > Some(0))
     }
@@ -59,7 +74,7 @@ impl Pools {
     pub fn of(&self, user: &str, database: &str) -> PoolSettings {
         let users = [user, ANY_NAME].into_iter();
         users
-            .filter_map(|user| self.0.get(user))
+            .filter_map(|user| self.rows.get(user))
             .flat_map(|rows| [rows.get(database), rows.get(ANY_NAME)])
             .flatten()
             .fold(PoolSettings::default(), |found, row| PoolSettings {

@@ -120,8 +120,9 @@ impl ProtocolConfig {
     /// Whether a session shares its connections to `hostgroup` with others while it lasts.
     pub fn multiplexes(&self, origin: &Origin, hostgroup: HostgroupId) -> bool {
         let of_pool = || self.mapping(&origin.user, &origin.schema).ok()?.multiplex;
-        let of_pool = (!self.accounts.pools.is_empty()).then(of_pool).flatten();
-        of_pool.unwrap_or(self.hostgroups.of(hostgroup).multiplex)
+        let of_hostgroup = self.hostgroups.of(hostgroup).multiplex;
+        let may_differ = self.accounts.pools.has_mode(!of_hostgroup);
+        may_differ.then(of_pool).flatten().unwrap_or(of_hostgroup)
     }
 
     /// The row whose settings apply to a user: its own, or the wildcard row `*` for a looked-up
