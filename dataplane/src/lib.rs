@@ -19,8 +19,8 @@
 //! | [`logins`], [`client_limits`], [`private`] | Who may log in, how many clients may, and the listeners for the node's own clients. |
 //!
 //! Invariants:
-//! - A session, its buffers and its server connection belong to one worker. A plain statement takes
-//!   no lock and writes nothing that workers share.
+//! - A session, its buffers and its server connection belong to one worker at a time. A plain
+//!   statement takes no lock and writes nothing that workers share.
 //! - A statement keeps the [`quorumsql_config::RuntimeConfig`] of its plan until it is answered. An
 //!   idle session keeps none. The servers' roles are not part of that snapshot: the pool reads them
 //!   anew for each attempt.

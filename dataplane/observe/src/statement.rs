@@ -45,7 +45,25 @@ pub struct OriginalText {
     pub facts: Rc<KnownStatement>,
 }
 
+/// A [`KnownStatement`] without its worker's caches, on its way to another worker.
+#[derive(Debug)]
+pub struct DetachedStatement {
+    scan: StatementFacts,
+    skeleton: Box<[u8]>,
+    written: Option<(Box<[u8]>, StatementFacts)>,
+}
+
 impl KnownStatement {
+    /// Copies the scan for another worker, whose [`StatementCache::attach`] takes it.
+    pub fn detach(&self) -> DetachedStatement {
+        let written = self.written.as_ref();
+        DetachedStatement {
+            scan: self.scan.clone(),
+            skeleton: self.skeleton.clone(),
+            written: written.map(|text| (text.sql.clone(), text.facts.scan.clone())),
+        }
+    }
+
     /// Wraps a scan, with empty caches.
     pub fn new(scan: StatementFacts) -> Rc<Self> {
         Rc::new(Self {
@@ -142,6 +160,32 @@ impl StatementCache {
         let mut options = *options;
         let encoding = session_mode(&mut options);
         self.scan_and_cache(&encoding.plain(sql), &options, hash)
+    }
+
+    /// Takes over another worker's scan of `sql`. A scan that was cached there is cached here too,
+    /// so that sessions keep sharing it. Any other may depend on the session's mode at the time of
+    /// the scan, and is kept as it is.
+    pub fn attach(
+        &mut self,
+        detached: DetachedStatement,
+        sql: &[u8],
+        options: &ScanOptions,
+    ) -> Rc<KnownStatement> {
+        if !detached.skeleton.is_empty() {
+            let known = self.scan(sql, options, |_| Encoding::Plain);
+            if known.skeleton == detached.skeleton {
+                return known;
+            }
+        }
+        let original = |(sql, facts)| {
+            let facts = KnownStatement::new(facts);
+            Box::new(OriginalText { sql, facts })
+        };
+        Rc::new(KnownStatement {
+            scan: detached.scan,
+            written: detached.written.map(original),
+            ..KnownStatement::default()
+        })
     }
 
     /// Scans `sql`, and caches the result under `hash` if it holds for every text with the same

@@ -365,6 +365,18 @@ impl DataPlane {
         sum
     }
 
+    /// For tests with `pack_clients` 0: from now on, each session moves to the next worker whenever
+    /// it can.
+    pub async fn rotate_sessions(&self) {
+        let shared = &self.plane.shared;
+        let workers = shared.seats.len();
+        let rotate = move |ctx: &Rc<WorkerContext>| {
+            (ctx.mover).order(&[((ctx.index + 1) % workers, 1)], usize::MAX);
+        };
+        let mut ordered = shared.ask(rotate).await;
+        while ordered.recv().await.is_some() {}
+    }
+
     /// Empties the query cache of a protocol. Blocks while its memory is freed.
     pub fn flush_query_cache(&self, protocol: Protocol) {
         self.plane.shared.caches[protocol.index()].flush();

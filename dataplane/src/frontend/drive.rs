@@ -29,7 +29,9 @@ use quorumsql_observe::stats::ProtocolCells;
 use quorumsql_servers::pool::{Dialect, PooledConnection};
 
 use super::pace::Pace;
+use crate::worker::WorkerContext;
 use crate::worker::inspect::Inspect;
+use crate::worker::moves::Departure;
 use crate::worker::session::{SessionEntry, Signal};
 
 /// The number of unsent bytes for a client above which the session stops reading from that client.
@@ -52,6 +54,16 @@ pub(crate) trait Session: Inspect + 'static {
 
     /// Called after the session has returned [`Next::End`].
     fn on_end(&self) {}
+
+    /// The session's worker.
+    fn context(&self) -> &Rc<WorkerContext>;
+
+    /// Whether the session is between two requests, and has no state but what [`Self::leave`] takes
+    /// along.
+    fn may_move(&self) -> bool;
+
+    /// Sends the session to another worker, which runs a new event loop for it.
+    fn leave(self, departure: Departure<'_>);
 }
 
 /// The session's instruction to the event loop.
@@ -128,7 +140,7 @@ pub(crate) enum SessionEvent {
     clippy::await_holding_refcell_ref,
     reason = "the only other borrower, SessionView, uses try_borrow"
 )]
-pub(crate) async fn drive<S: Session>(session: Rc<RefCell<S>>, mut pace: Option<Box<Pace>>) {
+pub(crate) async fn drive<S: Session>(mut session: Rc<RefCell<S>>, mut pace: Option<Box<Pace>>) {
     show_to_worker(&session);
     let mut next = Next::Wait;
     loop {
@@ -148,7 +160,33 @@ pub(crate) async fn drive<S: Session>(session: Rc<RefCell<S>>, mut pace: Option<
             }
             Next::End => return session.borrow().on_end(),
         };
+        if session.borrow().context().mover.has_order() && next == Next::Wait && pace.is_none() {
+            match move_if_due(session) {
+                Some(staying) => session = staying,
+                None => return,
+            }
+        }
     }
+}
+
+/// Follows the worker's order to move. Returns the session if it stays.
+#[cold]
+fn move_if_due<S: Session>(shared: Rc<RefCell<S>>) -> Option<Rc<RefCell<S>>> {
+    if !shared.borrow().may_move() {
+        return Some(shared);
+    }
+    let ctx = Rc::clone(shared.borrow().context());
+    let departure = {
+        let mut session = shared.borrow_mut();
+        let Needs { entry, client, .. } = session.needs();
+        ctx.depart(entry, client)
+    };
+    let Some(departure) = departure else {
+        return Some(shared);
+    };
+    // The worker's entry has only a weak pointer.
+    Rc::into_inner(shared)?.into_inner().leave(departure);
+    None
 }
 
 fn show_to_worker<S: Session>(shared: &Rc<RefCell<S>>) {

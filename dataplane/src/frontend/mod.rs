@@ -40,9 +40,12 @@ pub(crate) fn handlers() -> [Handler; 2] {
 
 fn handler<W: Default + 'static>(spawn: fn(PendingLogin<W>)) -> Handler {
     let worker = Rc::<W>::default();
-    Box::new(move |link, session, ctx| {
+    Box::new(move |link, session, ctx, resume| {
         session.view.client.set(*link.peer_addr());
         let worker = Rc::clone(&worker);
+        if let Some(resume) = resume {
+            return resume(link, session, ctx, worker);
+        }
         spawn(PendingLogin {
             link,
             session,

@@ -260,7 +260,7 @@ fn a_login_packet_is_short() {
 /// A client that has logged in and has a running session.
 async fn served(ctx: &Rc<WorkerContext>) -> Link {
     let (mut far, front, session) = client(ctx, Protocol::Mysql);
-    handlers()[Protocol::Mysql.index()](front, session, Rc::clone(ctx));
+    handlers()[Protocol::Mysql.index()](front, session, Rc::clone(ctx), None);
     let greeting = far.recv().await.unwrap();
     far.send_bytes(&response(&greeting, USER, NATIVE, b"secret"));
     assert_eq!(far.recv().await.unwrap()[4], 0);

@@ -75,7 +75,7 @@ impl NewClient {
                 if ctx.shared.drain().is_some() {
                     session.signal(Signal::Drain);
                 }
-                handlers[self.protocol.index()](link, session, Rc::clone(ctx));
+                handlers[self.protocol.index()](link, session, Rc::clone(ctx), None);
             }
             // The client has gone already.
             Err(error) => tracing::debug!(%error, "accepted socket is unusable"),

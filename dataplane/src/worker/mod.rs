@@ -8,7 +8,8 @@
 //!
 //! The first worker accepts all clients (`accept`), and `placement` chooses a worker for each. That
 //! worker starts the session with its protocol's handler, and `frontend::drive` runs the session's
-//! event loop. A session uses its worker like this:
+//! event loop. Between two statements, a session may move to another worker (`moves`). A session
+//! uses its worker like this:
 //! ```text
 //! let config = ctx.config();                            // one atomic load; a statement keeps this snapshot to its end
 //! let plan = pipeline::plan(ctx, &config, …);           // what becomes of the statement
@@ -22,6 +23,7 @@ mod audit;
 pub mod find;
 pub(crate) mod inspect;
 pub mod kill;
+pub(crate) mod moves;
 mod options;
 mod placement;
 mod planning;
@@ -47,7 +49,7 @@ use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::{Link, ticker};
 use quorumsql_observe::logs::WorkerLogs;
 use quorumsql_observe::mirror::Report;
-use quorumsql_observe::statement::{KnownStatement, StatementCache};
+use quorumsql_observe::statement::{DetachedStatement, KnownStatement, StatementCache};
 use quorumsql_observe::stats::commands::classify;
 use quorumsql_observe::stats::digests::{DigestKey, Digests, RowCounts, StatementCounters};
 use quorumsql_policy::firewall::Unlisted;
@@ -81,6 +83,7 @@ pub struct WorkerContext {
     pub(crate) mysql_pool: Rc<Pool<Mysql>>,
     pub(crate) pgsql_pool: Rc<Pool<Pgsql>>,
     pub(crate) upkeep: Upkeep,
+    pub(crate) mover: moves::Mover,
     /// The tick at which this worker learned that the node is draining.
     draining_since: Cell<Option<u64>>,
     statements: [RefCell<StatementCache>; 2],
@@ -127,6 +130,7 @@ impl WorkerContext {
             mysql_pool: upkeep.add_pool(),
             pgsql_pool: upkeep.add_pool(),
             upkeep,
+            mover: moves::Mover::default(),
             resources,
             sessions,
             draining_since: Cell::new(None),
@@ -210,6 +214,18 @@ impl WorkerContext {
             self.stats(protocol).slow.add(1);
         }
         taken
+    }
+
+    /// Takes over another worker's scan of `sql`, for a session that has moved here.
+    pub(crate) fn attach_scan(
+        &self,
+        protocol: Protocol,
+        scan: DetachedStatement,
+        sql: &[u8],
+    ) -> Rc<KnownStatement> {
+        let options = self.config().variables(protocol).digest_options;
+        let statements = &self.statements[protocol.index()];
+        statements.borrow_mut().attach(scan, sql, &options)
     }
 
     /// This worker's statement statistics by digest.

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -26,13 +26,14 @@ use quorumsql_servers::notifiers::Notifiers;
 use quorumsql_servers::pins::PinCauses;
 use quorumsql_servers::pool::{PoolKey, ServerRows};
 use quorumsql_servers::sharing::Databases;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, RwLock, mpsc};
 
 use super::WorkerContext;
 use super::accept::{self, NewClient, Ports};
 use super::kill::OtherNodes;
+use super::moves::{MovingSession, Resume};
 use super::options::DataPlaneOptions;
-use super::placement::{self, LoadMeter, WorkerLoad};
+use super::placement::{self, LoadMeter, Usage, WorkerLoad};
 use super::session::{SessionEntry, SessionGuard, Signal};
 use super::sessions::SessionIds;
 use super::vacate::OtherPools;
@@ -43,9 +44,9 @@ use crate::private::Targets;
 /// The capacity of a worker's inbox. While an inbox is full, no more clients are accepted.
 const INBOX: usize = 1024;
 
-/// Starts the task of a client. A handler owns the state that its protocol's sessions share on one
-/// worker.
-pub(crate) type Handler = Box<dyn Fn(Link, SessionGuard, Rc<WorkerContext>)>;
+/// Starts the task of a new client, or with a [`Resume`] that of a session from another worker. A
+/// handler owns the state that its protocol's sessions share on one worker.
+pub(crate) type Handler = Box<dyn Fn(Link, SessionGuard, Rc<WorkerContext>, Option<Resume>)>;
 
 /// Makes a worker's handlers for MySQL and PostgreSQL.
 pub(crate) type Handlers = fn() -> [Handler; 2];
@@ -56,7 +57,10 @@ pub(crate) struct SharedState {
     pub(crate) state: Arc<ArcSwap<RuntimeState>>,
     pub(crate) ids: Arc<SessionIds>,
     pub(crate) seats: Vec<Arc<WorkerSeat>>,
-    pack_clients: usize,
+    pub(super) pack_clients: usize,
+    /// Held for reading until all workers have answered a question, and for writing while a session
+    /// departs from its worker.
+    pub(super) questions: Arc<RwLock<()>>,
     pub(crate) ports: Ports,
     /// The number of ticks over which each worker spreads the closing of its idle sessions, or
     /// `u64::MAX` if the node is not draining. Workers read it once per tick.
@@ -93,7 +97,8 @@ pub(crate) struct WorkerSeat {
     pub(crate) cells: Arc<WorkerCells>,
     pub(crate) inbox: mpsc::Sender<Message>,
     sessions: AtomicUsize,
-    is_busy: AtomicBool,
+    /// The two bytes of a [`Usage`].
+    usage: AtomicU16,
     ended: Arc<Notify>,
 }
 
@@ -104,6 +109,8 @@ pub(crate) type Work = Box<dyn FnOnce(&Rc<WorkerContext>) + Send>;
 pub(crate) enum Message {
     /// Starts a session for an accepted client.
     Accept(NewClient),
+    /// Continues a session of another worker.
+    Arrive(Box<MovingSession>),
     /// Runs a closure on the worker's thread.
     Run(Work),
     /// Stops the worker, and drops its remaining tasks.
@@ -114,6 +121,15 @@ impl WorkerSeat {
     /// The number of this worker's sessions, including clients still in its inbox.
     pub(crate) fn sessions(&self) -> usize {
         self.sessions.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        let [last, before] = self.usage.load(Ordering::Relaxed).to_le_bytes();
+        Usage { last, before }
+    }
+
+    fn set_usage(&self, Usage { last, before }: Usage) {
+        (self.usage).store(u16::from_le_bytes([last, before]), Ordering::Relaxed);
     }
 
     /// Counts a new client for this worker.
@@ -152,7 +168,7 @@ impl SharedState {
                     cells,
                     inbox,
                     sessions,
-                    is_busy: AtomicBool::new(false),
+                    usage: AtomicU16::new(0),
                     ended: Arc::clone(&ended),
                 }),
                 messages,
@@ -173,6 +189,7 @@ impl SharedState {
             ids: Arc::new(SessionIds::new(slot, first_id)),
             seats,
             pack_clients: options.pack_clients,
+            questions: Arc::default(),
             ports: Ports::default(),
             drain: AtomicU64::new(u64::MAX),
             ended,
@@ -202,7 +219,7 @@ impl SharedState {
     pub(super) fn place_client(&self) -> SessionPlace {
         let loads = self.seats.iter().map(|seat| WorkerLoad {
             sessions: seat.sessions(),
-            is_busy: seat.is_busy.load(Ordering::Relaxed),
+            is_busy: seat.usage().is_busy(),
         });
         self.seats[placement::choose(loads, self.pack_clients)].take_place()
     }
@@ -228,10 +245,15 @@ impl SharedState {
         question: impl Fn(&Rc<WorkerContext>) -> T + Clone + Send + 'static,
     ) -> mpsc::Receiver<T> {
         let (tell, told) = mpsc::channel(self.seats.len());
+        let open = Arc::new(Arc::clone(&self.questions).read_owned().await);
         for seat in &self.seats {
-            let (question, tell) = (question.clone(), tell.clone());
-            // The caller may have dropped the receiver.
-            let work: Work = Box::new(move |ctx| drop(tell.try_send(question(ctx))));
+            let (question, tell, open) = (question.clone(), tell.clone(), Arc::clone(&open));
+            let work: Work = Box::new(move |ctx| {
+                let answer = question(ctx);
+                drop(open);
+                // The caller may have dropped the receiver.
+                drop(tell.try_send(answer));
+            });
             let _ = seat.inbox.send(Message::Run(work)).await;
         }
         told
@@ -274,6 +296,7 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
         tokio::select! {
             message = messages.recv() => match message {
                 Some(Message::Accept(client)) => client.start(&ctx, &handlers),
+                Some(Message::Arrive(session)) => session.arrive(&ctx, &handlers),
                 Some(Message::Run(work)) => {
                     let ctx = Rc::clone(&ctx);
                     // Run in a task, so that a panic ends the work and not the worker.
@@ -284,7 +307,7 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
             // Count ticks by the clock that wakes the worker. By any other clock, two ticks may
             // look like one, and deadlines would expire early.
             passed = driver::next_tick() => {
-                ctx.shared.seats[ctx.index].is_busy.store(meter.is_busy(passed), Ordering::Relaxed);
+                ctx.shared.seats[ctx.index].set_usage(meter.measure(passed));
                 ctx.on_tick(ctx.ticker().now() + passed);
             }
             () = ctx.rows.wanted(ctx.index) => ctx.keep_up(),
@@ -293,10 +316,11 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
 }
 
 impl WorkerContext {
-    /// Runs once per tick: deadlines, pool upkeep, log flushes and draining.
+    /// Runs once per tick: deadlines, pool upkeep, moves, log flushes and draining.
     pub(crate) fn on_tick(&self, tick: u64) {
         self.ticker().advance_to(tick);
         self.keep_up();
+        self.balance();
         self.logs.flush(tick);
         if let Some(spread) = self.shared.drain() {
             let since = self.draining_since.get().unwrap_or(tick);

@@ -17,6 +17,7 @@ use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::pool::AcquireError;
 
 use super::inspect::SessionView;
+use super::placement::SETTLE_TICKS;
 use super::runtime::SessionPlace;
 use super::sessions::Sessions;
 
@@ -112,6 +113,19 @@ pub struct SessionEntry {
     pub(crate) is_private: Cell<bool>,
     /// The session is a replication connection or a `fast_forward` session.
     pub(crate) is_dedicated: Cell<bool>,
+    /// The first tick at which the session may move to another worker.
+    pub(super) stays_until: Cell<u64>,
+}
+
+/// What a session's entry keeps when the session moves to another worker.
+pub(super) struct DetachedEntry {
+    id: u32,
+    protocol: Protocol,
+    /// Ticks since the client connected. Each worker has its own clock.
+    age: u64,
+    opened_micros: u64,
+    cancel_key: Option<[u8; 4]>,
+    is_private: bool,
 }
 
 impl SessionEntry {
@@ -132,7 +146,32 @@ impl SessionEntry {
             cancel_key: Cell::new(None),
             is_private: Cell::new(false),
             is_dedicated: Cell::new(false),
+            stays_until: Cell::new(ticker.now() + SETTLE_TICKS),
         }
+    }
+
+    /// The entry of a session that has come from another worker.
+    pub(super) fn attach(detached: &DetachedEntry, ticker: &Ticker) -> Self {
+        Self {
+            opened: ticker.now().saturating_sub(detached.age),
+            log: SessionLog::opened_at(detached.opened_micros),
+            cancel_key: Cell::new(detached.cancel_key),
+            is_private: Cell::new(detached.is_private),
+            ..Self::new(detached.id, detached.protocol, ticker)
+        }
+    }
+
+    /// Whether the session has just ended a statement, so that its idle time may begin anew, and
+    /// nothing on this worker refers to it.
+    pub(super) fn may_move(&self, now: u64) -> bool {
+        // Every connection that the session holds, also in session mode, has a pointer to `holder`.
+        let has_connection = Rc::strong_count(&self.holder) + Rc::weak_count(&self.holder) > 1;
+        now >= self.stays_until.get()
+            && self.activity.borrow().0 == now
+            && self.signals.get() == 0
+            && !has_connection
+            && !self.is_dedicated.get()
+            && !self.log.is_tracing()
     }
 
     /// Connection id on the wire: `slot << 24 | counter`.
@@ -262,6 +301,8 @@ pub struct SessionGuard {
     entry: Rc<SessionEntry>,
     sessions: Rc<Sessions>,
     _place: SessionPlace,
+    /// The session goes on elsewhere, under the same id.
+    has_moved: bool,
 }
 
 impl SessionGuard {
@@ -275,6 +316,20 @@ impl SessionGuard {
             entry,
             sessions,
             _place: place,
+            has_moved: false,
+        }
+    }
+
+    /// Unregisters a session that moves to another worker.
+    pub(super) fn detach(mut self) -> DetachedEntry {
+        self.has_moved = true;
+        DetachedEntry {
+            id: self.id,
+            protocol: self.protocol,
+            age: self.sessions.now().saturating_sub(self.opened),
+            opened_micros: self.log.opened(),
+            cancel_key: self.cancel_key.get(),
+            is_private: self.is_private.get(),
         }
     }
 
@@ -327,5 +382,8 @@ impl Drop for SessionGuard {
             tracing::error!(session.id = self.entry.id, "session ended by a panic");
         }
         self.sessions.close(self.entry.id, self.entry.protocol);
+        if !self.has_moved {
+            self.sessions.release_id(self.entry.id);
+        }
     }
 }

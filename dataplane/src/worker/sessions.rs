@@ -12,7 +12,7 @@ use quorumsql_io::Ticker;
 
 use super::kill::{KillOutcome, KillRequest};
 use super::runtime::{SessionPlace, WorkerSeat};
-use super::session::{SessionEntry, SessionGuard, Signal};
+use super::session::{DetachedEntry, SessionEntry, SessionGuard, Signal};
 
 /// Most clients that have not logged in, all workers together. When one more comes, the one that has been waiting longest is closed: peers
 /// who connect and never speak use up neither descriptors nor memory, and who means to log in has done so long before.
@@ -104,13 +104,8 @@ impl Sessions {
         if let Some(oldest) = oldest {
             self.signal(oldest, Signal::Kill);
         }
-        self.entries
-            .borrow_mut()
-            .insert(entry.id(), Rc::clone(&entry));
-        let cells = self.seat.cells.protocol(protocol);
-        cells.created.add(1);
-        cells.connected.add(1);
-        let guard = SessionGuard::new(entry, Rc::clone(self), place);
+        self.seat.cells.protocol(protocol).created.add(1);
+        let guard = self.register(entry, place);
         // The test of the alert for panics needs one. Releases lack this.
         #[cfg(debug_assertions)]
         assert!(
@@ -118,6 +113,26 @@ impl Sessions {
             "a test has asked for this panic"
         );
         guard
+    }
+
+    /// Registers a session that has come from another worker.
+    pub(super) fn attach(
+        self: &Rc<Self>,
+        entry: &DetachedEntry,
+        place: SessionPlace,
+    ) -> SessionGuard {
+        self.register(Rc::new(SessionEntry::attach(entry, &self.ticker)), place)
+    }
+
+    fn register(self: &Rc<Self>, entry: Rc<SessionEntry>, place: SessionPlace) -> SessionGuard {
+        (self.entries.borrow_mut()).insert(entry.id(), Rc::clone(&entry));
+        self.seat.cells.protocol(entry.protocol()).connected.add(1);
+        SessionGuard::new(entry, Rc::clone(self), place)
+    }
+
+    /// The current tick of this worker.
+    pub(super) fn now(&self) -> u64 {
+        self.ticker.now()
     }
 
     /// A client has logged in, or has gone.
@@ -129,7 +144,7 @@ impl Sessions {
         }
     }
 
-    /// A session has ended, by a panic if the thread is panicking.
+    /// A session has left this worker, by a panic if the thread is panicking.
     pub(super) fn close(&self, id: u32, protocol: Protocol) {
         let cells = &self.seat.cells;
         if std::thread::panicking() {
@@ -138,6 +153,10 @@ impl Sessions {
         cells.protocol(protocol).connected.sub(1);
         self.leave_newcomers(id);
         self.entries.borrow_mut().remove(&id);
+    }
+
+    /// Frees the id of a session that has ended.
+    pub(super) fn release_id(&self, id: u32) {
         self.ids.live.lock().remove(&id);
     }
 

@@ -24,7 +24,7 @@ impl Workers {
         let (shared, _inboxes) = SharedState::new(
             super::DataPlaneOptions::of_environment(count, 1),
             state,
-            || [Box::new(|_, _, _| {}), Box::new(|_, _, _| {})],
+            || [Box::new(|_, _, _, _| {}), Box::new(|_, _, _, _| {})],
         );
         let contexts = shared
             .seats

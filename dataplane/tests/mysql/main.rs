@@ -7,6 +7,7 @@ mod firewall;
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
 mod isolation;
+mod moves;
 mod protocol;
 mod raw;
 mod sessions;

@@ -20,6 +20,7 @@ mod isolation;
 mod kill;
 mod login;
 mod loss;
+mod moves;
 mod names;
 mod phases;
 mod pipelines;

@@ -18,6 +18,7 @@ use super::error::{AcquireError, Cause, ConnectError, Fault};
 use super::failover::AvoidedServer;
 use super::key::PoolKey;
 use super::limits::wait_holding;
+use super::openers::Opened;
 use super::permits::Permit;
 use super::pick::pick;
 use super::row::ServerRow;
@@ -214,13 +215,13 @@ impl<D: Dialect> Pool<D> {
     /// Connects and waits until it has a connection or retrying is useless. Returns `None` if the
     /// database is paused.
     async fn search(
-        &self,
+        self: &Rc<Self>,
         request: &ConnectionRequest<'_, D>,
         mut next: Option<Offer<D>>,
         cause: &RefCell<Cause>,
     ) -> Result<Option<Box<ServerConnection<D>>>, AcquireError> {
         let (ticker, mut failures, mut retry_ticks) = (self.worker.ticker(), 0, 0);
-        let mut avoided = Vec::from_iter(request.avoid);
+        let (mut avoided, needs_new) = (Vec::from_iter(request.avoid), next.is_some());
         let enter = |phase| request.log.inspect(|log| log.enter(phase));
         let (mut permits, mut has_waited) = (Vec::<Permit>::new(), false);
         loop {
@@ -259,28 +260,34 @@ impl<D: Dialect> Pool<D> {
                     let row = Arc::clone(&slot);
                     let is_warming = server.attributes.warming && avoided.is_empty();
                     let mut pause = 1;
-                    if row.health.may_dial(Instant::now()) && self.passes_throttle(&server, cause) {
+                    let needs_login = needs_new || is_warming && self.has_idle(&row);
+                    if !needs_login && self.has_spare_attempt(&row, request.key)
+                        || row.health.may_dial(Instant::now())
+                            && self.passes_throttle(&server, cause)
+                    {
                         enter(Phase::Connect);
                         // Boxed to keep this future small: most searches only wait, and the future
                         // is copied whole.
-                        let opening = Box::pin(self.open(
-                            slot,
-                            &server,
-                            request.key,
-                            request.login,
-                            &side.variables,
-                        ));
+                        let opening = Box::pin(async {
+                            if needs_login {
+                                Opened::New(self.attempt(slot, &server, request).await)
+                            } else {
+                                self.open_in_turn(slot, &server, request).await
+                            }
+                        });
                         let error = tokio::select! {
                             biased;
                             () = self.out_of_service(&row) => continue,
                             opened = opening => match opened {
+                                Opened::Released(released) => return Ok(Some(released)),
+                                Opened::Deferred => continue,
                                 // A `PAUSE` that begins after this check finds the connection in
                                 // the ledger.
-                                Ok(opened) if self.is_paused(request.key) => {
+                                Opened::New(Ok(opened)) if self.is_paused(request.key) => {
                                     drop(opened.close());
                                     return Ok(None);
                                 }
-                                Ok(opened) if !self.awaits_probe(&server, &row) => {
+                                Opened::New(Ok(opened)) if !self.awaits_probe(&server, &row) => {
                                     // A login that even a new connection does not fit wants a
                                     // dedicated one, so no minimum is kept for it.
                                     if opened.has_minimum && D::fits(&opened.backend, request.login) {
@@ -288,13 +295,13 @@ impl<D: Dialect> Pool<D> {
                                     }
                                     return Ok(Some(opened));
                                 }
-                                Ok(opened) => {
+                                Opened::New(Ok(opened)) => {
                                     drop(opened.close());
                                     *cause.borrow_mut() = Cause::Text(format!("{} has moved, and has not been checked at its new address", server.address));
                                     ticker.next_tick().await;
                                     continue;
                                 }
-                                Err(error) => error,
+                                Opened::New(Err(error)) => error,
                             },
                         };
                         *cause.borrow_mut() = Cause::Text(format!("{}: {error}", server.address));
@@ -348,7 +355,7 @@ impl<D: Dialect> Pool<D> {
 
     /// Completes when a placement takes the row out of service, which aborts a login that hangs on
     /// a frozen server.
-    async fn out_of_service(&self, row: &ServerRow) {
+    pub(super) async fn out_of_service(&self, row: &ServerRow) {
         while row.is_online() {
             self.worker.placed.notified().await;
         }
@@ -483,6 +490,11 @@ impl<D: Dialect> Pool<D> {
             .take(key, server.hostgroup, &mut slot.permits)
             .ok()?;
         Some(Offer::Slot(slot, Arc::clone(server)))
+    }
+
+    /// Whether this worker has an idle connection to the row's server.
+    fn has_idle(&self, row: &ServerRow) -> bool {
+        self.worker.row_cells(row).free.get() > 0
     }
 
     /// Whether `throttle_connections_per_sec` allows another connection; counts it if so.

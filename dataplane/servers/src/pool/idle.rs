@@ -90,6 +90,13 @@ impl<T> IdleLists<T> {
         }
     }
 
+    /// Removes the most recently used item of the longest list for `key`.
+    pub(super) fn pop_any(&mut self, key: &PoolKey) -> Option<T> {
+        let lists = self.lists.values_mut().flatten();
+        let lists = lists.filter(|list| list.key == *key);
+        lists.max_by_key(|list| list.items.len())?.items.pop()
+    }
+
     /// The few most recently used items of a list, oldest first. Searching more would cost more
     /// than a better match saves.
     pub(super) fn youngest(&mut self, peer: u64, tls: &ServerTls, key: &PoolKey) -> &mut [T] {

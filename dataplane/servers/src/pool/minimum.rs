@@ -129,13 +129,7 @@ impl<D: Dialect> Pool<D> {
             let config = self.worker.config();
             let variables = config.variables(D::PROTOCOL);
             match Box::pin(self.open(slot, &server, &key, &login, variables)).await {
-                Ok(opened)
-                    if self.is_unwanted(&opened, self.worker.ticker().now())
-                        || self.is_paused(&key)
-                        || self.awaits_probe(&server, &opened.slot) =>
-                {
-                    drop(opened.close());
-                }
+                Ok(opened) if !self.keeps_opened(&opened, &server) => drop(opened.close()),
                 Ok(opened) => {
                     self.give_back(opened);
                     let demands = self.demands.borrow();

@@ -27,9 +27,10 @@
 //!
 //! # Acquiring a connection
 //! `pick` chooses a server by weight, or `choice` by zone, load or latency. `acquire` takes an idle
-//! connection of this worker, or opens one if `slots` has room. At the limit, the sessions of all
-//! workers wait in one `queue`, and `wait` moves connections between workers. Hostgroups share the
-//! idle connections to a server only if they have the same `init_connect`.
+//! connection of this worker, or opens one if `slots` has room; `openers` serves such requests in
+//! turn. At the limit, the sessions of all workers wait in one `queue`, and `wait` moves connections
+//! between workers. Hostgroups share the idle connections to a server only if they have the same
+//! `init_connect`.
 //!
 //! Taking an idle connection does not wait, allocate, lock or write to shared memory, unless the
 //! connection changes its hostgroup.
@@ -48,7 +49,9 @@ mod key;
 mod ledger;
 mod limits;
 mod minimum;
+mod moving;
 mod open;
+mod openers;
 mod permits;
 pub mod pick;
 mod progress;
@@ -91,6 +94,7 @@ pub use gate::{DatabaseUse, Gate};
 pub use key::{KeyParts, PoolKey};
 pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
 pub use limits::Scope;
+pub use moving::MovingConnection;
 pub(crate) use progress::Progress;
 pub use resources::WorkerResources;
 pub use row::ServerRow;
@@ -237,6 +241,7 @@ pub struct Pool<D: Dialect> {
     idle: RefCell<IdleLists<Box<ServerConnection<D>>>>,
     reserved: RefCell<reserved::Reserved<D>>,
     local_grants: RefCell<wait::LocalGrants<D>>,
+    openers: RefCell<openers::Openers<D>>,
     keys: RefCell<Interner<HashedParts>>,
     demands: RefCell<minimum::Demands<D>>,
     /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
@@ -251,6 +256,7 @@ impl<D: Dialect> Pool<D> {
             idle: RefCell::default(),
             reserved: RefCell::default(),
             local_grants: RefCell::default(),
+            openers: RefCell::default(),
             keys: RefCell::default(),
             demands: RefCell::default(),
             max_age: Cell::new(u64::MAX),

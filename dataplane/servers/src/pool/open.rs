@@ -129,6 +129,13 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
+    /// Whether a connection that was opened for no particular request may enter the pool.
+    pub(super) fn keeps_opened(&self, opened: &ServerConnection<D>, server: &Server) -> bool {
+        !self.is_unwanted(opened, self.worker.ticker().now())
+            && !self.is_paused(&opened.key)
+            && !self.awaits_probe(server, &opened.slot)
+    }
+
     /// Updates the server's health with the outcome of an attempt. `fault` is `None` on success.
     fn note_attempt(
         &self,

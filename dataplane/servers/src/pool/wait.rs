@@ -7,20 +7,20 @@ use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
 
 use quorumsql_config::Server;
-use quorumsql_io::DetachedLink;
 use tokio::sync::oneshot;
 
 use super::acquire::{ConnectionRequest, Offer};
 use super::connection::ServerConnection;
 use super::failover::AvoidedServer;
 use super::key::PoolKey;
+use super::moving::MovingConnection;
 use super::permits::{Grant, Limit, Permit, WaitEntry};
 use super::queue::{LONG_TICKS, Queue, Spare, SpareState, Turn, Waiter};
 use super::row::ServerRow;
 use super::slots::Slot;
 use super::{Dialect, Pool};
 
-type Connection<D> = Box<ServerConnection<D>>;
+pub(super) type Connection<D> = Box<ServerConnection<D>>;
 
 /// Identifies a waiter by the address of its limit and by its ticket.
 type PlaceId = (*const Limit, u64);
@@ -34,11 +34,8 @@ pub(super) enum Granted<D: Dialect> {
     Permit(Permit),
 }
 
-/// A connection on its way to another worker.
-type Moved<D> = ServerConnection<D, (DetachedLink, <D as Dialect>::State)>;
-
 /// The requirements that a connection must meet to serve a waiter.
-struct Requirements<D: Dialect> {
+pub(super) struct Requirements<D: Dialect> {
     /// The servers that will do, each with the id of its row.
     servers: Vec<(u64, Arc<Server>)>,
     key: PoolKey,
@@ -46,7 +43,18 @@ struct Requirements<D: Dialect> {
 }
 
 impl<D: Dialect> Requirements<D> {
-    fn are_met_by(&self, connection: &ServerConnection<D>) -> bool {
+    pub(super) fn new(
+        servers: Vec<(u64, Arc<Server>)>,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Self {
+        Self {
+            servers,
+            key: request.key.clone(),
+            login: request.login.clone(),
+        }
+    }
+
+    pub(super) fn are_met_by(&self, connection: &ServerConnection<D>) -> bool {
         let mut servers = self.servers.iter();
         connection.key == self.key
             && servers
@@ -207,11 +215,7 @@ impl<D: Dialect> Pool<D> {
         request: &ConnectionRequest<'_, D>,
     ) -> QueuePlace<'a, D> {
         let (grant, granted) = oneshot::channel();
-        let requirements = Box::new(Requirements::<D> {
-            servers,
-            key: request.key.clone(),
-            login: request.login.clone(),
-        });
+        let requirements = Box::new(Requirements::new(servers, request));
         let entry = WaitEntry {
             requirements,
             grant,
@@ -238,6 +242,10 @@ impl<D: Dialect> Pool<D> {
         if self.limits().is_on() {
             return self.give_back_under_limits(connection);
         }
+        // Requests that have a slot came before those that queue for one.
+        let Some(mut connection) = self.serve_opener(connection) else {
+            return;
+        };
         if connection.slot.slots.has_waiters() {
             match self.pass_on(connection, SpareState::Returned) {
                 Some(unwanted) => connection = unwanted,
@@ -264,7 +272,9 @@ impl<D: Dialect> Pool<D> {
         if self.limits().is_exceeded(&connection.slot.permits) {
             return drop(connection.close());
         }
-        let Some(connection) = self.pass_on(connection, SpareState::Returned) else {
+        let unwanted = self.serve_opener(connection);
+        let Some(connection) = unwanted.and_then(|it| self.pass_on(it, SpareState::Returned))
+        else {
             return;
         };
         self.worker.row_cells(&connection.slot).free.add(1);
@@ -403,13 +413,9 @@ impl<D: Dialect> Pool<D> {
             self.local_grants.borrow_mut().push((place, connection));
             Grant::Local
         } else {
-            let moved = connection.convert(|backend| {
-                let (link, state) = D::into_parts(backend);
-                link.detach().map(|link| (link, state))
-            });
-            moved.map_or_else(
+            MovingConnection::detach(*connection).map_or_else(
                 |slot| Grant::Permit(slot.into_permit(limit)),
-                |moved: Moved<D>| Grant::Moved(Box::new(moved)),
+                |moving| Grant::Moved(Box::new(moving)),
             )
         };
         let refused = waiter.entry.grant.send(grant).err()?;
@@ -425,17 +431,7 @@ impl<D: Dialect> Pool<D> {
                 let at = local_grants.iter().position(|(other, _)| *other == place)?;
                 Some(local_grants.swap_remove(at).1)
             }
-            Grant::Moved(moved) => {
-                let attached = moved.downcast::<Moved<D>>().ok()?.convert(|(link, state)| {
-                    let link = link.attach(self.worker.chunks().clone())?;
-                    Ok(D::from_parts(link, state, &self.worker))
-                });
-                let (mut connection, now) = (attached.ok()?, self.worker.ticker().now());
-                // This worker's clock may be behind that of the previous worker.
-                connection.born = connection.born.min(now);
-                (connection.last_used, connection.last_heard) = (now, now);
-                Some(Box::new(connection))
-            }
+            Grant::Moved(moving) => self.attach(*moving.downcast().ok()?),
         }
     }
 }

@@ -12,6 +12,7 @@ use quorumsql_servers::testing::{config, server};
 
 use crate::data_plane::*;
 use crate::worker::WorkerContext;
+use crate::worker::moves::Resume;
 use crate::worker::session::SessionGuard;
 use crate::worker::testing::{client, next_bytes};
 
@@ -54,7 +55,7 @@ impl Echo {
     }
 }
 
-fn spawn_echo(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
+fn spawn_echo(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>, _: Option<Resume>) {
     driver::spawn(echo(Box::new(Echo { link, session, ctx })));
 }
 
@@ -232,7 +233,12 @@ impl std::task::Wake for Trap {
 fn a_worker_that_panics_begins_anew() {
     for place in ["accept", "tick"] {
         let options = DataPlaneOptions::of_environment(1, 3);
-        let handlers: Handlers = || [Box::new(spawn_echo), Box::new(|_, _, _| panic!("as asked"))];
+        let handlers: Handlers = || {
+            [
+                Box::new(spawn_echo),
+                Box::new(|_, _, _, _| panic!("as asked")),
+            ]
+        };
         let plane = DataPlane::start_with(options, config(1, &[]), handlers).unwrap();
         let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql]
             .map(|protocol| plane.listen(protocol, "127.0.0.1:0").unwrap());

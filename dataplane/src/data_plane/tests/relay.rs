@@ -17,6 +17,7 @@ use quorumsql_servers::testing::{config, server};
 
 use crate::data_plane::*;
 use crate::worker::WorkerContext;
+use crate::worker::moves::Resume;
 use crate::worker::session::SessionGuard;
 use crate::worker::testing::next_bytes;
 
@@ -91,7 +92,7 @@ thread_local! {
     static POOL: OnceCell<Rc<Pool<Lines>>> = const { OnceCell::new() };
 }
 
-fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
+fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>, _: Option<Resume>) {
     // Sessions of odd and even ids are of two users that cannot share connections.
     let user = (session.id() % 2).to_string();
     let (pool, key) = (

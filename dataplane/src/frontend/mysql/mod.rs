@@ -33,6 +33,7 @@ mod log;
 mod login;
 mod lost;
 mod mirror;
+mod moving;
 mod nearest;
 mod options;
 mod packet;
@@ -81,6 +82,7 @@ use crate::session::parts::{
     Log, Mirror, OwnWrites, SESSION_ENDED, Scope, ServerAccount, Sharing, TransactionSlot,
 };
 use crate::worker::WorkerContext;
+use crate::worker::moves::Departure;
 use crate::worker::session::{SessionGuard, Signal};
 use greeting::VersionSummary;
 use lost::LossCause;
@@ -297,6 +299,19 @@ impl Session for MysqlSession {
         let error = || EventError::from(&ErrPacket::new(error_code::SERVER_LOST, SESSION_ENDED));
         self.log().close(&self.link, error, "");
         self.account.pool.recycle_reserved_of(self.session.holder());
+    }
+
+    #[inline]
+    fn context(&self) -> &Rc<WorkerContext> {
+        &self.ctx
+    }
+
+    fn may_move(&self) -> bool {
+        self.holds_nothing()
+    }
+
+    fn leave(self, departure: Departure<'_>) {
+        self.move_away(departure);
     }
 }
 

@@ -29,6 +29,7 @@ mod login;
 mod lost;
 mod messages;
 mod mirror;
+mod moving;
 mod notifications;
 mod prepared;
 mod query;
@@ -83,6 +84,7 @@ use crate::session::parts::{
     CommitWatch, DeferredBegin, Log, OwnWrites, Scope, ServerAccount, Sharing, TransactionSlot,
 };
 use crate::worker::WorkerContext;
+use crate::worker::moves::Departure;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
 use deadline::Deadline;
@@ -435,6 +437,19 @@ impl Session for PgsqlSession {
             self.await_request().await
         };
         self.go_on(outcome)
+    }
+
+    #[inline]
+    fn context(&self) -> &Rc<WorkerContext> {
+        &self.ctx
+    }
+
+    fn may_move(&self) -> bool {
+        self.holds_nothing()
+    }
+
+    fn leave(self, departure: Departure<'_>) {
+        self.move_away(departure);
     }
 }
 

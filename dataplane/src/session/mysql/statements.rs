@@ -4,8 +4,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::intern::Interner;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText};
+
+use crate::worker::WorkerContext;
 
 /// Most prepared statements of one session; the server's own default limit for all is 16382.
 pub(crate) const MAX_STATEMENTS: usize = 16_382;
@@ -49,7 +53,7 @@ impl ClientStatement {
         }
     }
 
-    fn text_bytes(&self) -> usize {
+    pub(crate) fn text_bytes(&self) -> usize {
         self.bound.text.sql.len() + self.scan.original_len()
     }
 }
@@ -69,6 +73,43 @@ impl Statements {
         Self {
             last_id: self.last_id,
             ..Self::default()
+        }
+    }
+
+    /// Takes the statements off their worker. The result makes them another worker's.
+    pub(crate) fn detach(
+        self,
+    ) -> impl FnOnce(&WorkerContext, &mut Interner<StatementText>) -> Self + Send {
+        let detach = |(_, statement): (u32, Box<ClientStatement>)| {
+            let ClientStatement {
+                bound,
+                scan,
+                parameters,
+                columns,
+                types,
+            } = *statement;
+            (bound, scan.detach(), parameters, columns, types)
+        };
+        let detached: Vec<_> = self.by_id.into_iter().map(detach).collect();
+        let last_id = self.last_id;
+        move |ctx, texts| {
+            let mut statements = Self {
+                last_id,
+                ..Self::default()
+            };
+            for (mut bound, scan, parameters, columns, types) in detached {
+                let text = &bound.text;
+                let text = StatementText::new(&text.sql, &text.schema, &text.variables);
+                bound.text = texts.intern(text);
+                statements.insert(ClientStatement {
+                    scan: ctx.attach_scan(Protocol::Mysql, scan, &bound.text.sql),
+                    bound,
+                    parameters,
+                    columns,
+                    types,
+                });
+            }
+            statements
         }
     }
 

@@ -11,7 +11,7 @@ use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::backend::pgsql::{Credentials, Pgsql};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{
-    AcquireError, ConnectionRequest, Dialect, Pool, PoolKey, PooledConnection,
+    AcquireError, ConnectionRequest, Dialect, MovingConnection, Pool, PoolKey, PooledConnection,
 };
 use quorumsql_servers::sharing::ClientLogin;
 
@@ -34,7 +34,37 @@ pub(crate) struct ServerAccount<D: Dialect> {
     pub(crate) login: D::Login,
 }
 
+/// A [`ServerAccount`] on its way to another worker, with an idle connection for that worker's pool.
+pub(crate) struct DetachedAccount<D: Dialect> {
+    key: PoolKey,
+    login: D::Login,
+    idle: Option<MovingConnection<D>>,
+}
+
+impl<D: Dialect> DetachedAccount<D> {
+    pub(crate) fn attach(self, pool: &Rc<Pool<D>>) -> ServerAccount<D> {
+        let key = pool.key(self.key.parts().clone());
+        if let Some(idle) = self.idle {
+            pool.adopt(idle, &key);
+        }
+        ServerAccount {
+            pool: Rc::clone(pool),
+            key,
+            login: self.login,
+        }
+    }
+}
+
 impl<D: Dialect> ServerAccount<D> {
+    /// Takes the account off its worker, for a session that moves.
+    pub(crate) fn detach(self) -> DetachedAccount<D> {
+        DetachedAccount {
+            idle: self.pool.take_along(&self.key),
+            key: self.key,
+            login: self.login,
+        }
+    }
+
     /// A pool request for any connection to `hostgroup`.
     #[inline]
     pub(crate) fn any_in<'a>(

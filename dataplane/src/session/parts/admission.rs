@@ -182,6 +182,10 @@ impl Admission {
 }
 
 impl TransactionSlot {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// The resources that the session holds, which decide whether its next request of `class` may
     /// be queued. `holds_locks` is true if other sessions may be waiting for this session.
     pub(crate) fn standing(&self, class: Class, holds_locks: bool) -> SessionHolds {

@@ -72,11 +72,21 @@ impl Default for SessionLog {
 impl SessionLog {
     /// Creates the state for a client that has just connected.
     pub fn new() -> Self {
+        Self::opened_at(micros())
+    }
+
+    /// Creates the state for a client that connected at `opened`, by [`micros`].
+    pub fn opened_at(opened: u64) -> Self {
         Self {
-            opened: micros(),
+            opened,
             is_tracing: Cell::new(false),
             trace: RefCell::default(),
         }
+    }
+
+    /// The time at which the client connected, by [`micros`].
+    pub fn opened(&self) -> u64 {
+        self.opened
     }
 
     /// Whether a trace is active.

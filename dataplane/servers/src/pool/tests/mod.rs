@@ -2,6 +2,7 @@
 //! move.
 
 mod connects;
+mod crowd;
 mod full;
 mod idle;
 mod limits;
@@ -57,6 +58,8 @@ enum Answer {
     Refuse(Fault),
     Fail,
     Hang,
+    /// The login succeeds when it is told to, and fails if the sender is dropped.
+    Await(tokio::sync::oneshot::Receiver<()>),
 }
 
 impl Dialect for Fake {
@@ -81,6 +84,7 @@ impl Dialect for Fake {
                 return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into());
             }
             Some(Answer::Hang) => pending().await,
+            Some(Answer::Await(told)) => told.await.map_err(io::Error::other)?,
             Some(Answer::Refuse(fault)) => {
                 let error = ServerError {
                     code: 1045,

@@ -7,6 +7,7 @@
 //! A worker's [`Registry`] finds equal statements. `HeldStatements` lists the statements on one
 //! connection, where each has a [`ServerName`].
 
+mod detached;
 mod held;
 mod name;
 mod registry;
@@ -22,6 +23,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::settings::Parameters;
 
+pub use detached::DetachedPrepared;
 pub(crate) use held::HeldStatements;
 pub use name::{ServerName, is_ours, renamed};
 pub use registry::Registry;

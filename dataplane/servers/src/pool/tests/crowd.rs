@@ -1,0 +1,137 @@
+//! Many requests at an empty pool, in front of a server whose logins are slow.
+
+use tokio::sync::oneshot;
+
+use super::*;
+
+/// Makes the next `count` logins wait, and returns the senders that end them.
+fn slow_logins(workers: &Workers, count: usize) -> VecDeque<oneshot::Sender<()>> {
+    let slow = |_| {
+        let (tell, told) = oneshot::channel();
+        workers.script.answers.lock().push_back(Answer::Await(told));
+        tell
+    };
+    (0..count).map(slow).collect()
+}
+
+fn logins_left(workers: &Workers) -> usize {
+    workers.script.answers.lock().len()
+}
+
+/// Each client sends its next statement as soon as it has an answer, and only the first login ends.
+#[test]
+fn a_cold_crowd_is_served_in_turn() {
+    const CROWD: usize = 256;
+    for limit in [1000, 40] {
+        block_on(async {
+            let workers = Workers::with_limit(1, limit);
+            let mut logins = slow_logins(&workers, CROWD + 1);
+            let served = Rc::new(RefCell::new(Vec::new()));
+            for (number, mut user) in users::<CROWD>(&workers).into_iter().enumerate() {
+                let served = Rc::clone(&served);
+                quorumsql_io::driver::spawn(async move {
+                    for _ in 0..3 {
+                        let connection = user.acquire(1).await.unwrap();
+                        served.borrow_mut().push(number);
+                        quorumsql_io::driver::yield_now().await;
+                        connection.release();
+                        quorumsql_io::driver::yield_now().await;
+                    }
+                });
+            }
+            for _ in 0..CROWD {
+                next_turn().await;
+            }
+            logins.pop_front().unwrap().send(()).unwrap();
+            for _ in 0..3 * CROWD {
+                next_turn().await;
+            }
+            let in_turn: Vec<_> = (0..3).flat_map(|_| 0..CROWD).collect();
+            assert_eq!(*served.borrow(), in_turn, "with {limit} connections");
+            assert!(logins_left(&workers) > 0, "more logins than clients");
+        });
+    }
+}
+
+#[test]
+fn a_login_that_outlasts_its_request_serves_the_next() {
+    block_on(async {
+        let workers = Workers::with_limit(1, 10);
+        let [mut first, mut second, mut third] = users(&workers);
+        let only = first.take(1);
+        let mut logins = slow_logins(&workers, 2);
+        let mut early = second.acquire(1);
+        waits(&mut early);
+        only.release();
+        let held = ready(&mut early).unwrap();
+        let mut late = third.acquire(1);
+        waits(&mut late);
+        logins.pop_front().unwrap().send(()).unwrap();
+        next_turn().await;
+        let opened = ready(&mut late).unwrap();
+        assert_eq!((held.number, opened.number), (0, 1));
+        assert_eq!((logins_left(&workers), counts(&workers, 0)), (1, (2, 0, 2)));
+        assert_eq!(workers.first_row().slots.held(), 2);
+    });
+}
+
+#[test]
+fn a_request_logs_in_itself_if_the_awaited_login_fails_or_does_not_fit() {
+    for fails in [true, false] {
+        block_on(async {
+            let workers = Workers::with_limit(1, 10);
+            let [mut first, mut second, mut third] = users(&workers);
+            let only = first.take(1);
+            let login = slow_logins(&workers, 1).pop_front().unwrap();
+            let mut early = second.acquire(1);
+            waits(&mut early);
+            only.release();
+            let _held = ready(&mut early).unwrap();
+            third.login.flavour = u8::from(!fails);
+            let mut late = third.acquire(1);
+            waits(&mut late);
+            if fails {
+                drop(login);
+            } else {
+                login.send(()).unwrap();
+            }
+            next_turn().await;
+            assert_eq!(ready(&mut late).unwrap().flavour, u8::from(!fails));
+        });
+    }
+}
+
+#[test]
+fn a_released_connection_goes_to_no_other_user_and_is_not_lost_with_a_request() {
+    block_on(async {
+        let workers = Workers::with_limit(1, 10);
+        let [mut first, mut second] = users(&workers);
+        let mut stranger = User::new(&workers, 0, "v");
+        let only = first.take(1);
+        let _logins = slow_logins(&workers, 2);
+        let (mut foreign, mut leaving) = (stranger.acquire(1), second.acquire(1));
+        waits(&mut foreign);
+        waits(&mut leaving);
+        only.release();
+        drop(leaving);
+        waits(&mut foreign);
+        assert_eq!(counts(&workers, 0), (0, 1, 1));
+    });
+}
+
+#[test]
+fn a_request_for_a_new_connection_takes_no_released_one() {
+    block_on(async {
+        let workers = Workers::with_limit(1, 10);
+        let [mut first, mut second] = users(&workers);
+        let (other, unfit) = (first.take(1), second.take(1));
+        let login = slow_logins(&workers, 1).pop_front().unwrap();
+        let (config, request) = (second.ctx.config(), second.request(1));
+        let mut new: Acquiring<'_> = Box::pin(second.pool.acquire_instead(&config, request, unfit));
+        waits(&mut new);
+        other.release();
+        waits(&mut new);
+        login.send(()).unwrap();
+        assert_eq!(ready(&mut new).unwrap().number, 2);
+    });
+}
