@@ -4,7 +4,8 @@
 //! A write to a socket completes within `io_submit`. The gain over one `send` for each socket is in
 //! scheduling: a peer that a write wakes cannot take the core away before the other writes are done.
 
-use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
+use std::os::unix::net::UnixStream;
 use std::{io, mem, ptr};
 
 use libc::{c_long, c_ulong};
@@ -73,12 +74,19 @@ impl WriteBatch {
         };
         // A sandbox may allow one system call and not the others.
         batch.submit()?;
-        batch.await_events(0)?;
+        // gVisor has AIO, but not for sockets.
+        let (socket, _peer) = UnixStream::pair()?;
+        match batch.write([(socket.as_fd(), &b"x"[..])].into_iter()) {
+            [Ok(1)] => {}
+            [Err(error)] => return Err((*error).into()),
+            _ => return Err(io::ErrorKind::Unsupported.into()),
+        }
         Ok(batch)
     }
 
     /// Writes to sockets that do not block, and returns the results in the same order. There may be
-    /// fewer results than writes: the remaining writes were not attempted.
+    /// fewer results than writes: the remaining writes were not attempted. `EIO` means that the
+    /// outcome is unknown.
     pub fn write<'a>(
         &mut self,
         writes: impl Iterator<Item = (BorrowedFd<'a>, &'a [u8])>,
@@ -164,8 +172,6 @@ fn ignores_sigpipe() -> bool {
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Write as _};
-    use std::os::fd::AsFd as _;
-    use std::os::unix::net::UnixStream;
 
     use super::*;
 

@@ -9,9 +9,12 @@ use quorumsql_config::workload::Class;
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::mirror::{Answer, CopyError, SummaryBuilder};
+use quorumsql_observe::stats::ProtocolCells;
+use quorumsql_observe::stats::budget::Budget;
 use quorumsql_policy::workload::{Entry, SessionHolds, Ticket};
 use quorumsql_servers::backend::STOP_LIMIT;
 use quorumsql_servers::pool::Dialect;
+use quorumsql_types::Counter;
 use quorumsql_wire::sql::StatementClass;
 
 use super::connections::Connections;
@@ -30,17 +33,35 @@ pub(crate) struct Queue<R: Request> {
     guard: WriteGuard,
 }
 
-/// A worker's share of a node-wide limit. The shares add up to the limit.
-fn share(limit: usize, worker: usize, workers: usize) -> usize {
-    limit / workers + usize::from(worker < limit % workers)
+/// What the other workers leave of a node-wide `limit` on `counter`. The whole load may be on one
+/// worker.
+fn room(
+    ctx: &WorkerContext,
+    protocol: Protocol,
+    limit: usize,
+    counter: fn(&ProtocolCells) -> &Counter,
+) -> usize {
+    let others = (ctx.shared().seats.iter()).filter(|seat| seat.index != ctx.index);
+    let used = others.map(|seat| counter(seat.cells.protocol(protocol)).get() as usize);
+    limit.saturating_sub(used.sum())
 }
 
-fn own_share(ctx: &WorkerContext, limit: usize) -> usize {
-    share(limit, ctx.index, ctx.shared().seats.len())
-}
-
+/// The most copies that this worker may run. At least one, or nothing would empty its queue.
 fn concurrency(ctx: &WorkerContext, protocol: Protocol) -> usize {
-    own_share(ctx, ctx.config().variables(protocol).mirror_max_concurrency).max(1)
+    let limit = ctx.config().variables(protocol).mirror_max_concurrency;
+    room(ctx, protocol, limit, |cells| &cells.mirror_running).max(1)
+}
+
+/// The most copies that may wait on this worker.
+fn queue_length(ctx: &WorkerContext, protocol: Protocol) -> usize {
+    let limit = ctx.config().variables(protocol).mirror_max_queue_length;
+    room(ctx, protocol, limit, |cells| &cells.mirror_queued)
+}
+
+fn byte_budget(ctx: &WorkerContext, protocol: Protocol) -> Budget {
+    ctx.shared().budgets[protocol.index()]
+        .mirror_bytes
+        .of(ctx.index)
 }
 
 /// The number of this worker's tasks that run copies.
@@ -50,9 +71,7 @@ fn running(ctx: &WorkerContext, protocol: Protocol) -> usize {
 
 /// Whether a copy could neither start nor wait now.
 pub(crate) fn is_full(ctx: &WorkerContext, protocol: Protocol) -> bool {
-    let length = ctx.config().variables(protocol).mirror_max_queue_length;
-    let stats = ctx.stats(protocol);
-    stats.mirror_queued.get() >= own_share(ctx, length) as u64
+    ctx.stats(protocol).mirror_queued.get() >= queue_length(ctx, protocol) as u64
         && running(ctx, protocol) >= concurrency(ctx, protocol)
 }
 
@@ -70,19 +89,18 @@ impl<R: Request> Default for Queue<R> {
 impl<R: Request> Queue<R> {
     /// Starts or queues a copy. Drops it if it can neither start nor wait.
     pub(crate) fn push(self: Rc<Self>, ctx: &Rc<WorkerContext>, job: Job<R>) {
-        let (config, stats) = (ctx.config(), ctx.stats(R::Dialect::PROTOCOL));
-        let length = config
-            .variables(R::Dialect::PROTOCOL)
-            .mirror_max_queue_length;
+        let protocol = R::Dialect::PROTOCOL;
+        let (stats, budget) = (ctx.stats(protocol), byte_budget(ctx, protocol));
         let bytes = self.bytes.get() + job.bytes();
-        let has_room = self.waiting.borrow().len() < own_share(ctx, length)
-            && bytes <= own_share(ctx, MAX_BYTES);
-        let may_start = running(ctx, R::Dialect::PROTOCOL) < concurrency(ctx, R::Dialect::PROTOCOL);
+        let has_room = self.waiting.borrow().len() < queue_length(ctx, protocol)
+            && budget.allows(bytes, MAX_BYTES);
+        let may_start = running(ctx, protocol) < concurrency(ctx, protocol);
         if !has_room && !may_start {
             return stats.mirror_dropped.add(1);
         }
         self.waiting.borrow_mut().push_back(Box::new(job));
         self.bytes.set(bytes);
+        budget.set_used(bytes);
         stats.mirror_queued.add(1);
         if may_start && let Some(first) = self.pop(ctx) {
             stats.mirror_running.add(1);
@@ -93,6 +111,7 @@ impl<R: Request> Queue<R> {
     fn pop(&self, ctx: &WorkerContext) -> Option<Box<Job<R>>> {
         let job = self.waiting.borrow_mut().pop_front()?;
         self.bytes.set(self.bytes.get() - job.bytes());
+        byte_budget(ctx, R::Dialect::PROTOCOL).set_used(self.bytes.get());
         ctx.stats(R::Dialect::PROTOCOL).mirror_queued.sub(1);
         Some(job)
     }
@@ -216,13 +235,21 @@ async fn admit<R: Request>(
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_servers::testing::{block_on, config};
+
     use super::*;
+    use crate::worker::testing::Workers;
 
     #[test]
-    fn the_shares_of_the_workers_add_up_to_the_limit() {
-        for (limit, workers) in [(0, 4), (1, 4), (16, 3), (32_000, 7)] {
-            let shares = (0..workers).map(|worker| share(limit, worker, workers));
-            assert_eq!(shares.sum::<usize>(), limit);
-        }
+    fn a_worker_may_run_all_copies_that_the_others_do_not() {
+        block_on(async {
+            let workers = Workers::new(4, config(1, &[]));
+            let allowed = || concurrency(&workers.contexts[0], Protocol::Mysql);
+            let other = &workers.contexts[3].stats(Protocol::Mysql).mirror_running;
+            for (running, expected) in [(0, 16), (10, 6), (16, 1)] {
+                other.set(running);
+                assert_eq!(allowed(), expected);
+            }
+        });
     }
 }

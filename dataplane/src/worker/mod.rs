@@ -121,6 +121,7 @@ impl WorkerContext {
             resources.ticker().clone(),
             shared.seats.len(),
         );
+        let (index, budgets) = (resources.index, shared.budgets.each_ref());
         Rc::new(Self {
             logins: WorkerLogins::new(worker(), Arc::clone(&shared.logins)),
             logs: Rc::new(logs),
@@ -137,9 +138,14 @@ impl WorkerContext {
             statements: [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| RefCell::new(StatementCache::new(protocol))),
             rules: Default::default(),
-            digests: [0; 2].map(|_| RefCell::new(Digests::new(shared.seats.len()))),
-            unlisted: [0; 2].map(|_| RefCell::new(Unlisted::new(shared.seats.len()))),
-            mirrored: [0; 2].map(|_| RefCell::new(Report::new(shared.seats.len()))),
+            digests: budgets.map(|all| {
+                RefCell::new(Digests::new(
+                    all.digests.of(index),
+                    all.digest_bytes.of(index),
+                ))
+            }),
+            unlisted: budgets.map(|all| RefCell::new(Unlisted::new(all.unlisted.of(index)))),
+            mirrored: budgets.map(|all| RefCell::new(Report::new(all.mirrored.of(index)))),
             origins: RefCell::default(),
             told_guarded: RefCell::default(),
             ignored_hints: RefCell::default(),

@@ -16,6 +16,7 @@ use quorumsql_io::random::random_u64;
 use quorumsql_io::{DriverKind, Link, TICK};
 use quorumsql_observe::logs::Logs;
 use quorumsql_observe::stats::WorkerCells;
+use quorumsql_observe::stats::budget::Budget;
 use quorumsql_policy::cache::QueryCache;
 use quorumsql_policy::pipeline::hints::IgnoredKeys;
 use quorumsql_policy::vector::VectorIndex;
@@ -88,6 +89,17 @@ pub(crate) struct SharedState {
     pub(crate) databases: Arc<Databases>,
     pub(crate) pins: Arc<PinCauses>,
     pub(super) ignored_hints: Mutex<IgnoredKeys>,
+    /// By protocol.
+    pub(crate) budgets: [Budgets; 2],
+}
+
+/// The node-wide limits on what each worker keeps for one protocol.
+pub(crate) struct Budgets {
+    pub(super) digests: Budget,
+    pub(super) digest_bytes: Budget,
+    pub(super) unlisted: Budget,
+    pub(super) mirrored: Budget,
+    pub(crate) mirror_bytes: Budget,
 }
 
 /// The part of a worker that other threads can reach: its counters, inbox and load.
@@ -211,6 +223,13 @@ impl SharedState {
             databases: Arc::default(),
             pins: Arc::default(),
             ignored_hints: Mutex::default(),
+            budgets: [(); 2].map(|()| Budgets {
+                digests: Budget::new(workers),
+                digest_bytes: Budget::new(workers),
+                unlisted: Budget::new(workers),
+                mirrored: Budget::new(workers),
+                mirror_bytes: Budget::new(workers),
+            }),
         };
         (Arc::new(shared), inboxes)
     }

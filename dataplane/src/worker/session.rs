@@ -115,6 +115,8 @@ pub struct SessionEntry {
     pub(crate) is_dedicated: Cell<bool>,
     /// The first tick at which the session may move to another worker.
     pub(super) stays_until: Cell<u64>,
+    /// The session goes on elsewhere, under the same id.
+    has_moved: Cell<bool>,
 }
 
 /// What a session's entry keeps when the session moves to another worker.
@@ -147,6 +149,7 @@ impl SessionEntry {
             is_private: Cell::new(false),
             is_dedicated: Cell::new(false),
             stays_until: Cell::new(ticker.now() + SETTLE_TICKS),
+            has_moved: Cell::new(false),
         }
     }
 
@@ -301,8 +304,6 @@ pub struct SessionGuard {
     entry: Rc<SessionEntry>,
     sessions: Rc<Sessions>,
     _place: SessionPlace,
-    /// The session goes on elsewhere, under the same id.
-    has_moved: bool,
 }
 
 impl SessionGuard {
@@ -316,13 +317,12 @@ impl SessionGuard {
             entry,
             sessions,
             _place: place,
-            has_moved: false,
         }
     }
 
     /// Unregisters a session that moves to another worker.
-    pub(super) fn detach(mut self) -> DetachedEntry {
-        self.has_moved = true;
+    pub(super) fn detach(self) -> DetachedEntry {
+        self.has_moved.set(true);
         DetachedEntry {
             id: self.id,
             protocol: self.protocol,
@@ -382,7 +382,7 @@ impl Drop for SessionGuard {
             tracing::error!(session.id = self.entry.id, "session ended by a panic");
         }
         self.sessions.close(self.entry.id, self.entry.protocol);
-        if !self.has_moved {
+        if !self.has_moved.get() {
             self.sessions.release_id(self.entry.id);
         }
     }

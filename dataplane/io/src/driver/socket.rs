@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::fmt;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::task::{Context, Poll, Waker};
 
@@ -152,6 +152,16 @@ impl Driven {
             Socket::Epoll(socket) => socket.poll_flush(Some(waiting)),
             Socket::Uring(socket) => socket.poll_flush(Some(waiting)),
         }
+    }
+
+    /// Whether the socket has certainly refused the end of what was written.
+    pub(crate) fn has_refused_output(&self) -> bool {
+        let flushed = match &self.0 {
+            Socket::Epoll(socket) => socket.poll_flush(None),
+            Socket::Uring(socket) => socket.poll_flush(None),
+        };
+        let is_refusal = |kind| matches!(kind, ErrorKind::BrokenPipe | ErrorKind::ConnectionReset);
+        matches!(flushed, Poll::Ready(Err(error)) if is_refusal(error.kind()))
     }
 
     /// Tells the peer, behind all that was written, that nothing more comes.

@@ -270,6 +270,13 @@ impl Link {
         self.unsent.take_if(|unsent| unsent.is_err())?.err()
     }
 
+    /// Whether the last bytes that were sent have certainly not reached the peer. A send that the
+    /// driver has queued fails too late for [`Link::take_send_error`].
+    #[must_use]
+    pub fn has_refused_output(&self) -> bool {
+        self.socket.has_refused_output()
+    }
+
     /// Tells the peer that nothing more will be sent. What it still says can be read.
     pub fn end_output(&mut self) {
         if let Some(tls) = self.layers.as_mut().and_then(|layers| layers.tls.as_mut()) {

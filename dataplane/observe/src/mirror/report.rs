@@ -8,6 +8,7 @@ use quorumsql_wire::sql::StatementFacts;
 
 use super::{Answer, CopyError};
 use crate::stats::ProtocolCells;
+use crate::stats::budget::Budget;
 use crate::stats::recent::{RecentRows, excerpt, unix_seconds};
 
 /// The minimum number of seconds between a worker's warnings about skipped or failed copies.
@@ -110,10 +111,10 @@ impl MirrorRow {
 }
 
 impl Report {
-    /// Creates one worker's report. The node's row limit is divided among `workers`.
-    pub fn new(workers: usize) -> Self {
+    /// Creates one worker's table. The workers share the node's row limit through `budget`.
+    pub fn new(budget: Budget) -> Self {
         Self {
-            rows: RecentRows::new(workers),
+            rows: RecentRows::new(budget),
             last_logged: 0,
         }
     }

@@ -14,6 +14,7 @@ use quorumsql_io::TICK;
 use quorumsql_types::{Counter, HostgroupId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::budget::Budget;
 use super::classes::ClassCells;
 use super::histogram::{Histogram, Percentiles};
 use super::seqlock::SeqLock;
@@ -257,16 +258,20 @@ pub struct Digests {
     pub bytes: usize,
     max_entries: usize,
     max_bytes: usize,
+    entry_budget: Budget,
+    byte_budget: Budget,
 }
 
 impl Digests {
-    /// Creates one worker's map. The node's limits are divided among `workers`.
-    pub fn new(workers: usize) -> Self {
+    /// Creates one worker's map. The workers share the node's limits through the budgets.
+    pub fn new(entry_budget: Budget, byte_budget: Budget) -> Self {
         Self {
             entries: Entries::default(),
             bytes: 0,
-            max_entries: MAX_ENTRIES / workers.max(1),
-            max_bytes: MAX_BYTES / workers.max(1),
+            max_entries: MAX_ENTRIES,
+            max_bytes: MAX_BYTES,
+            entry_budget,
+            byte_budget,
         }
     }
 
@@ -279,7 +284,9 @@ impl Digests {
             Err(free) => free,
         };
         let entry = Arc::new(DigestEntry::new(key, tick));
-        if self.entries.len() < self.max_entries && self.bytes + entry.bytes() <= self.max_bytes {
+        if (self.entry_budget).allows(self.entries.len() + 1, self.max_entries)
+            && (self.byte_budget).allows(self.bytes + entry.bytes(), self.max_bytes)
+        {
             self.insert(free, &entry);
             return entry;
         }
@@ -306,6 +313,12 @@ impl Digests {
     fn insert(&mut self, slot: u64, entry: &Arc<DigestEntry>) {
         self.bytes += entry.bytes();
         self.entries.insert(slot, Arc::clone(entry));
+        self.report_use();
+    }
+
+    fn report_use(&self) {
+        self.entry_budget.set_used(self.entries.len());
+        self.byte_budget.set_used(self.bytes);
     }
 
     /// Returns shared pointers to all entries.
@@ -324,6 +337,7 @@ impl Digests {
             .into_values()
             .partition(|entry| entry.last_tick.get() <= tick);
         self.refill(kept.iter());
+        self.report_use();
         taken
             .iter()
             .for_each(|entry| entry.retired.store(true, Ordering::Relaxed));
@@ -484,7 +498,10 @@ mod tests {
 
     #[test]
     fn workers_are_summed_by_key() {
-        let (mut one, mut two) = (Digests::new(2), Digests::new(2));
+        let (mut one, mut two) = (
+            Digests::new(Budget::new(2), Budget::new(2)),
+            Digests::new(Budget::new(2), Budget::new(2)),
+        );
         one.entry(&key(7, b"SELECT ?"), 10)
             .record(20, 300, rows_of(0, 1));
         one.entry(&key(7, b"SELECT ?"), 30)
@@ -525,7 +542,7 @@ mod tests {
     fn a_full_map_keeps_its_sums() {
         let mut digests = Digests {
             max_entries: 100,
-            ..Digests::new(1)
+            ..Digests::new(Budget::new(1), Budget::new(1))
         };
         for digest in 1..=1000 {
             let entry = digests.entry(&key(digest, format!("SELECT {digest}").as_bytes()), digest);
@@ -578,7 +595,7 @@ mod tests {
     fn an_eviction_during_a_read_counts_nothing_twice() {
         let mut digests = Digests {
             max_entries: 10,
-            ..Digests::new(1)
+            ..Digests::new(Budget::new(1), Budget::new(1))
         };
         for digest in 0..30 {
             let listed = digests.list();
@@ -594,7 +611,7 @@ mod tests {
     fn entries_are_bounded_by_bytes() {
         let mut digests = Digests {
             max_bytes: 64 << 10,
-            ..Digests::new(1)
+            ..Digests::new(Budget::new(1), Budget::new(1))
         };
         for digest in 1..=500 {
             digests
@@ -611,7 +628,7 @@ mod tests {
 
     #[test]
     fn taking_leaves_nothing_and_loses_nothing() {
-        let mut digests = Digests::new(1);
+        let mut digests = Digests::new(Budget::new(1), Budget::new(1));
         let running = digests.entry(&key(7, b"SELECT ?"), 1);
         running.record(1, 5, rows_of(0, 0));
         assert!(running.may_count(running.hostgroup, false));
@@ -628,7 +645,7 @@ mod tests {
 
     #[test]
     fn keys_with_one_hash_are_two_entries() {
-        let mut digests = Digests::new(1);
+        let mut digests = Digests::new(Budget::new(1), Budget::new(1));
         let (first, second) = (key(1, b"a"), key(1, b"b"));
         digests.entry(&first, 1).record(1, 1, rows_of(0, 0));
         digests.entry(&second, 1).record(1, 1, rows_of(0, 0));

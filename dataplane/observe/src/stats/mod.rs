@@ -3,6 +3,7 @@
 //! Sessions and pooled connections are listed only on request ([`inventory`]). `node/stats` turns
 //! the sums into tables and metrics.
 
+pub mod budget;
 mod cells;
 pub mod classes;
 pub mod client_errors;

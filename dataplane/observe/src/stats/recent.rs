@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::SystemTime;
 
+use super::budget::Budget;
+
 /// The maximum number of rows of one table, over all workers.
 const MAX_ROWS: usize = 10_000;
 /// Texts in a row are truncated to this many bytes.
@@ -15,25 +17,29 @@ pub struct RecentRows<K, V> {
     /// Each row has the value of `uses` at its last use.
     rows: HashMap<K, (u64, V)>,
     uses: u64,
-    limit: usize,
+    budget: Budget,
 }
 
 impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
-    /// Creates one worker's table. The node's row limit is divided among `workers`.
-    pub fn new(workers: usize) -> Self {
+    /// Creates one worker's table. The workers share the node's row limit through `budget`.
+    pub fn new(budget: Budget) -> Self {
         Self {
             rows: HashMap::new(),
             uses: 0,
-            limit: (MAX_ROWS / workers.max(1)).max(1),
+            budget,
         }
     }
 
     /// Returns the row for `key`, and creates it with `make` if needed.
     pub fn row(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
-        if self.rows.len() >= self.limit && !self.rows.contains_key(&key) {
-            let mut uses: Vec<_> = self.rows.values().map(|(used, _)| *used).collect();
-            let last = *uses.select_nth_unstable(self.limit / 10).1;
-            self.rows.retain(|_, (used, _)| *used > last);
+        if !self.rows.contains_key(&key) {
+            let count = self.rows.len();
+            if count > 0 && !self.budget.allows(count + 1, MAX_ROWS) {
+                let mut uses: Vec<_> = self.rows.values().map(|(used, _)| *used).collect();
+                let last = *uses.select_nth_unstable(count / 10).1;
+                self.rows.retain(|_, (used, _)| *used > last);
+            }
+            self.budget.set_used(self.rows.len() + 1);
         }
         self.uses += 1;
         let (used, row) = self.rows.entry(key).or_insert_with(|| (0, make()));
@@ -47,6 +53,7 @@ impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
         let rows = self.rows.iter().map(copy).collect();
         if take {
             self.rows = HashMap::new();
+            self.budget.set_used(0);
         }
         rows
     }
@@ -70,7 +77,9 @@ mod tests {
 
     #[test]
     fn it_is_bounded_and_keeps_what_is_used() {
-        let mut table = RecentRows::new(100);
+        let budget = Budget::new(100);
+        budget.of(1).set_used(MAX_ROWS);
+        let mut table = RecentRows::new(budget);
         for key in 1..1000 {
             *table.row(0, || 0) += 1;
             table.row(key, || 0);

@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry::{Occupied, Vacant};
 
 use quorumsql_config::origin::Origin;
 use quorumsql_config::whitelist::Entry;
+use quorumsql_observe::stats::budget::Budget;
 use quorumsql_observe::stats::recent::{RecentRows, excerpt, unix_seconds};
 
 use super::Verdict;
@@ -40,10 +41,10 @@ pub struct Unlisted {
 }
 
 impl Unlisted {
-    /// Creates the table of one worker; the node's row limit is divided among `workers`.
-    pub fn new(workers: usize) -> Self {
+    /// Creates one worker's table. The workers share the node's row limit through `budget`.
+    pub fn new(budget: Budget) -> Self {
         Self {
-            rows: RecentRows::new(workers),
+            rows: RecentRows::new(budget),
             logged: (0, 0),
         }
     }

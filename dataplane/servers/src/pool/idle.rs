@@ -271,7 +271,9 @@ impl<D: Dialect> Pool<D> {
             && row.slots.connections(kind) <= u64::from(minimum) + of_kind;
         !is_needed
             && (idle_for >= ticks(MAX_IDLE_TIME)
-                || self.worker.row_cells(row).free.get() > self.idle_quota(row, config))
+                || self.worker.row_cells(row).free.get() > self.idle_quota(row, config)
+                    // A worker may use what others leave of their quotas.
+                    && row.idle_connections() > Self::idle_limit(row, config))
     }
 
     /// Closes the idle connections that exceed a limit of `pgsql_pools`, and those of its reserve
@@ -297,14 +299,19 @@ impl<D: Dialect> Pool<D> {
 
     /// This worker's share of the idle connections that `free_connections_pct` allows.
     pub(super) fn idle_quota(&self, row: &ServerRow, config: &Snapshot) -> u64 {
+        let all = Self::idle_limit(row, config);
+        all.div_ceil(row.cells.len() as u64).max(1)
+    }
+
+    /// The idle connections that `free_connections_pct` allows on all workers.
+    fn idle_limit(row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);
         let percent = side
             .hostgroups
             .of(row.hostgroup())
             .free_connections_pct
             .unwrap_or(side.variables.free_connections_pct);
-        let all = u64::from(row.slots.max()) * u64::from(percent) / 100;
-        all.div_ceil(row.cells.len() as u64).max(1)
+        u64::from(row.slots.max()) * u64::from(percent) / 100
     }
 
     /// Removes all `unwanted` connections, and stops counting them as idle.

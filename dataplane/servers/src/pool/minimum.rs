@@ -59,6 +59,28 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
+    /// The demand for `key`, for a session that moves to another worker.
+    pub(super) fn copy_demand(&self, key: &PoolKey) -> Option<Demand<D>> {
+        let demands = self.demands.borrow();
+        let demand = demands.get(&key.hash()).filter(|it| it.key == *key)?;
+        Some(Demand {
+            key: key.clone(),
+            login: demand.login.clone(),
+            hostgroups: demand.hostgroups.clone(),
+            seen: 0,
+            is_filling: false,
+        })
+    }
+
+    /// Takes over the demand that came with a session, unless this worker has its own.
+    pub(super) fn adopt_demand(&self, mut demand: Demand<D>) {
+        let mut demands = self.demands.borrow_mut();
+        if demands.len() < MAX_DEMANDS {
+            demand.seen = self.worker.ticker().now();
+            demands.entry(demand.key.hash()).or_insert(demand);
+        }
+    }
+
     /// Keeps the minimum for `key` alive, because a client with that key has logged in.
     pub(super) fn note_client(&self, key: &PoolKey) {
         if let Some(demand) = self.demands.borrow_mut().get_mut(&key.hash()) {

@@ -94,7 +94,7 @@ pub use gate::{DatabaseUse, Gate};
 pub use key::{KeyParts, PoolKey};
 pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
 pub use limits::Scope;
-pub use moving::MovingConnection;
+pub use moving::PoolShare;
 pub(crate) use progress::Progress;
 pub use resources::WorkerResources;
 pub use row::ServerRow;

@@ -4,12 +4,21 @@ use quorumsql_io::DetachedLink;
 
 use super::connection::ServerConnection;
 use super::key::PoolKey;
+use super::minimum::Demand;
 use super::slots::Slot;
 use super::wait::Connection;
 use super::{Dialect, Pool};
 
 /// A server connection on its way to another worker. Dropping it closes the connection.
-pub struct MovingConnection<D: Dialect>(ServerConnection<D, (DetachedLink, D::State)>);
+pub(super) struct MovingConnection<D: Dialect>(ServerConnection<D, (DetachedLink, D::State)>);
+
+/// What a moving session takes from one worker's pool to the next.
+pub struct PoolShare<D: Dialect> {
+    /// Without it, the new worker would open a connection while the old one keeps an unused one.
+    idle: Option<MovingConnection<D>>,
+    /// Only workers with a client of a key keep its `min_pool_size`.
+    demand: Option<Demand<D>>,
+}
 
 impl<D: Dialect> MovingConnection<D> {
     /// Takes a connection off its worker. If that fails, only its slot is left.
@@ -23,17 +32,27 @@ impl<D: Dialect> MovingConnection<D> {
 }
 
 impl<D: Dialect> Pool<D> {
-    /// Takes out an idle connection for a session with `key` that moves. Without it, the session's
-    /// new worker would open a connection while this one keeps an unused one.
-    pub fn take_along(&self, key: &PoolKey) -> Option<MovingConnection<D>> {
-        let idle = self.idle.borrow_mut().pop_any(key)?;
-        self.worker.row_cells(&idle.slot).free.sub(1);
-        MovingConnection::detach(*idle).ok()
+    /// Takes out the share of a session with `key` that moves.
+    pub fn take_along(&self, key: &PoolKey) -> PoolShare<D> {
+        let idle = self.idle.borrow_mut().pop_any(key);
+        let idle = idle.and_then(|mut idle| {
+            self.worker.row_cells(&idle.slot).free.sub(1);
+            if !idle.is_alive() {
+                idle.close();
+                return None;
+            }
+            MovingConnection::detach(*idle).ok()
+        });
+        let demand = self.copy_demand(key);
+        PoolShare { idle, demand }
     }
 
-    /// Adds a connection that came with a session. `key` is this worker's copy of the session's key.
-    pub fn adopt(&self, moving: MovingConnection<D>, key: &PoolKey) {
-        let Some(mut connection) = self.attach(moving) else {
+    /// Adds the share that came with a session. `key` is this worker's copy of the session's key.
+    pub fn adopt(&self, share: PoolShare<D>, key: &PoolKey) {
+        if let Some(demand) = share.demand {
+            self.adopt_demand(demand);
+        }
+        let Some(mut connection) = share.idle.and_then(|moving| self.attach(moving)) else {
             return;
         };
         if connection.key != *key || self.is_unwanted(&connection, self.worker.ticker().now()) {

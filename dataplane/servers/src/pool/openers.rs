@@ -205,13 +205,17 @@ impl<D: Dialect> Pool<D> {
         if let Some(unwanted) = opened.take_if(|opened| !self.keeps_opened(opened, &server)) {
             drop(unwanted.close());
         }
-        if let Some(heir) = spare.heir.take().upgrade() {
+        let heir = spare.heir.take().upgrade();
+        if let Some(heir) = &heir {
             let fits = |opened: &Connection<D>| heir.requirements.are_met_by(opened);
             (heir.spare_fitted).set(Some(opened.as_ref().is_some_and(fits)));
-            heir.wake();
         }
         if let Some(opened) = opened {
             self.give_back(opened);
+        }
+        // Last, so that an earlier request that has got the connection leaves its attempt first.
+        if let Some(heir) = heir {
+            heir.wake();
         }
     }
 

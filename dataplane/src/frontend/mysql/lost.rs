@@ -170,12 +170,17 @@ impl MysqlSession {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Running(running) => {
                 let RunningRequest {
-                    server,
+                    mut server,
                     request,
                     scanner,
                     ..
                 } = *running;
-                self.lose(server, request, loss, Some(&scanner))
+                // The connection was dead, so the server has not received the whole command.
+                let is_unsent = matches!(loss, LossCause::Server(_))
+                    && scanner.last_sequence().is_none()
+                    && scanner.at_packet_boundary()
+                    && server.link().has_refused_output();
+                self.lose(server, request, loss, (!is_unsent).then_some(&scanner))
             }
             phase => {
                 self.phase = phase;

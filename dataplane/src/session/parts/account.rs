@@ -11,7 +11,7 @@ use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::backend::pgsql::{Credentials, Pgsql};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{
-    AcquireError, ConnectionRequest, Dialect, MovingConnection, Pool, PoolKey, PooledConnection,
+    AcquireError, ConnectionRequest, Dialect, Pool, PoolKey, PoolShare, PooledConnection,
 };
 use quorumsql_servers::sharing::ClientLogin;
 
@@ -34,19 +34,17 @@ pub(crate) struct ServerAccount<D: Dialect> {
     pub(crate) login: D::Login,
 }
 
-/// A [`ServerAccount`] on its way to another worker, with an idle connection for that worker's pool.
+/// A [`ServerAccount`] on its way to another worker.
 pub(crate) struct DetachedAccount<D: Dialect> {
     key: PoolKey,
     login: D::Login,
-    idle: Option<MovingConnection<D>>,
+    share: PoolShare<D>,
 }
 
 impl<D: Dialect> DetachedAccount<D> {
     pub(crate) fn attach(self, pool: &Rc<Pool<D>>) -> ServerAccount<D> {
         let key = pool.key(self.key.parts().clone());
-        if let Some(idle) = self.idle {
-            pool.adopt(idle, &key);
-        }
+        pool.adopt(self.share, &key);
         ServerAccount {
             pool: Rc::clone(pool),
             key,
@@ -59,7 +57,7 @@ impl<D: Dialect> ServerAccount<D> {
     /// Takes the account off its worker, for a session that moves.
     pub(crate) fn detach(self) -> DetachedAccount<D> {
         DetachedAccount {
-            idle: self.pool.take_along(&self.key),
+            share: self.pool.take_along(&self.key),
             key: self.key,
             login: self.login,
         }

@@ -72,7 +72,13 @@ impl Watched {
         match sent {
             Ok(count) if count == bytes.len() => {}
             Ok(_) | Err(Errno::AGAIN) => self.writable.set(false),
-            Err(error) => self.output.error.set(Some(error)),
+            Err(error) => {
+                self.output.error.set(Some(error));
+                // Only a broken connection raises an event by itself, and the reader must wake.
+                if !matches!(error, Errno::PIPE | Errno::CONNRESET) {
+                    let _ = shutdown(&self.fd, Shutdown::Both);
+                }
+            }
         }
         sent.unwrap_or(0)
     }

@@ -200,9 +200,12 @@ fn what_came_before_a_tick_is_known_when_the_tick_is() {
 fn a_failed_send_is_told_to_who_waits() {
     block_on(async {
         let (socket, peer) = pair();
+        assert_eq!(offer(&socket, b"taken"), 5);
+        assert!(!socket.has_refused_output());
         drop(peer);
         let first = socket.poll_write(None, b"in vain");
         next_turn().await;
+        assert!(socket.has_refused_output());
         let flushed = poll_fn(|cx| socket.poll_flush(cx.waker())).await;
         assert!(matches!(first, Poll::Ready(Err(_))) || flushed.is_err());
         assert!(matches!(socket.poll_write(None, b"x"), Poll::Ready(Err(_))));
