@@ -90,6 +90,13 @@ impl<T> IdleLists<T> {
         }
     }
 
+    /// Removes the most recently used item of the longest list for `key`.
+    pub(super) fn pop_any(&mut self, key: &PoolKey) -> Option<T> {
+        let lists = self.lists.values_mut().flatten();
+        let lists = lists.filter(|list| list.key == *key);
+        lists.max_by_key(|list| list.items.len())?.items.pop()
+    }
+
     /// The few most recently used items of a list, oldest first. Searching more would cost more
     /// than a better match saves.
     pub(super) fn youngest(&mut self, peer: u64, tls: &ServerTls, key: &PoolKey) -> &mut [T] {
@@ -264,7 +271,9 @@ impl<D: Dialect> Pool<D> {
             && row.slots.connections(kind) <= u64::from(minimum) + of_kind;
         !is_needed
             && (idle_for >= ticks(MAX_IDLE_TIME)
-                || self.worker.row_cells(row).free.get() > self.idle_quota(row, config))
+                || self.worker.row_cells(row).free.get() > self.idle_quota(row, config)
+                    // A worker may use what others leave of their quotas.
+                    && row.idle_connections() > Self::idle_limit(row, config))
     }
 
     /// Closes the idle connections that exceed a limit of `pgsql_pools`, and those of its reserve
@@ -290,14 +299,19 @@ impl<D: Dialect> Pool<D> {
 
     /// This worker's share of the idle connections that `free_connections_pct` allows.
     pub(super) fn idle_quota(&self, row: &ServerRow, config: &Snapshot) -> u64 {
+        let all = Self::idle_limit(row, config);
+        all.div_ceil(row.cells.len() as u64).max(1)
+    }
+
+    /// The idle connections that `free_connections_pct` allows on all workers.
+    fn idle_limit(row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);
         let percent = side
             .hostgroups
             .of(row.hostgroup())
             .free_connections_pct
             .unwrap_or(side.variables.free_connections_pct);
-        let all = u64::from(row.slots.max()) * u64::from(percent) / 100;
-        all.div_ceil(row.cells.len() as u64).max(1)
+        u64::from(row.slots.max()) * u64::from(percent) / 100
     }
 
     /// Removes all `unwanted` connections, and stops counting them as idle.
