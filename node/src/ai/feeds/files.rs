@@ -17,10 +17,15 @@ use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 use tonic::Status;
 
+use super::LARGE_BATCH_BYTES;
+
 /// Files travel in pieces of this size, so that other calls between members need not wait.
 pub(super) const PIECE_BYTES: usize = 512 << 10;
 /// All files together: the committed ones, and those that wait for their entry or their removal.
 const MAX_DIRECTORY_BYTES: u64 = MAX_FEED_BYTES + (1 << 30);
+/// The part of the directory that large batches leave free, so that the indexing of one large table
+/// does not hold up the changes of all others.
+const RESERVED_BYTES: u64 = 512 << 20;
 
 /// The directory. All methods but the asynchronous ones block.
 pub(super) struct Files {
@@ -81,9 +86,13 @@ impl Files {
         if size > MAX_BATCH_BYTES || end > size {
             return Err(io::Error::other("the piece lies outside the file"));
         }
-        if offset == 0 && self.size()? + size > MAX_DIRECTORY_BYTES {
+        let limit = match size {
+            LARGE_BATCH_BYTES.. => MAX_DIRECTORY_BYTES - RESERVED_BYTES,
+            _ => MAX_DIRECTORY_BYTES,
+        };
+        if offset == 0 && self.size()? + size > limit {
             return Err(io::Error::other(format!(
-                "the files would exceed {MAX_DIRECTORY_BYTES} bytes"
+                "the files would exceed {limit} bytes"
             )));
         }
         fs::create_dir_all(&self.directory)?;
