@@ -3,6 +3,8 @@
 //! Stored and wanted values both become *terms*, and are equal if they share one. A store can
 //! therefore index the terms.
 
+use std::collections::BTreeSet;
+
 use quorumsql_ai_sql::time::{parse_time, split_offset};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -80,19 +82,23 @@ pub(crate) enum Test {
 }
 
 impl Filter {
-    /// All conditions but `doc_ids`.
+    /// All conditions but `doc_ids`. Repeated values count once, since each costs a pass over the
+    /// documents that have it.
     pub(crate) fn conditions(&self) -> Vec<Condition> {
         let mut all = Vec::new();
         let mut add = |field, test| all.push(Condition { field, test });
         if let Some(tags) = &self.tags_any {
-            let terms = tags.iter().cloned().map(Term::Text);
+            let tags: BTreeSet<String> = tags.iter().cloned().collect();
+            let terms = tags.into_iter().map(Term::Text);
             add(Field::Tags, Test::AnyOf(terms.collect()));
         }
-        for tag in self.tags_all.iter().flatten() {
+        let tags_all: BTreeSet<&String> = self.tags_all.iter().flatten().collect();
+        for tag in tags_all {
             add(Field::Tags, Test::AnyOf(vec![Term::Text(tag.clone())]));
         }
         if let Some(ids) = &self.post_type_ids {
-            let terms = ids.iter().filter_map(|id| decimal(id)).map(Term::Number);
+            let ids: BTreeSet<Decimal> = ids.iter().filter_map(|id| decimal(id)).collect();
+            let terms = ids.into_iter().map(Term::Number);
             add(Field::PostType, Test::AnyOf(terms.collect()));
         }
         if self.created_after.or(self.created_before).is_some() {
@@ -230,6 +236,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn repeated_values_count_once() {
+        let conditions = |copies: usize| {
+            let filter = Filter {
+                tags_any: Some(vec!["disk".to_owned(); copies]),
+                tags_all: Some(vec!["alarm".to_owned(); copies]),
+                post_type_ids: Some(vec!["1".to_owned(); copies]),
+                ..Filter::default()
+            };
+            filter.conditions()
+        };
+        assert_eq!(conditions(1).len(), 3);
+        assert_eq!(conditions(1000), conditions(1));
+    }
 
     #[test]
     fn values_are_compared_by_their_type() {

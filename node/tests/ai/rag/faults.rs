@@ -182,6 +182,9 @@ fn a_run_ends_with_its_caller_or_its_worker(lab: &Lab, leader: usize) {
 /// The limit is lowered under the running worker: filling the least `genai-memory_mb` takes long.
 fn the_memory_limit_is_named(lab: &Lab, leader: usize) {
     lab.on_mariadb("INSERT INTO dumps SELECT seq, repeat('lorem ipsum ', 300000) FROM seq_1_to_8");
+    // A worker that has freed much memory could do the run without mapping more.
+    replace_worker(lab, leader);
+    await_docs(lab, leader, "alerts", 2);
     let (current, maximum) = (Some(1 << 20), Some(1 << 20));
     let limited = wait_for("the worker's end", PATIENCE, || {
         let worker = lab.worker(leader)?;

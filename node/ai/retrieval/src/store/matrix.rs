@@ -266,8 +266,10 @@ impl Matrix {
         while let Some(row) = rows.next()? {
             matrix.push(&read_row(row, model)?);
         }
-        if exceeds(matrix.len(), model, flat_max_bytes) != matrix.is_rounded {
-            return Self::load(connection, Some(model), matrix.len(), flat_max_bytes);
+        let vectors = matrix.len();
+        if exceeds(vectors, model, flat_max_bytes) != matrix.is_rounded {
+            drop(matrix);
+            return Self::load(connection, Some(model), vectors, flat_max_bytes);
         }
         Ok(matrix)
     }
@@ -298,9 +300,17 @@ impl Matrix {
             is_rounded: self.is_rounded,
             ..Self::default()
         };
-        read_rows(connection, model, chunks, |row| added.push(&row))?;
+        let mut count: u64 = 0;
+        read_rows(connection, model, chunks, |row| {
+            count += 1;
+            // One vector can belong to any number of chunks. Floats beyond the threshold would
+            // only fill the memory, since the matrix is then loaded anew.
+            if self.is_rounded || !exceeds(count, model, self.flat_max_bytes) {
+                added.push(&row);
+            }
+        })?;
         let gone = self.select(Some(&removed)).map(|(_, slots)| slots.len());
-        let rows = self.len() - gone.sum::<usize>() as u64 + added.len();
+        let rows = self.len() - gone.sum::<usize>() as u64 + count;
         let is_same_kind = exceeds(rows, model, self.flat_max_bytes) == self.is_rounded;
         Ok(is_same_kind.then_some(Change::Rows { removed, added }))
     }

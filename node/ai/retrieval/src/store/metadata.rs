@@ -174,14 +174,34 @@ impl MetadataIndex {
         }
     }
 
-    /// The chunks whose documents meet all `conditions`.
-    pub(super) fn select(&self, conditions: &[Condition]) -> ChunkSet {
+    /// The chunks whose documents meet all `conditions`. An error of `check_caller`, which is asked
+    /// before each block, ends the work.
+    pub(super) fn select(
+        &self,
+        conditions: &[Condition],
+        check_caller: impl Fn() -> Result<(), Error>,
+    ) -> Result<ChunkSet, Error> {
         let keyed = conditions.iter().map(|it| (it, key_ranges(&it.test)));
         let keyed: Vec<_> = keyed.collect();
-        let select = |(number, block): (&i64, &Block)| (*number, Box::new(block.select(&keyed)));
-        ChunkSet {
-            blocks: self.0.iter().map(select).collect(),
+        let select = |(number, block): (&i64, &Block)| {
+            check_caller().map(|()| (*number, Box::new(block.select(&keyed))))
+        };
+        Ok(ChunkSet {
+            blocks: self.0.iter().map(select).collect::<Result<_, Error>>()?,
             has_other_blocks: conditions.iter().all(|it| it.test == Test::IsNull),
-        }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_selection_ends_with_its_caller() {
+        let index = MetadataIndex(BTreeMap::from([(0, Block::default())]));
+        assert!(index.select(&[], || Ok(())).is_ok());
+        let abandoned = index.select(&[], || Err(Error::Abandoned));
+        assert!(matches!(abandoned, Err(Error::Abandoned)));
     }
 }

@@ -175,7 +175,7 @@ impl Snapshot<'_> {
         }
     }
 
-    fn check_caller(&self) -> Result<(), Error> {
+    pub(super) fn check_caller(&self) -> Result<(), Error> {
         match self.abandoned.load(atomic::Ordering::Relaxed) {
             true => Err(Error::Abandoned),
             false => Ok(()),

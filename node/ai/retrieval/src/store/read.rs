@@ -166,7 +166,9 @@ impl Snapshot<'_> {
         doc_ids: Option<&[String]>,
         conditions: &[Condition],
     ) -> Result<Option<ChunkSet>, Error> {
-        let by_metadata = (!conditions.is_empty()).then(|| self.memory.metadata.select(conditions));
+        let index = &self.memory.metadata;
+        let select = || index.select(conditions, || self.check_caller());
+        let by_metadata = (!conditions.is_empty()).then(select).transpose()?;
         let Some(doc_ids) = doc_ids else {
             return Ok(by_metadata);
         };

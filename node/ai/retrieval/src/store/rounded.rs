@@ -13,8 +13,10 @@ pub(super) const STREAMS: usize = 4;
 const DEVIATIONS: f64 = 4.0;
 /// The variance of the error of rounding to an integer.
 const ROUNDING_VARIANCE: f64 = 1.0 / 12.0;
-/// The greatest sum of products before rounding. The rest of an `i16` is room for rounding errors.
+/// The greatest weight, and the greatest sum of products before rounding.
 const MAX_SUM: f64 = 30_000.0;
+/// The greatest sum with all rounding errors. It fits an `i16` even if lengths are slightly off.
+const MAX_ROUNDED_SUM: f64 = 32_700.0;
 
 /// The sizes that belong to a vector's codes.
 #[derive(Clone, Copy, Default)]
@@ -79,14 +81,19 @@ impl<'a> Estimator<'a> {
     pub(super) fn new(probe: &'a Probe<'a>, code_length: f32) -> Self {
         let (length, code_length) = (f64::from(probe.length), f64::from(code_length));
         let largest = probe.values.iter().fold(0.0, |max, it| it.abs().max(max));
-        // An inner product is at most the product of the lengths, so no sum overflows.
-        let unit = (length * code_length / MAX_SUM).max(256.0 * f64::from(largest) / MAX_SUM);
+        // An inner product is at most the product of the lengths. Rounding moves each weight by up
+        // to a half, and each word's two products by less than 1. With room for both, no sum
+        // overflows.
+        let dim = probe.values.len() as f64;
+        let rounding = dim.sqrt() / 2.0 * code_length / 256.0 + dim / 2.0;
+        let max_sum = (MAX_ROUNDED_SUM - rounding).clamp(1.0, MAX_SUM);
+        let unit = (length * code_length / max_sum).max(256.0 * f64::from(largest) / MAX_SUM);
         let weight = |at: usize| {
             let value = probe.values.get(at).copied().unwrap_or_default();
             (256.0 * f64::from(value) / unit).round() as i16
         };
         // Three things are rounded: the codes, each product, and the weights.
-        let in_sums = probe.values.len() as f64 + code_length * code_length / 65_536.0;
+        let in_sums = dim + code_length * code_length / 65_536.0;
         let variance = ROUNDING_VARIANCE * (length * length + unit * unit * in_sums);
         let words = 0..width(probe.values.len());
         Self {
@@ -145,6 +152,23 @@ impl<'a> Estimator<'a> {
         Bounds {
             least: distance - margin,
             most: distance + margin,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sum_of_a_long_vector_with_itself_does_not_wrap() {
+        for dim in (200..=16_000).step_by(200) {
+            let values = vec![1.0_f32; dim];
+            let (words, scale) = round(&values);
+            let probe = Probe::new(&values, Metric::Dot);
+            let estimator = Estimator::new(&probe, scale.code_length);
+            let sums = estimator.sums([words.as_slice(); STREAMS]);
+            assert!(sums[0] > 0, "{dim}: {sums:?}");
         }
     }
 }
