@@ -50,6 +50,16 @@ fn load_warns_of_rows_that_cannot_have_their_effect() {
                 "MYSQL VARIABLES",
                 "servers keep their last roles",
             ),
+            (
+                "INSERT INTO failover_domains (protocol, writer_hostgroup, executor) VALUES ('mysql', 10, 'managed')",
+                "FAILOVER",
+                "until mysql-executor_username is set",
+            ),
+            (
+                "SET mysql-executor_username = 'monitor'",
+                "MYSQL VARIABLES",
+                "give it one of its own",
+            ),
         ] {
             execute(
                 &mut session,

@@ -50,7 +50,6 @@ ok 1
 LOAD FAILOVER TO RUNTIME
 ----
 ok 0: revision 3, …
-warning: mysql hostgroup 10: nothing is protected or promoted until mysql-executor_username is set
 
 UPDATE global_variables SET variable_value = 'monitor' WHERE variable_name IN ('mysql-executor_username', 'mysql-executor_password')
 ----
@@ -59,7 +58,6 @@ ok 2
 LOAD MYSQL VARIABLES TO RUNTIME
 ----
 ok 0: revision 4, …
-warning: mysql-executor_username is also the monitor's or a client's account…
 
 SHOW CONFIG REVISION 4
 ----
