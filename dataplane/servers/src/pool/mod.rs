@@ -52,6 +52,7 @@ mod minimum;
 mod moving;
 mod open;
 mod openers;
+mod pacing;
 mod permits;
 pub mod pick;
 mod progress;
@@ -242,6 +243,7 @@ pub struct Pool<D: Dialect> {
     reserved: RefCell<reserved::Reserved<D>>,
     local_grants: RefCell<wait::LocalGrants<D>>,
     openers: RefCell<openers::Openers<D>>,
+    pacing: pacing::Pacing,
     keys: RefCell<Interner<HashedParts>>,
     demands: RefCell<minimum::Demands<D>>,
     /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
@@ -257,6 +259,7 @@ impl<D: Dialect> Pool<D> {
             reserved: RefCell::default(),
             local_grants: RefCell::default(),
             openers: RefCell::default(),
+            pacing: pacing::Pacing::default(),
             keys: RefCell::default(),
             demands: RefCell::default(),
             max_age: Cell::new(u64::MAX),

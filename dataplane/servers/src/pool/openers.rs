@@ -149,7 +149,8 @@ impl<D: Dialect> Pool<D> {
         if has_waited && !(row.health.may_dial(Instant::now()) && self.throttle_admits(server)) {
             return Opened::Deferred;
         }
-        let mut attempt = self.attempt(slot, server, request);
+        let (pool, id, login) = (Rc::clone(self), row.id, self.attempt(slot, server, request));
+        let mut attempt: Attempt<D> = Box::pin(async move { pool.pacing.in_turn(id, login).await });
         tokio::select! {
             biased;
             opened = &mut attempt => Opened::New(opened),

@@ -54,6 +54,22 @@ fn a_cold_crowd_is_served_in_turn() {
 }
 
 #[test]
+fn a_crowd_on_one_worker_leaves_room_for_the_logins_of_another() {
+    block_on(async {
+        let workers = Workers::with_limit(2, 1000);
+        let _logins = slow_logins(&workers, 100);
+        let (mut crowd, mut other) = (users::<64>(&workers), User::new(&workers, 1, "u"));
+        let everybody = crowd.iter_mut().chain([&mut other]);
+        let mut requests: Vec<_> = everybody.map(|user| user.acquire(1)).collect();
+        requests.iter_mut().for_each(waits);
+        assert_eq!(
+            100 - logins_left(&workers),
+            crate::pool::pacing::AT_ONCE + 1
+        );
+    });
+}
+
+#[test]
 fn a_login_that_outlasts_its_request_serves_the_next() {
     block_on(async {
         let workers = Workers::with_limit(1, 10);
