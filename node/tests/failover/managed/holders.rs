@@ -35,6 +35,11 @@ pub(super) async fn the_holder_is_lost(lab: &mut Lab, step: Step, signal: Signal
     println!("{signal:?} in step {step:?}");
     let ([old, target, _], name) = (lab.roles(), format!("{step:?}").to_lowercase());
     lab.set_policy("drain_ms = 120000").await;
+    // Read before the holder is chosen: on a busy machine, the lock can move by itself meanwhile.
+    let token = lab
+        .cluster
+        .ask("SELECT MAX(token) FROM failover_locks")
+        .await;
     let (ledger, holder) = (lab.start_ledger().await, lab.cluster.leader().await);
     lab.cluster.nodes.retain(|node| *node != holder);
     let hold = match step {
@@ -51,10 +56,6 @@ pub(super) async fn the_holder_is_lost(lab: &mut Lab, step: Step, signal: Signal
     let command = lab.begin(lab.switchover_to(target));
     lab.wait_state("step", &name).await;
 
-    let token = lab
-        .cluster
-        .ask("SELECT MAX(token) FROM failover_locks")
-        .await;
     lab.cluster.demo.signal(holder, signal);
     let is_succeeded = format!("SELECT MIN(token) > {token} FROM failover_locks");
     lab.cluster.wait(&is_succeeded, "1").await;

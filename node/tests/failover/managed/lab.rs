@@ -4,6 +4,7 @@
 //! Servers are named by their places in [`Lab::servers`].
 
 use std::ops::Index;
+use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
@@ -135,7 +136,14 @@ impl Lab {
         tokio::spawn(async move {
             let answer = async {
                 let mut admin = try_mysql(&host, ADMIN_MYSQL, "admin", "admin", None).await?;
-                admin.query_drop(sql).await
+                loop {
+                    match admin.query_drop(sql.as_str()).await {
+                        // An election: nothing was changed.
+                        Err(mysql_async::Error::Server(error)) if error.code == 1290 => {}
+                        answer => return answer,
+                    }
+                    tokio::time::sleep(Duration::from_millis(100)).await; // the pause between two attempts
+                }
             };
             let answer = tokio::time::timeout(LIMIT * 2, answer).await;
             (answer.expect("every command is answered")).map_err(|error| error.to_string())
