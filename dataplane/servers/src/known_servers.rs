@@ -5,8 +5,12 @@
 //! method does the latter. If no certificate authority vouches for the server, the node records the
 //! key or certificate that it sees first. A server that later presents a different one gets no
 //! password.
+//!
+//! A server has both a key and a certificate, and a login sees only one of them. So the two are
+//! recorded apart: a change of `use_ssl` must not look like another server. That would show only
+//! after the server's next restart, when its cache of logins is empty.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -14,14 +18,31 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use parking_lot::Mutex;
-use quorumsql_types::ServerAddress;
+use quorumsql_types::{ServerAddress, TlsMode};
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
 
 /// SHA-256 of a server's public key or certificate (DER).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Fingerprint([u8; 32]);
+
+/// What a fingerprint was taken of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Credential {
+    /// The RSA key that encrypts a password outside TLS.
+    Key,
+    /// The certificate of a TLS connection.
+    Certificate,
+}
+
+/// A fingerprint that is trusted at some address.
+#[derive(Clone, Copy, Debug)]
+struct Record {
+    fingerprint: Fingerprint,
+    /// `None` if an operator or an earlier build recorded it: it then counts for both kinds.
+    kind: Option<Credential>,
+}
 
 /// The fingerprints that this node trusts. The file is read again whenever a fingerprint is
 /// unknown, so manual additions need no restart.
@@ -34,7 +55,7 @@ pub struct KnownServers {
 struct ServerKeys {
     file: Option<PathBuf>,
     /// By `host:port`. An address that moves between machines may have several fingerprints.
-    servers: BTreeMap<String, Vec<Fingerprint>>,
+    servers: BTreeMap<String, Vec<Record>>,
 }
 
 /// A server presented a key or certificate other than those recorded for its address.
@@ -56,6 +77,21 @@ fn join(known: &[Fingerprint]) -> String {
         .map(Fingerprint::to_string)
         .collect::<Vec<_>>()
         .join(", ")
+}
+
+impl Credential {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Certificate => "certificate",
+        }
+    }
+
+    fn from_name(name: &str) -> Option<Self> {
+        [Self::Key, Self::Certificate]
+            .into_iter()
+            .find(|kind| kind.name() == name)
+    }
 }
 
 impl Fingerprint {
@@ -127,46 +163,54 @@ impl KnownServers {
         Ok(())
     }
 
-    /// Checks that a server presenting `seen` may be sent a password. The first fingerprint seen at
-    /// an address is recorded and trusted.
+    /// Checks that a server presenting `seen` may be sent a password. The first fingerprint of each
+    /// kind seen at an address is recorded and trusted.
     pub(crate) fn check(
         &self,
         address: &ServerAddress,
+        mode: TlsMode,
+        kind: Credential,
         seen: Fingerprint,
     ) -> Result<(), UnknownServer> {
         let server = address.to_string();
+        // With `prefer`, the server chooses the kind, and an impostor would choose the unrecorded one.
+        let applies = |record: &&Record| {
+            mode == TlsMode::Prefer || record.kind.is_none_or(|recorded| recorded == kind)
+        };
+        let known = |state: &ServerKeys| -> Vec<Fingerprint> {
+            let records = state.servers.get(&server).into_iter().flatten();
+            records.filter(applies).map(|it| it.fingerprint).collect()
+        };
         let mut state = self.state.lock();
-        if state
-            .servers
-            .get(&server)
-            .is_some_and(|known| known.contains(&seen))
-        {
+        if known(&state).contains(&seen) {
             return Ok(());
         }
         // An operator may have added this fingerprint or removed the old one since the last read.
         if let Some(Ok(servers)) = state.file.as_deref().map(read) {
             state.servers = servers;
         }
-        match state.servers.get(&server) {
-            Some(known) if known.contains(&seen) => Ok(()),
-            Some(known) => Err(UnknownServer {
+        let known = known(&state);
+        if known.contains(&seen) {
+            return Ok(());
+        }
+        if !known.is_empty() {
+            return Err(UnknownServer {
                 server,
                 seen,
-                known: known.clone(),
-            }),
-            None => {
-                tracing::info!(server, %seen, "server is known from now on: only this key or certificate gets passwords");
-                if let Some(Err(error)) = state
-                    .file
-                    .as_deref()
-                    .map(|file| accept(file, &server, seen))
-                {
-                    tracing::warn!(%error, server, "a known server cannot be kept beyond the end of this process");
-                }
-                state.servers.insert(server, vec![seen]);
-                Ok(())
-            }
+                known,
+            });
         }
+        tracing::info!(server, kind = kind.name(), %seen, "server is known from now on: only this key or certificate gets passwords");
+        // The kind has a line of its own, so that an earlier build still reads the other.
+        let lines = format!("# {} {seen}\n{server} {seen}", kind.name());
+        if let Some(Err(error)) = state.file.as_deref().map(|file| append(file, &lines)) {
+            tracing::warn!(%error, server, "a known server cannot be kept beyond the end of this process");
+        }
+        state.servers.entry(server).or_default().push(Record {
+            fingerprint: seen,
+            kind: Some(kind),
+        });
+        Ok(())
     }
 }
 
@@ -175,13 +219,18 @@ impl KnownServers {
 /// # Errors
 /// The file cannot be written.
 pub fn accept(file: &Path, server: &str, fingerprint: Fingerprint) -> io::Result<()> {
+    append(file, &format!("{server} {fingerprint}"))
+}
+
+fn append(file: &Path, lines: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().create(true).append(true).open(file)?;
-    file.write_all(format!("{server} {fingerprint}\n").as_bytes())?;
+    file.write_all(format!("{lines}\n").as_bytes())?;
     file.sync_all()
 }
 
-/// Parses lines of the form `host:port SHA256:…`, and skips all others.
-fn read(file: &Path) -> io::Result<BTreeMap<String, Vec<Fingerprint>>> {
+/// Parses lines of the form `host:port SHA256:…`, `# key SHA256:…` and `# certificate SHA256:…`,
+/// and skips all others.
+fn read(file: &Path) -> io::Result<BTreeMap<String, Vec<Record>>> {
     #[expect(clippy::disallowed_methods, reason = "the data plane's own file")]
     let text = match fs::read_to_string(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
@@ -189,14 +238,21 @@ fn read(file: &Path) -> io::Result<BTreeMap<String, Vec<Fingerprint>>> {
     };
     // The editor with which an operator removes a line may add a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
-    let mut servers: BTreeMap<String, Vec<Fingerprint>> = BTreeMap::new();
-    for (server, fingerprint) in text.lines().filter_map(|line| line.trim().split_once(' ')) {
-        if let Ok(fingerprint) = fingerprint.trim().parse() {
-            servers
-                .entry(server.to_owned())
-                .or_default()
-                .push(fingerprint);
-        }
+    let entries = text.lines().filter_map(|line| {
+        let (subject, fingerprint) = line.trim().rsplit_once(' ')?;
+        Some((subject.trim(), fingerprint.parse::<Fingerprint>().ok()?))
+    });
+    let kinds: HashMap<Fingerprint, Credential> = (entries.clone())
+        .filter_map(|(subject, fingerprint)| {
+            let kind = Credential::from_name(subject.strip_prefix("# ")?)?;
+            Some((fingerprint, kind))
+        })
+        .collect();
+    let mut servers: BTreeMap<String, Vec<Record>> = BTreeMap::new();
+    for (server, fingerprint) in entries.filter(|(subject, _)| !subject.starts_with('#')) {
+        let kind = kinds.get(&fingerprint).copied();
+        let records = servers.entry(server.to_owned()).or_default();
+        records.push(Record { fingerprint, kind });
     }
     Ok(servers)
 }
@@ -212,6 +268,51 @@ mod tests {
         }
     }
 
+    fn plain(known: &KnownServers, host: &str, key: Fingerprint) -> Result<(), UnknownServer> {
+        known.check(&address(host), TlsMode::Disable, Credential::Key, key)
+    }
+
+    #[test]
+    fn a_key_and_a_certificate_are_known_apart_unless_the_server_chooses() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("known-servers");
+        let [key, certificate, other] =
+            [b"k", b"c", b"o"].map(|it| Fingerprint::of_certificate(it));
+        // Each check is made after a restart.
+        let trusts = |mode, kind, seen| {
+            let known = KnownServers::default();
+            known.use_file(file.clone()).unwrap();
+            known.check(&address("db1"), mode, kind, seen).is_ok()
+        };
+        assert!(trusts(
+            TlsMode::Require,
+            Credential::Certificate,
+            certificate
+        ));
+        assert!(trusts(
+            TlsMode::Prefer,
+            Credential::Certificate,
+            certificate
+        ));
+        assert!(!trusts(TlsMode::Prefer, Credential::Key, key));
+        assert!(trusts(TlsMode::Disable, Credential::Key, key));
+        assert!(!trusts(TlsMode::Disable, Credential::Key, other));
+        assert!(!trusts(TlsMode::Require, Credential::Certificate, other));
+        assert!(trusts(
+            TlsMode::Require,
+            Credential::Certificate,
+            certificate
+        ));
+        // A line without a kind may be of either.
+        fs::write(&file, format!("db1:3306 {certificate}\n")).unwrap();
+        assert!(!trusts(TlsMode::Disable, Credential::Key, key));
+        assert!(trusts(
+            TlsMode::Require,
+            Credential::Certificate,
+            certificate
+        ));
+    }
+
     #[test]
     fn the_first_key_is_remembered_and_another_one_refused_until_it_is_accepted() {
         let directory = tempfile::tempdir().unwrap();
@@ -219,16 +320,16 @@ mod tests {
         let [old, new] = [b"old", b"new"].map(|der| Fingerprint::of_certificate(der));
         let known = KnownServers::default();
         known.use_file(file.clone()).unwrap();
-        assert_eq!(known.check(&address("db1"), old), Ok(()));
+        assert_eq!(plain(&known, "db1", old), Ok(()));
         assert_eq!(
-            known.check(&address("db2"), new),
+            plain(&known, "db2", new),
             Ok(()),
             "each address has its own"
         );
         // Simulate a restart.
         let known = KnownServers::default();
         known.use_file(file.clone()).unwrap();
-        let refused = known.check(&address("db1"), new).unwrap_err().to_string();
+        let refused = plain(&known, "db1", new).unwrap_err().to_string();
         assert!(
             refused.contains(&old.to_string())
                 && refused.contains(&format!("quorumsql accept-server db1:3306 {new}")),
@@ -236,10 +337,7 @@ mod tests {
         );
         accept(&file, "db1:3306", new).unwrap();
         assert_eq!(
-            (
-                known.check(&address("db1"), new),
-                known.check(&address("db1"), old)
-            ),
+            (plain(&known, "db1", new), plain(&known, "db1", old)),
             (Ok(()), Ok(()))
         );
     }

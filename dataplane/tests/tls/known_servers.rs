@@ -63,9 +63,9 @@ fn a_server_with_another_key_gets_no_password() {
             );
             let remembered = own_file::read_to_string(&known).expect("it is there");
             let remembered = remembered
-                .strip_prefix(&format!("{name} "))
+                .lines()
+                .find_map(|line| line.strip_prefix(&format!("{name} ")))
                 .expect("the server's name")
-                .trim()
                 .to_owned();
             forget();
             assert_eq!(
@@ -90,6 +90,13 @@ fn a_server_with_another_key_gets_no_password() {
                 Ok(Some(1)),
                 "{what}: accepted, without a restart"
             );
+        }
+        // The operator switches TLS off and on again.
+        std::fs::write(&known, "").expect("it is ours");
+        let encrypted = || towards(TlsMode::Require, &authority.pem, None);
+        for tls in [encrypted(), ServerTls::DISABLE, encrypted()] {
+            forget();
+            assert_eq!(first_answer(&plane(tls)).await, Ok(Some(1)));
         }
         std::fs::write(&known, &another).expect("it is ours");
         forget();

@@ -82,8 +82,7 @@ impl Surveyor {
     }
 
     /// As [`Self::ask_all`], but a new server of the first group loses its TLS if logins come further
-    /// without it. TLS is tried first, because a node that has recorded a server's RSA key would
-    /// refuse its certificate.
+    /// without it.
     pub(crate) async fn ask_preferring_tls(self: &Arc<Self>, groups: Vec<Group>) -> Survey {
         let mut survey = self.ask_all(groups).await;
         let mut trial = survey.groups[0].clone();

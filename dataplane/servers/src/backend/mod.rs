@@ -19,7 +19,7 @@ use rustls::pki_types::ServerName;
 use tokio::sync::oneshot;
 
 use crate::dialer::Dialer;
-use crate::known_servers::{Fingerprint, UnknownServer};
+use crate::known_servers::{Credential, Fingerprint, UnknownServer};
 use crate::pool::WorkerResources;
 
 /// The server to log in to, and the resources of this node that a login needs.
@@ -80,16 +80,15 @@ impl<'a> LoginTarget<'a> {
         key: Option<Fingerprint>,
     ) -> Result<(), Box<UnknownServer>> {
         let certificate = || {
-            Some(Fingerprint::of_certificate(
-                link.tls()?.peer_certificates()?.first()?,
-            ))
+            let der = link.tls()?.peer_certificates()?.first()?;
+            Some((Credential::Certificate, Fingerprint::of_certificate(der)))
         };
         let vouched = self.address.port == 0 || link.tls().is_some() && self.tls.verifies();
-        match key.or_else(certificate) {
-            Some(seen) if !vouched => self
+        match key.map(|key| (Credential::Key, key)).or_else(certificate) {
+            Some((kind, seen)) if !vouched => self
                 .dialer
                 .known_servers
-                .check(self.address, seen)
+                .check(self.address, self.tls.mode(), kind, seen)
                 .map_err(Box::new),
             _ => Ok(()),
         }
