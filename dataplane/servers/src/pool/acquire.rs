@@ -474,7 +474,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Implements `connection_warming`: takes a slot for a new connection, although an idle one
-    /// exists, while this worker has fewer connections to the server than its idle quota.
+    /// exists, while the server has fewer connections and logins than may stay idle.
     #[cold]
     fn warm(
         &self,
@@ -482,9 +482,8 @@ impl<D: Dialect> Pool<D> {
         config: &Snapshot,
         key: &PoolKey,
     ) -> Option<Offer<D>> {
-        let cells = self.worker.row_cells(row);
-        let is_cold = cells.free.get() > 0
-            && cells.free.get() + cells.used.get() < self.idle_quota(row, config);
+        let is_cold =
+            self.has_idle(row) && u64::from(row.slots.held()) < Self::idle_limit(row, config);
         let mut slot = is_cold.then(|| Slot::take(row))??;
         self.limits()
             .take(key, server.hostgroup, &mut slot.permits)

@@ -298,13 +298,13 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// This worker's share of the idle connections that `free_connections_pct` allows.
-    pub(super) fn idle_quota(&self, row: &ServerRow, config: &Snapshot) -> u64 {
+    fn idle_quota(&self, row: &ServerRow, config: &Snapshot) -> u64 {
         let all = Self::idle_limit(row, config);
         all.div_ceil(row.cells.len() as u64).max(1)
     }
 
     /// The idle connections that `free_connections_pct` allows on all workers.
-    fn idle_limit(row: &ServerRow, config: &Snapshot) -> u64 {
+    pub(super) fn idle_limit(row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);
         let percent = side
             .hostgroups

@@ -2,8 +2,8 @@
 //!
 //! A login can take a busy server a second, in which a connection that is already open serves
 //! hundreds of statements. So a request that opens a connection also stands in its worker's *line*,
-//! and takes a released connection if that comes first. Its login then continues as a *spare
-//! attempt*. A later request waits for a spare attempt instead of starting another login, so the
+//! and takes a released connection if that comes first. A login that has begun then continues as a
+//! *spare attempt*. A later request waits for a spare attempt instead of starting another login, so the
 //! pool does not grow beyond the number of requests.
 
 use std::cell::{Cell, RefCell};
@@ -149,8 +149,18 @@ impl<D: Dialect> Pool<D> {
         if has_waited && !(row.health.may_dial(Instant::now()) && self.throttle_admits(server)) {
             return Opened::Deferred;
         }
-        let (pool, id, login) = (Rc::clone(self), row.id, self.attempt(slot, server, request));
-        let mut attempt: Attempt<D> = Box::pin(async move { pool.pacing.in_turn(id, login).await });
+        let was_shunned = row.health.is_shunned();
+        let turn = tokio::select! {
+            biased;
+            // A login that has not begun is given up: it would delay those of other users.
+            Some(connection) = place.opener.next_news() => return Opened::Released(connection),
+            turn = self.pacing.turn(row.id) => turn,
+        };
+        // The logins ahead have failed, so another server is the better choice.
+        if !was_shunned && row.health.is_shunned() {
+            return Opened::Deferred;
+        }
+        let mut attempt: Attempt<D> = Box::pin(turn.run(self.attempt(slot, server, request)));
         tokio::select! {
             biased;
             opened = &mut attempt => Opened::New(opened),

@@ -6,11 +6,11 @@
 
 use std::cell::RefCell;
 use std::pin::pin;
-use std::rc::{Rc, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorumsql_io::driver;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Logins of one worker to one server that hold back further ones.
 pub(super) const AT_ONCE: usize = 16;
@@ -21,29 +21,38 @@ const LONGEST_TURN: Duration = Duration::from_millis(300);
 #[derive(Default)]
 pub(super) struct Pacing(RefCell<Vec<(u64, Weak<Semaphore>)>>);
 
+/// The right to begin a login.
+pub(super) struct Turn(Option<OwnedSemaphorePermit>);
+
 impl Pacing {
-    /// Runs `login` when it is its turn at the row.
-    pub(super) async fn in_turn<T>(&self, row: u64, login: impl Future<Output = T>) -> T {
-        let (queue, mut login) = (self.queue(row), pin!(login));
-        let turn = queue.acquire().await;
-        tokio::select! {
-            biased;
-            ended = &mut login => return ended,
-            () = driver::sleep(LONGEST_TURN) => drop(turn),
-        }
-        login.await
+    /// Waits until a login to the row may begin.
+    pub(super) async fn turn(&self, row: u64) -> Turn {
+        Turn(self.queue(row).acquire_owned().await.ok())
     }
 
-    fn queue(&self, row: u64) -> Rc<Semaphore> {
+    fn queue(&self, row: u64) -> Arc<Semaphore> {
         let mut queues = self.0.borrow_mut();
         queues.retain(|(_, queue)| queue.strong_count() > 0);
         let known = queues.iter().find(|(id, _)| *id == row);
         known
             .and_then(|(_, queue)| queue.upgrade())
             .unwrap_or_else(|| {
-                let queue = Rc::new(Semaphore::new(AT_ONCE));
-                queues.push((row, Rc::downgrade(&queue)));
+                let queue = Arc::new(Semaphore::new(AT_ONCE));
+                queues.push((row, Arc::downgrade(&queue)));
                 queue
             })
+    }
+}
+
+impl Turn {
+    /// Runs `login`, and passes the turn on when it ends or takes too long.
+    pub(super) async fn run<T>(self, login: impl Future<Output = T>) -> T {
+        let mut login = pin!(login);
+        tokio::select! {
+            biased;
+            ended = &mut login => return ended,
+            () = driver::sleep(LONGEST_TURN) => drop(self.0),
+        }
+        login.await
     }
 }

@@ -3,6 +3,7 @@
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::pool::pacing::AT_ONCE;
 
 /// Makes the next `count` logins wait, and returns the senders that end them.
 fn slow_logins(workers: &Workers, count: usize) -> VecDeque<oneshot::Sender<()>> {
@@ -62,10 +63,67 @@ fn a_crowd_on_one_worker_leaves_room_for_the_logins_of_another() {
         let everybody = crowd.iter_mut().chain([&mut other]);
         let mut requests: Vec<_> = everybody.map(|user| user.acquire(1)).collect();
         requests.iter_mut().for_each(waits);
-        assert_eq!(
-            100 - logins_left(&workers),
-            crate::pool::pacing::AT_ONCE + 1
-        );
+        assert_eq!(100 - logins_left(&workers), AT_ONCE + 1);
+    });
+}
+
+#[test]
+fn a_crowd_leaves_a_server_that_its_first_logins_have_shunned() {
+    block_on(async {
+        let (a, b) = (server(1, "a", 1000), server(1, "b", 1000));
+        let workers = Workers::new(1, config(1, std::slice::from_ref(&a)));
+        let logins = slow_logins(&workers, AT_ONCE);
+        let mut crowd = users::<64>(&workers);
+        let mut requests: Vec<_> = crowd.iter_mut().map(|user| user.acquire(1)).collect();
+        requests.iter_mut().for_each(waits);
+        workers.swap(config(2, &[a, b]));
+        drop(logins);
+        let mut hosts = Vec::new();
+        for _ in 0..64 {
+            requests.retain_mut(|request| match poll_once(request.as_mut()) {
+                Poll::Ready(connection) => {
+                    hosts.push(connection.unwrap().host.clone());
+                    false
+                }
+                Poll::Pending => true,
+            });
+            next_turn().await;
+        }
+        assert_eq!(hosts, ["b"; 64]);
+    });
+}
+
+#[test]
+fn a_crowd_that_is_served_leaves_only_the_logins_that_have_begun() {
+    block_on(async {
+        let workers = Workers::with_limit(1, 1000);
+        let mut only = User::new(&workers, 0, "u").take(1);
+        let _logins = slow_logins(&workers, 64);
+        let mut crowd = users::<64>(&workers);
+        let mut requests: Vec<_> = crowd.iter_mut().map(|user| user.acquire(1)).collect();
+        requests.iter_mut().for_each(waits);
+        for request in &mut requests {
+            only.release();
+            only = ready(request).unwrap();
+        }
+        assert_eq!(workers.first_row().slots.held() as usize, 1 + AT_ONCE);
+    });
+}
+
+#[test]
+fn a_crowd_warms_the_pool_up_to_what_may_stay_idle_on_all_workers() {
+    block_on(async {
+        let mut warmed = server(1, "a", 100);
+        Arc::make_mut(&mut warmed.attributes).warming = true;
+        let workers = Workers::new(4, config(1, &[warmed]));
+        User::new(&workers, 0, "u").take(1).release();
+        let _logins = slow_logins(&workers, 64);
+        let mut crowd = users::<9>(&workers);
+        let mut requests: Vec<_> = crowd.iter_mut().map(|user| user.acquire(1)).collect();
+        requests.iter_mut().for_each(waits);
+        // `free_connections_pct` is 10.
+        assert_eq!(workers.first_row().slots.held(), 10);
+        assert_eq!(User::new(&workers, 0, "u").take(1).number, 0);
     });
 }
 
