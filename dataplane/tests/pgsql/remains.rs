@@ -30,6 +30,25 @@ async fn a_sequence_is_read_where_it_was_used_last() {
 }
 
 #[tokio::test]
+async fn a_writer_returns_to_its_idle_connection_and_leaves_the_numbers_of_others() {
+    const INSERT: &str = "INSERT INTO t DEFAULT VALUES";
+    let (_server, plane) = in_front_of_server(2);
+    run(&plane.client().await, "CREATE TABLE t (id serial)").await;
+    for steps in [&[INSERT][..], &["BEGIN", INSERT, "COMMIT"]] {
+        let (client, other) = (plane.client().await, plane.client().await);
+        for sql in ["BEGIN", INSERT, "COMMIT"] {
+            run(&client, sql).await;
+            run(&other, sql).await;
+        }
+        for sql in steps {
+            run(&client, sql).await;
+        }
+        let gap = "SELECT (SELECT max(id) FROM t) - lastval()";
+        assert_eq!(one(&other, gap).await, "1", "{steps:?}");
+    }
+}
+
+#[tokio::test]
 async fn no_text_takes_a_number_that_the_next_client_can_read() {
     let (_server, plane) = in_front_of_server(1);
     run(&plane.client().await, "CREATE TABLE t (id serial)").await;

@@ -46,9 +46,14 @@ impl PgsqlSession {
         if self.server.is_none()
             && may_take_idle(route, attempts)
             && let wanted = account.wanted(&self.guard, route, attempts)
-            && let Some(conn) = (self.identity.hold.take(&wanted))
+            && let Some(mut conn) = (self.identity.hold.take(&wanted))
                 .or_else(|| account.pool.acquire_now(config, &wanted))
         {
+            // The connection of the session's last write spares the server a DISCARD SEQUENCES.
+            let stamp = conn.state.sequences;
+            if (self.state.sequences).would_discard(stamp, request, self.begin.is_some()) {
+                self.prefer_own_numbers(&mut conn);
+            }
             self.attach(conn, request.effects);
         }
         let Some(server) = &mut self.server else {
@@ -119,15 +124,19 @@ impl PgsqlSession {
         Ok(())
     }
 
+    /// Swaps `conn` for the idle connection that has the session's sequence state, if there is one.
+    fn prefer_own_numbers(&self, conn: &mut PooledConnection<Pgsql>) {
+        let (sequences, login) = (self.state.sequences, &self.identity.account.login);
+        conn.prefer(|other| sequences.are_at(other.state.sequences) && Pgsql::fits(other, login));
+    }
+
     pub(super) fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
         if let Phase::Waiting(request) = &mut self.phase {
             request.route.follow_connection(conn.hostgroup());
         }
         let (sequences, login) = (self.state.sequences, &self.identity.account.login);
         if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
-            conn.prefer(|other| {
-                sequences.are_at(other.state.sequences) && Pgsql::fits(other, login)
-            });
+            self.prefer_own_numbers(&mut conn);
         }
         // Prefer a connection that already has the session's custom settings. A connection cannot
         // forget a custom setting, so each new one makes it fit fewer clients.

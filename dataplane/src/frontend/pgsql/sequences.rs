@@ -48,6 +48,23 @@ impl Sequences {
     pub(super) fn are_at(self, stamp: u64) -> bool {
         stamp == self.latest
     }
+
+    /// Whether a connection with this stamp has numbers that the session must not see.
+    fn are_foreign(self, stamp: u64) -> bool {
+        stamp != 0 && !self.are_at(stamp)
+    }
+
+    /// Whether `request` would make a connection with this stamp discard its numbers.
+    #[inline]
+    pub(super) fn would_discard(
+        self,
+        stamp: u64,
+        request: &Request,
+        has_deferred_begin: bool,
+    ) -> bool {
+        self.are_foreign(stamp)
+            && (has_deferred_begin || request.begins || request.uses_sequences())
+    }
 }
 
 impl Request {
@@ -59,6 +76,22 @@ impl Request {
         self.text.as_deref().and_then(plain_end).is_some()
     }
 
+    /// Whether the request may take a number, or look at one.
+    #[inline]
+    fn uses_sequences(&self) -> bool {
+        use StatementClass::{Empty, LockingRead, Neutral, Read, Set, Transaction};
+        const LOOKS: Effects = Effects::CALLS_UNKNOWN
+            .with(Effects::NEXTVAL)
+            .with(Effects::LAST_INSERT_ID)
+            .with(Effects::EXECUTE_TEXT);
+        self.effects.intersects(LOOKS)
+            || self.verdict.asks
+            || !matches!(
+                self.class,
+                Read | LockingRead | Neutral | Set | Empty | Transaction(_)
+            )
+    }
+
     fn takes_snapshot(&self) -> bool {
         use StatementClass::{LockingRead, Read, Write};
         matches!(self.class, Read | LockingRead | Write)
@@ -68,8 +101,7 @@ impl Request {
 impl AttachedServer {
     /// Makes the connection forget the numbers that are not the session's latest; `false` = it has none.
     pub(super) fn discard_foreign_numbers(&mut self, own: Sequences) -> bool {
-        let stamp = self.conn.state.sequences;
-        let discards = stamp != 0 && !own.are_at(stamp);
+        let discards = own.are_foreign(self.conn.state.sequences);
         if discards {
             self.conn.state.sequences = 0;
             self.send_own_statement("DISCARD SEQUENCES");
@@ -106,27 +138,13 @@ impl AttachedServer {
         request: &Request,
         has_deferred_begin: bool,
     ) {
-        const LOOKS: Effects = Effects::CALLS_UNKNOWN
-            .with(Effects::NEXTVAL)
-            .with(Effects::LAST_INSERT_ID)
-            .with(Effects::EXECUTE_TEXT);
         if self.pins.has(Pin::Sequence) {
             own.pinned_for = own.pinned_for.saturating_sub(1);
             if own.pinned_for == 0 {
                 self.pins.remove(Pin::Sequence);
             }
         }
-        let is_read = matches!(
-            request.class,
-            StatementClass::Read
-                | StatementClass::LockingRead
-                | StatementClass::Neutral
-                | StatementClass::Set
-                | StatementClass::Empty
-        );
-        let uses_sequences = request.effects.intersects(LOOKS)
-            || request.verdict.asks
-            || !is_read && !matches!(request.class, StatementClass::Transaction(_));
+        let uses_sequences = request.uses_sequences();
         match self.conn.status {
             TransactionStatus::Idle if uses_sequences || request.begins => {
                 // The client before may still ask for its number, so an empty transaction leaves it.
