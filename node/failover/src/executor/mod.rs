@@ -266,9 +266,8 @@ async fn outdated(holder: &Holder, held: &HeldDomain, seen: &DomainView) {
             .map(|Sighting { is_down, .. }| is_down)
             .collect::<Vec<_>>()
     };
-    let is_same = |view: DomainView| {
-        (&view.state, &view.domain, down(&view)) == (&seen.state, &seen.domain, down(seen))
-    };
+    let before = (&seen.state, &seen.domain, down(seen));
+    let is_same = |view: DomainView| (&view.state, &view.domain, down(&view)) == before;
     loop {
         held.stir.notified().await;
         if !holder.view(seen.domain.id).is_some_and(is_same) {
