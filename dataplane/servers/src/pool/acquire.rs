@@ -18,7 +18,7 @@ use super::error::{AcquireError, Cause, ConnectError, Fault};
 use super::failover::AvoidedServer;
 use super::key::PoolKey;
 use super::limits::wait_holding;
-use super::openers::Opened;
+use super::openers::{Opened, Place};
 use super::permits::Permit;
 use super::pick::pick;
 use super::row::ServerRow;
@@ -224,6 +224,8 @@ impl<D: Dialect> Pool<D> {
         let (mut avoided, needs_new) = (Vec::from_iter(request.avoid), next.is_some());
         let enter = |phase| request.log.inspect(|log| log.enter(phase));
         let (mut permits, mut has_waited) = (Vec::<Permit>::new(), false);
+        // Kept from tick to tick while the request may not log in, and given up for any other wait.
+        let mut standby: Option<Place<'_, D>> = None;
         loop {
             enter(Phase::Queue);
             let config = self.worker.config();
@@ -241,7 +243,7 @@ impl<D: Dialect> Pool<D> {
                     .limits()
                     .take(request.key, request.hostgroup, &mut permits)
             {
-                drop(offer);
+                drop((offer, standby.take()));
                 *cause.borrow_mut() = Cause::Limit(full.limit.held(), full.scope);
                 let wait = Box::pin(self.wait_at_limit(&full.limit, request, &avoided));
                 match wait_holding(&mut permits, has_waited, ticker, wait).await {
@@ -266,6 +268,7 @@ impl<D: Dialect> Pool<D> {
                             && self.passes_throttle(&server, cause)
                     {
                         enter(Phase::Connect);
+                        standby = None;
                         // Boxed to keep this future small: most searches only wait, and the future
                         // is copied whole.
                         let opening = Box::pin(async {
@@ -331,8 +334,10 @@ impl<D: Dialect> Pool<D> {
                         row: row.id,
                         until: ticker.now() + if is_warming { 0 } else { pause },
                     });
+                    standby = standby.or_else(|| self.stand_by(&row, &server, request));
                 }
                 Offer::Full(row, server) => {
+                    standby = None;
                     *cause.borrow_mut() = Cause::Full(row.slots.held(), Arc::clone(&server));
                     let wait = pin!(self.wait_for(&row, server, request));
                     next = wait_holding(&mut permits, has_waited, ticker, wait).await;
@@ -344,13 +349,24 @@ impl<D: Dialect> Pool<D> {
                             self.worker.candidates().of(D::PROTOCOL, request.hostgroup),
                         ));
                     }
+                    standby = standby.filter(|place| self.is_open(request.hostgroup, place.row));
+                    let released = async { standby.as_ref()?.released().await };
                     tokio::select! {
-                        _ = ticker.next_tick() => {}
+                        biased;
                         () = self.worker.placed.notified() => {}
+                        Some(released) = released => return Ok(Some(released)),
+                        () = ticker.next_tick() => {}
                     }
                 }
             }
         }
+    }
+
+    /// Whether new work of `hostgroup` may go to the row with this id.
+    fn is_open(&self, hostgroup: HostgroupId, row: u64) -> bool {
+        let candidates = self.worker.candidates();
+        (candidates.of(D::PROTOCOL, hostgroup).iter())
+            .any(|candidate| candidate.row.id == row && candidate.is_open())
     }
 
     /// Completes when a placement takes the row out of service, which aborts a login that hangs on

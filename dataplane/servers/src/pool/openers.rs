@@ -28,7 +28,7 @@ use super::{ConnectionRequest, Dialect, Pool};
 type Attempt<D> = Pin<Box<dyn Future<Output = Result<Connection<D>, ConnectError>>>>;
 
 /// One worker's requests that wait for logins, and the logins that have outlasted their requests.
-/// Each of them holds a slot, so `max_connections` bounds both lists.
+/// The line has at most one request of each session, and each spare attempt holds a slot.
 pub(super) struct Openers<D: Dialect> {
     /// In order of arrival.
     line: VecDeque<Rc<Opener<D>>>,
@@ -61,8 +61,10 @@ pub(super) enum Opened<D: Dialect> {
 }
 
 /// A place in the line. Dropping it passes on a connection that was granted and not taken.
-struct Place<'a, D: Dialect> {
+pub(super) struct Place<'a, D: Dialect> {
     pool: &'a Pool<D>,
+    /// The id of the row whose connections it waits for.
+    pub(super) row: u64,
     opener: Rc<Opener<D>>,
 }
 
@@ -103,6 +105,13 @@ impl<D: Dialect> Opener<D> {
     }
 }
 
+impl<D: Dialect> Place<'_, D> {
+    /// Waits for a released connection.
+    pub(super) async fn released(&self) -> Option<Connection<D>> {
+        self.opener.next_news().await
+    }
+}
+
 impl<D: Dialect> Drop for Place<'_, D> {
     fn drop(&mut self) {
         let is_other = |other: &Rc<Opener<D>>| !Rc::ptr_eq(other, &self.opener);
@@ -127,14 +136,7 @@ impl<D: Dialect> Pool<D> {
         request: &ConnectionRequest<'_, D>,
     ) -> Opened<D> {
         let row = Arc::clone(&slot);
-        let opener = Rc::new(Opener {
-            requirements: Requirements::new(vec![(row.id, Arc::clone(server))], request),
-            granted: Cell::new(None),
-            spare_fitted: Cell::new(None),
-            waker: Cell::new(None),
-        });
-        self.openers.borrow_mut().line.push_back(Rc::clone(&opener));
-        let place = Place { pool: self, opener };
+        let place = self.join_line(&row, server, request);
         let mut has_waited = false;
         while self.claim(&row, request.key, &place.opener) {
             has_waited = true;
@@ -153,7 +155,7 @@ impl<D: Dialect> Pool<D> {
         let turn = tokio::select! {
             biased;
             // A login that has not begun is given up: it would delay those of other users.
-            Some(connection) = place.opener.next_news() => return Opened::Released(connection),
+            Some(connection) = place.released() => return Opened::Released(connection),
             turn = self.pacing.turn(row.id) => turn,
         };
         // The logins ahead have failed, so another server is the better choice.
@@ -164,7 +166,7 @@ impl<D: Dialect> Pool<D> {
         tokio::select! {
             biased;
             opened = &mut attempt => Opened::New(opened),
-            Some(connection) = place.opener.next_news() => {
+            Some(connection) = place.released() => {
                 let spare = Rc::new(SpareAttempt {
                     row,
                     key: request.key.clone(),
@@ -174,6 +176,39 @@ impl<D: Dialect> Pool<D> {
                 driver::spawn(Rc::clone(self).finish(attempt, spare, Arc::clone(server)));
                 Opened::Released(connection)
             }
+        }
+    }
+
+    /// A place in the line for a request that may not log in now. Without one, later requests would
+    /// take every released connection.
+    pub(super) fn stand_by(
+        &self,
+        row: &ServerRow,
+        server: &Arc<Server>,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Option<Place<'_, D>> {
+        // Each release searches the line, so the clients of a dead server stay out of it.
+        let is_in_use = self.worker.row_cells(row).used.get() > 0;
+        is_in_use.then(|| self.join_line(row, server, request))
+    }
+
+    fn join_line(
+        &self,
+        row: &ServerRow,
+        server: &Arc<Server>,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Place<'_, D> {
+        let opener = Rc::new(Opener {
+            requirements: Requirements::new(vec![(row.id, Arc::clone(server))], request),
+            granted: Cell::new(None),
+            spare_fitted: Cell::new(None),
+            waker: Cell::new(None),
+        });
+        self.openers.borrow_mut().line.push_back(Rc::clone(&opener));
+        Place {
+            pool: self,
+            row: row.id,
+            opener,
         }
     }
 
@@ -238,6 +273,7 @@ impl<D: Dialect> Pool<D> {
         let Some(opener) = line.iter().position(fits).and_then(|at| line.remove(at)) else {
             return Some(connection);
         };
+        self.pacing.note_served(connection.slot.id);
         opener.granted.set(Some(connection));
         opener.wake();
         None

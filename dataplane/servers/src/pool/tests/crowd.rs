@@ -94,6 +94,22 @@ fn a_crowd_leaves_a_server_that_its_first_logins_have_shunned() {
 }
 
 #[test]
+fn a_request_that_may_not_log_in_is_not_overtaken() {
+    block_on(async {
+        let workers = Workers::with_limit(1, 10);
+        let [mut first, mut second] = users(&workers);
+        let only = first.take(1);
+        (workers.script.answers.lock()).extend((0..10).map(|_| Answer::Fail));
+        let mut early = second.acquire(1);
+        waits(&mut early);
+        only.release();
+        let mut late = first.acquire(1);
+        waits(&mut late);
+        assert_eq!(ready(&mut early).unwrap().number, 0);
+    });
+}
+
+#[test]
 fn a_crowd_that_is_served_leaves_only_the_logins_that_have_begun() {
     block_on(async {
         let workers = Workers::with_limit(1, 1000);
