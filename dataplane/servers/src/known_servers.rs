@@ -163,6 +163,13 @@ impl KnownServers {
         Ok(())
     }
 
+    /// Whether the server is known, but only by its key.
+    pub(crate) fn lacks_certificate(&self, address: &ServerAddress) -> bool {
+        let is_key = |record: &Record| record.kind == Some(Credential::Key);
+        let state = self.state.lock();
+        (state.servers.get(&address.to_string())).is_some_and(|known| known.iter().all(is_key))
+    }
+
     /// Checks that a server presenting `seen` may be sent a password. The first fingerprint of each
     /// kind seen at an address is recorded and trusted.
     pub(crate) fn check(
@@ -202,7 +209,7 @@ impl KnownServers {
         }
         tracing::info!(server, kind = kind.name(), %seen, "server is known from now on: only this key or certificate gets passwords");
         // The kind has a line of its own, so that an earlier build still reads the other.
-        let lines = format!("# {} {seen}\n{server} {seen}", kind.name());
+        let lines = format!("# {} {server} {seen}\n{server} {seen}", kind.name());
         if let Some(Err(error)) = state.file.as_deref().map(|file| append(file, &lines)) {
             tracing::warn!(%error, server, "a known server cannot be kept beyond the end of this process");
         }
@@ -228,8 +235,8 @@ fn append(file: &Path, lines: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Parses lines of the form `host:port SHA256:…`, `# key SHA256:…` and `# certificate SHA256:…`,
-/// and skips all others.
+/// Parses lines of the form `host:port SHA256:…`, and skips all others. The same line behind
+/// `# key` or `# certificate` gives its kind.
 fn read(file: &Path) -> io::Result<BTreeMap<String, Vec<Record>>> {
     #[expect(clippy::disallowed_methods, reason = "the data plane's own file")]
     let text = match fs::read_to_string(file) {
@@ -242,15 +249,15 @@ fn read(file: &Path) -> io::Result<BTreeMap<String, Vec<Record>>> {
         let (subject, fingerprint) = line.trim().rsplit_once(' ')?;
         Some((subject.trim(), fingerprint.parse::<Fingerprint>().ok()?))
     });
-    let kinds: HashMap<Fingerprint, Credential> = (entries.clone())
+    let kinds: HashMap<(&str, Fingerprint), Credential> = (entries.clone())
         .filter_map(|(subject, fingerprint)| {
-            let kind = Credential::from_name(subject.strip_prefix("# ")?)?;
-            Some((fingerprint, kind))
+            let (kind, server) = subject.strip_prefix("# ")?.split_once(' ')?;
+            Some(((server, fingerprint), Credential::from_name(kind)?))
         })
         .collect();
     let mut servers: BTreeMap<String, Vec<Record>> = BTreeMap::new();
     for (server, fingerprint) in entries.filter(|(subject, _)| !subject.starts_with('#')) {
-        let kind = kinds.get(&fingerprint).copied();
+        let kind = kinds.get(&(server, fingerprint)).copied();
         let records = servers.entry(server.to_owned()).or_default();
         records.push(Record { fingerprint, kind });
     }
@@ -304,7 +311,8 @@ mod tests {
             certificate
         ));
         // A line without a kind may be of either.
-        fs::write(&file, format!("db1:3306 {certificate}\n")).unwrap();
+        let alias = format!("# certificate db2:3306 {certificate}\ndb2:3306 {certificate}");
+        fs::write(&file, format!("db1:3306 {certificate}\n{alias}\n")).unwrap();
         assert!(!trusts(TlsMode::Disable, Credential::Key, key));
         assert!(trusts(
             TlsMode::Require,

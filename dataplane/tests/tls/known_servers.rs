@@ -98,6 +98,14 @@ fn a_server_with_another_key_gets_no_password() {
             forget();
             assert_eq!(first_answer(&plane(tls)).await, Ok(Some(1)));
         }
+        // A server that is known by its key has its certificate recorded by a login from its cache.
+        std::fs::write(&known, "").expect("it is ours");
+        forget();
+        for tls in [ServerTls::DISABLE, encrypted()] {
+            assert_eq!(first_answer(&plane(tls)).await, Ok(Some(1)));
+        }
+        let recorded = own_file::read_to_string(&known).expect("it is there");
+        assert!(recorded.contains("# certificate"), "{recorded}");
         std::fs::write(&known, &another).expect("it is ours");
         forget();
         let answer = first_answer(&plane(towards(TlsMode::VerifyFull, &authority.pem, None))).await;

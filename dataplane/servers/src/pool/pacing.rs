@@ -4,10 +4,9 @@
 //! it busy. If one worker sent a whole crowd's logins at once, another's would all stand behind
 //! them, and its clients would wait seconds for a first connection.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::pin::pin;
-use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorumsql_io::driver;
@@ -15,79 +14,44 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Logins of one worker to one server that hold back further ones.
 pub(super) const AT_ONCE: usize = 16;
-/// If no request has got a released connection for this long, a login holds back no other: the
-/// server hangs, or is far away and its clients keep their connections.
-const LONGEST_STANDSTILL: Duration = Duration::from_millis(300);
+/// A login that takes longer holds back no other: the server is far away, or hangs.
+const LONGEST_TURN: Duration = Duration::from_millis(300);
 
 /// The queues of the rows to which logins are in progress, by the id of the row.
 #[derive(Default)]
-pub(super) struct Pacing(RefCell<Vec<(u64, Weak<Queue>)>>);
-
-struct Queue {
-    turns: Arc<Semaphore>,
-    /// Counts the requests that have got a released connection while they waited.
-    served: Cell<u64>,
-}
+pub(super) struct Pacing(RefCell<Vec<(u64, Weak<Semaphore>)>>);
 
 /// The right to begin a login.
-pub(super) struct Turn {
-    queue: Rc<Queue>,
-    permit: Option<OwnedSemaphorePermit>,
-}
+pub(super) struct Turn(Option<OwnedSemaphorePermit>);
 
 impl Pacing {
     /// Waits until a login to the row may begin.
     pub(super) async fn turn(&self, row: u64) -> Turn {
-        let queue = self.find(row).unwrap_or_else(|| self.add(row));
-        let permit = Arc::clone(&queue.turns).acquire_owned().await.ok();
-        Turn { queue, permit }
+        Turn(self.queue(row).acquire_owned().await.ok())
     }
 
-    /// Records that a waiting request has got a released connection of the row.
-    pub(super) fn note_served(&self, row: u64) {
-        if let Some(queue) = self.find(row) {
-            queue.served.update(|served| served + 1);
-        }
-    }
-
-    fn find(&self, row: u64) -> Option<Rc<Queue>> {
-        let queues = self.0.borrow();
-        queues.iter().find(|(id, _)| *id == row)?.1.upgrade()
-    }
-
-    fn add(&self, row: u64) -> Rc<Queue> {
-        let queue = Rc::new(Queue {
-            turns: Arc::new(Semaphore::new(AT_ONCE)),
-            served: Cell::new(0),
-        });
+    fn queue(&self, row: u64) -> Arc<Semaphore> {
         let mut queues = self.0.borrow_mut();
         queues.retain(|(_, queue)| queue.strong_count() > 0);
-        queues.push((row, Rc::downgrade(&queue)));
-        queue
-    }
-}
-
-impl Queue {
-    /// While requests are served, a slow login means a busy server, and more logins would time out.
-    async fn standstill(&self) {
-        loop {
-            let before = self.served.get();
-            driver::sleep(LONGEST_STANDSTILL).await;
-            if self.served.get() == before {
-                return;
-            }
-        }
+        let known = queues.iter().find(|(id, _)| *id == row);
+        known
+            .and_then(|(_, queue)| queue.upgrade())
+            .unwrap_or_else(|| {
+                let queue = Arc::new(Semaphore::new(AT_ONCE));
+                queues.push((row, Arc::downgrade(&queue)));
+                queue
+            })
     }
 }
 
 impl Turn {
-    /// Runs `login`, and passes the turn on when it ends or the queue stands still.
+    /// Runs `login`, and passes the turn on when it ends or takes too long.
     pub(super) async fn run<T>(self, login: impl Future<Output = T>) -> T {
         let mut login = pin!(login);
         tokio::select! {
             biased;
             ended = &mut login => return ended,
-            () = self.queue.standstill() => drop(self.permit),
+            () = driver::sleep(LONGEST_TURN) => drop(self.0),
         }
         login.await
     }

@@ -111,6 +111,15 @@ pub(crate) async fn log_in(
         let _may_have_closed = packets.write(&[0]).await;
     }
     let status = outcome?;
+    if target
+        .dialer
+        .known_servers
+        .lacks_certificate(target.address)
+    {
+        // After a change to TLS the server's cache may answer for months, in which an impostor
+        // would be the first to show a certificate.
+        let _recorded = target.may_read_password(packets.link, None);
+    }
     packets.end()?;
     Ok(LoggedIn {
         link,
