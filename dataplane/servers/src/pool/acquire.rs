@@ -349,7 +349,7 @@ impl<D: Dialect> Pool<D> {
                             self.worker.candidates().of(D::PROTOCOL, request.hostgroup),
                         ));
                     }
-                    standby = standby.filter(|place| self.is_open(request.hostgroup, place.row));
+                    standby = standby.filter(|place| self.may_use(request, place.row));
                     let released = async { standby.as_ref()?.released().await };
                     tokio::select! {
                         biased;
@@ -362,11 +362,11 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Whether new work of `hostgroup` may go to the row with this id.
-    fn is_open(&self, hostgroup: HostgroupId, row: u64) -> bool {
+    /// Whether the row with this id takes new work, and has the writes that `request` must see.
+    fn may_use(&self, request: &ConnectionRequest<'_, D>, row: u64) -> bool {
         let candidates = self.worker.candidates();
-        (candidates.of(D::PROTOCOL, hostgroup).iter())
-            .any(|candidate| candidate.row.id == row && candidate.is_open())
+        (candidates.of(D::PROTOCOL, request.hostgroup).iter())
+            .any(|it| it.row.id == row && it.is_open() && it.row.progress.has(request.since))
     }
 
     /// Completes when a placement takes the row out of service, which aborts a login that hangs on

@@ -20,6 +20,7 @@ use quorumsql_io::driver;
 
 use super::error::ConnectError;
 use super::key::PoolKey;
+use super::pacing::LONGEST_WAIT;
 use super::row::ServerRow;
 use super::slots::Slot;
 use super::wait::{Connection, Requirements};
@@ -152,7 +153,7 @@ impl<D: Dialect> Pool<D> {
             return Opened::Deferred;
         }
         let was_shunned = row.health.is_shunned();
-        let turn = tokio::select! {
+        let mut turn = tokio::select! {
             biased;
             // A login that has not begun is given up: it would delay those of other users.
             Some(connection) = place.released() => return Opened::Released(connection),
@@ -162,21 +163,27 @@ impl<D: Dialect> Pool<D> {
         if !was_shunned && row.health.is_shunned() {
             return Opened::Deferred;
         }
-        let mut attempt: Attempt<D> = Box::pin(turn.run(self.attempt(slot, server, request)));
-        tokio::select! {
-            biased;
-            opened = &mut attempt => Opened::New(opened),
-            Some(connection) = place.released() => {
-                let spare = Rc::new(SpareAttempt {
-                    row,
-                    key: request.key.clone(),
-                    heir: RefCell::default(),
-                });
-                self.openers.borrow_mut().spare.push(Rc::clone(&spare));
-                driver::spawn(Rc::clone(self).finish(attempt, spare, Arc::clone(server)));
-                Opened::Released(connection)
+        let mut attempt = self.attempt(slot, server, request);
+        let released = loop {
+            tokio::select! {
+                biased;
+                opened = &mut attempt => return Opened::New(opened),
+                Some(connection) = place.released() => break connection,
+                () = driver::sleep(LONGEST_WAIT), if turn.is_some() => turn = None,
             }
-        }
+        };
+        let spare = Rc::new(SpareAttempt {
+            row,
+            key: request.key.clone(),
+            heir: RefCell::default(),
+        });
+        self.openers.borrow_mut().spare.push(Rc::clone(&spare));
+        let finish = Rc::clone(self).finish(attempt, spare, Arc::clone(server));
+        driver::spawn(async move {
+            finish.await;
+            drop(turn);
+        });
+        Opened::Released(released)
     }
 
     /// A place in the line for a request that may not log in now. Without one, later requests would
@@ -273,7 +280,6 @@ impl<D: Dialect> Pool<D> {
         let Some(opener) = line.iter().position(fits).and_then(|at| line.remove(at)) else {
             return Some(connection);
         };
-        self.pacing.note_served(connection.slot.id);
         opener.granted.set(Some(connection));
         opener.wake();
         None

@@ -242,7 +242,7 @@ impl<D: Dialect> Pool<D> {
         if self.limits().is_on() {
             return self.give_back_under_limits(connection);
         }
-        // Requests that have a slot came before those that queue for one.
+        // Requests in the line have had a slot, so they came before those that queue for one.
         let Some(mut connection) = self.serve_opener(connection) else {
             return;
         };
