@@ -3,8 +3,8 @@
 //! A login can take a busy server a second, in which a connection that is already open serves
 //! hundreds of statements. So a request that opens a connection also stands in its worker's *line*,
 //! and takes a released connection if that comes first. A login that has begun then continues as a
-//! *spare attempt*. A later request waits for a spare attempt instead of starting another login, so the
-//! pool does not grow beyond the number of requests.
+//! *spare attempt*. A later request waits for a spare attempt instead of starting another login,
+//! so the pool does not grow beyond the number of requests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
