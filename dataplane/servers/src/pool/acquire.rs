@@ -362,11 +362,11 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Whether the row with this id takes new work, and has the writes that `request` must see.
+    /// Whether `request` may go to the row with this id.
     fn may_use(&self, request: &ConnectionRequest<'_, D>, row: u64) -> bool {
         let candidates = self.worker.candidates();
         (candidates.of(D::PROTOCOL, request.hostgroup).iter())
-            .any(|it| it.row.id == row && it.is_open() && it.row.progress.has(request.since))
+            .any(|it| it.row.id == row && it.is_open_with(request.since))
     }
 
     /// Completes when a placement takes the row out of service, which aborts a login that hangs on
@@ -392,8 +392,7 @@ impl<D: Dialect> Pool<D> {
         let avoid =
             |candidate: &Candidate| avoided.iter().find(|avoid| avoid.row == candidate.row.id);
         let is_open = |candidate: &Candidate| {
-            candidate.is_open()
-                && candidate.row.progress.has(request.since)
+            candidate.is_open_with(request.since)
                 && avoid(candidate).is_none_or(|avoid| avoid.until <= self.worker.ticker().now())
         };
         if candidates

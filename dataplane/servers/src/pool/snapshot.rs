@@ -42,6 +42,12 @@ impl Candidate {
         self.open && self.row.is_online()
     }
 
+    /// Whether the server is open, and has what its writer had committed at the time `since`.
+    #[inline]
+    pub(super) fn is_open_with(&self, since: u64) -> bool {
+        self.is_open() && self.row.progress.has(since)
+    }
+
     /// Whether the server is open and not shunned.
     pub fn takes_work(&self) -> bool {
         self.is_open() && !self.row.health.is_shunned()
