@@ -12,6 +12,7 @@ fi
 # Each server makes its own accounts, outside the binary log.
 cat >/tmp/first.sql <<'END'
 SET sql_log_bin = 0;
+SET SESSION sql_mode = 'TRADITIONAL';
 CREATE DATABASE IF NOT EXISTS app;
 CREATE USER IF NOT EXISTS app IDENTIFIED BY 'app';
 GRANT ALL ON app.* TO app;

@@ -1,6 +1,7 @@
 -- A first configuration for MySQL or MariaDB: one writer, one reader, one user, the classic read/write split. Change
 -- addresses and passwords, then: mariadb -h 127.0.0.1 -P 6032 -u admin -p < first-config.sql
 -- On the servers (replicas included) these accounts must exist, and the replicas must say read_only = 1:
+--   SET SESSION sql_mode = 'TRADITIONAL';
 --   CREATE USER monitor@'%' IDENTIFIED BY 'monitor';
 --   GRANT REPLICATION CLIENT ON *.* TO monitor@'%';        -- MariaDB: REPLICA MONITOR
 --   CREATE USER app@'%' IDENTIFIED BY 'app-password';      -- with the privileges that the application has today
