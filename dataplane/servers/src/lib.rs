@@ -13,6 +13,7 @@
 //! updates its counters.
 #![forbid(unsafe_code)]
 
+pub mod advice;
 pub mod backend;
 pub mod compression;
 pub mod consistency;

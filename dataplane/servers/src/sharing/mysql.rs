@@ -16,6 +16,7 @@ use super::catalog::{Catalog, Schema};
 use super::grants::Grants;
 use super::object::{Object, Runs, routine_key};
 use super::reader::{PollState, ReadResult, judge_off_worker};
+use crate::advice::{mysql_grant, mysql_identifier};
 
 const NOT_SYSTEM: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
 
@@ -178,11 +179,9 @@ fn catalog(views: &[(AccountKind, AccountView)]) -> Catalog {
         name.clone_into(&mut schema.name);
         let is_hidden = matches!(kind, "trigger" | "view") && definition.text.is_empty();
         if is_hidden || kind == "schema" && !allow("TRIGGER", Some(name)) {
-            schema.problem = Some(format!(
-                "no account sees its triggers and views: GRANT TRIGGER, SHOW VIEW, SELECT ON `{}`.* TO {}",
-                name.replace('`', "``"),
-                views[0].1.user
-            ));
+            let privileges = format!("TRIGGER, SHOW VIEW, SELECT ON {}.*", mysql_identifier(name));
+            let grant = mysql_grant(&privileges, &views[0].1.user, "%");
+            schema.problem = Some(format!("no account sees its triggers and views: {grant}"));
         } else if kind != "schema" {
             let mut object = object((kind, name, own), &definition);
             if kind == "trigger" && views.iter().any(|(_, view)| view.has_cascades) {

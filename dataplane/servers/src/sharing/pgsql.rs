@@ -65,7 +65,7 @@ pub(super) async fn read(
     answer.refusal = Some(format!(
         "{}. The account needs CONNECT on the database, and: GRANT SELECT ON {TABLES} TO {}",
         refusals.join("; "),
-        monitor.unwrap_or(accounts.user(AccountKind::Client)),
+        crate::advice::pgsql_identifier(monitor.unwrap_or(accounts.user(AccountKind::Client))),
     ));
     Ok(answer)
 }

@@ -1,6 +1,7 @@
 //! The privileges of the executor's account, which also serves replication.
 
 use quorumsql_config::Protocol;
+use quorumsql_servers::advice::{mysql_identifier, pgsql_identifier};
 
 pub(super) const PGSQL_ROLES: [&str; 2] = ["pg_monitor", "pg_checkpoint"];
 
@@ -21,12 +22,13 @@ pub(super) const PGSQL_REWIND_FUNCTIONS: [&str; 3] = [
 ];
 
 /// The statements that give an existing account all that the executor needs. They are run on the
-/// writer, for PostgreSQL in the database `postgres`. MySQL's account is `user@'%'`.
+/// writer, for PostgreSQL in the database `postgres`. MySQL's account is `user@'%'`, and
+/// the caller prints [`quorumsql_servers::advice::MYSQL_PREAMBLE`] first.
 pub fn grants(protocol: Protocol, is_mariadb: bool, user: &str) -> Vec<String> {
     if protocol == Protocol::Mysql {
         let privileges = mysql_privileges(is_mariadb).join(", ");
-        let account = mysql_account(user, "%");
-        return vec![format!("GRANT {privileges} ON *.* TO {account}")];
+        let user = mysql_identifier(user);
+        return vec![format!("GRANT {privileges} ON *.* TO {user}@`%`")];
     }
     let role = pgsql_identifier(user);
     let (roles, parameters) = (PGSQL_ROLES.join(", "), PGSQL_PARAMETERS.join(", "));
@@ -59,16 +61,6 @@ pub(super) fn mysql_privileges(is_mariadb: bool) -> &'static [&'static str] {
             "RELOAD",
         ]
     }
-}
-
-/// An account in backticks, which mean the same in every `sql_mode`.
-pub(super) fn mysql_account(user: &str, host: &str) -> String {
-    let [user, host] = [user, host].map(|name| name.replace('`', "``"));
-    format!("`{user}`@`{host}`")
-}
-
-pub(super) fn pgsql_identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 #[cfg(test)]

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use quorumsql_servers::advice::mysql_grant;
 use quorumsql_topology::promotion::Lack;
 
 use super::Mysql;
 use super::dialect::{Dialect, literal};
 use super::inspection::{Channel, REPLICA_FLAG, SOURCE_FLAG, Variables};
 use crate::executor::connection::{blocking, unreachable_socket};
-use crate::executor::grants::{mysql_account, mysql_privileges};
+use crate::executor::grants::mysql_privileges;
 
 type Version = [u32; 3];
 
@@ -64,7 +65,7 @@ impl Mysql {
             let (user, host) = account.rsplit_once('@').unwrap_or((account, "%"));
             lacks.push(blocking(
                 format!("the account {account} lacks {missing}"),
-                format!("GRANT {missing} ON *.* TO {}", mysql_account(user, host)),
+                mysql_grant(&format!("{missing} ON *.*"), user, host),
             ));
         }
 

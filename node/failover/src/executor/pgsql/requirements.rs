@@ -1,11 +1,12 @@
 //! The grants and settings that a PostgreSQL server lacks. Any role may run these statements.
 
+use quorumsql_servers::advice::pgsql_identifier;
 use quorumsql_topology::promotion::Lack;
 
 use super::settings;
 use crate::executor::connection::{Connection, Row, advisory, blocking, unreachable_socket};
 use crate::executor::grants::{
-    PGSQL_FUNCTIONS, PGSQL_PARAMETERS, PGSQL_REWIND_FUNCTIONS, PGSQL_ROLES, pgsql_identifier,
+    PGSQL_FUNCTIONS, PGSQL_PARAMETERS, PGSQL_REWIND_FUNCTIONS, PGSQL_ROLES,
 };
 use crate::executor::server::Login;
 
