@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -22,14 +22,31 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// answers may rotate.
 const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 
-/// A flag shared by the connections to one IP address. It is set when the server's host name no
-/// longer resolves to that address.
+/// The state of one IP address of a host name, shared by the connections to that address.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AddressWatch(Arc<AtomicBool>);
+pub(crate) struct AddressWatch(Arc<AddressState>);
+
+#[derive(Debug, Default)]
+struct AddressState {
+    /// The name no longer resolves to the address.
+    is_stale: AtomicBool,
+    /// The address is stale, and has failed its probe.
+    is_down: AtomicBool,
+}
 
 impl AddressWatch {
     pub(crate) fn has_stale_address(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.0.is_stale.load(Ordering::Relaxed)
+    }
+
+    /// Whether the address has left its name and does not answer, so that work there must end.
+    pub(crate) fn is_down(&self) -> bool {
+        self.0.is_down.load(Ordering::Relaxed)
+    }
+
+    /// A number other than 0 that is unique while this watch exists.
+    pub(crate) fn id(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
     }
 
     fn is_used(&self) -> bool {
@@ -39,7 +56,11 @@ impl AddressWatch {
 
 /// The DNS cache for the servers of one protocol.
 #[derive(Default)]
-pub struct NameCache(Mutex<Names>);
+pub struct NameCache {
+    names: Mutex<Names>,
+    /// Counts the addresses that have gone down, so that workers notice one without the lock.
+    times_down: AtomicU64,
+}
 
 #[derive(Default)]
 struct Names {
@@ -72,7 +93,7 @@ struct CachedName {
 impl NameCache {
     /// Applies the DNS and keepalive variables, and drops expired entries.
     pub fn configure(&self, variables: &Variables) {
-        let mut names = self.0.lock();
+        let mut names = self.names.lock();
         let ttl = if variables.dns_refresh_interval.is_zero() {
             Duration::ZERO
         } else {
@@ -90,7 +111,7 @@ impl NameCache {
 
     /// Lists the cached names, each with its addresses and the time until its next lookup.
     pub fn list(&self) -> Vec<(ServerAddress, Vec<SocketAddr>, Duration)> {
-        let names = self.0.lock();
+        let names = self.names.lock();
         let describe = |(server, entry): (&ServerAddress, &CachedName)| {
             let left = names.refresh.saturating_sub(entry.asked.elapsed());
             (server.clone(), entry.addresses.clone(), left)
@@ -98,15 +119,19 @@ impl NameCache {
         names.entries.iter().map(describe).collect()
     }
 
-    /// Opens a socket to `server`.
+    /// Opens a socket to `server`. With `ip`, the socket goes there whatever the name resolves to.
     pub(crate) async fn connect(
         &self,
         server: &ServerAddress,
+        ip: Option<IpAddr>,
         chunks: &ChunkPool,
     ) -> io::Result<Link> {
-        let keepalive = self.0.lock().keepalive;
+        let keepalive = self.names.lock().keepalive;
         if !is_name(server) {
             return connect::connect(&server.host, server.port, keepalive, chunks).await;
+        }
+        if let Some(ip) = ip {
+            return connect::connect_to(&[(ip, server.port).into()], keepalive, chunks).await;
         }
         let addresses = self
             .addresses(
@@ -136,7 +161,7 @@ impl NameCache {
                 ttl,
                 entries,
                 ..
-            } = &mut *self.0.lock();
+            } = &mut *self.names.lock();
             match entries
                 .get_mut(server)
                 .filter(|entry| now - entry.resolved < *ttl)
@@ -166,7 +191,7 @@ impl NameCache {
     pub(crate) async fn refresh(&self, server: &ServerAddress, urgent: bool) {
         let now = Instant::now();
         {
-            let names = &mut *self.0.lock();
+            let names = &mut *self.names.lock();
             let pause = if urgent || names.refresh.is_zero() {
                 RETRY_INTERVAL
             } else {
@@ -185,7 +210,7 @@ impl NameCache {
 
     /// Caches the result of a lookup that began at `now`, and updates the name's watches.
     fn store_lookup(&self, server: &ServerAddress, found: &[SocketAddr], now: Instant) {
-        let names = &mut *self.0.lock();
+        let names = &mut *self.names.lock();
         let entry = CachedName {
             addresses: found.to_vec(),
             resolved: now,
@@ -204,7 +229,11 @@ impl NameCache {
             }
             let has_stale_address =
                 !is_found && (!names.ttl.is_zero() || now - *seen >= REMOVAL_DELAY);
-            if !watch.0.swap(has_stale_address, Ordering::Relaxed) && has_stale_address {
+            watch
+                .0
+                .is_down
+                .fetch_and(has_stale_address, Ordering::Relaxed);
+            if !watch.0.is_stale.swap(has_stale_address, Ordering::Relaxed) && has_stale_address {
                 tracing::info!(%server, %address, "the name no longer has this address; its connections end");
             }
         }
@@ -217,21 +246,66 @@ impl NameCache {
     }
 
     fn watch_address(&self, server: &ServerAddress, address: IpAddr, now: Instant) -> AddressWatch {
-        let mut names = self.0.lock();
+        let mut names = self.names.lock();
         // The name may have changed its address during the login.
         let has_stale_address = !names.ttl.is_zero() && names.has_stale_address(server, address);
         let watched = names.watched.entry(server.clone()).or_default();
-        let new = || (AddressWatch(Arc::new(has_stale_address.into())), now);
+        let new = || {
+            let state = AddressState {
+                is_stale: has_stale_address.into(),
+                ..AddressState::default()
+            };
+            (AddressWatch(Arc::new(state)), now)
+        };
         watched.entry(address).or_insert_with(new).0.clone()
     }
 
     /// Whether `address` was missing from the last lookup of the server's name.
     pub(crate) fn has_stale_address(&self, server: &ServerAddress, address: IpAddr) -> bool {
-        self.0.lock().has_stale_address(server, address)
+        self.names.lock().has_stale_address(server, address)
+    }
+
+    /// The addresses that have left the server's name, still have connections, and are not down.
+    pub(crate) fn former_addresses(&self, server: &ServerAddress) -> Vec<IpAddr> {
+        let names = self.names.lock();
+        let watched = names.watched.get(server).into_iter().flatten();
+        watched
+            .filter(|(_, (watch, _))| {
+                watch.has_stale_address() && watch.is_used() && !watch.is_down()
+            })
+            .map(|(address, _)| *address)
+            .collect()
+    }
+
+    /// Aborts the work on a former address, unless the address has returned to the name meanwhile.
+    pub(crate) fn mark_down(&self, server: &ServerAddress, address: IpAddr) {
+        let names = self.names.lock();
+        let watch = names.watched.get(server).and_then(|all| all.get(&address));
+        if let Some((watch, _)) = watch.filter(|(watch, _)| watch.has_stale_address()) {
+            watch.0.is_down.store(true, Ordering::Relaxed);
+            self.times_down.fetch_add(1, Ordering::Release);
+            tracing::warn!(%server, %address, "a former address of the name does not answer; its statements are ended");
+        }
+    }
+
+    /// A counter that grows whenever an address goes down.
+    pub(crate) fn times_down(&self) -> u64 {
+        self.times_down.load(Ordering::Acquire)
+    }
+
+    /// The addresses that are down.
+    pub(crate) fn down(&self) -> Vec<AddressWatch> {
+        let names = self.names.lock();
+        let watches = names.watched.values().flat_map(HashMap::values);
+        (watches
+            .map(|(watch, _)| watch)
+            .filter(|watch| watch.is_down())
+            .cloned())
+        .collect()
     }
 
     fn set_in_doubt(&self, server: &ServerAddress, in_doubt: bool) {
-        if let Some(entry) = self.0.lock().entries.get_mut(server) {
+        if let Some(entry) = self.names.lock().entries.get_mut(server) {
             entry.in_doubt = in_doubt;
         }
     }
@@ -273,6 +347,28 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn only_an_address_outside_its_name_is_down() {
+        let (cache, server, now) = (
+            NameCache::default(),
+            server(1, "db", 1).address,
+            Instant::now(),
+        );
+        let [old, new] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
+        cache.configure(&Variables::default());
+        let watch = cache.watch_address(&server, old.ip(), now);
+        cache.mark_down(&server, old.ip());
+        assert!(!watch.is_down() && cache.former_addresses(&server).is_empty());
+
+        cache.store_lookup(&server, &[new], now);
+        assert_eq!(cache.former_addresses(&server), [old.ip()]);
+        cache.mark_down(&server, old.ip());
+        assert!(watch.is_down() && cache.former_addresses(&server).is_empty());
+
+        cache.store_lookup(&server, &[old], now);
+        assert!(!watch.is_down() && cache.down().is_empty());
     }
 
     #[tokio::test]

@@ -23,6 +23,7 @@ pub mod fence;
 pub mod gauge;
 pub mod hashing;
 pub mod known_servers;
+pub mod machine;
 pub mod notifiers;
 pub mod pins;
 pub mod pool;

@@ -206,7 +206,7 @@ impl DataPlane {
             let rows = unexplained.clone();
             let tell = move |ctx: &Rc<WorkerContext>| {
                 ctx.sessions().signal_all(Signal::Stalled, |entry| {
-                    rows.contains(&entry.holder().get())
+                    rows.contains(&entry.holder().row())
                 })
             };
             // A worker that is busy is asked again with the next sample.

@@ -266,7 +266,7 @@ impl DataPlane {
         let count = move |ctx: &Rc<WorkerContext>| {
             let mut count = 0;
             ctx.sessions().each(protocol, |entry| {
-                count += usize::from(entry.holder().get() == row && entry.view.has_work());
+                count += usize::from(entry.holder().row() == row && entry.view.has_work());
             });
             [count]
         };
@@ -332,7 +332,7 @@ fn gauges(ctx: &WorkerContext, protocol: Protocol) -> WorkerGauges {
         let session = entry.view.summary();
         sum.transactions += u64::from(session.in_transaction);
         sum.busy += u64::from(session.hostgroup.is_some());
-        sum.waiting += u64::from(session.hostgroup.is_some() && entry.holder().get() == 0);
+        sum.waiting += u64::from(session.hostgroup.is_some() && entry.holder().row() == 0);
         sum.pinned += u64::from(session.is_pinned);
         sum.statements += u64::from(session.statements);
     });
@@ -351,7 +351,7 @@ fn session(ctx: &WorkerContext, entry: &SessionEntry) -> SessionRow {
         // Of a session that cannot describe itself now.
         command: match origin {
             None => "Connecting client",
-            Some(_) if entry.holder().get() == 0 && summary.hostgroup.is_some() => "Connect",
+            Some(_) if entry.holder().row() == 0 && summary.hostgroup.is_some() => "Connect",
             Some(_) => "Waiting server data",
         },
         origin,

@@ -25,7 +25,7 @@ use quorumsql_servers::consistency::{Domains, Refusals};
 use quorumsql_servers::dialer::Dialer;
 use quorumsql_servers::notifiers::Notifiers;
 use quorumsql_servers::pins::PinCauses;
-use quorumsql_servers::pool::{PoolKey, ServerRows};
+use quorumsql_servers::pool::{CutServers, PoolKey, ServerRows};
 use quorumsql_servers::sharing::Databases;
 use tokio::sync::{Notify, RwLock, mpsc};
 
@@ -351,8 +351,8 @@ impl WorkerContext {
 
     /// Signals the sessions whose server has gone out of service, and runs the pools' upkeep.
     fn keep_up(&self) {
-        let cut = |rows: &[u64]| {
-            let is_cut = |entry: &SessionEntry| rows.contains(&entry.holder().get());
+        let cut = |servers: &CutServers| {
+            let is_cut = |entry: &SessionEntry| servers.include(entry.holder());
             self.sessions.signal_all(Signal::ServerGone, is_cut);
         };
         if self.upkeep.keep_up(cut, &|key| self.has_client(key)) {

@@ -14,7 +14,7 @@ use quorumsql_config::origin::Origin;
 use quorumsql_io::{Link, Ticker, Timer};
 use quorumsql_observe::logs::{Client, SessionLog};
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_servers::pool::AcquireError;
+use quorumsql_servers::pool::{AcquireError, Holder};
 
 use super::inspect::SessionView;
 use super::placement::SETTLE_TICKS;
@@ -89,8 +89,8 @@ pub struct SessionEntry {
     id: u32,
     protocol: Protocol,
     signals: Cell<u8>,
-    /// The id of the server row whose connection the session holds; 0 = none.
-    holder: Rc<Cell<u64>>,
+    /// The server connection that the session holds, if any.
+    holder: Rc<Holder>,
     /// The deadline of the session's current wait: login, statement or idle. Signals wake the
     /// session through this timer too.
     pub timer: Timer,
@@ -197,7 +197,7 @@ impl SessionEntry {
 
     /// Returns the most urgent signal that is set, and clears it unless it is `Kill` or `Drain`.
     pub fn take_signal(&self) -> Option<Signal> {
-        if self.holder.get() == 0 {
+        if self.holder.row() == 0 {
             // The connection that was to be cut has been given up already.
             self.clear(Signal::ServerGone);
         }
@@ -290,7 +290,7 @@ impl SessionEntry {
     }
 
     /// The cell in which the pool notes the server row of the session's connection.
-    pub(crate) fn holder(&self) -> &Rc<Cell<u64>> {
+    pub(crate) fn holder(&self) -> &Rc<Holder> {
         &self.holder
     }
 }

@@ -14,7 +14,7 @@ impl WorkerContext {
             let limit = config.variables(protocol).max_transaction_time;
             let look = |entry: &SessionEntry| {
                 let age = self.ticker().since(entry.transaction_began.get());
-                if entry.holder().get() == 0
+                if entry.holder().row() == 0
                     || age <= limit
                     || !entry.view.summary().in_transaction
                     || entry.is_overdue.replace(true)

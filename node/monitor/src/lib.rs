@@ -19,6 +19,7 @@ mod board;
 mod check;
 mod connection;
 mod examine;
+mod former;
 mod galera;
 mod group;
 mod history;
@@ -39,6 +40,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join;
 use quorumsql_runtime::Targets;
 use quorumsql_servers::probe::Prober;
 use quorumsql_topology::{Observation, Observations, ServerId};
@@ -74,9 +76,14 @@ impl Monitor {
         prober: Prober,
     ) -> (Self, watch::Receiver<Observations>) {
         Self::start_with(targets, Phase::of_wall_clock(), move |rounds| {
-            AbortOnDrop::spawn_on(&prober, |connector| {
-                let connection = MonitorConnection::new(connector, Arc::clone(&rounds.target));
-                rounds::run(rounds, connection)
+            AbortOnDrop::spawn_on(&prober, |connector| async move {
+                let target = Arc::clone(&rounds.target);
+                let connection = MonitorConnection::new(connector.clone(), Arc::clone(&target));
+                join(
+                    rounds::run(rounds, connection),
+                    former::run(connector, &target),
+                )
+                .await;
             })
         })
     }

@@ -2,6 +2,7 @@
 //!
 //! Servers take long to start, so one test often runs several cases, each a function.
 
+mod addresses;
 #[path = "../line/support.rs"]
 #[allow(dead_code, reason = "shared with the tests in `line`")]
 mod clients;

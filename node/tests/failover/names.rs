@@ -7,9 +7,7 @@ use std::fs;
 
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::process::free_port;
-use quorumsql_harness::servers::MariaDb;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use quorumsql_harness::servers::{MariaDb, Relay};
 
 use crate::ledger::{Ledger, writers_in_turn};
 use crate::mariadb::{LOAD, Pair};
@@ -27,11 +25,14 @@ pub(crate) async fn all(pair: &mut Pair) {
         rw: free_port(),
         ro: free_port(),
     };
-    let mut relays = JoinSet::new();
+    let mut relays = Vec::new();
     for server in [&pair.writer, &pair.replica] {
         for port in [rows.rw, rows.ro] {
-            let listener = TcpListener::bind((address(&pair.cluster, server), port)).await;
-            relays.spawn(relay(listener.expect("a free port"), server.address()));
+            relays.push(Relay::start(
+                &address(&pair.cluster, server),
+                port,
+                &server.address(),
+            ));
         }
     }
     pair.cluster.remove_servers().await;
@@ -63,13 +64,6 @@ fn address(cluster: &Cluster, server: &MariaDb) -> String {
         cluster.demo.net,
         server.root("SELECT @@server_id").trim()
     )
-}
-
-async fn relay(listener: TcpListener, server: String) {
-    while let Ok((mut client, _)) = listener.accept().await {
-        let mut server = TcpStream::connect(&server).await.expect("the server runs");
-        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
-    }
 }
 
 /// Says where the two names lead for one node.

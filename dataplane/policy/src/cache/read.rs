@@ -9,6 +9,7 @@ use quorumsql_io::Ticker;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::stats::ProtocolCells;
 use quorumsql_servers::consistency::Readers;
+use quorumsql_servers::machine::Machine;
 use quorumsql_servers::pool::ServerRow;
 use tokio::sync::watch;
 
@@ -196,9 +197,15 @@ impl CachedRead {
         })
     }
 
-    /// Notes that the statement is being sent to the server of `row`. A retry restarts the
-    /// recording.
-    pub fn on_sent(&mut self, readers: &Readers, side: &ProtocolConfig, row: &ServerRow) {
+    /// Notes that the statement is being sent to `machine`, behind the address of `row`. A retry
+    /// restarts the recording.
+    pub fn on_sent(
+        &mut self,
+        readers: &Readers,
+        side: &ProtocolConfig,
+        row: &ServerRow,
+        machine: Option<Machine>,
+    ) {
         if let State::Recording {
             claim,
             applied,
@@ -210,7 +217,7 @@ impl CachedRead {
             (*hostgroup, *sent) = (row.hostgroup(), micros());
             let needed = self.policy.required_time(*hostgroup);
             *applied = readers
-                .proven_time((self.protocol, side), row, needed)
+                .proven_time((self.protocol, side), (row, machine), needed)
                 .min(claim.started);
             bytes.clear();
         }

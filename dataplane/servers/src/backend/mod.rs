@@ -10,6 +10,7 @@ pub mod pgsql;
 use std::fmt::Display;
 use std::future::Future;
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use quorumsql_config::tls::{Connector, ServerTls, TlsError};
@@ -26,6 +27,8 @@ use crate::pool::WorkerResources;
 #[derive(Clone, Copy)]
 pub struct LoginTarget<'a> {
     pub(crate) address: &'a ServerAddress,
+    /// The IP address to use instead of the one that the host name has now.
+    pub(crate) ip: Option<IpAddr>,
     pub(crate) tls: &'a ServerTls,
     pub(crate) dialer: &'a Dialer,
     /// The buffers of the thread that will own the connection.
@@ -37,6 +40,7 @@ impl<'a> LoginTarget<'a> {
     pub fn of_worker(worker: &'a WorkerResources, server: &'a Server) -> Self {
         Self {
             address: &server.address,
+            ip: None,
             tls: &server.tls,
             dialer: &worker.dialer,
             chunks: worker.chunks(),
@@ -51,7 +55,7 @@ impl<'a> LoginTarget<'a> {
 
     async fn connect(&self, protocol: Protocol) -> io::Result<Link> {
         self.dialer.names[protocol.index()]
-            .connect(self.address, self.chunks)
+            .connect(self.address, self.ip, self.chunks)
             .await
     }
 

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use quorumsql_config::{HostgroupId, Protocol, ReplicationPair};
 use quorumsql_io::TICK;
@@ -48,11 +49,75 @@ impl ReadRoute {
 }
 
 impl Readers {
-    /// Acquires a connection for a statement with the route `read`.
+    /// Acquires a connection for a statement with the route `read`, in place of the `unfit` one if
+    /// that is given.
     ///
     /// With `is_new`, the statement needs a newly opened connection. That connection replaces the
     /// one that the pool hands out, so that a client cannot make the pool grow.
     pub async fn acquire_for<D: Dialect>(
+        &self,
+        pool: &Rc<Pool<D>>,
+        config: &Snapshot,
+        mut request: ConnectionRequest<'_, D>,
+        mut read: ReadRoute,
+        is_new: bool,
+        mut unfit: Option<PooledConnection<D>>,
+    ) -> Result<PooledConnection<D>, AcquireError> {
+        let is_strong = read.must_wait;
+        loop {
+            let wanted = ConnectionRequest { ..request };
+            let found = match unfit.take() {
+                Some(unfit) => Box::pin(pool.acquire_instead(config, wanted, unfit)).await?,
+                None => {
+                    self.acquire_new_if(pool, config, wanted, read, is_new)
+                        .await?
+                }
+            };
+            let is_behind =
+                found.hostgroup() == request.hostgroup && !found.has_applied(request.since);
+            let Some(writer) = read.writer.filter(|_| is_behind) else {
+                return Ok(found);
+            };
+            // Another machine behind the same address has the commits, but not this one.
+            let may_wait = std::mem::take(&mut read.must_wait);
+            if !Box::pin(self.await_machine(found, writer, request.since, may_wait)).await {
+                self.count_on_writer(D::PROTOCOL, is_strong);
+                (request.hostgroup, request.since, read) = (writer, 0, read.on_writer());
+            }
+        }
+    }
+
+    /// Releases a connection whose machine is not known to have applied `since`, and has the
+    /// watcher look at that machine. Returns whether the machine has caught up after a wait.
+    async fn await_machine<D: Dialect>(
+        &self,
+        behind: PooledConnection<D>,
+        writer: HostgroupId,
+        since: u64,
+        may_wait: bool,
+    ) -> bool {
+        let row = behind.row();
+        let progress = self.demand_progress(D::PROTOCOL, writer, row, behind.machine());
+        if progress.is_none() && !row.progress.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "read consistency: {} does not tell a client's account which machine it is, so that \
+                 account's reads go to the writer if they must see a write. \
+                 On PostgreSQL, grant EXECUTE on pg_postmaster_start_time()",
+                row.address()
+            );
+        }
+        behind.release();
+        let Some(progress) = progress.filter(|_| may_wait) else {
+            return false;
+        };
+        let is_awaited = || !progress.has(since) && !progress.is_late.load(Ordering::Relaxed);
+        if !self.wait_while(D::PROTOCOL, writer, is_awaited).await {
+            progress.is_late.store(true, Ordering::Relaxed);
+        }
+        progress.has(since)
+    }
+
+    async fn acquire_new_if<D: Dialect>(
         &self,
         pool: &Rc<Pool<D>>,
         config: &Snapshot,
@@ -124,25 +189,38 @@ impl Readers {
         Box::pin(pool.acquire(config, request)).await
     }
 
-    /// Waits until a reader has applied `since`, or none is expected to in time. The watcher
-    /// decides that before the timeout here, unless a server does not answer it.
+    /// Waits until a reader has applied `since`, or none is expected to in time.
     async fn wait_for_reader(&self, protocol: Protocol, pair: ReplicationPair, since: u64) {
-        let Some(domain) = self.domains.find(protocol, pair.writer) else {
-            return;
+        let choice = || self.check_readers(protocol, pair.reader, since);
+        let is_awaited = || matches!(choice(), ReaderChoice::Awaited(_));
+        if !self.wait_while(protocol, pair.writer, is_awaited).await
+            && let Some(domain) = self.domains.find(protocol, pair.writer)
+        {
+            domain.give_up_waiting();
+        }
+    }
+
+    /// Waits for news from the watcher of `writer` while `is_awaited`. Returns `false` after a
+    /// timeout, which happens only if a server does not answer the watcher.
+    async fn wait_while(
+        &self,
+        protocol: Protocol,
+        writer: HostgroupId,
+        is_awaited: impl Fn() -> bool,
+    ) -> bool {
+        let Some(domain) = self.domains.find(protocol, writer) else {
+            return true;
         };
         let decided = pin!(async {
             loop {
                 // Subscribe before checking, so that no progress in between is missed.
                 let progress = domain.progress.notified();
-                let choice = self.check_readers(protocol, pair.reader, since);
-                if !matches!(choice, ReaderChoice::Awaited(_)) {
+                if !is_awaited() {
                     return;
                 }
                 progress.await;
             }
         });
-        if self.worker.ticker().guard(TICK, decided).await.is_err() {
-            domain.give_up_waiting();
-        }
+        self.worker.ticker().guard(TICK, decided).await.is_ok()
     }
 }

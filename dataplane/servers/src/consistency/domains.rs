@@ -11,11 +11,13 @@ use quorumsql_config::{
     HostgroupId, ProbeAccount, Protocol, ReadConsistency, ReplicationPair, RuntimeState, Server,
     ServerStatus,
 };
+use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
 use tokio::sync::{Notify, watch};
 
 use super::followers;
 use super::survey::{self, Survey};
+use crate::machine::Machine;
 use crate::pool::{Progress, ServerRow, ServerRows};
 use crate::probe::{Identity, ProbedServer};
 
@@ -56,6 +58,8 @@ pub(super) struct Domain {
     pub(super) members: Members,
     /// The rows of `members.readers`.
     pub(super) rows: Vec<Arc<ServerRow>>,
+    /// The rows of `members.writers`.
+    pub(super) writer_rows: Vec<Arc<ServerRow>>,
     /// The highest [`Demand`] since the writer was last queried; 0 if there is none.
     demand: AtomicU8,
     demanded: Notify,
@@ -112,7 +116,7 @@ impl Domains {
     fn derive(&self, inputs: &Inputs, rows: &ServerRows) {
         let before = self.all.load_full();
         let mut all: Vec<Arc<Domain>> = Vec::new();
-        let mut writers_rows = Vec::new();
+        let mut readers_on_writer = Vec::new();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let followers = inputs.followers(protocol, rows);
             inputs.mark_sole_writers(protocol, rows, &followers);
@@ -127,7 +131,13 @@ impl Domains {
                     .copied()
                     .filter(|id| followers[id] == writer)
                     .collect();
-                let domain = Domain::new(inputs, rows, protocol, (writer, own), &mut writers_rows);
+                let domain = Domain::new(
+                    inputs,
+                    rows,
+                    protocol,
+                    (writer, own),
+                    &mut readers_on_writer,
+                );
                 let known = before.iter().find(|known| known.members == domain.members);
                 let known = known.filter(|known| ids(&known.rows).eq(ids(&domain.rows)));
                 all.push(known.map_or_else(|| Arc::new(domain), Arc::clone));
@@ -144,12 +154,12 @@ impl Domains {
         let mut watched: Vec<u64> = watched.map(|(row, _)| row).collect();
         watched.sort_unstable();
         rows.for_each(|row| {
-            if writers_rows.contains(&row.id) {
-                row.progress.set(Progress::WRITER);
+            if let Some((_, only)) = readers_on_writer.iter().find(|(id, _)| *id == row.id) {
+                row.progress.set_writer(*only);
             } else if row.progress.has(Progress::WRITER) || watched.binary_search(&row.id).is_err()
             {
                 // A server that was out of service may come back with older data.
-                row.progress.set(0);
+                row.progress.reset();
             }
         });
         self.all.store(Arc::new(all));
@@ -208,10 +218,11 @@ impl Inputs {
             .as_ref()
     }
 
-    fn is_same(&self, one: &ProbedServer, other: &ProbedServer) -> bool {
-        let both = self.identity(one).zip(self.identity(other));
-        one.address == other.address
-            || both.is_some_and(|(one, other)| one.machine == other.machine)
+    /// The machine behind `reader` that the survey has found to be `writer`.
+    fn writer_behind(&self, reader: &ProbedServer, writer: &ProbedServer) -> Option<Machine> {
+        let last = self.surveys[reader.protocol.index()].get(&reader.address)?;
+        let is_same = last.identity.as_ref()?.machine == self.identity(writer)?.machine;
+        last.machine.filter(|_| is_same)
     }
 
     /// The writer hostgroup of each follower.
@@ -249,28 +260,30 @@ impl Inputs {
         followers: &BTreeMap<HostgroupId, HostgroupId>,
     ) {
         for server in self.state.placement.servers(protocol) {
-            let until = self.surveys[protocol.index()]
+            let (machine, until) = self.surveys[protocol.index()]
                 .get(&server.address)
                 .filter(|last| last.identity.as_ref().is_some_and(Identity::is_sole_writer))
                 .filter(|_| !followers.contains_key(&server.hostgroup))
-                .map_or(0, |last| last.time + 3 * survey::INTERVAL);
-            let row = rows.row(protocol, server);
-            row.progress
-                .sole_writer_until
-                .store(until, Ordering::Relaxed);
+                .map_or((None, 0), |last| {
+                    (last.machine, last.time + 3 * survey::INTERVAL)
+                });
+            let progress = &rows.row(protocol, server).progress;
+            (progress.sole_writer).store(machine.map_or(0, Machine::server), Ordering::Relaxed);
+            progress.sole_writer_until.store(until, Ordering::Relaxed);
         }
     }
 }
 
 impl Domain {
     /// Builds the domain of `hostgroup`. Reader rows whose server is the domain's only writer go
-    /// into `writers_rows` instead of the domain.
+    /// into `readers_on_writer` instead of the domain: with the writer's machine if their address is
+    /// another, since that address may lead to replicas too.
     fn new(
         inputs: &Inputs,
         rows: &ServerRows,
         protocol: Protocol,
         (hostgroup, followers): (HostgroupId, BTreeSet<HostgroupId>),
-        writers_rows: &mut Vec<u64>,
+        readers_on_writer: &mut Vec<(u64, Option<Machine>)>,
     ) -> Self {
         let (state, side) = (&inputs.state, inputs.state.config.side(protocol));
         let probed = |server: &Server| ProbedServer::of(protocol, server);
@@ -282,8 +295,13 @@ impl Domain {
             .chain(followers.iter().copied());
         for server in hostgroups.flat_map(|id| online(state, protocol, id)) {
             let row = rows.row(protocol, server);
-            if matches!(&writers[..], [only] if inputs.is_same(only, &probed(server))) {
-                writers_rows.push(row.id);
+            let as_writer = match &writers[..] {
+                [only] if only.address == server.address => Some(None),
+                [only] => inputs.writer_behind(&probed(server), only).map(Some),
+                _ => None,
+            };
+            if let Some(machine) = as_writer {
+                readers_on_writer.push((row.id, machine));
             } else {
                 readers.push((server.hostgroup, probed(server)));
                 readers_rows.push(row);
@@ -302,11 +320,26 @@ impl Domain {
                 account: side.monitor.clone(),
             },
             rows: readers_rows,
+            writer_rows: (online(state, protocol, hostgroup)
+                .map(|server| rows.row(protocol, server)))
+            .collect(),
             demand: AtomicU8::new(if is_wanted { Demand::Soon as u8 } else { 0 }),
             demanded: Notify::new(),
             progress: Notify::new(),
             is_replaced: watch::Sender::new(false),
         }
+    }
+
+    /// Runs `task` on the caller's thread until the domain is replaced.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        let mut is_replaced = self.is_replaced.subscribe();
+        driver::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = is_replaced.wait_for(|is_replaced| *is_replaced) => {}
+                () = task => {}
+            }
+        });
     }
 
     /// Whether `hostgroup` is this domain's writer hostgroup or one of its followers.
@@ -336,6 +369,9 @@ impl Domain {
     pub(super) fn give_up_waiting(&self) {
         for row in &self.rows {
             row.progress.is_late.store(true, Ordering::Relaxed);
+            for machine in row.progress.machines().iter() {
+                machine.is_late.store(true, Ordering::Relaxed);
+            }
         }
         self.progress.notify_waiters();
     }

@@ -10,6 +10,9 @@
 //! LSNs) stay with the [`PositionWatcher`]. A reader that has reached the position which the writer
 //! reported after time T has every commit acknowledged before T, through any node.
 //!
+//! One address may lead to several machines, so progress is kept by [`Machine`]. The plan picks
+//! an address by its best machine. The connection that the read then gets is checked by its own.
+//!
 //! A *pair* is a configured writer hostgroup and its reader hostgroup. A *follower* is a hostgroup
 //! outside the pairs that also serves a writer's reads. [`Refusals`] remembers the statements that
 //! readers have rejected.
@@ -21,6 +24,7 @@ mod followers;
 mod last_write;
 mod position;
 mod refusals;
+mod replicas;
 mod source;
 mod survey;
 mod watcher;
@@ -32,8 +36,9 @@ use std::sync::atomic::Ordering;
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair};
 use quorumsql_io::ticker::micros;
 
+use crate::machine::Machine;
 use crate::pool::snapshot::Candidate;
-use crate::pool::{Progress, ServerRow, WorkerResources};
+use crate::pool::{MachineProgress, Progress, ServerRow, WorkerResources};
 use domains::Demand;
 
 pub use acquire::ReadRoute;
@@ -66,13 +71,13 @@ impl Readers {
         Self { worker, domains }
     }
 
-    /// The time up to which a result read from `row` is proven to include the writer's commits. If
-    /// that is before `needed`, the watcher is asked for newer positions, which benefit the next
-    /// result.
+    /// The time up to which a result read from `machine`, behind the address of `row`, is proven to
+    /// include the writer's commits. If that is before `needed`, the watcher is asked for newer
+    /// positions, which benefit the next result.
     pub fn proven_time(
         &self,
         (protocol, side): (Protocol, &ProtocolConfig),
-        row: &ServerRow,
+        (row, machine): (&ServerRow, Option<Machine>),
         needed: u64,
     ) -> u64 {
         let (hostgroup, progress, domains) = (row.hostgroup(), &row.progress, &*self.domains);
@@ -81,17 +86,35 @@ impl Readers {
             if is_new || needed > 0 {
                 domains.demand_survey(protocol, is_new);
             }
-            if micros() < progress.sole_writer_until.load(Ordering::Relaxed) {
+            let sole_writer = progress.sole_writer.load(Ordering::Relaxed);
+            if machine.map_or(0, Machine::server) == sole_writer
+                && micros() < progress.sole_writer_until.load(Ordering::Relaxed)
+            {
                 return Progress::WRITER;
             }
         } else if side.writer_of(hostgroup) == hostgroup {
             return Progress::WRITER;
         }
-        let proven = progress.proven.load(Ordering::Acquire);
+        let proven = progress.proven_on(machine);
         if proven < needed {
-            domains.demand(protocol, side.writer_of(hostgroup), Demand::Soon);
+            self.demand_progress(protocol, side.writer_of(hostgroup), row, machine);
         }
         proven
+    }
+
+    /// Asks the watcher for the progress of `machine`, which it may not know yet, and returns that
+    /// progress.
+    fn demand_progress(
+        &self,
+        protocol: Protocol,
+        writer: HostgroupId,
+        row: &ServerRow,
+        machine: Option<Machine>,
+    ) -> Option<Arc<MachineProgress>> {
+        let progress = machine.map(|machine| row.progress.of(machine));
+        progress.iter().for_each(|progress| progress.want());
+        self.domains.demand(protocol, writer, Demand::Soon);
+        progress
     }
 
     /// Whether `pair.reader` follows `pair.writer` and does not contain the writer itself, so that

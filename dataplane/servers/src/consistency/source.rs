@@ -9,11 +9,16 @@ use quorumsql_io::ticker::micros;
 use tokio::time::timeout;
 
 use super::position::Position;
+use crate::machine::Machine;
 use crate::pool::{ConnectError, DatabaseUse, Fault, Gate};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 
 /// Timeout for one query, including the login.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause after a failed query.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// A connection is closed after this time without a query.
+pub(super) const IDLE_TIME: Duration = Duration::from_secs(30);
 /// How long to wait before querying a server again that has no position, in microseconds.
 const ABSENT_TIME: u64 = 10_000_000;
 
@@ -61,8 +66,12 @@ pub(super) struct PositionSource {
     account: Option<Arc<ProbeAccount>>,
     role: Role,
     open: Option<(ProbeConnection, ServerKind)>,
+    /// The machine that the last login has reached.
+    pub(super) machine: Option<Machine>,
     absent_until: u64,
     commits: LastCommits,
+    /// The last query has failed, and the log has said so.
+    has_failed: bool,
 }
 
 impl PositionSource {
@@ -80,9 +89,18 @@ impl PositionSource {
             account,
             role,
             open: None,
+            machine: None,
             absent_until: 0,
             commits: LastCommits::default(),
+            has_failed: false,
         }
+    }
+
+    /// Another source for the same address, without a connection yet.
+    pub(super) fn sibling(&self) -> Self {
+        let (connector, gate) = (Rc::clone(&self.connector), Arc::clone(&self.gate));
+        let (server, account) = (self.server.clone(), self.account.clone());
+        Self::new(connector, gate, server, account, self.role)
     }
 
     pub(super) fn close(&mut self) {
@@ -90,20 +108,32 @@ impl PositionSource {
     }
 
     /// Waits until a `PAUSE` of the monitor's database requires the open connection to be closed.
-    pub(super) async fn must_close(&self) {
+    async fn must_close(&self) {
         match self.account.as_ref().filter(|_| self.is_open()) {
             Some(account) => self.gate.pause_begun(&account.database).await,
             None => std::future::pending().await,
         }
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Queries the current position. Errors are transient; a permanent failure is reported as
-    /// [`Position::Absent`].
-    pub(super) async fn ask(&mut self) -> Result<Position, ConnectError> {
+    /// Queries the current position. `None` is a transient failure, of which only the first in a
+    /// row is logged. A permanent failure is reported as [`Position::Absent`].
+    pub(super) async fn ask(&mut self) -> Option<Position> {
+        let answer = self.try_ask().await;
+        let had_failed = std::mem::replace(&mut self.has_failed, answer.is_err());
+        if let (Err(error), false) = (&answer, had_failed) {
+            tracing::warn!(
+                "read consistency: cannot read the position of {}: {error}",
+                self.server.address
+            );
+        }
+        answer.ok()
+    }
+
+    async fn try_ask(&mut self) -> Result<Position, ConnectError> {
         if micros() < self.absent_until {
             return Ok(Position::Absent);
         }
@@ -146,11 +176,17 @@ impl PositionSource {
     }
 
     async fn connect(&mut self) -> Result<(ProbeConnection, ServerKind), ConnectError> {
+        self.machine = None;
         let disabled = || ConnectError::Unusable("the monitor is disabled".into());
         let account = self.account.as_ref().ok_or_else(disabled)?;
         let mut connection = self.connector.connect(&self.server, account).await?;
         connection.uses.push(self.gate.enter(&account.database));
         self.commits = LastCommits::default();
+        self.machine = connection.machine().await?;
+        if self.role == Role::Reader && self.machine.is_none() {
+            let reason = "the server does not say which machine it is";
+            return Err(ConnectError::Unusable(reason.into()));
+        }
         if self.server.protocol == Protocol::Pgsql {
             return Ok((connection, ServerKind::Pgsql));
         }
@@ -195,6 +231,23 @@ impl PositionSource {
         };
         Ok(position.unwrap_or(Position::Absent))
     }
+}
+
+/// Waits for `demand`. A `PAUSE` or a wait of [`IDLE_TIME`] closes the connections meanwhile.
+pub(super) async fn idle_until<T>(
+    sources: &mut [PositionSource],
+    demand: impl Future<Output = T>,
+) -> T {
+    let mut demand = std::pin::pin!(demand);
+    if let Some(open) = sources.iter().find(|source| source.is_open()) {
+        tokio::select! {
+            biased;
+            _ = timeout(IDLE_TIME, open.must_close()) => {}
+            demanded = &mut demand => return demanded,
+        }
+        sources.iter_mut().for_each(PositionSource::close);
+    }
+    demand.await
 }
 
 /// Whether retrying is useless: the account cannot log in, or the server does not support or permit

@@ -11,6 +11,7 @@ use quorumsql_io::ticker::micros;
 use tokio::time::timeout;
 
 use super::Domains;
+use crate::machine::Machine;
 use crate::pool::{ConnectError, ServerRows};
 use crate::probe::{Identity, ProbeConnector, ProbedServer};
 
@@ -25,6 +26,8 @@ pub(super) struct SurveyResult {
     pub(super) time: u64,
     /// `None` if the query failed.
     pub(super) identity: Option<Identity>,
+    /// The machine that told `identity`.
+    pub(super) machine: Option<Machine>,
 }
 
 pub(super) type Survey = HashMap<ServerAddress, SurveyResult>;
@@ -47,7 +50,10 @@ pub(super) async fn run(
             if last.is_some_and(|last| time - last.time < INTERVAL) {
                 continue;
             }
-            let asking = async { connector.connect(&server, account).await?.identify().await };
+            let asking = async {
+                let mut connection = connector.connect(&server, account).await?;
+                Ok((connection.identify().await?, connection.machine().await?))
+            };
             let answer = timeout(QUERY_TIMEOUT, Box::pin(asking)).await;
             let answer = answer.unwrap_or(Err(ConnectError::Timeout));
             if let Err(error) = &answer
@@ -58,11 +64,13 @@ pub(super) async fn run(
                     server.address
                 );
             }
+            let (identity, machine) = answer.ok().unzip();
             survey.insert(
                 address,
                 SurveyResult {
                     time,
-                    identity: answer.ok(),
+                    identity,
+                    machine: machine.flatten(),
                 },
             );
         }

@@ -1,10 +1,9 @@
 //! The `positions` thread, which polls servers for their replication positions.
 //!
-//! Each domain has one task for its writers and one for each reader. The tasks query only on
+//! Each domain has one task for its writers and one for each replica. The tasks query only on
 //! demand, and close their connections when there is none. Strong reads wait for these queries,
 //! which must not delay health checks, so the thread is separate from the monitor's `prober`.
 
-use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,39 +13,26 @@ use std::time::Duration;
 use quorumsql_config::Protocol;
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
-use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::backlog::{Backlog, ReaderStatus, WriterSample};
+use super::backlog::WriterSample;
 use super::domains::{Demand, Domain, Domains};
 use super::position::Position;
-use super::source::{PositionSource, Role};
+use super::replicas::Replicas;
+use super::source::{PositionSource, RETRY_PAUSE, Role, idle_until};
 use super::survey;
 use crate::dialer::Dialer;
-use crate::pool::{ConnectError, ServerRow, ServerRows};
+use crate::machine::Machine;
+use crate::pool::ServerRows;
 use crate::probe::{ProbeConnector, ProbedServer, Prober};
 
 /// Minimum interval between two queries to a writer, unless a read is waiting.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// Pause after a failed query.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// A connection is closed after this time without a query.
-const IDLE_TIME: Duration = Duration::from_secs(30);
-/// How long a reader's last position may be reused without a new query, in microseconds.
-const MAX_POSITION_AGE: u64 = 1_000_000;
 
 /// Owns the thread that polls servers for their replication positions. Dropping it ends the thread.
 #[derive(Debug)]
 pub struct PositionWatcher {
     _thread: Prober,
-}
-
-/// The state that the writers' task shares with the task of one reader.
-struct ReaderWatch {
-    row: Arc<ServerRow>,
-    backlog: RefCell<Backlog>,
-    /// Notified when a sample is added to the backlog.
-    sampled: Notify,
 }
 
 impl PositionWatcher {
@@ -97,47 +83,29 @@ fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, rows: &Serv
         let gate = Arc::clone(rows.gate(server.protocol));
         PositionSource::new(connector, gate, server.clone(), account, role)
     };
-    let mut readers = Vec::new();
-    for ((_, server), row) in members.readers.iter().zip(&domain.rows) {
-        let reader = Rc::new(ReaderWatch {
-            row: Arc::clone(row),
-            backlog: RefCell::default(),
-            sampled: Notify::new(),
-        });
-        readers.push(Rc::clone(&reader));
-        let source = source(server, Role::Reader);
-        spawn_for(domain, watch_reader(Arc::clone(domain), reader, source));
-    }
+    let readers = members.readers.iter().zip(&domain.rows);
+    let readers = readers
+        .map(|((_, server), row)| Replicas::new(domain, row, source(server, Role::Reader)))
+        .collect();
     let writers = members.writers.iter();
     let writers = writers.map(|server| source(server, Role::Writer)).collect();
-    spawn_for(domain, watch_writers(Arc::clone(domain), writers, readers));
+    domain.spawn(watch_writers(Arc::clone(domain), writers, readers));
 }
 
-/// Runs `task` until the domain is replaced.
-fn spawn_for(domain: &Domain, task: impl Future<Output = ()> + 'static) {
-    let mut is_replaced = domain.is_replaced.subscribe();
-    driver::spawn(async move {
-        tokio::select! {
-            biased;
-            _ = is_replaced.wait_for(|is_replaced| *is_replaced) => {}
-            () = task => {}
-        }
-    });
-}
-
-/// On demand, samples the writers' positions and adds them to each reader's backlog. One query
-/// serves all demands made before it.
+/// On demand, samples the writers' positions and passes them to each reader. One query serves all
+/// demands made before it.
 async fn watch_writers(
     domain: Arc<Domain>,
     mut writers: Vec<PositionSource>,
-    readers: Vec<Rc<ReaderWatch>>,
+    readers: Vec<Rc<Replicas>>,
 ) {
-    let mut log = FailureLog::default();
+    let mut reached = vec![0; writers.len()];
     loop {
         idle_until(&mut writers, domain.demanded(Demand::Soon)).await;
         domain.take_demand();
         let time = micros();
-        let Some(positions) = ask_all(&mut writers, &mut log).await else {
+        follow_pools(&domain, &mut writers, &mut reached);
+        let Some(positions) = ask_all(&mut writers).await else {
             domain.give_up_waiting();
             sleep(RETRY_PAUSE).await;
             continue;
@@ -146,127 +114,29 @@ async fn watch_writers(
         if *domain.is_replaced.borrow() {
             return;
         }
-        for reader in &readers {
-            let positions = Rc::clone(&positions);
-            reader
-                .backlog
-                .borrow_mut()
-                .push(WriterSample { time, positions });
-            reader.sampled.notify_one();
-        }
+        let sample = WriterSample { time, positions };
+        readers.iter().for_each(|reader| reader.add(&sample));
         let _is_urgent = timeout(INTERVAL, domain.demanded(Demand::Now)).await;
     }
 }
 
-/// Waits for `demand`. A `PAUSE` or a wait of [`IDLE_TIME`] closes the connections meanwhile.
-async fn idle_until<T>(sources: &mut [PositionSource], demand: impl Future<Output = T>) -> T {
-    let mut demand = std::pin::pin!(demand);
-    if let Some(open) = sources.iter().find(|source| source.is_open()) {
-        tokio::select! {
-            biased;
-            _ = timeout(IDLE_TIME, open.must_close()) => {}
-            demanded = &mut demand => return demanded,
+/// Reconnects to a writer whose address has led the pools to another machine. The former machine
+/// may go on answering, with a position that lacks the new writes. `reached` has the machines that
+/// the pools had reached at the last call.
+fn follow_pools(domain: &Domain, writers: &mut [PositionSource], reached: &mut [u64]) {
+    for ((writer, row), before) in writers.iter_mut().zip(&domain.writer_rows).zip(reached) {
+        let now = row.last_reached.load(Ordering::SeqCst);
+        if std::mem::replace(before, now) != now && writer.machine.map(Machine::server) != Some(now)
+        {
+            writer.close();
         }
-        sources.iter_mut().for_each(PositionSource::close);
     }
-    demand.await
 }
 
-async fn ask_all(writers: &mut [PositionSource], log: &mut FailureLog) -> Option<Rc<[Position]>> {
+async fn ask_all(writers: &mut [PositionSource]) -> Option<Rc<[Position]>> {
     let mut positions = Vec::with_capacity(writers.len());
     for writer in writers {
-        let answer = writer.ask().await;
-        positions.push(answer.map_err(|error| log.failure(writer, &error)).ok()?);
+        positions.push(writer.ask().await?);
     }
-    log.has_failed = false;
     Some(positions.into())
-}
-
-/// Polls a reader while it has a backlog, and publishes its progress.
-async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: PositionSource) {
-    let (mut position, mut answered) = (Position::Absent, 0);
-    let (mut log, mut was_assumed) = (FailureLog::default(), false);
-    loop {
-        while reader.backlog.borrow().is_empty() {
-            idle_until(std::slice::from_mut(&mut source), reader.sampled.notified()).await;
-        }
-        if reader.must_ask(&position, answered) {
-            match source.ask().await {
-                Ok(answer) => (position, answered, log.has_failed) = (answer, micros(), false),
-                Err(error) => {
-                    log.failure(&source, &error);
-                    reader.lose_track(&domain);
-                    answered = 0;
-                    sleep(RETRY_PAUSE).await;
-                    continue;
-                }
-            }
-        }
-        let status = reader.backlog.borrow_mut().settle(&position, micros());
-        reader.publish(&domain, status);
-        if status.is_assumed && !was_assumed {
-            warn_of_assumed_lag(&domain, &source.server);
-        }
-        was_assumed = status.is_assumed;
-        if !reader.backlog.borrow().is_empty() {
-            let pause = Duration::from_micros(reader.backlog.borrow().pause(micros()));
-            let sampled = timeout(pause, reader.sampled.notified());
-            let _is_sampled = idle_until(std::slice::from_mut(&mut source), sampled).await;
-        }
-    }
-}
-
-impl ReaderWatch {
-    /// Whether a new query could prove more than `position`, which was read at the time `answered`.
-    fn must_ask(&self, position: &Position, answered: u64) -> bool {
-        let backlog = self.backlog.borrow();
-        let is_enough = micros() - answered < MAX_POSITION_AGE && backlog.is_met_by(position);
-        backlog.has_positions() && !is_enough
-    }
-
-    fn publish(&self, domain: &Domain, status: ReaderStatus) {
-        let progress = &self.row.progress;
-        if !status.is_assumed {
-            progress.proven.fetch_max(status.applied, Ordering::Release);
-        }
-        progress
-            .applied
-            .fetch_max(status.applied, Ordering::Release);
-        progress.is_late.store(status.is_late, Ordering::Relaxed);
-        domain.progress.notify_waiters();
-    }
-
-    /// Clears the backlog of a reader that does not answer. The next demand polls it again.
-    fn lose_track(&self, domain: &Domain) {
-        self.backlog.take();
-        self.row.progress.is_late.store(true, Ordering::Relaxed);
-        domain.progress.notify_waiters();
-    }
-}
-
-fn warn_of_assumed_lag(domain: &Domain, reader: &ProbedServer) {
-    tracing::warn!(
-        "read consistency: the positions of reader {} and writer hostgroup {} cannot be compared, \
-         so a session reads on the writer for 5 s after a write, and strong reads always do. \
-         Positions need the monitor's account, and GTIDs, Galera or streaming replication",
-        reader.address,
-        domain.members.hostgroup.0
-    );
-}
-
-/// Logs only the first of several consecutive failures.
-#[derive(Default)]
-struct FailureLog {
-    has_failed: bool,
-}
-
-impl FailureLog {
-    fn failure(&mut self, source: &PositionSource, error: &ConnectError) {
-        if !std::mem::replace(&mut self.has_failed, true) {
-            tracing::warn!(
-                "read consistency: cannot read the position of {}: {error}",
-                source.server.address
-            );
-        }
-    }
 }

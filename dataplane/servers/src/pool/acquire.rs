@@ -1,7 +1,7 @@
 //! Acquires a connection: picks a server, then takes an idle connection of this worker, opens a new
 //! one within the server's limit, or waits for one.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,13 +26,12 @@ use super::slots::Slot;
 use super::snapshot::{Candidate, Snapshot};
 use super::wait::Granted;
 use super::waiting::WaitingClient;
-use super::{Dialect, Pool};
+use super::{Dialect, Holder, Pool};
 
 /// A session's request for a server connection.
 pub struct ConnectionRequest<'a, D: Dialect> {
-    /// The session's cell for the id of the [`ServerRow`] whose connection it holds (0 for none).
-    /// The cell's address also identifies the session.
-    pub holder: &'a Rc<Cell<u64>>,
+    /// The session's record of the connection that it holds.
+    pub holder: &'a Rc<Holder>,
     /// The user, database and options that the connection must have been opened with.
     pub key: &'a PoolKey,
     /// The credentials for a new connection. An idle one must match them ([`Dialect::fits`]).
@@ -42,7 +41,8 @@ pub struct ConnectionRequest<'a, D: Dialect> {
     /// The server on which the statement has just failed.
     pub avoid: Option<AvoidedServer>,
     /// The server must have applied everything that its writer had committed at this time. With 0,
-    /// any server will do.
+    /// any server will do. [`Pool::acquire`] may still return a connection to a machine that lags
+    /// behind the same address, so reads go through [`Readers`](crate::consistency::Readers).
     pub since: u64,
     /// Records how much of the wait was queueing and how much connecting, for the slow log.
     pub log: Option<&'a SessionLog>,
@@ -68,6 +68,20 @@ impl<D: Dialect> Pool<D> {
     /// Takes an idle connection without waiting or allocating. On `None`, call [`Self::acquire`],
     /// which opens one or waits.
     pub fn acquire_now(
+        self: &Rc<Self>,
+        config: &Snapshot,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Option<PooledConnection<D>> {
+        let idle = self.take_idle(config, request)?;
+        if idle.has_applied(request.since) {
+            return Some(idle);
+        }
+        idle.release();
+        None
+    }
+
+    #[inline]
+    fn take_idle(
         self: &Rc<Self>,
         config: &Snapshot,
         request: &ConnectionRequest<'_, D>,
@@ -105,7 +119,7 @@ impl<D: Dialect> Pool<D> {
         config: &Snapshot,
         request: ConnectionRequest<'_, D>,
     ) -> Result<PooledConnection<D>, AcquireError> {
-        if let Some(idle) = self.acquire_now(config, &request) {
+        if let Some(idle) = self.take_idle(config, &request) {
             return Ok(idle);
         }
         self.acquire_later(config, request, None).await
@@ -540,7 +554,7 @@ impl<D: Dialect> Pool<D> {
         if row.slots.has_waiters() {
             return full();
         }
-        while let Some(mut idle) = self.pop_idle(row.peer, server, request) {
+        while let Some(mut idle) = self.pop_idle(row, server, request) {
             if !idle.is_alive() || row.refuses(request.key) {
                 idle.close();
                 continue;
@@ -566,18 +580,24 @@ impl<D: Dialect> Pool<D> {
         Slot::take(row).map_or_else(full, |slot| Offer::Slot(slot, Arc::clone(server)))
     }
 
+    /// Prefers a connection to a machine that has the commits which the request must see.
     fn pop_idle(
         &self,
-        peer: u64,
+        row: &ServerRow,
         server: &Server,
         request: &ConnectionRequest<'_, D>,
     ) -> Option<Box<ServerConnection<D>>> {
-        let idle = self
-            .idle
-            .borrow_mut()
-            .pop(peer, &server.tls, request.key, |idle| {
-                idle.is_made_for(server) && D::fits(&idle.backend, request.login)
-            })?;
+        let pop = |since| {
+            (self.idle.borrow_mut()).pop(row.peer, &server.tls, request.key, |idle| {
+                idle.is_made_for(server)
+                    && D::fits(&idle.backend, request.login)
+                    && row.progress.has_on(D::machine(&idle.backend), since)
+            })
+        };
+        let idle = match pop(request.since) {
+            None if request.since > 0 => pop(0)?,
+            idle => idle?,
+        };
         self.worker.row_cells(&idle.slot).free.sub(1);
         Some(idle)
     }

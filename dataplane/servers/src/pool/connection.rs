@@ -18,8 +18,9 @@ use super::key::PoolKey;
 use super::ledger::{Registration, TrafficCells};
 use super::row::ServerRow;
 use super::slots::Slot;
-use super::{Dialect, Pool, close_and_wait};
+use super::{Dialect, Holder, Pool, close_and_wait};
 use crate::dns::AddressWatch;
+use crate::machine::Machine;
 
 /// A server connection with the pool's bookkeeping. Times are ticks of the worker's clock.
 pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
@@ -144,8 +145,8 @@ impl<D: Dialect> ServerConnection<D> {
     /// Closes a connection on which a statement may still run.
     #[cold]
     fn abandon(self) {
-        let row = Arc::clone(&self.slot);
-        drop(self.end(move || !row.is_cut()));
+        let (row, address) = (Arc::clone(&self.slot), self.address.clone());
+        drop(self.end(move || !row.is_cut() && !is_down(address.as_ref())));
     }
 
     /// Closes the socket. A PostgreSQL connection stays in the ledger until its server closes too.
@@ -158,6 +159,10 @@ impl<D: Dialect> ServerConnection<D> {
     }
 }
 
+fn is_down(address: Option<&AddressWatch>) -> bool {
+    address.is_some_and(AddressWatch::is_down)
+}
+
 /// A server connection that a session holds. Derefs to the dialect's backend.
 ///
 /// [`Self::release`] returns it to the pool if it is proven clean ([`super::Evidence`]). Dropping
@@ -167,21 +172,21 @@ pub struct PooledConnection<D: Dialect> {
     pub(super) connection: Option<Box<ServerConnection<D>>>,
     pub(super) pool: Rc<Pool<D>>,
     /// See [`super::ConnectionRequest::holder`].
-    pub(super) holder: Rc<Cell<u64>>,
+    pub(super) holder: Rc<Holder>,
 }
 
 impl<D: Dialect> PooledConnection<D> {
     /// Wraps a connection that is counted as neither used nor idle, and counts it as used.
     pub(super) fn new(
         pool: Rc<Pool<D>>,
-        holder: Rc<Cell<u64>>,
+        holder: Rc<Holder>,
         mut connection: Box<ServerConnection<D>>,
     ) -> Self {
         connection.last_used = pool.worker.ticker().now();
         let cells = pool.worker.row_cells(&connection.slot);
         cells.used.add(1);
         cells.max_used.raise_to(cells.used.get());
-        holder.set(connection.slot.id);
+        holder.set(&connection);
         Self {
             connection: Some(connection),
             pool,
@@ -209,6 +214,18 @@ impl<D: Dialect> PooledConnection<D> {
     #[must_use]
     pub fn address(&self) -> &ServerAddress {
         self.row().address()
+    }
+
+    /// The machine behind the address; `None` if the server did not say.
+    #[must_use]
+    pub fn machine(&self) -> Option<Machine> {
+        D::machine(self)
+    }
+
+    /// Whether the connection's machine has applied what its writer had committed at `since`.
+    #[inline]
+    pub(crate) fn has_applied(&self, since: u64) -> bool {
+        self.row().progress.has_on(self.machine(), since)
     }
 
     /// This worker's counters for the server's row. The session counts queries and bytes in them.
@@ -242,7 +259,9 @@ impl<D: Dialect> PooledConnection<D> {
     /// statement on a connection that it has kept.
     #[must_use]
     pub fn is_cut(&self) -> bool {
-        self.row().is_cut() || self.inner().has_stale_address() && self.is_of_writer()
+        let inner = self.inner();
+        self.row().is_cut()
+            || inner.has_stale_address() && (is_down(inner.address.as_ref()) || self.is_of_writer())
     }
 
     /// The address and TLS settings for a second login to the same server, which may no longer be
@@ -257,7 +276,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Records this connection's row as the one in use, for a session that holds several
     /// connections.
     pub fn claim(&self) {
-        self.holder.set(self.row().id);
+        self.holder.set(self.inner());
     }
 
     /// Whether the session keeps the connection until it ends (session mode).
@@ -296,9 +315,12 @@ impl<D: Dialect> PooledConnection<D> {
         };
         let mut idle = pool.idle.borrow_mut();
         let others = idle.youngest(mine.slot.peer, &mine.tls, &mine.key);
-        // Swap only within one row, so that the row's counters stay right.
+        // Swap only within one row, so that the row's counters stay right, and on one machine, so
+        // that a read stays where its commits are.
         let found = others.iter().rposition(|other| {
-            let is_alike = other.slot.id == mine.slot.id && other.setup == mine.setup;
+            let is_alike = other.slot.id == mine.slot.id
+                && other.setup == mine.setup
+                && D::machine(&other.backend) == D::machine(&mine.backend);
             is_alike && !other.has_stale_address() && wanted(&other.backend)
         });
         let Some(at) = found.filter(|at| others[*at].is_alive()) else {
@@ -369,7 +391,7 @@ impl<D: Dialect> PooledConnection<D> {
         if std::mem::take(&mut connection.is_writing) {
             cells.writes_waiting.sub(1);
         }
-        self.holder.set(0);
+        self.holder.clear();
         Some(connection)
     }
 

@@ -44,6 +44,7 @@ mod failover;
 mod gate;
 mod handover;
 mod health;
+mod holder;
 mod idle;
 mod key;
 mod ledger;
@@ -81,6 +82,7 @@ use quorumsql_config::intern::Interner;
 use quorumsql_config::{Protocol, Server};
 use quorumsql_io::{Chunk, Link};
 
+use crate::machine::Machine;
 use connection::ServerConnection;
 use idle::IdleLists;
 use key::HashedParts;
@@ -92,11 +94,12 @@ pub use connection::PooledConnection;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
 pub use failover::{AvoidedServer, ROLLED_BACK};
 pub use gate::{DatabaseUse, Gate};
+pub use holder::{CutServers, Holder};
 pub use key::{KeyParts, PoolKey};
 pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
 pub use limits::Scope;
 pub use moving::PoolShare;
-pub(crate) use progress::Progress;
+pub(crate) use progress::{MachineProgress, Progress};
 pub use resources::WorkerResources;
 pub use row::ServerRow;
 pub use rows::ServerRows;
@@ -134,6 +137,11 @@ pub trait Dialect: Sized + 'static {
 
     /// The server's id for the connection, for listings of connections.
     fn id_on_server(_backend: &Self::Backend) -> Option<u32> {
+        None
+    }
+
+    /// The machine that the backend has reached; `None` if the server did not say.
+    fn machine(_backend: &Self::Backend) -> Option<Machine> {
         None
     }
 

@@ -2,6 +2,7 @@
 
 use std::marker::PhantomData;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorumsql_config::origin::Origin;
@@ -57,6 +58,9 @@ impl<D: Dialect> Pool<D> {
         match outcome {
             Ok(mut backend) => {
                 cells.ok.add(1);
+                if let Some(machine) = D::machine(&backend) {
+                    slot.last_reached.store(machine.server(), Ordering::SeqCst);
+                }
                 let (now, age_jitter) = (
                     self.worker.ticker().now(),
                     self.worker.random() % ServerConnection::<D>::MAX_JITTER,

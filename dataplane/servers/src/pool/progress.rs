@@ -1,36 +1,212 @@
-//! How far a replica has caught up with its writer. `consistency` writes these values, and the pool
-//! picks servers by them.
+//! How far the replicas behind an address have caught up with their writer. `consistency` writes
+//! these values. The pool picks a row by the best of its machines, and a connection by its own.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The replication progress of one row's server. Times are microseconds of the node's clock.
+use arc_swap::ArcSwap;
+
+use crate::machine::Machine;
+
+/// Most machines that a row remembers. The one that is furthest behind makes room for a new one.
+const MAX_MACHINES: usize = 64;
+
+/// The replication progress behind one row's address. Times are microseconds of the node's clock.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// The server has applied everything that the writer had committed at this time.
-    /// [`Self::WRITER`] if the server is the writer.
-    pub(crate) applied: AtomicU64,
-    /// Like `applied`, but proven by replication positions, never derived from an assumed lag.
-    pub(crate) proven: AtomicU64,
-    /// Until this time, the server is trusted to replicate from no other.
+    /// At least one machine has applied everything that the writer had committed at this time.
+    best: AtomicU64,
+    /// The time that counts for any connection: [`Self::WRITER`] if the address is the writer's,
+    /// or the result of an assumed lag.
+    everywhere: AtomicU64,
+    machines: ArcSwap<Vec<Arc<MachineProgress>>>,
+    /// The [`Machine::server`] that replicates from no other.
+    pub(crate) sole_writer: AtomicU64,
+    /// The time until which `sole_writer` is trusted.
     pub(crate) sole_writer_until: AtomicU64,
     /// The row is outside the replication pairs, and has supplied results to the query cache.
     pub(crate) fills_cache: AtomicBool,
-    /// The server lags so much that reads should not wait for it.
+    /// All machines lag so much that reads should not wait for them.
     pub(crate) is_late: AtomicBool,
+    /// The log has reported a connection that does not know its machine.
+    pub(crate) has_warned: AtomicBool,
+}
+
+/// The replication progress of one machine.
+#[derive(Debug)]
+pub(crate) struct MachineProgress {
+    pub(crate) machine: Machine,
+    /// The machine has applied everything that the writer had committed at this time.
+    applied: AtomicU64,
+    /// Like `applied`, but proven by replication positions, never derived from an assumed lag.
+    proven: AtomicU64,
+    /// Reads should not wait for the machine: it lags, or nobody asks for its position.
+    pub(crate) is_late: AtomicBool,
+    /// A read has needed this progress since the watcher last cleared the flag.
+    pub(crate) is_wanted: AtomicBool,
+}
+
+impl MachineProgress {
+    fn new(machine: Machine) -> Self {
+        Self {
+            machine,
+            applied: AtomicU64::new(0),
+            proven: AtomicU64::new(0),
+            is_late: AtomicBool::new(true),
+            is_wanted: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn has(&self, since: u64) -> bool {
+        self.applied.load(Ordering::Acquire) >= since
+    }
+
+    /// Sets `is_wanted`. The usual call does not write to the memory that all workers share.
+    pub(crate) fn want(&self) {
+        if !self.is_wanted.load(Ordering::Relaxed) {
+            self.is_wanted.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Progress {
     /// The progress of the writer itself, which satisfies every read.
     pub(crate) const WRITER: u64 = u64::MAX;
 
-    pub(crate) fn set(&self, applied: u64) {
-        self.applied.store(applied, Ordering::Release);
-        self.proven.store(applied, Ordering::Release);
+    /// Forgets all progress.
+    pub(crate) fn reset(&self) {
+        self.best.store(0, Ordering::Release);
+        self.everywhere.store(0, Ordering::Release);
+        if !self.machines.load().is_empty() {
+            self.machines.store(Arc::default());
+        }
     }
 
-    /// Whether the server has applied everything that the writer had committed at `since`.
+    /// Records that the row leads to the writer: by its address, or `only` on one machine.
+    pub(crate) fn set_writer(&self, only: Option<Machine>) {
+        let writer = only.map(|machine| {
+            Arc::new(MachineProgress {
+                applied: Self::WRITER.into(),
+                proven: Self::WRITER.into(),
+                ..MachineProgress::new(machine)
+            })
+        });
+        self.machines.store(Arc::new(Vec::from_iter(writer)));
+        let everywhere = if only.is_some() { 0 } else { Self::WRITER };
+        self.everywhere.store(everywhere, Ordering::Release);
+        self.best.store(Self::WRITER, Ordering::Release);
+    }
+
+    /// Records that `machine` has applied the commits up to `applied`.
+    pub(crate) fn advance(&self, machine: &MachineProgress, applied: u64, is_proven: bool) {
+        if is_proven {
+            machine.proven.fetch_max(applied, Ordering::Release);
+        }
+        machine.applied.fetch_max(applied, Ordering::Release);
+        // Last, so that a read which picks the row finds the machine ready too.
+        self.best.fetch_max(applied, Ordering::Release);
+    }
+
+    /// Records that all machines are assumed to have applied the commits up to `applied`.
+    pub(crate) fn assume(&self, applied: u64) {
+        self.everywhere.fetch_max(applied, Ordering::Release);
+        self.best.fetch_max(applied, Ordering::Release);
+    }
+
+    /// Whether some machine has applied everything that the writer had committed at `since`.
     #[inline]
     pub(crate) fn has(&self, since: u64) -> bool {
-        self.applied.load(Ordering::Acquire) >= since
+        self.best.load(Ordering::Acquire) >= since
+    }
+
+    /// Like [`Self::has`], for a connection to `machine`.
+    #[inline]
+    pub(crate) fn has_on(&self, machine: Option<Machine>, since: u64) -> bool {
+        since == 0
+            || self.everywhere.load(Ordering::Acquire) >= since
+            || self.read(machine, |own| &own.applied) >= since
+    }
+
+    /// The time up to which positions prove the progress of `machine`.
+    pub(crate) fn proven_on(&self, machine: Option<Machine>) -> u64 {
+        match self.everywhere.load(Ordering::Acquire) {
+            Self::WRITER => Self::WRITER,
+            _ => self.read(machine, |own| &own.proven),
+        }
+    }
+
+    fn read(&self, machine: Option<Machine>, time: fn(&MachineProgress) -> &AtomicU64) -> u64 {
+        let all = self.machines.load();
+        let own = all.iter().find(|own| Some(own.machine) == machine);
+        own.inspect(|own| own.want())
+            .map_or(0, |own| time(own).load(Ordering::Acquire))
+    }
+
+    /// The progress of `machine`, which is added if it is new.
+    pub(crate) fn of(&self, machine: Machine) -> Arc<MachineProgress> {
+        loop {
+            let all = self.machines.load();
+            if let Some(own) = all.iter().find(|own| own.machine == machine) {
+                return Arc::clone(own);
+            }
+            let mut more = Vec::clone(&all);
+            if more.len() >= MAX_MACHINES {
+                more.sort_by_cached_key(|own| own.applied.load(Ordering::Relaxed));
+                more.remove(0);
+            }
+            more.push(Arc::new(MachineProgress::new(machine)));
+            self.machines.compare_and_swap(&*all, Arc::new(more));
+        }
+    }
+
+    /// The progress of all known machines.
+    pub(crate) fn machines(&self) -> Arc<Vec<Arc<MachineProgress>>> {
+        self.machines.load_full()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(number: usize) -> Machine {
+        Machine::of_row(&[Some("0".to_owned()), Some(number.to_string())]).unwrap()
+    }
+
+    #[test]
+    fn a_position_holds_only_for_the_machine_that_told_it() {
+        let progress = Progress::default();
+        let has =
+            |since| [Some(machine(1)), Some(machine(2)), None].map(|on| progress.has_on(on, since));
+        progress.advance(&progress.of(machine(1)), 10, true);
+        assert!(progress.has(10));
+        assert_eq!(
+            (has(0), has(10), has(11)),
+            ([true; 3], [true, false, false], [false; 3])
+        );
+
+        progress.assume(5);
+        assert_eq!(has(5), [true; 3]);
+        assert_eq!(progress.proven_on(Some(machine(2))), 0);
+
+        progress.set_writer(Some(machine(2)));
+        assert_eq!(has(5), [false, true, false]);
+        progress.set_writer(None);
+        assert_eq!(has(Progress::WRITER), [true; 3]);
+        progress.reset();
+        assert_eq!((progress.has(1), has(1)), (false, [false; 3]));
+    }
+
+    #[test]
+    fn the_machine_that_is_furthest_behind_makes_room() {
+        let progress = Progress::default();
+        for number in 0..=MAX_MACHINES {
+            progress.advance(&progress.of(machine(number)), number as u64 + 1, true);
+        }
+        assert_eq!(progress.machines().len(), MAX_MACHINES);
+        assert_eq!(
+            [0, 1].map(|number| progress.proven_on(Some(machine(number)))),
+            [0, 2]
+        );
     }
 }

@@ -1,7 +1,6 @@
 //! Session mode: connections of hostgroups or pools without multiplexing. Such a connection is
 //! parked here between its session's statements. When the session ends, it is reset for the next.
 
-use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -11,20 +10,20 @@ use quorumsql_io::driver;
 
 use super::connection::{PooledConnection, ServerConnection};
 use super::snapshot::Candidate;
-use super::{ConnectionRequest, Dialect, Pool};
+use super::{ConnectionRequest, Dialect, Holder, Pool};
 
 /// How long the reset of a connection may take after its session has ended.
 const RESET_LIMIT: Duration = Duration::from_secs(5);
 
 /// Parked connections by session and hostgroup. A session is identified by the address of its
-/// `holder` cell; the weak pointer keeps that address from being reused.
+/// [`Holder`]; the weak pointer keeps that address from being reused.
 pub(super) type Reserved<D> =
-    HashMap<(*const Cell<u64>, HostgroupId), (Weak<Cell<u64>>, Box<ServerConnection<D>>)>;
+    HashMap<(*const Holder, HostgroupId), (Weak<Holder>, Box<ServerConnection<D>>)>;
 
 impl<D: Dialect> Pool<D> {
     /// Parks a clean connection for the session of `holder`. The connection still counts as used.
     #[cold]
-    pub(super) fn reserve(&self, holder: &Rc<Cell<u64>>, connection: Box<ServerConnection<D>>) {
+    pub(super) fn reserve(&self, holder: &Rc<Holder>, connection: Box<ServerConnection<D>>) {
         self.worker.row_cells(&connection.slot).used.add(1);
         let key = (Rc::as_ptr(holder), connection.slot.hostgroup());
         if let Some((_, older)) = self
@@ -59,7 +58,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Whether the session of `holder` has a parked connection.
-    pub fn has_reserved(&self, holder: &Rc<Cell<u64>>) -> bool {
+    pub fn has_reserved(&self, holder: &Rc<Holder>) -> bool {
         self.reserved
             .borrow()
             .keys()
@@ -69,7 +68,7 @@ impl<D: Dialect> Pool<D> {
     /// The server's id for the session's parked connection to `hostgroup`.
     pub fn reserved_id(
         &self,
-        holder: &Rc<Cell<u64>>,
+        holder: &Rc<Holder>,
         hostgroup: impl FnOnce() -> HostgroupId,
     ) -> Option<u32> {
         let reserved = Some(self.reserved.borrow()).filter(|all| !all.is_empty())?;
@@ -78,7 +77,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Closes the parked connections of the session of `holder`.
-    pub fn close_reserved_of(&self, holder: &Rc<Cell<u64>>) {
+    pub fn close_reserved_of(&self, holder: &Rc<Holder>) {
         for (_, (_, own)) in self
             .reserved
             .borrow_mut()
@@ -90,7 +89,7 @@ impl<D: Dialect> Pool<D> {
 
     /// Resets the parked connections of a session that has ended, and returns them to the pool. A
     /// connection counts as used during its reset, and is closed unless the reset succeeds.
-    pub fn recycle_reserved_of(self: &Rc<Self>, holder: &Rc<Cell<u64>>) {
+    pub fn recycle_reserved_of(self: &Rc<Self>, holder: &Rc<Holder>) {
         let is_own = |(session, _): &(_, HostgroupId), _: &mut _| *session == Rc::as_ptr(holder);
         let parked: Vec<_> = self.reserved.borrow_mut().extract_if(is_own).collect();
         for (_, (_, mut own)) in parked {

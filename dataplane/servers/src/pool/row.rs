@@ -29,6 +29,9 @@ pub struct ServerRow {
     pub(crate) id: u64,
     /// Identifies the server: equal for all rows with the same protocol and address.
     pub(crate) peer: u64,
+    /// The [`Machine::server`](crate::machine::Machine::server) that the pools' latest login has
+    /// reached, or 0. All rows of a `peer` share the value.
+    pub(crate) last_reached: Arc<AtomicU64>,
     pub(super) protocol: Protocol,
     hostgroup: HostgroupId,
     address: ServerAddress,
@@ -57,17 +60,19 @@ pub struct ServerRow {
 }
 
 impl ServerRow {
-    /// Creates a row that is out of service until the first [`Self::update`].
+    /// Creates a row that is out of service until the first [`Self::update`]. `sibling` is a row
+    /// of the same server in another hostgroup.
     pub(super) fn new(
         id: u64,
-        peer: u64,
+        sibling: Option<&Self>,
         protocol: Protocol,
         server: &Server,
         workers: usize,
     ) -> Self {
         Self {
             id,
-            peer,
+            peer: sibling.map_or(id, |row| row.peer),
+            last_reached: sibling.map_or_else(Arc::default, |row| Arc::clone(&row.last_reached)),
             protocol,
             hostgroup: server.hostgroup,
             address: server.address.clone(),

@@ -326,7 +326,7 @@ impl ServerRows {
             .find(|row| row.protocol == protocol && *row.address() == server.address);
         let row = Arc::new(ServerRow::new(
             id,
-            sibling.map_or(id, |row| row.peer),
+            sibling.map(Arc::as_ref),
             protocol,
             server,
             self.wanted.len(),

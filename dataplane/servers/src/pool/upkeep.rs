@@ -4,7 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use super::idle::Sweep;
-use super::{Dialect, Pool, PoolKey, WorkerResources};
+use super::{CutServers, Dialect, Pool, PoolKey, WorkerResources};
+use crate::dns::NameCache;
 
 /// Ticks between two sweeps of the pools (one second).
 const SWEEP_TICKS: u64 = 10;
@@ -40,15 +41,24 @@ impl Upkeep {
     /// Sweeps the pools once a second and after each change of the configuration or the servers;
     /// otherwise only serves waiters. Returns whether it has swept.
     ///
-    /// After a change, `cut` gets the ids of the server rows whose sessions must abort their work.
-    pub fn keep_up(&self, cut: impl FnOnce(&[u64]), has_client: &dyn Fn(&PoolKey) -> bool) -> bool {
+    /// After a change, `cut` gets the servers whose sessions must abort their work.
+    pub fn keep_up(
+        &self,
+        cut: impl FnOnce(&CutServers),
+        has_client: &dyn Fn(&PoolKey) -> bool,
+    ) -> bool {
         let worker = &self.worker;
         // Asking for the configuration brings the generation up to date.
         let (_config, tick) = (worker.config(), worker.ticker().now());
-        let generation = worker.generation() + worker.rows.advance();
+        let names = &worker.dialer.names;
+        let down: u64 = names.iter().map(NameCache::times_down).sum();
+        let generation = worker.generation() + worker.rows.advance() + down;
         let (swept, at) = self.swept.get();
         if swept != generation {
-            cut(&worker.rows.cut());
+            cut(&CutServers {
+                rows: worker.rows.cut(),
+                addresses: names.iter().flat_map(NameCache::down).collect(),
+            });
         }
         let is_due = swept != generation || tick >= at + SWEEP_TICKS;
         if is_due {

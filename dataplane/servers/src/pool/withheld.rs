@@ -1,10 +1,9 @@
 //! Connections that are kept from other sessions until a verdict on stored code clears them. The
 //! pool neither swaps nor takes back such a connection, so a path that forgets it only closes it.
 
-use std::cell::Cell;
 use std::rc::Rc;
 
-use super::{ConnectionRequest, Dialect, PoolKey, PooledConnection};
+use super::{ConnectionRequest, Dialect, Holder, PoolKey, PooledConnection};
 
 impl<D: Dialect> PooledConnection<D> {
     pub(crate) fn set_withheld(&mut self, is_withheld: bool) {
@@ -15,11 +14,11 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// Stops recording the connection as the one that its session uses.
     pub(crate) fn detach(&mut self) {
-        std::mem::take(&mut self.holder).set(0);
+        std::mem::take(&mut self.holder).clear();
     }
 
     /// Records a detached connection as the one that the session of `holder` uses.
-    pub(crate) fn attach(&mut self, holder: &Rc<Cell<u64>>) {
+    pub(crate) fn attach(&mut self, holder: &Rc<Holder>) {
         self.holder = Rc::clone(holder);
         self.claim();
     }
@@ -30,7 +29,7 @@ impl<D: Dialect> PooledConnection<D> {
         let mut servers = candidates.of(D::PROTOCOL, request.hostgroup).iter();
         servers.any(|server| server.row.id == self.row().id && server.is_open())
             && self.is_current()
-            && self.row().progress.has(request.since)
+            && self.has_applied(request.since)
             && self.inner().key == *request.key
             && request.avoid.is_none_or(|avoid| avoid.row != self.row().id)
             && !self.pool.is_paused(request.key)

@@ -4,6 +4,7 @@
 use quorumsql_config::Protocol;
 
 use super::{ProbeConnection, QueryRows};
+use crate::machine::{self, Machine};
 use crate::pool::ConnectError;
 
 /// SHOW leaves out the variables that a product lacks, and needs no privilege.
@@ -81,6 +82,16 @@ impl ProbeConnection {
             Protocol::Mysql => self.identify_mysql().await,
             Protocol::Pgsql => self.identify_pgsql().await,
         }
+    }
+
+    /// Asks which machine the connection has reached, as pooled connections do.
+    pub(crate) async fn machine(&mut self) -> Result<Option<Machine>, ConnectError> {
+        let sql = match self.protocol {
+            Protocol::Mysql => machine::MYSQL_QUERY,
+            Protocol::Pgsql => machine::PGSQL_QUERY,
+        };
+        let answer = self.query_if_allowed(sql).await?;
+        Ok(answer.and_then(|answer| Machine::of_row(answer.rows.first()?)))
     }
 
     async fn identify_pgsql(&mut self) -> Result<Identity, ConnectError> {

@@ -86,6 +86,7 @@ pub struct Prober {
 type TaskStart = Box<dyn FnOnce(ProbeConnector) + Send>;
 
 /// Opens connections for a task of the [`Prober`].
+#[derive(Clone)]
 pub struct ProbeConnector {
     dialer: Arc<Dialer>,
     chunks: ChunkPool,
@@ -186,8 +187,40 @@ impl ProbeConnector {
         account: &ProbeAccount,
         proved: Option<&ServerLogin>,
     ) -> Result<ProbeConnection, ConnectError> {
+        self.log_in(server, None, account, proved).await
+    }
+
+    /// Like [`Self::connect`], to an IP address that the server's name had earlier. The server is
+    /// still verified by its name.
+    pub async fn connect_at(
+        &self,
+        server: &ProbedServer,
+        ip: IpAddr,
+        account: &ProbeAccount,
+    ) -> Result<ProbeConnection, ConnectError> {
+        self.log_in(server, Some(ip), account, None).await
+    }
+
+    /// The IP addresses that have left the server's name, but still have connections.
+    pub fn former_addresses(&self, server: &ProbedServer) -> Vec<IpAddr> {
+        self.dialer.names[server.protocol.index()].former_addresses(&server.address)
+    }
+
+    /// Ends the statements on one of the [`Self::former_addresses`], as on a server that is lost.
+    pub fn mark_down(&self, server: &ProbedServer, ip: IpAddr) {
+        self.dialer.names[server.protocol.index()].mark_down(&server.address, ip);
+    }
+
+    async fn log_in(
+        &self,
+        server: &ProbedServer,
+        ip: Option<IpAddr>,
+        account: &ProbeAccount,
+        proved: Option<&ServerLogin>,
+    ) -> Result<ProbeConnection, ConnectError> {
         let target = LoginTarget {
             address: &server.address,
+            ip,
             tls: &server.tls,
             dialer: &self.dialer,
             chunks: &self.chunks,
@@ -206,7 +239,8 @@ impl ProbeConnector {
         };
         let watch = self.dialer.names[server.protocol.index()].watch(&server.address, &link);
         Ok(ProbeConnection {
-            address: link.peer_addr().ip().zip(watch),
+            // The probe of a former address must not count as a connection that uses the address.
+            address: link.peer_addr().ip().zip(watch.filter(|_| ip.is_none())),
             protocol: server.protocol,
             link: Some(link),
             uses: Vec::new(),

@@ -5,7 +5,7 @@
 //! again. The new verdict judges the recorded statements, and the connection then pins the session,
 //! is closed, or returns to the pool. A task waits for that, so the session may be idle or gone.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,7 +18,7 @@ use super::catalog::Catalog;
 use super::database::Database;
 use super::{Catalogs, Ddl, View, reader};
 use crate::pins::{PinCauses, PinTickets, PinnedSession};
-use crate::pool::{ConnectionRequest, Dialect, PooledConnection};
+use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
 
 /// The most different statements that are recorded for a connection. With more, it is closed.
 const MAX_STATEMENTS: usize = 256;
@@ -175,7 +175,7 @@ impl<D: Dialect> Hold<D> {
     /// Takes out a connection that pins the session of `holder`. Call this between statements, while
     /// the session has no connection.
     #[cold]
-    pub fn take_pinned(&mut self, holder: &Rc<Cell<u64>>) -> Option<PinnedConnection<D>> {
+    pub fn take_pinned(&mut self, holder: &Rc<Holder>) -> Option<PinnedConnection<D>> {
         let mut held = self.0.as_ref()?.borrow_mut();
         held.resolve();
         held.in_use = None;

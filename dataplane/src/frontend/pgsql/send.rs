@@ -41,11 +41,7 @@ impl PgsqlSession {
             &request,
             self.begin.is_some(),
         );
-        (request.cache).on_sent(
-            self.identity.scope(&self.ctx),
-            &config.pgsql,
-            server.conn.row(),
-        );
+        (request.cache).on_sent(self.identity.scope(&self.ctx), &config.pgsql, &server.conn);
         server.conn.cells().queries.add(1);
         server.conn.traffic().queries.add(1);
         server.pins.follow_rule(request.multiplex);

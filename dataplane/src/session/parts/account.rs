@@ -109,18 +109,15 @@ impl<D: Dialect> ServerAccount<D> {
         unfit: Option<PooledConnection<D>>,
     ) -> Result<PooledConnection<D>, AcquireError> {
         let pool = &self.pool;
-        let mut acquire = pin!(async {
-            let wanted = self.wanted(session, route, attempts);
-            match unfit {
-                None => {
-                    let is_new = attempts.needs_new_connection();
-                    ctx.readers
-                        .acquire_for(pool, config, wanted, route.read(), is_new)
-                        .await
-                }
-                Some(unfit) => Box::pin(pool.acquire_instead(config, wanted, unfit)).await,
-            }
-        });
+        let (wanted, is_new) = (
+            self.wanted(session, route, attempts),
+            attempts.needs_new_connection(),
+        );
+        let mut acquire =
+            pin!(
+                ctx.readers
+                    .acquire_for(pool, config, wanted, route.read(), is_new, unfit)
+            );
         // Keep the slot for a moment. With both the pool and the limit busy, a request might
         // otherwise never hold a slot and a connection at once.
         if admission.is_limited()

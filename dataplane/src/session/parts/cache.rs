@@ -10,7 +10,7 @@ use quorumsql_config::ProtocolConfig;
 use quorumsql_policy::cache::{
     CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
 };
-use quorumsql_servers::pool::{KeyParts, ServerRow};
+use quorumsql_servers::pool::{Dialect, KeyParts, PooledConnection};
 
 use super::reader::Route;
 use super::rules::Attempts;
@@ -107,9 +107,14 @@ impl<T> Cache<T> {
 
     /// Notes the server to which the request is sent.
     #[inline]
-    pub(crate) fn on_sent(&mut self, scope: Scope<'_>, side: &ProtocolConfig, row: &ServerRow) {
+    pub(crate) fn on_sent<D: Dialect>(
+        &mut self,
+        scope: Scope<'_>,
+        side: &ProtocolConfig,
+        server: &PooledConnection<D>,
+    ) {
         if let Some(read) = self.read_mut() {
-            read.on_sent(&scope.ctx.readers, side, row);
+            read.on_sent(&scope.ctx.readers, side, server.row(), server.machine());
         }
     }
 

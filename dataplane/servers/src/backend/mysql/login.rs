@@ -1,5 +1,6 @@
 //! Logging in to a MySQL or MariaDB server: greeting, capabilities, TLS and authentication.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -23,6 +24,7 @@ use super::{
 };
 use crate::backend::{LoginTarget, start_tls};
 use crate::known_servers::Fingerprint;
+use crate::machine::{self, Machine};
 use crate::pool::{ConnectError, Fault, PoolKey, ServerError, WorkerResources};
 use crate::versions::has_0900_collations;
 
@@ -130,10 +132,11 @@ pub(crate) async fn log_in(
     })
 }
 
-/// Opens a connection for the pool, logged in as the user of `key`.
+/// Opens a connection for the pool, logged in as the user of `key`. With `ip`, the connection goes
+/// there whatever the server's name resolves to.
 pub(super) async fn connect(
     worker: &WorkerResources,
-    server: &Server,
+    (server, ip): (&Server, Option<IpAddr>),
     key: &PoolKey,
     login: &ServerLogin,
 ) -> Result<Backend, ConnectError> {
@@ -145,7 +148,10 @@ pub(super) async fn connect(
         capabilities,
         status,
     } = log_in(
-        LoginTarget::of_worker(worker, server),
+        LoginTarget {
+            ip,
+            ..LoginTarget::of_worker(worker, server)
+        },
         &key.parts().user,
         login,
         client & KEY_CAPABILITIES | compression::wanted(server),
@@ -157,6 +163,7 @@ pub(super) async fn connect(
         cells: Arc::clone(&worker.cells),
         state: BackendState {
             thread_id,
+            machine: None,
             product,
             capabilities,
             settings: Settings::of_login(
@@ -170,6 +177,7 @@ pub(super) async fn connect(
             kills: Vec::new(),
             traces: Leftovers::Nothing,
             has_insert_id: false,
+            row_count: 0,
             login: LoginState::default(),
             is_new: true,
             is_dedicated: login.born == crate::pool::DEDICATED,
@@ -177,13 +185,16 @@ pub(super) async fn connect(
             prepared: PreparedStatements::new(product),
         },
     };
+    let broken = |error| match error {
+        BrokenBackend::Aborted(error) => refusal(error, Fault::Client),
+        error => ConnectError::Protocol(error.to_string()),
+    };
+    let row = backend.select_row(machine::MYSQL_QUERY).await;
+    backend.state.machine = Machine::of_row(&row.map_err(broken)?);
     let max_packet = backend
         .initialize(login.charset)
         .await
-        .map_err(|error| match error {
-            BrokenBackend::Aborted(error) => refusal(error, Fault::Client),
-            error => ConnectError::Protocol(error.to_string()),
-        })?
+        .map_err(broken)?
         .map_err(|reason| ConnectError::of_init_connect(&reason))?;
     worker
         .dialer

@@ -13,6 +13,7 @@ pub(crate) mod packets;
 pub mod prepared;
 mod reset;
 pub mod rows;
+mod same_machine;
 pub mod settings;
 
 use std::fmt;
@@ -30,11 +31,14 @@ use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Capabilities, Status};
 use tokio::sync::oneshot;
 
+use crate::machine::Machine;
 use crate::pool::{ConnectError, Dialect, Evidence, PoolKey, ReportedTransaction, WorkerResources};
 use crate::versions::is_mariadb;
 use prepared::PreparedStatements;
 use reset::LoginState;
 use settings::Settings;
+
+pub use same_machine::SameMachine;
 
 /// Client capabilities that change a server's responses, and are therefore part of the pool key.
 pub const KEY_CAPABILITIES: Capabilities = Capabilities(
@@ -103,6 +107,8 @@ impl Product {
 pub struct BackendState {
     /// The server's id for the connection, as KILL takes it.
     pub thread_id: u32,
+    /// The machine on which `thread_id` is valid; `None` if the server did not say.
+    machine: Option<Machine>,
     /// MySQL or MariaDB.
     pub product: Product,
     /// The negotiated capabilities.
@@ -126,6 +132,8 @@ pub struct BackendState {
     pub traces: Leftovers,
     /// The connection's `LAST_INSERT_ID()` is known to be the session's.
     pub has_insert_id: bool,
+    /// The connection's `ROW_COUNT()`, which internal commands change too.
+    pub row_count: i64,
     /// The state right after the login, which a reset must restore.
     login: LoginState,
     /// No command has run since the login or the last reset.
@@ -183,6 +191,7 @@ impl BackendState {
             (self.status, self.in_doubt) = (status, false);
             self.settings.autocommit = status.contains(Status::AUTOCOMMIT);
         }
+        self.row_count = answer.row_count().unwrap_or(self.row_count);
         if answer.warnings > 0 || answer.insert_id > 0 || answer.error.is_some() {
             self.leave(Leftovers::OfStatement);
         }
@@ -225,7 +234,7 @@ impl Dialect for Mysql {
         key: &PoolKey,
         login: &ServerLogin,
     ) -> impl Future<Output = Result<Backend, ConnectError>> {
-        login::connect(worker, server, key, login)
+        login::connect(worker, (server, None), key, login)
     }
 
     fn link(backend: &mut Backend) -> &mut Link {
@@ -234,6 +243,10 @@ impl Dialect for Mysql {
 
     fn id_on_server(backend: &Backend) -> Option<u32> {
         Some(backend.state.thread_id)
+    }
+
+    fn machine(backend: &Self::Backend) -> Option<Machine> {
+        backend.state.machine
     }
 
     fn into_parts(backend: Backend) -> (Link, BackendState) {

@@ -1,5 +1,6 @@
 //! Cancels a statement on a PostgreSQL server, and checks whether a commit waits for a standby.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorumsql_config::tls::{ServerTls, TlsError};
@@ -18,6 +19,8 @@ use crate::pool::WorkerResources;
 pub struct CancelKey {
     /// The server's address.
     pub address: ServerAddress,
+    /// The IP address that the connection has reached. The host name may have moved since.
+    pub(crate) ip: Option<IpAddr>,
     pub(crate) tls: ServerTls,
     /// The id of the connection's backend process.
     pub pid: u32,
@@ -43,7 +46,7 @@ pub fn send_cancel(
                 return Ok(());
             }
             let mut link = dialer.names[Protocol::Pgsql.index()]
-                .connect(&key.address, &chunks)
+                .connect(&key.address, key.ip, &chunks)
                 .await?;
             encrypt(&mut link, &key.address, &key.tls).await?;
             let mut request = Vec::with_capacity(16);
@@ -66,6 +69,7 @@ pub async fn ack_wait(
     const MAX_ANSWER: usize = 64 * 1024;
     let target = LoginTarget {
         address: &key.address,
+        ip: key.ip,
         tls: &key.tls,
         dialer: &worker.dialer,
         chunks: worker.chunks(),

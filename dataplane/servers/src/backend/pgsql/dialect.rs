@@ -11,6 +11,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use super::login::connect;
 use super::names::SettingNames;
 use super::{BackendError, ConnectionState, Credentials, PgBackend};
+use crate::machine::Machine;
 use crate::pool::{
     ConnectError, Dialect, Evidence, Fault, PoolKey, ReportedTransaction, ServerError,
     WorkerResources,
@@ -63,6 +64,7 @@ impl Dialect for Pgsql {
         {
             return Ok(backend);
         }
+        backend.note_machine().await?;
         backend.note_read_only_account().await?;
         match backend.run_init_connect().await {
             Ok(()) if backend.status == TransactionStatus::Idle => {
@@ -85,6 +87,10 @@ impl Dialect for Pgsql {
 
     fn id_on_server(backend: &Self::Backend) -> Option<u32> {
         backend.state.key.as_ref().map(|key| key.pid)
+    }
+
+    fn machine(backend: &Self::Backend) -> Option<Machine> {
+        backend.state.machine
     }
 
     fn into_parts(backend: Self::Backend) -> (Link, ConnectionState) {

@@ -77,6 +77,7 @@ pub async fn log_in(
                 let (pid, secret) = backend::decode_backend_key_data(&body)?;
                 key = Some(CancelKey {
                     address: target.address.clone(),
+                    ip: messages.link.peer_addr().ip(),
                     tls: target.tls.clone(),
                     pid,
                     secret: secret.into(),

@@ -11,6 +11,7 @@ use super::names::SettingNames;
 use super::pending::{Expects, OnSuccess, PendingResponse};
 use super::settings::{Settings, encode};
 use super::{BackendError, PgBackend, ends_connection};
+use crate::machine::{self, Machine};
 
 /// The most bytes that a server may send in response to an internal command.
 const ANSWER_LIMIT: usize = 1 << 20;
@@ -148,21 +149,38 @@ impl PgBackend {
     /// with login triggers (17 and later), the user and `search_path`, which such triggers often
     /// set.
     pub(super) async fn read_state(&mut self) -> Result<Vec<u8>, BackendError> {
-        const QUESTION: &[u8] = b"SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtevent OPERATOR(pg_catalog.=) 'login'), \
+        const QUESTION: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtevent OPERATOR(pg_catalog.=) 'login'), \
     current_user, pg_catalog.current_setting('search_path')";
         let mut state = Vec::new();
         if self.state.major_version() >= Some(17) {
-            let mut request = Vec::new();
-            frontend::query(&mut request, QUESTION);
-            match self.run(&request).await {
-                Err(BackendError::Server(fields)) if !ends_connection(fields.severity) => {}
-                row => state = row?,
-            }
+            state = self.select_row(QUESTION).await?;
             let row = backend::decode_data_row(&state).unwrap_or_default();
             self.state.has_login_trigger = row.first() != Some(&Some(&b"f"[..]));
         }
         self.state.welcome(&mut state);
         Ok(state)
+    }
+
+    /// Asks which machine the connection has reached.
+    pub(super) async fn note_machine(&mut self) -> Result<(), BackendError> {
+        let row = self.select_row(machine::PGSQL_QUERY).await?;
+        let values = backend::decode_data_row(&row).unwrap_or_default();
+        self.state.machine = Machine::of_row(&values);
+        Ok(())
+    }
+
+    /// Returns the body of a query's last row, which is empty if the server rejects the query.
+    async fn select_row(&mut self, sql: &str) -> Result<Vec<u8>, BackendError> {
+        // An account's default of SERIALIZABLE fails on a standby, and with DEFERRABLE it waits.
+        let sql = format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {sql}");
+        let mut request = Vec::new();
+        frontend::query(&mut request, sql.as_bytes());
+        match self.run(&request).await {
+            Err(BackendError::Server(fields)) if !ends_connection(fields.severity) => {
+                Ok(Vec::new())
+            }
+            row => row,
+        }
     }
 
     /// Runs `init_connect` if it does more than set parameters. Then restores the client's start-up

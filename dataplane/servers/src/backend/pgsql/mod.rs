@@ -27,6 +27,7 @@ use quorumsql_wire::pgsql::scanner::{MessagePart, Scanner};
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::known_servers::UnknownServer;
+use crate::machine::Machine;
 use crate::notifiers::Notifier;
 use names::SettingNames;
 use pending::PendingResponses;
@@ -96,6 +97,8 @@ pub struct ConnectionState {
     at_login: Vec<u8>,
     /// The last value of each reported parameter, in the order of first appearance.
     report: Vec<ReportedParameter>,
+    /// The machine that the connection has reached; `None` if the server did not say.
+    machine: Option<Machine>,
     /// The key for cancel requests; `None` if the server sent none.
     pub key: Option<CancelKey>,
     /// Tells listening sessions which session sent a notification from this connection.

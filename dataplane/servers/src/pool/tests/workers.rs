@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use quorumsql_config::{Protocol, RuntimeState};
 
 use super::{Fake, Script};
-use crate::pool::{Pool, ServerRow, ServerRows, Upkeep, WorkerResources};
+use crate::pool::{CutServers, Holder, Pool, ServerRow, ServerRows, Upkeep, WorkerResources};
 use crate::testing::{config, server};
 
 pub(super) struct Workers {
@@ -28,7 +28,7 @@ pub(super) struct Worker {
 
 #[derive(Default)]
 pub(super) struct Session {
-    pub(super) holder: Rc<Cell<u64>>,
+    pub(super) holder: Rc<Holder>,
     /// The upkeep has said that the session must abort its work.
     pub(super) is_cut: Cell<bool>,
 }
@@ -103,9 +103,9 @@ impl Worker {
         session
     }
 
-    fn cut(&self, rows: &[u64]) {
+    fn cut(&self, servers: &CutServers) {
         for session in self.sessions.borrow().iter() {
-            if rows.contains(&session.holder.get()) {
+            if servers.include(&session.holder) {
                 session.is_cut.set(true);
             }
         }

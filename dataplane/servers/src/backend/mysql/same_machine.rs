@@ -1,0 +1,55 @@
+//! A second connection to the machine of a pooled one.
+//!
+//! A thread id is valid on one machine. Behind a load balancer or a name that has moved, a `KILL`
+//! on just any new connection would end the statement of another client.
+
+use std::net::IpAddr;
+
+use quorumsql_config::Server;
+
+use super::{Backend, Mysql, ServerLogin, login};
+use crate::machine::Machine;
+use crate::pool::{ConnectError, Dialect as _, PoolKey, PooledConnection, WorkerResources};
+
+/// Most logins in search of one machine. A load balancer that takes 16 machines in turn, or 4 at
+/// random, almost always gets there.
+const MAX_LOGINS: usize = 32;
+
+/// The way to the machine that a pooled connection has reached.
+#[derive(Debug)]
+pub struct SameMachine {
+    server: Server,
+    ip: Option<IpAddr>,
+    machine: Option<Machine>,
+}
+
+impl SameMachine {
+    /// The way to the machine of `connection`.
+    pub fn of(connection: &PooledConnection<Mysql>) -> Self {
+        Self {
+            server: connection.server(),
+            ip: connection.link.peer_addr().ip(),
+            machine: connection.machine(),
+        }
+    }
+
+    /// Logs in until a connection reaches the machine. The caller sets the deadline.
+    pub async fn connect(
+        &self,
+        worker: &WorkerResources,
+        key: &PoolKey,
+        login: &ServerLogin,
+    ) -> Result<Backend, ConnectError> {
+        for _ in 0..MAX_LOGINS {
+            let mut other = login::connect(worker, (&self.server, self.ip), key, login).await?;
+            if other.state.machine.map(Machine::server) == self.machine.map(Machine::server) {
+                return Ok(other);
+            }
+            other.link.send_bytes(Mysql::quit_message());
+        }
+        Err(ConnectError::Unusable(format!(
+            "{MAX_LOGINS} logins to {} have all reached other machines",
+            self.server.address
+        )))
+    }
+}

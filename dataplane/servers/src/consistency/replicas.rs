@@ -1,0 +1,227 @@
+//! Polls the replicas behind one reader address, and publishes the progress of each.
+//!
+//! Most addresses lead to one machine, and have one *poller*: a task with a connection. If reads
+//! reach a machine that has no poller, as behind a load balancer, another poller starts. The
+//! balancer decides where its connection goes. A poller that arrives at a machine which already has
+//! one ends, and a later sample starts the next attempt.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorumsql_io::ticker::micros;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::backlog::{Backlog, ReaderStatus, WriterSample};
+use super::domains::Domain;
+use super::position::Position;
+use super::source::{IDLE_TIME, PositionSource, RETRY_PAUSE, idle_until};
+use crate::machine::Machine;
+use crate::pool::ServerRow;
+
+/// Most pollers of one address. Reads that reach further machines go to the writer.
+const MAX_POLLERS: usize = 32;
+/// How long a replica's last position may be reused without a new query, in microseconds.
+const MAX_POSITION_AGE: u64 = 1_000_000;
+
+/// The machines behind the address of one reader row.
+pub(super) struct Replicas {
+    domain: Arc<Domain>,
+    row: Arc<ServerRow>,
+    /// The model for each poller's source; never connected.
+    model: PositionSource,
+    pollers: RefCell<Vec<Rc<Poller>>>,
+    /// The earliest time at which another poller may start.
+    next_start: Cell<Instant>,
+}
+
+/// The state that the writers' task shares with the task of one poller.
+#[derive(Default)]
+struct Poller {
+    /// The machine that told the last position; `None` before the first and after a failure.
+    machine: Cell<Option<Machine>>,
+    /// The machine keeps up, so reads may wait for it.
+    is_prompt: Cell<bool>,
+    backlog: RefCell<Backlog>,
+    /// Notified when a sample is added to the backlog.
+    sampled: Notify,
+}
+
+impl Replicas {
+    pub(super) fn new(
+        domain: &Arc<Domain>,
+        row: &Arc<ServerRow>,
+        model: PositionSource,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            domain: Arc::clone(domain),
+            row: Arc::clone(row),
+            model,
+            pollers: RefCell::default(),
+            next_start: Cell::new(Instant::now()),
+        })
+    }
+
+    /// Makes each poller compare its machine with `sample`.
+    pub(super) fn add(self: &Rc<Self>, sample: &WriterSample) {
+        if self.needs_poller() {
+            self.next_start.set(Instant::now() + RETRY_PAUSE);
+            let poller = Rc::<Poller>::default();
+            self.pollers.borrow_mut().push(Rc::clone(&poller));
+            self.domain.spawn(Rc::clone(self).run(poller));
+        }
+        for poller in self.pollers.borrow().iter() {
+            poller.backlog.borrow_mut().push(sample.clone());
+            poller.sampled.notify_one();
+        }
+    }
+
+    /// Whether there is no poller yet, or reads have reached a machine without one.
+    fn needs_poller(&self) -> bool {
+        let pollers = self.pollers.borrow();
+        let may_search = || {
+            pollers.len() < MAX_POLLERS
+                && pollers.iter().all(|poller| poller.machine.get().is_some())
+                && Instant::now() >= self.next_start.get()
+        };
+        let is_one_missing = || {
+            self.row.progress.machines().iter().any(|known| {
+                self.pollers_of(known.machine) == 0
+                    && known.is_wanted.swap(false, Ordering::Relaxed)
+            })
+        };
+        pollers.is_empty() || may_search() && is_one_missing()
+    }
+
+    fn pollers_of(&self, machine: Machine) -> usize {
+        let is_there = |poller: &&Rc<Poller>| poller.machine.get() == Some(machine);
+        self.pollers.borrow().iter().filter(is_there).count()
+    }
+
+    async fn run(self: Rc<Self>, poller: Rc<Poller>) {
+        self.poll(&poller, self.model.sibling()).await;
+        (self.pollers.borrow_mut()).retain(|other| !Rc::ptr_eq(other, &poller));
+        self.leave_machine(&poller);
+        self.wake_reads();
+    }
+
+    /// Polls a machine while it has a backlog. Returns when the other pollers suffice.
+    async fn poll(&self, poller: &Poller, mut source: PositionSource) {
+        let (mut position, mut answered, mut was_assumed) = (Position::Absent, 0, false);
+        let mut review = Instant::now() + IDLE_TIME;
+        loop {
+            while poller.backlog.borrow().is_empty() {
+                idle_until(std::slice::from_mut(&mut source), poller.sampled.notified()).await;
+            }
+            if poller.must_ask(&position, answered) {
+                let answer = source.ask().await;
+                let machine = source.machine.filter(|_| answer.is_some());
+                if machine != poller.machine.get() {
+                    self.leave_machine(poller);
+                    poller.machine.set(machine);
+                }
+                if self.is_redundant(poller, &mut review) {
+                    return;
+                }
+                let Some(answer) = answer else {
+                    // The next demand polls the address again.
+                    poller.backlog.take();
+                    poller.is_prompt.set(false);
+                    self.wake_reads();
+                    (position, answered) = (Position::Absent, 0);
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                };
+                (position, answered) = (answer, micros());
+            }
+            let is_asked = poller.backlog.borrow().has_positions();
+            let status = poller.backlog.borrow_mut().settle(&position, micros());
+            self.publish(poller, poller.machine.get().filter(|_| is_asked), status);
+            if status.is_assumed && !was_assumed {
+                self.warn_of_assumed_lag();
+            }
+            was_assumed = status.is_assumed;
+            if !poller.backlog.borrow().is_empty() {
+                let pause = Duration::from_micros(poller.backlog.borrow().pause(micros()));
+                let sampled = timeout(pause, poller.sampled.notified());
+                let _is_sampled = idle_until(std::slice::from_mut(&mut source), sampled).await;
+            }
+        }
+    }
+
+    /// Whether `poller` should end: it is not the last, and its machine does not answer, has
+    /// another poller, or has had no read for [`IDLE_TIME`] at the time of `review`.
+    fn is_redundant(&self, poller: &Poller, review: &mut Instant) -> bool {
+        if self.pollers.borrow().len() == 1 {
+            return false;
+        }
+        let Some(machine) = (poller.machine.get()).filter(|own| self.pollers_of(*own) == 1) else {
+            return true;
+        };
+        let now = Instant::now();
+        if now < *review {
+            return false;
+        }
+        *review = now + IDLE_TIME;
+        !self
+            .row
+            .progress
+            .of(machine)
+            .is_wanted
+            .swap(false, Ordering::Relaxed)
+    }
+
+    /// Publishes `status` for `machine`. Without a machine, nobody has told a position, and the
+    /// lag that is assumed counts for the whole address.
+    fn publish(&self, poller: &Poller, machine: Option<Machine>, status: ReaderStatus) {
+        let progress = &self.row.progress;
+        match machine {
+            Some(machine) => {
+                let own = progress.of(machine);
+                own.is_late.store(status.is_late, Ordering::Relaxed);
+                progress.advance(&own, status.applied, !status.is_assumed);
+            }
+            None if status.is_assumed => progress.assume(status.applied),
+            None => {}
+        }
+        poller.is_prompt.set(!status.is_late);
+        self.wake_reads();
+    }
+
+    /// Stops reads from waiting for what `poller` would have found out about its machine.
+    fn leave_machine(&self, poller: &Poller) {
+        if let Some(machine) = poller.machine.take()
+            && self.pollers_of(machine) == 0
+        {
+            (self.row.progress.of(machine).is_late).store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn wake_reads(&self) {
+        let is_late = (self.pollers.borrow().iter()).all(|poller| !poller.is_prompt.get());
+        self.row.progress.is_late.store(is_late, Ordering::Relaxed);
+        self.domain.progress.notify_waiters();
+    }
+
+    fn warn_of_assumed_lag(&self) {
+        tracing::warn!(
+            "read consistency: the positions of reader {} and writer hostgroup {} cannot be compared, \
+             so a session reads on the writer for 5 s after a write, and strong reads always do. \
+             Positions need the monitor's account, and GTIDs, Galera or streaming replication",
+            self.row.address(),
+            self.domain.members.hostgroup.0
+        );
+    }
+}
+
+impl Poller {
+    /// Whether a new query could prove more than `position`, which was read at the time `answered`.
+    fn must_ask(&self, position: &Position, answered: u64) -> bool {
+        let backlog = self.backlog.borrow();
+        let is_enough = micros() - answered < MAX_POSITION_AGE && backlog.is_met_by(position);
+        backlog.has_positions() && !is_enough
+    }
+}
