@@ -49,27 +49,14 @@ impl Cli {
 /// One verb each.
 #[derive(Subcommand, Debug)]
 pub(crate) enum CliCommand {
-    /// Runs a node that was made by `init` or `join`.
-    Run(RunArgs),
+    #[command(flatten)]
+    Node(NodeCommand),
     /// Starts a whole cluster on this machine, in front of an embedded or real database.
     Demo(DemoArgs),
-    /// Makes a new cluster of which this node is the first member; prints a join token. With --advertise, a single node keeps its cluster.
-    Init(InitArgs),
     /// Join tokens.
     Token(TokenArgs),
-    /// Makes this node a member of an existing cluster.
-    Join(JoinArgs),
-    #[command(flatten)]
-    Recovery(RecoveryCommand),
-    /// Gives the only voter of a cluster a new log when its own is damaged; the node must not run.
-    RaftRebuild(ConfigArgs),
     /// Makes a stopped former PostgreSQL primary a standby of the new one (docs/operate/promotion.md).
     Rejoin(RejoinArgs),
-    /// Lets a database server have passwords though its key or certificate is another one than before.
-    AcceptServer(AcceptServerArgs),
-    /// Gives the ports that clients use another certificate, and the cluster another authority for them.
-    #[command(after_help = CLIENT_CERTIFICATE_HELP)]
-    ClientCertificate(ClientCertificateArgs),
     /// Asks a running node through gRPC.
     Ctl(CtlArgs),
     /// Connects an MCP client that starts a program to a node's MCP server (docs/ai/mcp.md).
@@ -105,6 +92,56 @@ pub(crate) enum CliCommand {
     GuardProgram,
 }
 
+/// Commands that open a node's data directory. They run as its owner: see [`crate::owner`].
+#[derive(Subcommand, Debug)]
+pub(crate) enum NodeCommand {
+    /// Runs a node that was made by `init` or `join`.
+    Run(RunArgs),
+    /// Makes a new cluster of which this node is the first member; prints a join token. With --advertise, a single node keeps its cluster.
+    Init(InitArgs),
+    /// Makes this node a member of an existing cluster.
+    Join(JoinArgs),
+    #[command(flatten)]
+    Recovery(RecoveryCommand),
+    /// Gives the only voter of a cluster a new log when its own is damaged; the node must not run.
+    RaftRebuild(ConfigArgs),
+    /// Lets a database server have passwords though its key or certificate is another one than before.
+    AcceptServer(AcceptServerArgs),
+    /// Gives the ports that clients use another certificate, and the cluster another authority for them.
+    #[command(after_help = CLIENT_CERTIFICATE_HELP)]
+    ClientCertificate(ClientCertificateArgs),
+}
+
+impl NodeCommand {
+    /// The value of `--config`.
+    pub(crate) fn bootstrap_file(&self) -> Option<&Path> {
+        let args = match self {
+            Self::Init(InitArgs { member, .. }) | Self::Join(JoinArgs { member, .. }) => {
+                &member.config
+            }
+            Self::Run(RunArgs { config, .. })
+            | Self::Recovery(
+                RecoveryCommand::Restore { config, .. }
+                | RecoveryCommand::RaftInspect(config)
+                | RecoveryCommand::ForceNewCluster { config, .. },
+            )
+            | Self::RaftRebuild(config)
+            | Self::AcceptServer(AcceptServerArgs { config, .. })
+            | Self::ClientCertificate(ClientCertificateArgs { config, .. }) => config,
+        };
+        args.config.as_deref()
+    }
+
+    pub(crate) fn new_member(&self) -> Option<&NewMemberArgs> {
+        match self {
+            Self::Init(InitArgs { member, .. }) | Self::Join(JoinArgs { member, .. }) => {
+                Some(member)
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Commands for a node that does not run, after a disaster.
 #[derive(Subcommand, Debug)]
 pub(crate) enum RecoveryCommand {
@@ -114,6 +151,9 @@ pub(crate) enum RecoveryCommand {
         config: ConfigArgs,
         /// What `ctl backup create` wrote.
         file: PathBuf,
+        /// Started by root's own `restore`, which gives the backup as standard input.
+        #[arg(long, hide = true)]
+        for_root: bool,
     },
     /// Prints how far the log of a stopped node goes.
     RaftInspect(ConfigArgs),
@@ -138,7 +178,7 @@ existed). Every voter holds its private key, also after it was removed. To excha
   4. on every node:       SIGHUP, or PROXYSQL RELOAD TLS on its admin port: only now clients are shown the new certificates
   5. take the old authority from the clients
 
-Run it as the user of the node; the node may run meanwhile. A learner needs client-ca-key.pem for step 3 only.";
+Run it as root or as the user of the node; the node may run meanwhile. A learner needs client-ca-key.pem for step 3 only.";
 
 /// `client-certificate`
 #[derive(Args, Debug)]
@@ -258,7 +298,7 @@ mod tests {
         ])
         .unwrap();
         assert!(
-            matches!(parsed.command, CliCommand::Join(join) if join.token == "-Ab_c" && join.peer == "127.0.0.1:6035")
+            matches!(parsed.command, CliCommand::Node(NodeCommand::Join(join)) if join.token == "-Ab_c" && join.peer == "127.0.0.1:6035")
         );
     }
 

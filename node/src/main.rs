@@ -14,6 +14,7 @@ mod local;
 mod logins;
 mod logs;
 mod new_member;
+mod owner;
 mod recovery;
 mod rejoin;
 mod scheduler;
@@ -36,7 +37,9 @@ use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership::{self, ClientAuthority};
 use serde_json::json;
 
-use crate::cli::{AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, RunArgs};
+use crate::cli::{
+    AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, NodeCommand, RunArgs,
+};
 
 /// Version and commit of this binary. The other crates get it as a value, so that a new commit does
 /// not compile them again.
@@ -61,16 +64,10 @@ fn main() -> ExitCode {
 
 fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
     match command {
-        CliCommand::Run(args) => run(&args),
+        CliCommand::Node(command) => {
+            owner::run(&command, |config| answer_as_owner(&command, config, output))
+        }
         CliCommand::Demo(args) => process::control_runtime()?.block_on(quorumsql_demo::run(&args)),
-        CliCommand::Init(args) => new_member::init(&args, output),
-        CliCommand::Join(args) => new_member::join(&args, output),
-        CliCommand::Recovery(command) => {
-            process::control_runtime()?.block_on(recovery::run(&command, output))
-        }
-        CliCommand::RaftRebuild(args) => {
-            process::control_runtime()?.block_on(raft_rebuild(&args, output))
-        }
         CliCommand::Token(args) => match args.verb {
             TokenVerb::Create(args) => {
                 let token =
@@ -84,8 +81,6 @@ fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
             }
         },
         CliCommand::Rejoin(args) => rejoin::run(&args, output),
-        CliCommand::AcceptServer(args) => accept_server(&args, output),
-        CliCommand::ClientCertificate(args) => client_certificate(&args, output),
         CliCommand::Ctl(args) => {
             process::control_runtime()?.block_on(quorumsql_ctl::ctl(&args, output, BUILD))
         }
@@ -114,8 +109,26 @@ fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
     }
 }
 
-fn run(args: &RunArgs) -> anyhow::Result<()> {
-    let config = NodeConfig::load(args.config.config.as_deref())?;
+fn answer_as_owner(
+    command: &NodeCommand,
+    config: &NodeConfig,
+    output: Format,
+) -> anyhow::Result<()> {
+    let runtime = process::control_runtime;
+    match command {
+        NodeCommand::Run(args) => run(args, config),
+        NodeCommand::Init(args) => runtime()?.block_on(new_member::init(args, config, output)),
+        NodeCommand::Join(args) => runtime()?.block_on(new_member::join(args, config, output)),
+        NodeCommand::Recovery(command) => {
+            runtime()?.block_on(recovery::run(command, config, output))
+        }
+        NodeCommand::RaftRebuild(_) => runtime()?.block_on(raft_rebuild(config, output)),
+        NodeCommand::AcceptServer(args) => accept_server(args, config, output),
+        NodeCommand::ClientCertificate(args) => client_certificate(args, config, output),
+    }
+}
+
+fn run(args: &RunArgs, config: &NodeConfig) -> anyhow::Result<()> {
     if args.stop_with_parent {
         process::stop_with_parent()?;
     }
@@ -123,7 +136,7 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
     // Whoever looks for the reason looks into the log; without a file, what `main` prints is there already.
     let in_file = !config.log.file.as_os_str().is_empty();
     process::control_runtime()?
-        .block_on(wiring::run(config, args))
+        .block_on(wiring::run(config.clone(), args))
         .inspect_err(|error| {
             if in_file {
                 tracing::error!("the node ends: {error:#}");
@@ -131,8 +144,11 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
         })
 }
 
-fn client_certificate(args: &ClientCertificateArgs, output: Format) -> anyhow::Result<()> {
-    let config = NodeConfig::load(args.config.config.as_deref())?;
+fn client_certificate(
+    args: &ClientCertificateArgs,
+    config: &NodeConfig,
+    output: Format,
+) -> anyhow::Result<()> {
     let shown = config.server_certificate().0;
     let own = config.node.data_dir.join("tls/server-cert.pem");
     anyhow::ensure!(
@@ -145,7 +161,7 @@ fn client_certificate(args: &ClientCertificateArgs, output: Format) -> anyhow::R
     } else {
         ClientAuthority::Present
     };
-    membership::certify_client_ports(&wiring::raft_options(&config), authority)?;
+    membership::certify_client_ports(&wiring::raft_options(config), authority)?;
     let (certificate, authority) = (own.to_string_lossy(), own.with_file_name("client-ca.pem"));
     let authority = authority.to_string_lossy();
     output.print(
@@ -166,9 +182,13 @@ fn client_certificate(args: &ClientCertificateArgs, output: Format) -> anyhow::R
     )
 }
 
-async fn raft_rebuild(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
-    let config = NodeConfig::load(args.config.as_deref())?;
-    let report = membership::rebuild(&wiring::raft_options(&config)).await?;
+async fn raft_rebuild(config: &NodeConfig, output: Format) -> anyhow::Result<()> {
+    // A sound log that cannot be opened would count as damaged, and be set aside.
+    anyhow::ensure!(
+        owner::foreign_file_advice(&config.node.data_dir.join("raft")).is_none(),
+        "the raft log has files of another user: nothing was changed"
+    );
+    let report = membership::rebuild(&wiring::raft_options(config)).await?;
     let (index, damaged) = (report.applied_index, report.damaged.to_string_lossy());
     output.print(&json!({ "applied_index": index, "damaged_log": damaged }), |_| {
         format!("new raft log; this node goes on after change {index}; the damaged log is in {damaged}
@@ -176,9 +196,12 @@ async fn raft_rebuild(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
     })
 }
 
-fn accept_server(args: &AcceptServerArgs, output: Format) -> anyhow::Result<()> {
-    let config = NodeConfig::load(args.config.config.as_deref())?;
-    let file = wiring::known_servers(&config);
+fn accept_server(
+    args: &AcceptServerArgs,
+    config: &NodeConfig,
+    output: Format,
+) -> anyhow::Result<()> {
+    let file = wiring::known_servers(config);
     quorumsql_servers::known_servers::accept(&file, &args.server, args.fingerprint)
         .with_context(|| format!("cannot write {}", file.display()))?;
     output.print(&json!({ "server": args.server }), |_| {
@@ -192,6 +215,7 @@ fn accept_server(args: &AcceptServerArgs, output: Format) -> anyhow::Result<()> 
 
 /// Refuses what `run` would, but for a data directory that `init` has yet to fill and ports that a
 /// running node may hold.
+#[expect(clippy::disallowed_methods, reason = "the check writes nothing")]
 async fn check_config(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.as_deref())?;
     let data_dir = &config.node.data_dir;

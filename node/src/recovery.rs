@@ -1,29 +1,40 @@
 //! `restore`, `raft-inspect` and `force-new-cluster`: what they tell the operator.
 
+use std::path::Path;
+
+use anyhow::Context as _;
 use quorumsql_ctl::output::Format;
 use quorumsql_host::config::NodeConfig;
+use quorumsql_raft::RaftOptions;
+use quorumsql_raft::error::StartError;
 use quorumsql_raft::recovery::{self, NewCluster, SurvivorReport};
 use serde_json::json;
+use tempfile::NamedTempFile;
 
-use crate::cli::{ConfigArgs, RecoveryCommand};
+use crate::cli::RecoveryCommand;
 use crate::wiring;
 
-pub(crate) async fn run(command: &RecoveryCommand, output: Format) -> anyhow::Result<()> {
-    let options = |args: &ConfigArgs| {
-        NodeConfig::load(args.config.as_deref()).map(|config| wiring::raft_options(&config))
-    };
+pub(crate) async fn run(
+    command: &RecoveryCommand,
+    config: &NodeConfig,
+    output: Format,
+) -> anyhow::Result<()> {
+    let options = wiring::raft_options(config);
     match command {
-        RecoveryCommand::Restore { config, file } => {
-            print_new_cluster(&recovery::restore(&options(config)?, file).await?, output)
+        RecoveryCommand::Restore { file, for_root, .. } => {
+            let cluster = if *for_root {
+                restore_from_input(&options, file).await?
+            } else {
+                recovery::restore(&options, file).await?
+            };
+            print_new_cluster(&cluster, output)
         }
-        RecoveryCommand::RaftInspect(config) => {
-            print_inspection(&recovery::inspect(&options(config)?).await?, output)
+        RecoveryCommand::RaftInspect(_) => {
+            print_inspection(&recovery::inspect(&options).await?, output)
         }
         RecoveryCommand::ForceNewCluster {
-            config,
-            yes_i_understand,
+            yes_i_understand, ..
         } => {
-            let options = options(config)?;
             let found = recovery::inspect(&options).await?;
             print_inspection(&found, output)?;
             anyhow::ensure!(
@@ -42,6 +53,26 @@ pub(crate) async fn run(command: &RecoveryCommand, output: Format) -> anyhow::Re
             })?;
             print_new_cluster(&cluster, output)
         }
+    }
+}
+
+/// Restores the backup that root has opened as `file`. SQLite needs a path that this user can open,
+/// so the backup is copied first, to the directory that will hold its passwords anyway.
+async fn restore_from_input(options: &RaftOptions, file: &Path) -> anyhow::Result<NewCluster> {
+    let directory = &options.data_dir;
+    let copy_input = || {
+        std::fs::create_dir_all(directory)?;
+        let mut copy = NamedTempFile::new_in(directory)?;
+        std::io::copy(&mut std::io::stdin(), copy.as_file_mut()).map(|_| copy)
+    };
+    let copy = copy_input()
+        .with_context(|| format!("cannot copy {} to {}", file.display(), directory.display()))?;
+    match recovery::restore(options, copy.path()).await {
+        Err(StartError::Backup(reason)) => {
+            let [copy, file] = [copy.path(), file].map(Path::to_string_lossy);
+            Err(StartError::Backup(reason.replace(&*copy, &file)).into())
+        }
+        outcome => Ok(outcome?),
     }
 }
 

@@ -49,6 +49,10 @@ pub(crate) async fn connect_for(
 ) -> anyhow::Result<Connection> {
     let password = given_password(args)?;
     let config = args.config.as_deref();
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "ctl only reads the data directory"
+    )]
     let config = config
         .map(|file| NodeConfig::load(Some(file)))
         .transpose()?;
@@ -83,6 +87,10 @@ pub(crate) async fn connect_for(
 }
 
 /// The default bootstrap file. A mistake in it must not keep `ctl` from a node that runs.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "ctl only reads the data directory"
+)]
 fn host_config() -> NodeConfig {
     match NodeConfig::load(None) {
         Ok(config) => return config,

@@ -26,7 +26,7 @@ use crate::toml_file;
 use crate::user_file::{self, FileError};
 
 /// Where the file is when `--config` does not say.
-pub(crate) const DEFAULT_FILE: &str = "/etc/quorumsql/quorumsql.toml";
+pub const DEFAULT_FILE: &str = "/etc/quorumsql/quorumsql.toml";
 
 /// The bootstrap file, section by section.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
