@@ -34,6 +34,7 @@ locate_programs() {
     if [ -x "$programs/mysql/bin/mysqld" ]; then
         export QUORUMSQL_MYSQL9="$programs/mysql"
     fi
+    export QUORUMSQL_OLDER_MYSQL="$programs/older-mysql"
     export QUORUMSQL_PSQL_DIRS=/usr/lib/postgresql/15/bin
     local directory
     for directory in "$programs"/psql-*/bin; do
@@ -90,6 +91,13 @@ install_grpcurl() {
 
 install_mysql9() {
     if has_micromamba; then conda_forge mysql mysql-server=9.6.0 mysql-client=9.6.0; else mysql9; fi
+}
+
+# For --long: the SQL that the product prints is run on these too.
+install_older_mysql() {
+    has_micromamba || die "--long needs micromamba, for MySQL 5.7 and 8.0"
+    conda_forge older-mysql/5.7 mysql=5.7.20
+    conda_forge older-mysql/8.0 mysql-server=8.0.33 mysql-client=8.0.33
 }
 
 # Each version of psql has its own queries behind the meta-commands. Debian 12 has only 15.

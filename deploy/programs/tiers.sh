@@ -30,7 +30,8 @@ install_all_tiers() {
         side_by_side debian_programs other_servers_and_clients python_programs go_clients java_programs node_programs \
             install_unigram_tokenizer &&
         if [ -n "${QUORUMSQL_LONG:-}" ]; then
-            side_by_side install_patroni install_long_applications install_mcp_conformance install_multilingual_model
+            side_by_side install_patroni install_long_applications install_mcp_conformance install_multilingual_model \
+                install_older_mysql
         fi
 }
 

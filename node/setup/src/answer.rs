@@ -6,6 +6,7 @@ use quorumsql_topology::ServerFacts;
 use serde::{Deserialize, Serialize};
 
 use crate::group::Kind;
+use crate::statements::Product;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Answer {
@@ -27,6 +28,8 @@ pub(crate) struct Listeners {
 /// One member's logins to one server.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Visit {
+    /// The product that a MySQL greeting has named.
+    pub(crate) product: Option<Product>,
     pub(crate) monitor: Login,
     /// In the order of the group's users; `None` = no login was tried.
     pub(crate) users: Vec<Option<Login>>,
@@ -86,6 +89,8 @@ pub(crate) struct Refusal {
     pub(crate) database: String,
     /// Whether the server has the account; `None` = unknown.
     pub(crate) account_exists: Option<bool>,
+    /// MySQL: the host part of the account, if the server admits the account without a password.
+    pub(crate) passwordless_host: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -2,15 +2,17 @@
 //! mends it.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
+use quorumsql_servers::advice::{MYSQL_PREAMBLE, mysql_identifier};
 
 use crate::answer::{Access, Cause, Defect, Refusal, Visit};
 use crate::findings::{ADD_THE_LINE, Check, Finding, Findings, RUN_THE_SQL, Severity};
-use crate::group::{Account, Group, Kind, Origin};
+use crate::group::{Account, Group, Kind};
 use crate::promotion::Executor;
 use crate::replication::Layout;
-use crate::statements::{CATALOG_PRIVILEGES, Product, backticks, pg_hba_line};
+use crate::statements::{CATALOG_PRIVILEGES, Product, pg_hba_line};
 use crate::survey::{TIME, Visits};
 
 /// An account, as the findings about it need it.
@@ -19,7 +21,7 @@ struct Subject<'a> {
     is_monitor: bool,
     product: Product,
     /// Made once, because its hash has a random salt and all findings must agree.
-    create: OnceCell<String>,
+    credential: OnceCell<String>,
 }
 
 /// `visits` is by server.
@@ -29,29 +31,29 @@ pub(crate) fn judge(
     visits: &[Visits<'_>],
     findings: &mut Findings,
 ) {
-    let mut finished = visits.iter().flatten().filter_map(|(_, visit)| *visit);
-    let is_mariadb = finished.find_map(|visit| Some(visit.state.as_ref()?.is_mariadb));
-    let subject = |account, is_monitor| Subject {
-        account,
-        is_monitor,
-        product: Product::of(group.protocol, is_mariadb),
-        create: OnceCell::new(),
-    };
-    let monitor = subject(&group.monitor, true);
-    let users: Vec<_> = group
-        .users
-        .iter()
-        .map(|user| subject(user, false))
-        .collect();
     let can_be_managed = !matches!(layout.kind, Kind::Galera | Kind::GroupReplication);
-    let executor = (group.executor.as_ref().filter(|_| can_be_managed))
-        .map(|account| Executor::new(account, monitor.product));
-    let mut own = Findings::default();
-    for (server, visits) in group.servers.iter().zip(visits) {
-        for (node, visit) in visits {
+    let subjects_for = |product| {
+        let subject = |account, is_monitor| Subject {
+            account,
+            is_monitor,
+            product,
+            credential: OnceCell::new(),
+        };
+        let users: Vec<_> = group.users.iter().map(|it| subject(it, false)).collect();
+        let executor = (group.executor.as_ref().filter(|_| can_be_managed))
+            .map(|account| Executor::new(account, product));
+        (subject(&group.monitor, true), users, executor)
+    };
+    let (mut subjects, mut own) = (BTreeMap::new(), Findings::default());
+    for (index, (server, visits_of_server)) in group.servers.iter().zip(visits).enumerate() {
+        let product = product_for(group, layout, visits, index);
+        let (monitor, users, executor) = &*subjects
+            .entry(product)
+            .or_insert_with(|| subjects_for(product));
+        for (node, visit) in visits_of_server {
             let mut found = visit.map_or_else(
                 || vec![unfinished()],
-                |visit| of_visit(group, visit, &monitor, &users),
+                |visit| of_visit(group, visit, monitor, users),
             );
             let outcome = visit.and_then(|visit| visit.executor.as_ref());
             if let Some((executor, outcome)) = executor.as_ref().zip(outcome) {
@@ -76,6 +78,32 @@ pub(crate) fn judge(
         );
         findings.add(Finding::warning(Check::Login, message).of(group.protocol));
     }
+}
+
+/// Whether accounts do not replicate between the group's servers.
+fn are_independent(group: &Group, layout: &Layout) -> bool {
+    layout.kind == Kind::Hostgroup || group.has_many_writers
+}
+
+/// The product of the server that will run the SQL for the findings at server `index`.
+fn product_for(group: &Group, layout: &Layout, visits: &[Visits<'_>], index: usize) -> Product {
+    let greeted = |visits: &Visits<'_>| visits.iter().find_map(|(_, visit)| (*visit)?.product);
+    let product = if are_independent(group, layout) {
+        greeted(&visits[index])
+    } else {
+        let of_writer = layout.writer.and_then(|writer| greeted(&visits[writer]));
+        of_writer.or_else(|| visits.iter().filter_map(greeted).min())
+    };
+    product.unwrap_or_else(|| Product::without_greeting(group.protocol))
+}
+
+/// The finding for a MySQL account that anybody can use. `statement` gives the account a password.
+pub(crate) fn passwordless(who: &str, with: &str, statement: String) -> Finding {
+    let message = format!("{who} has no password, so anybody can log in with it");
+    let action = format!("Programs that use it will need the password. Set it with {with}.");
+    Finding::error(Check::Login, message)
+        .action(action)
+        .sql([statement])
 }
 
 fn unfinished() -> Finding {
@@ -107,8 +135,8 @@ fn of_visit(
     found
 }
 
-/// Says where each finding's SQL must run. Accounts replicate, so that is the writer, unless only a
-/// replica lacks something.
+/// Says where each finding's SQL must run, and in which session settings. Accounts replicate, so
+/// the place is the writer, unless only a replica lacks something.
 fn place_sql(group: &Group, layout: &Layout, findings: &mut [Finding]) {
     let writer = layout.writer.map(|index| group.servers[index].to_string());
     let writer = writer.or_else(|| match &group.servers[..] {
@@ -127,11 +155,14 @@ fn place_sql(group: &Group, layout: &Layout, findings: &mut [Finding]) {
                 .sql
                 .iter()
                 .all(|statement| of_writer.contains(statement));
+        if group.protocol == Protocol::Mysql {
+            finding.sql.insert(0, MYSQL_PREAMBLE.into());
+        }
         if is_own {
             // A transaction in a replica's binary log would get in the way of a later failover.
             finding.sql.insert(0, "SET SESSION sql_log_bin = 0;".into());
         }
-        finding.sql_server = if is_own || layout.kind == Kind::Hostgroup || group.has_many_writers {
+        finding.sql_server = if is_own || are_independent(group, layout) {
             finding.server.clone()
         } else {
             writer.clone().unwrap_or_default()
@@ -150,12 +181,13 @@ impl Subject<'_> {
         format!("{what} {}", self.account.name)
     }
 
+    fn credential(&self) -> &str {
+        (self.credential).get_or_init(|| self.product.credential(self.account))
+    }
+
     fn creation(&self) -> Vec<String> {
         let Account { name, database, .. } = self.account;
-        let create = self
-            .create
-            .get_or_init(|| self.product.create(self.account));
-        let mut statements = vec![create.clone()];
+        let mut statements = vec![self.product.create(name, self.credential())];
         if self.is_monitor {
             statements.extend(self.product.grant_monitor(name));
         } else if self.product != Product::Postgresql && !database.is_empty() {
@@ -166,6 +198,11 @@ impl Subject<'_> {
 
     fn refused(&self, refusal: &Refusal) -> Finding {
         let (who, name, database) = (self.name(), &self.account.name, &refusal.database);
+        if let Some(host) = &refusal.passwordless_host {
+            let with = self.product.describe_credential(self.account.origin);
+            let statement = self.product.set_password(name, host, self.credential());
+            return passwordless(&who, with, statement);
+        }
         let login = |message: String| Finding::error(Check::Login, message);
         let mut finding = match refusal.cause {
             Cause::Unreachable => Finding::error(Check::Connection, "no connection").action(
@@ -232,11 +269,7 @@ impl Subject<'_> {
         } else {
             "give ctl setup its password with --password-file FILE or QUORUMSQL_APP_PASSWORD"
         };
-        let create = match self.account.origin {
-            Origin::Given => "the SQL below, which has the hash of the given password",
-            Origin::Stored => "the SQL below and the password that the cluster has for it",
-            Origin::Generated => "the SQL below; ctl setup knows its generated password",
-        };
+        let create = self.product.describe_credential(self.account.origin);
         let (message, action) = match account_exists {
             Some(true) => {
                 let message = format!("the password of {who} is wrong or has expired");
@@ -297,7 +330,10 @@ impl Subject<'_> {
             ),
             Defect::HiddenSchemas(schemas) => {
                 let of_schema = |name: &String| {
-                    to_monitor(&format!("{CATALOG_PRIVILEGES} ON {}.*", backticks(name)))
+                    to_monitor(&format!(
+                        "{CATALOG_PRIVILEGES} ON {}.*",
+                        mysql_identifier(name)
+                    ))
                 };
                 let message = format!(
                     "no account sees the triggers and views of {}, so session state that they \

@@ -2,10 +2,12 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::Row;
+use quorumsql_servers::advice::MYSQL_PREAMBLE;
 
 use crate::answer::{Cause, Lack, Refusal};
 use crate::findings::{ADD_THE_LINE, Check, Finding, Findings, RUN_THE_SQL, Severity};
-use crate::group::{Account, Group, Kind, Origin};
+use crate::group::{Account, Group, Kind};
+use crate::logins::passwordless;
 use crate::replication::Layout;
 use crate::statements::{Product, network, pg_hba_line};
 use crate::tables::{Tables, number, prefix, text};
@@ -123,6 +125,7 @@ pub(crate) struct Executor<'a> {
     account: &'a Account,
     product: Product,
     /// Made once, because the password's hash has a random salt and all findings must agree.
+    credential: String,
     creation: Vec<String>,
 }
 
@@ -138,13 +141,15 @@ impl<'a> Executor<'a> {
             }
             Product::Mariadb => grants(Protocol::Mysql, true),
             Product::Mysql => grants(Protocol::Mysql, false),
-            // The next run knows the product, and names them.
-            Product::MariadbOrMysql => Vec::new(),
+            // The next run can log in, and names the grants or says that the server is too old.
+            Product::Mysql5 | Product::MariadbOrMysql => Vec::new(),
         };
+        let credential = product.credential(account);
         Self {
             account,
             product,
-            creation: [vec![product.create(account)], grants].concat(),
+            creation: [vec![product.create(&account.name, &credential)], grants].concat(),
+            credential,
         }
     }
 
@@ -163,14 +168,16 @@ impl<'a> Executor<'a> {
             Severity::Warning
         };
         let finding = Finding::new(severity, Check::Promotion, &lack.problem);
-        let is_grant = (["GRANT ", "ALTER ROLE "].iter()).any(|it| lack.remedy.starts_with(it));
+        // Every finding with SQL gets the preamble later, in a line of its own.
+        let statement = lack.remedy.trim_start_matches(MYSQL_PREAMBLE).trim_start();
+        let is_grant = (["GRANT ", "ALTER ROLE "].iter()).any(|it| statement.starts_with(it));
         if !is_grant {
             return finding.action(&lack.remedy);
         }
         let place = (self.product == Product::Postgresql).then(|| IN_DATABASE.to_owned());
         finding
             .action(RUN_THE_SQL)
-            .sql(place.into_iter().chain([terminated(&lack.remedy)]))
+            .sql(place.into_iter().chain([terminated(statement)]))
     }
 
     /// Never advises to change the password of an existing account: replicas may be using it.
@@ -180,10 +187,11 @@ impl<'a> Executor<'a> {
         let name = &self.account.name;
         let error =
             |check, what| Finding::error(check, format!("the executor's account {name} {what}"));
-        let create = match self.account.origin {
-            Origin::Stored => "the SQL below and the password that the cluster has for it",
-            Origin::Given | Origin::Generated => "the SQL below",
-        };
+        let create = self.product.describe_credential(self.account.origin);
+        if let Some(host) = &refusal.passwordless_host {
+            let statement = self.product.set_password(name, host, &self.credential);
+            return passwordless(&format!("the executor's account {name}"), create, statement);
+        }
         let mut finding = match (refusal.cause, refusal.account_exists) {
             (Cause::Hba(address), _) => {
                 let mut finding = error(Check::Hba, "is not admitted by pg_hba.conf");

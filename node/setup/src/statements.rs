@@ -1,35 +1,41 @@
 //! The SQL and the lines of `pg_hba.conf` that an operator is told to use. Nothing here runs them.
+//!
+//! Statements are plain SQL for one product. A version comment could be skipped by a server or
+//! stripped by a client, and the rest would create an account without a password. On another
+//! product, a statement has the same effect or fails.
 
 use std::net::IpAddr;
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::password_hashes;
+use quorumsql_servers::advice::{mysql_identifier, pgsql_identifier};
+use quorumsql_servers::versions::{ServerVersion, is_mariadb};
 use quorumsql_wire::mysql::auth::{Sha2Hash, native_hash_text};
+use serde::{Deserialize, Serialize};
 
 use crate::group::{Account, Origin};
 
-/// Stands for a stored password. It has no quotes, so a statement fails if it is left in.
+/// Stands for a password that is not shown. It has no quotes, so a statement fails if it is left in.
 const PLACEHOLDER: &str = "<password>";
 /// What the monitor needs to read the stored code of a schema.
 pub(crate) const CATALOG_PRIVILEGES: &str = "SELECT, SHOW VIEW, TRIGGER";
 
-/// The kind of server that statements are for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The kind of server that statements are for. A source sorts before the products that can
+/// replicate from it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) enum Product {
     Postgresql,
+    /// MySQL before 8.0, which lacks `caching_sha2_password`.
+    Mysql5,
     Mariadb,
     Mysql,
-    /// No account could log in. Statements have comments that only one of the two runs.
+    /// The server sent no greeting, as when no account matches the node's host. Statements use only
+    /// the syntax that all products share.
     MariadbOrMysql,
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// A MySQL identifier.
-pub(crate) fn backticks(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 /// Whether a name needs no quotes in PostgreSQL and its `pg_hba.conf`. The keywords are the
@@ -48,7 +54,7 @@ fn double_quotes(name: &str) -> String {
     if is_plain(name) {
         name.into()
     } else {
-        format!("\"{}\"", name.replace('"', "\"\""))
+        pgsql_identifier(name)
     }
 }
 
@@ -72,19 +78,26 @@ pub(crate) fn pg_hba_line(database: &str, user: &str, address: Option<IpAddr>) -
 }
 
 impl Product {
-    pub(crate) fn of(protocol: Protocol, is_mariadb: Option<bool>) -> Self {
-        match (protocol, is_mariadb) {
-            (Protocol::Pgsql, _) => Self::Postgresql,
-            (Protocol::Mysql, Some(true)) => Self::Mariadb,
-            (Protocol::Mysql, Some(false)) => Self::Mysql,
-            (Protocol::Mysql, None) => Self::MariadbOrMysql,
+    pub(crate) fn of_greeting(version: &ServerVersion) -> Self {
+        match version.numbers().first() {
+            _ if is_mariadb(&version.text) => Self::Mariadb,
+            Some(..8) => Self::Mysql5,
+            Some(_) => Self::Mysql,
+            None => Self::MariadbOrMysql,
+        }
+    }
+
+    pub(crate) fn without_greeting(protocol: Protocol) -> Self {
+        match protocol {
+            Protocol::Mysql => Self::MariadbOrMysql,
+            Protocol::Pgsql => Self::Postgresql,
         }
     }
 
     pub(crate) fn identifier(self, name: &str) -> String {
         match self {
             Self::Postgresql => double_quotes(name),
-            _ => backticks(name),
+            _ => mysql_identifier(name),
         }
     }
 
@@ -93,7 +106,7 @@ impl Product {
         // Backslashes in a string depend on `sql_mode`; those in an identifier do not.
         let part = |text: &str| {
             if text.contains(['\'', '\\']) {
-                backticks(text)
+                mysql_identifier(text)
             } else {
                 format!("'{text}'")
             }
@@ -104,30 +117,57 @@ impl Product {
         }
     }
 
-    /// Creates `account`, and leaves an existing one as it is. A MySQL account gets the host `%`:
-    /// one for the node's address would take precedence over the application's present account.
-    pub(crate) fn create(self, account: &Account) -> String {
-        let name = self.account(&account.name, "%");
+    /// The clause that sets the password of `account`. A hash may have a random salt, so callers
+    /// keep the clause for all findings.
+    pub(crate) fn credential(self, account: &Account) -> String {
         let password = account.password.as_bytes();
-        let (create, clear) = match self {
-            Self::Postgresql => (format!("CREATE ROLE {name} LOGIN"), "PASSWORD"),
-            _ => (format!("CREATE USER IF NOT EXISTS {name}"), "IDENTIFIED BY"),
+        let clear = match self {
+            Self::Postgresql => "PASSWORD",
+            _ => "IDENTIFIED BY",
         };
-        let native = || format!("IDENTIFIED BY PASSWORD '{}'", native_hash_text(password));
         let credential = match (account.origin, self) {
             (Origin::Generated, _) => Some(format!("{clear} '{}'", account.password)),
-            (Origin::Stored, _) => None,
+            // No form of a hash is valid on all products.
+            (Origin::Stored, _) | (Origin::Given, Self::MariadbOrMysql) => None,
             (Origin::Given, Self::Postgresql) => {
                 let hash = password_hashes::stored("pgsql_users", "password", &account.password);
                 hash.map(|hash| format!("PASSWORD '{hash}'"))
             }
-            (Origin::Given, Self::Mariadb) => Some(native()),
+            (Origin::Given, Self::Mysql5) => Some(format!(
+                "IDENTIFIED WITH mysql_native_password AS '{}'",
+                native_hash_text(password)
+            )),
+            (Origin::Given, Self::Mariadb) => Some(format!(
+                "IDENTIFIED BY PASSWORD '{}'",
+                native_hash_text(password)
+            )),
             (Origin::Given, Self::Mysql) => caching_sha2(password),
-            (Origin::Given, Self::MariadbOrMysql) => caching_sha2(password)
-                .map(|sha2| format!("/*M! {} */ /*!80017 {sha2} */", native())),
         };
-        let credential = credential.unwrap_or_else(|| format!("{clear} {PLACEHOLDER}"));
-        format!("{create} {credential};")
+        credential.unwrap_or_else(|| format!("{clear} {PLACEHOLDER}"))
+    }
+
+    /// Ends the sentence "Create it with …": how the SQL relates to a password of this `origin`.
+    pub(crate) fn describe_credential(self, origin: Origin) -> &'static str {
+        match (origin, self) {
+            (Origin::Given, Self::MariadbOrMysql) => "the SQL below and the given password",
+            (Origin::Given, _) => "the SQL below, which has the hash of the given password",
+            (Origin::Stored, _) => "the SQL below and the password that the cluster has for it",
+            (Origin::Generated, _) => "the SQL below; ctl setup knows its generated password",
+        }
+    }
+
+    /// Creates an account, and leaves an existing one as it is. A MySQL account gets the host `%`:
+    /// one for the node's address would take precedence over the application's present account.
+    pub(crate) fn create(self, name: &str, credential: &str) -> String {
+        let account = self.account(name, "%");
+        match self {
+            Self::Postgresql => format!("CREATE ROLE {account} LOGIN {credential};"),
+            _ => format!("CREATE USER IF NOT EXISTS {account} {credential};"),
+        }
+    }
+
+    pub(crate) fn set_password(self, name: &str, host: &str, credential: &str) -> String {
+        format!("ALTER USER {} {credential};", self.account(name, host))
     }
 
     /// Lets the monitor, `account`, see the state of replication.
@@ -135,8 +175,7 @@ impl Product {
         let privilege = match self {
             Self::Postgresql => return format!("GRANT pg_monitor TO {account};"),
             Self::Mariadb => "REPLICA MONITOR",
-            Self::Mysql => "REPLICATION CLIENT",
-            Self::MariadbOrMysql => "REPLICATION CLIENT /*M!100509 , REPLICA MONITOR */",
+            Self::Mysql5 | Self::Mysql | Self::MariadbOrMysql => "REPLICATION CLIENT",
         };
         format!("GRANT {privilege} ON *.* TO {account};")
     }
@@ -195,8 +234,9 @@ fn caching_sha2(password: &[u8]) -> Option<String> {
 mod tests {
     use super::*;
 
-    const PRODUCTS: [Product; 4] = [
+    const PRODUCTS: [Product; 5] = [
         Product::Postgresql,
+        Product::Mysql5,
         Product::Mariadb,
         Product::Mysql,
         Product::MariadbOrMysql,
@@ -205,21 +245,35 @@ mod tests {
     #[test]
     fn only_a_generated_password_is_shown() {
         for product in PRODUCTS {
-            let create = |origin| {
-                product.create(&Account {
+            let credential = |origin| {
+                product.credential(&Account {
                     name: "app".into(),
                     password: "hunter2".into(),
                     database: String::new(),
                     origin,
                 })
             };
-            assert!(create(Origin::Generated).ends_with(" 'hunter2';"));
-            assert!(create(Origin::Stored).ends_with(" <password>;"));
-            let given = create(Origin::Given);
-            assert!(
-                !given.contains("hunter2") && !given.contains(PLACEHOLDER),
-                "{given}"
-            );
+            assert!(credential(Origin::Generated).ends_with(" 'hunter2'"));
+            assert!(credential(Origin::Stored).ends_with(" <password>"));
+            let given = credential(Origin::Given);
+            assert!(!given.contains("hunter2"), "{given}");
+            let has_hash = product != Product::MariadbOrMysql;
+            assert_eq!(given.contains(PLACEHOLDER), !has_hash, "{given}");
+        }
+    }
+
+    #[test]
+    fn the_greeting_names_the_product() {
+        for (text, product) in [
+            ("5.7.44-log", Product::Mysql5),
+            ("8.0.33", Product::Mysql),
+            ("9.6.0", Product::Mysql),
+            ("5.5.5-10.11.14-MariaDB-0+deb12u2", Product::Mariadb),
+            ("11.8.3-MariaDB", Product::Mariadb),
+            ("hidden", Product::MariadbOrMysql),
+        ] {
+            let version = ServerVersion::new(text, 0, false);
+            assert_eq!(Product::of_greeting(&version), product, "{text}");
         }
     }
 

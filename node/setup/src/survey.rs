@@ -12,6 +12,7 @@ use quorumsql_host::config::ListenSection;
 use quorumsql_raft::{Consensus, MemberStatus};
 use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_servers::probe::{ProbeConnector, ProbedServer};
+use quorumsql_servers::versions::ServerVersions;
 use quorumsql_stats::members::SETUP_PREFIX;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -160,8 +161,10 @@ impl Surveyor {
             .start_prober()
             .map_err(|error| error.to_string())?;
         let (sender, receiver) = oneshot::channel();
+        let dataplane = self.dataplane.clone();
         prober.spawn(move |connector| async move {
-            let _ = sender.send(visit_all(&connector, &groups, &effective).await);
+            let versions = dataplane.server_versions();
+            let _ = sender.send(visit_all(&connector, versions, &groups, &effective).await);
         });
         let visits = receiver
             .blocking_recv()
@@ -190,6 +193,7 @@ impl Surveyor {
 
 async fn visit_all(
     connector: &ProbeConnector,
+    versions: &ServerVersions,
     groups: &[Group],
     effective: &Effective,
 ) -> Vec<Vec<Option<Visit>>> {
@@ -220,6 +224,7 @@ async fn visit_all(
         };
         let visitor = Visitor {
             connector,
+            versions,
             server,
             group,
             channels,

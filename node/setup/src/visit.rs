@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use quorumsql_config::{ProbeAccount, Protocol};
 use quorumsql_runtime::RoleCheck;
+use quorumsql_servers::advice::mysql_identifier;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 use quorumsql_servers::sharing::Grants;
+use quorumsql_servers::versions::ServerVersions;
 use quorumsql_topology::CheckType;
 use tokio::time::{Instant, timeout};
 
 use crate::answer::{Access, Cause, Defect, Lack, Login, Refusal, State, Visit};
 use crate::group::{Account, Group, Kind};
-use crate::statements::backticks;
+use crate::statements::Product;
 
 const LOGIN_TIME: Duration = Duration::from_secs(5);
 /// Characters of a server's error that are kept.
@@ -40,6 +42,7 @@ const PGSQL_DATABASES: &str = "WITH d AS (SELECT datname, datname = rolname OR d
 
 pub(crate) struct Visitor<'a> {
     pub(crate) connector: &'a ProbeConnector,
+    pub(crate) versions: &'a ServerVersions,
     pub(crate) server: ProbedServer,
     pub(crate) group: &'a Group,
     pub(crate) channels: &'a [String],
@@ -57,7 +60,12 @@ struct Session {
 impl Visitor<'_> {
     pub(crate) async fn visit(self) -> Visit {
         let account = &self.group.monitor;
+        let login = self.log_in(account, &account.database).await;
+        // Even a refused login has recorded the greeting.
+        let version = self.versions.of(&self.server.address);
+        let version = version.filter(|_| self.group.protocol == Protocol::Mysql);
         let mut visit = Visit {
+            product: version.as_ref().map(Product::of_greeting),
             monitor: Ok(Access::default()),
             users: Vec::new(),
             state: None,
@@ -65,7 +73,7 @@ impl Visitor<'_> {
         };
         // The first session that opens also answers the questions about the other accounts.
         let mut first = None;
-        match self.log_in(account, &account.database).await {
+        match login {
             Ok(mut session) => {
                 let state = self.state(&mut session.connection, true).await;
                 session.access.defects = self.monitor_defects(&mut session, &state).await;
@@ -132,6 +140,7 @@ impl Visitor<'_> {
             text: text.chars().take(MAX_TEXT).collect(),
             database: executor.database.clone(),
             account_exists: None,
+            passwordless_host: None,
         })?;
         let rows = lacks.into_iter().map(|lack| Lack {
             problem: lack.problem,
@@ -216,12 +225,18 @@ impl Visitor<'_> {
 
     /// `database` counts for PostgreSQL only.
     async fn log_in(&self, account: &Account, database: &str) -> Result<Session, Refusal> {
-        let probe = probe_account(account, database);
-        let login = timeout(LOGIN_TIME, self.connector.connect(&self.server, &probe)).await;
+        let connection = match self.connect(&probe_account(account, database)).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                let mut refusal = refusal(self.group.protocol, &error, database);
+                if (self.group.protocol, refusal.cause) == (Protocol::Mysql, Cause::Password) {
+                    refusal.passwordless_host = self.passwordless_host(account).await;
+                }
+                return Err(refusal);
+            }
+        };
         let mut session = Session {
-            connection: login
-                .unwrap_or(Err(ConnectError::Timeout))
-                .map_err(|error| refusal(self.group.protocol, &error, database))?,
+            connection,
             access: Access::default(),
             grants: Grants::default(),
         };
@@ -235,8 +250,29 @@ impl Visitor<'_> {
         let current = column(Ok(current)).concat();
         session.access.host = current.rsplit('@').next().unwrap_or_default().into();
         let grants = column(session.connection.query("SHOW GRANTS").await);
-        session.grants = Grants::parse(grants.iter().map(String::as_str));
+        let partial_revokes = column(session.connection.query(Grants::PARTIAL_REVOKES).await);
+        session.grants = Grants::parse(grants.iter().map(String::as_str))
+            .with_partial_revokes(!partial_revokes.is_empty());
         Ok(session)
+    }
+
+    async fn connect(&self, account: &ProbeAccount) -> Result<ProbeConnection, ConnectError> {
+        let login = timeout(LOGIN_TIME, self.connector.connect(&self.server, account)).await;
+        login.unwrap_or(Err(ConnectError::Timeout))
+    }
+
+    /// The host part of a MySQL account that has no password. The SQL for a missing account would
+    /// leave such an account open, and grant to it.
+    async fn passwordless_host(&self, account: &Account) -> Option<String> {
+        let probe = ProbeAccount {
+            password: String::new(),
+            ..probe_account(account, "")
+        };
+        let mut connection = self.connect(&probe).await.ok()?;
+        let current = column(connection.query("SELECT CURRENT_USER()").await).concat();
+        let (name, host) = current.rsplit_once('@')?;
+        // An anonymous account admits every name.
+        (name == account.name).then(|| host.into())
     }
 
     async fn state(&self, connection: &mut ProbeConnection, is_from_monitor: bool) -> State {
@@ -334,7 +370,7 @@ async fn check_schemas(
     let mut schemas = column(connection.query(MYSQL_SCHEMAS).await);
     if !user.database.is_empty() {
         let selected = connection
-            .query(&format!("USE {}", backticks(&user.database)))
+            .query(&format!("USE {}", mysql_identifier(&user.database)))
             .await;
         selected.map_err(|error| refusal(Protocol::Mysql, &error, &user.database))?;
         access.database.clone_from(&user.database);
@@ -386,6 +422,7 @@ fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal 
         text: error.to_string().chars().take(MAX_TEXT).collect(),
         database: database.into(),
         account_exists: None,
+        passwordless_host: None,
     }
 }
 

@@ -9,6 +9,7 @@ mod lab;
 mod managed;
 mod mysql;
 mod pgsql;
+mod printed_sql;
 
 use self::lab::Lab;
 
