@@ -127,3 +127,34 @@ pub(crate) async fn a_commit_that_waits_for_its_replica_is_not_cancelled(server:
     }
     server.require_acks(false);
 }
+
+/// On PostgreSQL, a cancel request would show the rows of a waiting commit to other clients.
+pub(crate) async fn a_commit_is_not_cancelled_unless_it_is_known_not_to_wait(server: &Database) {
+    let limit_logins = |limit: i32| {
+        server.root(&format!(
+            "SET synchronous_commit = local; ALTER ROLE demo CONNECTION LIMIT {limit}"
+        ))
+    };
+    server.require_acks(true);
+    let proxy = Proxy::start(server);
+    let client = proxy.client(&[]).await;
+    let (cancel, client) = (
+        client.cancel(proxy.port),
+        client.will_get("INSERT INTO t VALUES (230)", unknown(server)),
+    );
+    server.until_a_commit_waits().await;
+    limit_logins(0);
+    cancel.await;
+    answered(client).await;
+    limit_logins(-1);
+    assert_eq!(
+        server.ids(230),
+        "",
+        "the server refused the node's question"
+    );
+
+    proxy.client(&["SELECT 231 AS mirrored"]).await;
+    until("the copy's timeout", || proxy.failed_copies() == 1).await;
+    assert_eq!(server.ids(230), "", "a mirrored write has timed out");
+    server.require_acks(false);
+}

@@ -103,6 +103,14 @@ impl Client {
         }
     }
 
+    /// The connection's id in the greeting.
+    pub(crate) fn mysql_id(&self) -> u32 {
+        let Self::Mysql(conn) = self else {
+            panic!("not a MySQL client");
+        };
+        conn.id()
+    }
+
     /// When it is awaited: KILL QUERY or a CancelRequest for this client, at `port`.
     pub(crate) fn cancel(&self, port: u16) -> futures::future::BoxFuture<'static, ()> {
         match self {

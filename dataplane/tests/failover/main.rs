@@ -9,6 +9,7 @@ mod database;
 mod fences;
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
+mod kills;
 mod moves;
 mod proxy;
 
@@ -39,6 +40,9 @@ async fn all_cases(flavour: Flavour) {
     }
     acks::stalls_are_told_with_their_cause(&old).await;
     acks::a_commit_that_waits_for_its_replica_is_not_cancelled(&old).await;
+    if flavour == Flavour::Postgres {
+        acks::a_commit_is_not_cancelled_unless_it_is_known_not_to_wait(&old).await;
+    }
     moves::transactions_on_a_killed_writer(&mut old, &new).await;
 }
 

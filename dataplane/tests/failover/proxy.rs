@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_config::rules::{CompileOptions, RuleRow, RuleSet};
+use quorumsql_config::rules::{CompileOptions, RuleActions, RuleRow, RuleSet};
 use quorumsql_config::{
     Demotion, HostgroupId, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
     Server, User, Variables,
@@ -29,7 +29,8 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// Statements that contain the word `hurried` have a `timeout`.
+    /// Statements that contain the word `hurried` have a `timeout`. So has the copy of
+    /// `SELECT n AS mirrored`, which inserts `n`.
     pub(crate) fn start(writer: &Database) -> Self {
         let user = User::new("demo", "demo", WRITER, 5000);
         let rule = RuleRow {
@@ -37,6 +38,22 @@ impl Proxy {
             match_pattern: Some("hurried".into()),
             timeout: Some(500),
             ..RuleRow::default()
+        };
+        let mirror = RuleRow {
+            rule_id: 2,
+            match_pattern: Some("mirrored".into()),
+            actions: RuleActions {
+                mirror_flag_out: Some(1),
+                ..RuleActions::default()
+            },
+            ..RuleRow::default()
+        };
+        let copy = RuleRow {
+            rule_id: 3,
+            flag_in: 1,
+            match_pattern: Some(r"SELECT (\d+) AS mirrored".into()),
+            replace_pattern: Some(r"INSERT INTO t VALUES (\1)".into()),
+            ..rule.clone()
         };
         let variables = Variables {
             connect_timeout_server: LIMIT,
@@ -49,8 +66,8 @@ impl Proxy {
         let side = Arc::new(ProtocolConfig {
             users: [("demo".to_owned(), Arc::new(user))].into(),
             rules: Arc::new(
-                RuleSet::compile(vec![rule], CompileOptions::default())
-                    .expect("the rule is good")
+                RuleSet::compile(vec![rule, mirror, copy], CompileOptions::default())
+                    .expect("the rules are good")
                     .0,
             ),
             pairs: vec![ReplicationPair {
@@ -134,6 +151,10 @@ impl Proxy {
             .expect("demo logs in");
         client.run(statements).await;
         client
+    }
+
+    pub(crate) fn failed_copies(&self) -> u64 {
+        self.plane.stats().sessions[self.protocol.index()].mirror_failed
     }
 
     pub(crate) fn row(&self, port: u16) -> PoolRow {

@@ -9,6 +9,7 @@ use quorumsql_servers::backend::mysql::{Backend, Mysql};
 use quorumsql_servers::backend::{AckWait, stop_in_background};
 use quorumsql_servers::pool::{Dialect, PooledConnection};
 use quorumsql_wire::mysql::error_code;
+use quorumsql_wire::sql::MysqlCommand;
 use tokio::sync::oneshot;
 
 use super::lost::LOST;
@@ -34,8 +35,8 @@ pub(super) enum KillTarget {
 }
 
 impl ServerAccount<Mysql> {
-    /// Sends a KILL for `victim` in the background, over a new connection. Pass `commit` for a
-    /// statement that may commit.
+    /// Sends a KILL for `victim` in the background, over a new connection. No KILL ends a commit's
+    /// wait for a replica; pass `commit` to be told of such a wait.
     ///
     /// The receiver completes when the server has executed the KILL, and fails if the outcome is
     /// unknown. Until it completes, a late KILL QUERY could hit the connection's next statement.
@@ -46,23 +47,28 @@ impl ServerAccount<Mysql> {
         aim: KillTarget,
         commit: Option<(&CommitWatch, &SessionGuard)>,
     ) -> oneshot::Receiver<()> {
-        let (thread, gate) = (
-            victim.state.thread_id,
-            commit.map(|(watch, session)| watch.gate(session.entry())),
-        );
+        let thread = victim.state.thread_id;
+        let on_waiting = commit.map(|(watch, session)| watch.on_waiting(session.entry()));
         let stats = ctx.stats(Protocol::Mysql);
         let (sql, attempts) = match aim {
-            KillTarget::Statement => (format!("KILL QUERY {thread}"), &stats.killed_queries),
-            KillTarget::Connection => (format!("KILL {thread}"), &stats.killed_connections),
+            KillTarget::Statement => (
+                MysqlCommand::kill_query_sql(thread.into()),
+                &stats.killed_queries,
+            ),
+            KillTarget::Connection => (
+                MysqlCommand::kill_connection_sql(thread.into()),
+                &stats.killed_connections,
+            ),
         };
         attempts.add(1);
         self.beside(ctx, victim, sql.clone(), async move |killer| {
-            if let Some(may_go_on) = gate
-                && !may_go_on(killer.ack_wait(thread).await?)
+            let _ended_or_gone = killer.run(&sql).await?;
+            if let Some(on_waiting) = on_waiting
+                && killer.ack_wait(thread).await? == AckWait::Own
             {
-                return Ok(());
+                on_waiting();
             }
-            killer.run(&sql).await.map(drop)
+            Ok(())
         })
     }
 

@@ -18,6 +18,7 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::{ResponseKind, ResponseScanner, ServerResponse};
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
+use quorumsql_wire::sql::MysqlCommand;
 
 use super::MysqlSession;
 use super::execute::put_execute;
@@ -155,7 +156,8 @@ impl mirror::Request for MysqlCopy {
 
     async fn stop(ctx: &Rc<WorkerContext>, client: &Client<Self>, at: &Server, on: &Backend) {
         if let Ok(mut killer) = Mysql::connect(ctx, at, &client.key, &client.login).await {
-            let _ended_or_gone = killer.run(&format!("KILL {}", on.state.thread_id)).await;
+            let sql = MysqlCommand::kill_connection_sql(on.state.thread_id.into());
+            let _ended_or_gone = killer.run(&sql).await;
             killer.link.send_bytes(Mysql::quit_message());
         }
     }

@@ -141,10 +141,10 @@ impl MysqlSession {
             return self.on_loss(LossCause::Server(UNACKNOWLEDGED.into()));
         }
         if running.server.state.kills.len() < KILLS {
-            let gate = (running.commit.as_ref()).map(|watch| (watch, &self.session));
+            let watch = (running.commit.as_ref()).map(|watch| (watch, &self.session));
             let kill = self
                 .account
-                .kill(&self.ctx, &running.server, KillTarget::Statement, gate);
+                .kill(&self.ctx, &running.server, KillTarget::Statement, watch);
             running.server.state.kills.push(kill);
         }
         Next::Wait

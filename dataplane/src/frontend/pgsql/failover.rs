@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::driver;
 use quorumsql_servers::backend::AckWait;
-use quorumsql_servers::backend::pgsql::{CancelKey, ack_wait, send_cancel};
+use quorumsql_servers::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
 use quorumsql_servers::fence;
 use quorumsql_servers::pins::pgsql::{Pin, PinSet};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -28,6 +28,8 @@ use crate::worker::WorkerContext;
 
 /// The time that a server gets to say whether commits wait for a standby.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
+/// [`ASK_LIMIT`] for a server whose statement is not cancelled without an answer.
+const WRITER_ASK_LIMIT: Duration = Duration::from_secs(3);
 
 impl AttachedServer {
     /// Whether the server may commit something while the request runs.
@@ -92,12 +94,11 @@ impl AttachedServer {
         if self.conn.claim_stall_inquiry()
             && let Some(key) = &self.conn.state.key
         {
-            let (asked, row) = (
-                identity.ask_ack_wait(ctx, key.clone()),
-                Arc::clone(self.conn.row()),
-            );
+            let (ctx, key, account) = (Rc::clone(ctx), key.clone(), identity.account.clone());
+            let row = Arc::clone(self.conn.row());
             driver::spawn(async move {
-                if asked.await >= AckWait::Others {
+                let wait = ask_ack_wait(&ctx, &key, account.credentials(), ASK_LIMIT).await;
+                if wait.is_ok_and(|wait| wait >= AckWait::Others) {
                     row.note_missing_acks();
                 }
             });
@@ -232,10 +233,12 @@ impl PgsqlSession {
             .server
             .as_ref()
             .filter(|server| !server.conn.due.is_empty());
-        let Some(key) = running.and_then(|server| server.conn.state.key.clone()) else {
+        let Some((key, hostgroup)) = running
+            .and_then(|server| Some((server.conn.state.key.clone()?, server.conn.hostgroup())))
+        else {
             return Ok(());
         };
-        let asked = self.identity.ask_ack_wait(&self.ctx, key.clone());
+        let asked = (self.identity).ask_before_cancel(&self.ctx, key.clone(), hostgroup);
         let Some(server) = &mut self.server else {
             return Ok(());
         };
@@ -264,25 +267,53 @@ impl PgsqlSession {
 }
 
 impl PgsqlIdentity {
-    /// Runs [`ack_wait`] as this session's user. The future may outlive the session.
-    pub(super) fn ask_ack_wait(
+    /// Runs [`ask_before_cancel`] as this session's user. The future may outlive the session.
+    pub(super) fn ask_before_cancel(
         &self,
         ctx: &Rc<WorkerContext>,
         key: CancelKey,
+        hostgroup: HostgroupId,
     ) -> impl Future<Output = AckWait> + use<> {
         let (ctx, account) = (Rc::clone(ctx), self.account.clone());
-        async move {
-            let answer = ctx
-                .ticker()
-                .guard(
-                    ASK_LIMIT,
-                    Box::pin(ack_wait(&ctx, &key, account.credentials())),
-                )
-                .await;
-            answer
-                .ok()
-                .and_then(Result::ok)
-                .unwrap_or(AckWait::Possible)
-        }
+        async move { ask_before_cancel(&ctx, &key, account.credentials(), hostgroup).await }
     }
+}
+
+/// Asks whether the statement that is to be cancelled is a commit that waits for a standby.
+///
+/// If the writer of a failover domain does not say, the commit counts as waiting. Waiting commits
+/// use up a server's connections, so the login fails just when the answer matters; and a cancel
+/// request would show other clients rows that a failover loses.
+pub(super) async fn ask_before_cancel(
+    ctx: &WorkerContext,
+    key: &CancelKey,
+    credentials: Credentials<'_>,
+    hostgroup: HostgroupId,
+) -> AckWait {
+    if !ctx.config().pgsql.is_writer(hostgroup) {
+        let wait = ask_ack_wait(ctx, key, credentials, ASK_LIMIT).await;
+        return wait.unwrap_or(AckWait::Possible);
+    }
+    let wait = ask_ack_wait(ctx, key, credentials, WRITER_ASK_LIMIT).await;
+    wait.unwrap_or_else(|error| {
+        tracing::warn!(
+            error,
+            server = %key.address,
+            pid = key.pid,
+            "statement not cancelled: the server does not say whether its commit waits for a standby"
+        );
+        AckWait::Own
+    })
+}
+
+/// Runs [`ack_wait`] for at most `limit`.
+async fn ask_ack_wait(
+    ctx: &WorkerContext,
+    key: &CancelKey,
+    credentials: Credentials<'_>,
+    limit: Duration,
+) -> Result<AckWait, String> {
+    let asked = Box::pin(ack_wait(ctx, key, credentials));
+    let answer = ctx.ticker().guard(limit, asked).await;
+    (answer.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }

@@ -11,10 +11,11 @@ use quorumsql_io::driver;
 use quorumsql_observe::mirror::{Capture, SummaryBuilder};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
+use quorumsql_servers::backend::AckWait;
 use quorumsql_servers::backend::pgsql::names::SettingNames;
 use quorumsql_servers::backend::pgsql::settings::Settings;
 use quorumsql_servers::backend::pgsql::{
-    BackendError, PgBackend, Pgsql, ends_connection, send_cancel,
+    BackendError, Credentials, PgBackend, Pgsql, ends_connection, send_cancel,
 };
 use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_servers::sharing::{ClientLogin, Judgement};
@@ -24,6 +25,7 @@ use quorumsql_wire::pgsql::frontend::{self, Bind};
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::sql::Effects;
 
+use super::failover::ask_before_cancel;
 use super::settle::rows_of;
 use super::{AttachedServer, PgsqlSession, SessionState};
 use crate::mirror::{self, Client};
@@ -229,8 +231,21 @@ impl mirror::Request for PgsqlCopy {
         }
     }
 
-    async fn stop(ctx: &Rc<WorkerContext>, _: &Client<Self>, _: &Server, on: &Box<PgBackend>) {
-        if let Some(key) = on.state.key.clone() {
+    async fn stop(
+        ctx: &Rc<WorkerContext>,
+        client: &Client<Self>,
+        at: &Server,
+        on: &Box<PgBackend>,
+    ) {
+        let credentials = Credentials {
+            user: &client.key.parts().user,
+            password: &client.login.password,
+            database: &client.key.parts().database,
+            startup: &[],
+        };
+        if let Some(key) = on.state.key.clone()
+            && ask_before_cancel(ctx, &key, credentials, at.hostgroup).await != AckWait::Own
+        {
             let _sent_or_failed = send_cancel(ctx, key, std::future::ready(true)).await;
         }
     }

@@ -1,10 +1,14 @@
 //! Server loss and statements that may commit: how such a statement is cancelled, and when its
 //! success is withheld from the client.
 //!
-//! A server that is interrupted while a commit waits for its synchronous replica reports success,
-//! though no replica has the data. So the session queries the server before it cancels. A waiting
-//! commit is not cancelled, and the client is told that the outcome is unknown. If the commit may
-//! begin to wait before the cancel request arrives, the session does not trust a success either.
+//! PostgreSQL reports success for a commit that is cancelled while it waits for its synchronous
+//! replica, though no replica has the data. So the session queries the server before it cancels. A
+//! waiting commit is not cancelled, and the client is told that the outcome is unknown. If the
+//! commit may begin to wait before the cancel request arrives, the session does not trust a success
+//! either.
+//!
+//! On MySQL and MariaDB, the node's KILL never ends that wait. The session queries the server
+//! afterwards, only so that the client need not wait as well.
 //!
 //! The route lease (`fence`) is checked when a statement is sent, and again by [`doubt`] before a
 //! commit's success is passed on.
@@ -46,6 +50,14 @@ impl CommitWatch {
                 }
             }
             wait != AckWait::Own
+        }
+    }
+
+    /// A callback that reports a commit which still waits for a replica after a KILL.
+    pub(crate) fn on_waiting(&self, session: Rc<SessionEntry>) -> impl FnOnce() + use<> {
+        let gate = self.gate(session);
+        move || {
+            gate(AckWait::Own);
         }
     }
 

@@ -39,6 +39,32 @@ pub enum MysqlCommand {
     TlsStatus(TlsVariable),
 }
 
+/// The start of every KILL that a node sends.
+const SOFT_KILL: &str = "KILL /*M! SOFT */";
+
+impl MysqlCommand {
+    /// The KILL for a server's connection `thread`, in the only form that a node may send.
+    ///
+    /// After a plain KILL, a MariaDB thread no longer waits for a semi-synchronous replica. The
+    /// leader of a group commit waits on behalf of the whole group, so other clients would hear of
+    /// success for commits that no replica has. Checking the thread first does not help: its commit
+    /// may be queued, or begin a moment later. After `KILL SOFT` the thread still waits, as MySQL's
+    /// threads do after any KILL.
+    ///
+    /// MySQL rejects `SOFT`, so the word stands in a comment that only MariaDB executes. The
+    /// server's parser thus decides, and not its greeting, which `--version` or a proxy can change.
+    #[must_use]
+    pub fn kill_connection_sql(thread: u64) -> String {
+        format!("{SOFT_KILL} CONNECTION {thread}")
+    }
+
+    /// Like [`Self::kill_connection_sql`], for the running statement alone.
+    #[must_use]
+    pub fn kill_query_sql(thread: u64) -> String {
+        format!("{SOFT_KILL} QUERY {thread}")
+    }
+}
+
 /// Status variables that describe the client's own connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TlsVariable {
@@ -84,6 +110,11 @@ pub(super) fn read(
     }
     if facts.statements != 1 && facts.first != StatementClass::Kill {
         return None;
+    }
+    // The form that a node in front of this one sends. Its comment leaves no doubt about the target.
+    if let Some(target) = sql.strip_prefix(SOFT_KILL.as_bytes()) {
+        let kill = Parser::new(target, options.backslash_escapes).kill_target();
+        return kill.filter(|kill| matches!(kill, MysqlCommand::Kill { rest: None, .. }));
     }
     let mut parser = Parser::new(sql, options.backslash_escapes);
     match facts.class {
@@ -212,6 +243,10 @@ impl<'a> Parser<'a> {
     fn kill(&mut self) -> Option<MysqlCommand> {
         self.keyword(Keyword::Kill)?;
         let _how = self.word(b"hard") || self.word(b"soft");
+        self.kill_target()
+    }
+
+    fn kill_target(&mut self) -> Option<MysqlCommand> {
         let query_only = self.word(b"query");
         if !query_only {
             let _said = self.keyword(Keyword::Connection);
@@ -426,6 +461,15 @@ mod tests {
                     rest: None,
                 }),
             ),
+            (
+                "KILL /*M! SOFT */ QUERY 7",
+                Some(MysqlCommand::Kill {
+                    id: 7,
+                    query_only: true,
+                    rest: None,
+                }),
+            ),
+            ("KILL /*M! SOFT */ 7; SELECT 1", None),
             ("KILL USER demo", None),
             (
                 "KILL 7; SELECT 1",

@@ -26,7 +26,7 @@ macro_rules! setup {
 
 impl Dialect {
     /// Overrides the defaults of the server and the account. [`literal`] relies on the `sql_mode`.
-    /// A time limit would end a barrier, and with it the wait of other sessions' commits.
+    /// A time limit would interrupt the executor's waits.
     pub(super) fn setup(self) -> &'static str {
         match self {
             Self::Mysql => setup!("max_execution_time = 0"),

@@ -1,14 +1,12 @@
 //! The account's other connections: those of former holders, of barriers and of replicas.
 //!
-//! A barrier must never be killed. It may lead a group commit, and all commits of the group would
-//! then be acknowledged without a replica. So each connection has a named lock: a barrier holds its
-//! own before it begins, and nobody kills a connection without holding that connection's lock.
-//!
-//! A paused holder must not begin a barrier later, when the server may be a replica. So the server
-//! closes a barrier's connection after one idle second, and a new holder waits for that.
+//! A paused holder must not begin a barrier later, when the server may be a replica. So a new holder
+//! kills a barrier's idle connection, and the server closes it after one idle second. A barrier
+//! that has begun keeps waiting for a replica, killed or not.
 
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::ProbeConnector;
+use quorumsql_wire::sql::MysqlCommand;
 
 use super::Mysql;
 use crate::executor::connection::{Connection, pause};
@@ -17,9 +15,6 @@ use crate::executor::connection::{Connection, pause};
 const MAX_BARRIERS: usize = 8;
 
 const ER_NO_SUCH_THREAD: u16 = 1094;
-
-/// The name of a connection's lock, before its id.
-const LOCK: &str = "quorumsql_session_";
 
 const IS_REPLICA: &str = "command LIKE 'Binlog Dump%'";
 
@@ -35,7 +30,8 @@ impl Mysql {
     }
 
     async fn kill(&mut self, id: u64) -> Result<(), String> {
-        match self.connection.try_rows(&format!("KILL {id}")).await {
+        let sql = MysqlCommand::kill_connection_sql(id);
+        match self.connection.try_rows(&sql).await {
             Err(ConnectError::Server { error, .. }) if error.code == ER_NO_SUCH_THREAD => Ok(()),
             result => (result.map(drop)).map_err(|error| format!("KILL {id}: {error}")),
         }
@@ -46,21 +42,15 @@ impl Mysql {
         let condition = format!("NOT ({IS_REPLICA}) AND NOT (info <=> '{barrier}')");
         // A session that begins after this list has yet to confirm the lock, so it is left alone.
         let mut left = self.sessions(&condition).await?;
-        if left.is_empty() {
-            return Ok(());
+        for &id in &left {
+            self.kill(id).await?;
         }
         while !left.is_empty() {
-            for &id in &left {
-                let lock = format!("SELECT GET_LOCK('{LOCK}{id}', 0) AS is_held");
-                if self.connection.row(&lock).await?.is_on("is_held") {
-                    self.kill(id).await?;
-                }
-            }
             pause().await;
             let present = self.sessions(&condition).await?;
             left.retain(|id| present.contains(id));
         }
-        self.connection.execute("DO RELEASE_ALL_LOCKS()").await
+        Ok(())
     }
 
     pub(super) async fn disconnect_replicas(&mut self) -> Result<(), String> {
@@ -86,14 +76,7 @@ impl Mysql {
         let probe = connecting.await.map_err(|error| error.to_string())?;
         let mut own = Connection::new(probe, self.dialect.setup());
         own.execute("SET wait_timeout = 1").await?;
-        let lock = format!(
-            "SELECT GET_LOCK(CONCAT('{LOCK}', CONNECTION_ID()), 0) AS is_held, \
-             @@sql_log_bin AND @@log_bin AS is_logged"
-        );
-        let row = own.row(&lock).await?;
-        if !row.is_on("is_held") {
-            return Err("another node is ending the executor's sessions".into());
-        }
+        let row = (own.row("SELECT @@sql_log_bin AND @@log_bin AS is_logged")).await?;
         if !row.is_on("is_logged") {
             return Err("the executor's statements are not written to the binary log".into());
         }
