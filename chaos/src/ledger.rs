@@ -43,34 +43,64 @@ pub(crate) struct Pace {
     pub(crate) after_error: Duration,
 }
 
+/// A way to send the ledger's statements.
+pub(crate) trait Writer: Send + 'static {
+    /// Succeeds if the statement is acknowledged.
+    fn write(&mut self, sql: &str) -> impl Future<Output = anyhow::Result<()>> + Send;
+}
+
+/// A client that waits for every answer. After an error it takes a new connection.
+struct PatientClient {
+    protocol: Protocol,
+    host: String,
+    port: u16,
+    connection: Option<Client>,
+}
+
+impl Writer for PatientClient {
+    async fn write(&mut self, sql: &str) -> anyhow::Result<()> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => Client::connect(self.protocol, &self.host, self.port).await?,
+        };
+        connection.read(sql).await?;
+        self.connection = Some(connection);
+        Ok(())
+    }
+}
+
 impl Ledger {
-    /// Starts one more client. After an error it takes a new connection.
+    /// Starts one more client that waits for every answer.
     pub(crate) fn add_client(&mut self, protocol: Protocol, host: String, port: u16, pace: Pace) {
+        let client = PatientClient {
+            protocol,
+            host,
+            port,
+            connection: None,
+        };
+        self.add_writer(client, pace);
+    }
+
+    /// Starts one more client of any kind.
+    pub(crate) fn add_writer(&mut self, mut writer: impl Writer, pace: Pace) {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         let (writes, client) = (Arc::clone(&self.writes), self.clients.len() + 1);
         self.clients.spawn(async move {
-            let mut connection = None;
             loop {
                 let (id, sent) = (NEXT_ID.fetch_add(1, Ordering::Relaxed), Instant::now());
-                let insert = async {
-                    let mut connection = match connection.take() {
-                        Some(connection) => connection,
-                        None => Client::connect(protocol, &host, port).await?,
-                    };
-                    let sql = format!("INSERT INTO ledger VALUES ({id})");
-                    connection.read(&sql).await.map(|_| connection)
-                };
-                connection = insert.await.ok();
+                let sql = format!("INSERT INTO ledger VALUES ({id})");
+                let is_acknowledged = writer.write(&sql).await.is_ok();
                 writes.lock().push(Write {
                     id,
                     client,
                     sent,
                     answered: Instant::now(),
-                    is_acknowledged: connection.is_some(),
+                    is_acknowledged,
                 });
-                sleep(match connection {
-                    Some(_) => pace.after_success,
-                    None => pace.after_error,
+                sleep(if is_acknowledged {
+                    pace.after_success
+                } else {
+                    pace.after_error
                 })
                 .await;
             }

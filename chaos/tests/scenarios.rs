@@ -174,7 +174,9 @@ fn no_acknowledged_write_is_lost_in_a_managed_domain() {
         let arguments = format!("{servers} --rounds {}", depth(2, 30));
         let output = Run::start_command("promotion", SQLITE, &arguments).wait(0);
         assert!(output.contains("is cut off with the writer"), "{output}");
+        assert!(output.contains("no replica reaches the writer"), "{output}");
         assert!(!output.contains("the writer changed in 0 "), "{output}");
+        assert!(!output.contains("clients gave up 0 "), "{output}");
     }
 }
 

@@ -24,6 +24,8 @@ pub(super) enum Fault {
     IsolateServer(ServerRole),
     /// Cuts only the replica's connections to other servers.
     CutReplication(ServerRole),
+    /// Cuts both replicas off from the writer, which the nodes still reach.
+    StallReplication,
     /// Puts a node and the writer on one side. With a replica there, that side still takes writes.
     Partition(NodeRole, Option<ServerRole>),
     KillNode(NodeRole),
@@ -41,17 +43,25 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// The first round is a partition with the writer and the leader on one side, so that every
-    /// run has one.
-    pub(super) fn draw(dice: &mut SeededRandom, is_first: bool) -> Self {
-        let mut faults = Vec::new();
-        if is_first {
-            faults.push((Duration::ZERO, Fault::Partition(NodeRole(0), None)));
-        } else {
-            for _ in 0..=dice.below(3) {
-                faults.push((millis(dice, 3000), Fault::draw(dice)));
+    /// Every run begins with the same two rounds: a partition with the writer and the leader on one
+    /// side, and the writer's death after clients have given up on commits that wait.
+    pub(super) fn draw(dice: &mut SeededRandom, number: usize) -> Self {
+        let faults = match number {
+            1 => vec![(Duration::ZERO, Fault::Partition(NodeRole(0), None))],
+            2 => {
+                return Self {
+                    faults: vec![
+                        (Duration::ZERO, Fault::StallReplication),
+                        (Duration::from_secs(2), Fault::KillServer(WRITER)),
+                    ],
+                    // Long enough for a promotion.
+                    length: Duration::from_secs(6),
+                };
             }
-        }
+            _ => (0..=dice.below(3))
+                .map(|_| (millis(dice, 3000), Fault::draw(dice)))
+                .collect(),
+        };
         let mut round = Self {
             faults,
             length: millis(dice, 2000),
@@ -95,6 +105,7 @@ impl Fault {
             Self::FreezeServer(server),
             Self::IsolateServer(server),
             Self::CutReplication(replica),
+            Self::StallReplication,
             Self::Partition(node, None),
             Self::Partition(node, Some(replica)),
             Self::KillNode(node),
@@ -114,6 +125,7 @@ impl Fault {
             Self::FreezeServer(role) => site.freeze_server(server_of(role)),
             Self::IsolateServer(role) => site.partition(None, &[server_of(role)])?,
             Self::CutReplication(role) => site.cut_replication(server_of(role))?,
+            Self::StallReplication => site.stall_replication(writer)?,
             Self::Partition(node, replica) => {
                 let side: Vec<usize> = [WRITER].into_iter().chain(replica).map(server_of).collect();
                 site.partition(Some(node_of(node)), &side)?;
@@ -135,6 +147,7 @@ impl Fault {
             Self::FreezeServer(role) => format!("{} is frozen", server(role)),
             Self::IsolateServer(role) => format!("{} is cut off", server(role)),
             Self::CutReplication(role) => format!("{} reaches no source", server(role)),
+            Self::StallReplication => format!("no replica reaches {}", server(WRITER)),
             Self::Partition(role, replica) => {
                 let replica = replica.map(|role| format!(" and {}", server(role)));
                 let (writer, replica) = (server(WRITER), replica.unwrap_or_default());

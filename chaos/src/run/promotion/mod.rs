@@ -5,6 +5,7 @@
 //! healed, and the writer has every write that was acknowledged.
 
 mod faults;
+mod impatient;
 mod site;
 
 use std::path::{Path, PathBuf};
@@ -18,7 +19,8 @@ use quorumsql_harness::servers::Product;
 use tokio::time::sleep;
 
 use self::faults::Round;
-use self::site::{NODES, Site};
+use self::impatient::WRITE_LIMIT;
+use self::site::{NODES, SERVERS, Site};
 use super::control::{POLL, until};
 use crate::ledger::{self, Ledger};
 
@@ -63,7 +65,7 @@ async fn play(args: &PromotionArgs, seed: u64, logs: &Path) -> anyhow::Result<Ex
     let (ledger, mut dice) = (site.start_ledger(), SeededRandom(seed));
     let mut changes = 0;
     for number in 1..=args.rounds {
-        let round = Round::draw(&mut dice, number == 1);
+        let round = Round::draw(&mut dice, number);
         println!("== round {number}");
         match play_round(&mut site, &ledger, &round).await {
             Ok(has_changed) => changes += usize::from(has_changed),
@@ -75,6 +77,11 @@ async fn play(args: &PromotionArgs, seed: u64, logs: &Path) -> anyhow::Result<Ex
     }
     let writes = ledger.writes();
     let acknowledged = writes.iter().filter(|write| write.is_acknowledged).count();
+    let given_up = writes.iter().filter(|write| {
+        let is_impatient = write.client > NODES + SERVERS;
+        is_impatient && !write.is_acknowledged && write.answered - write.sent >= WRITE_LIMIT
+    });
+    println!("clients gave up {} slow writes", given_up.count());
     println!(
         "the writer changed in {changes} of {} rounds, and has all {acknowledged} acknowledged writes",
         args.rounds

@@ -15,6 +15,7 @@ use quorumsql_harness::servers::{ManagedServer, Product};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::impatient::{HURRIED, ImpatientClient, WRITE_LIMIT};
 use crate::bench::rig::Protocol;
 use crate::ledger::{self, Ledger, Pace};
 use crate::run::cluster::start_nodes;
@@ -88,7 +89,8 @@ impl Site {
         Ok(site)
     }
 
-    /// Starts a client on each node, and then one on each server that bypasses the nodes.
+    /// Starts a client on each node, then one on each server that bypasses the nodes, and then an
+    /// impatient one on each node.
     pub(super) fn start_ledger(&self) -> Ledger {
         let (protocol, port) = match self.product {
             Product::Postgres => (Protocol::Pgsql, 6133),
@@ -104,6 +106,17 @@ impl Site {
         }
         for server in &self.servers {
             ledger.add_client(protocol, "127.0.0.1".into(), server.port(), pace);
+        }
+        // Each write that is given up keeps a server connection until a replica answers.
+        let pace = Pace {
+            after_error: Duration::from_secs(1),
+            ..pace
+        };
+        for node in &self.nodes {
+            ledger.add_writer(
+                ImpatientClient::new(protocol, node.host.clone(), port),
+                pace,
+            );
         }
         ledger
     }
@@ -204,6 +217,14 @@ impl Site {
     pub(super) fn cut_replication(&mut self, replica: usize) -> anyhow::Result<()> {
         for source in (0..SERVERS).filter(|source| *source != replica) {
             self.cut(Link::Replication(replica, self.servers[source].port()))?;
+        }
+        Ok(())
+    }
+
+    /// Silences the links from all replicas to `writer`, so that its commits wait.
+    pub(super) fn stall_replication(&mut self, writer: usize) -> anyhow::Result<()> {
+        for replica in (0..SERVERS).filter(|replica| *replica != writer) {
+            self.cut(Link::Replication(replica, self.servers[writer].port()))?;
         }
         Ok(())
     }
@@ -310,7 +331,8 @@ impl Site {
     }
 }
 
-/// A user and an unmanaged domain whose first server is the writer. Each statement can be repeated.
+/// A user, a rule with a timeout, and an unmanaged domain whose first server is the writer. Each
+/// statement can be repeated.
 fn configuration(product: Product, ports: &[u16]) -> Vec<String> {
     let protocol = product.protocol();
     // Longer than the defaults, which debug builds on a busy machine would exceed.
@@ -328,11 +350,12 @@ fn configuration(product: Product, ports: &[u16]) -> Vec<String> {
         "LOAD FAILOVER VARIABLES TO RUNTIME".to_owned(),
         format!("REPLACE INTO {protocol}_users (username, password, default_hostgroup) VALUES ('demo', 'demo', 10)"),
         format!("REPLACE INTO {protocol}_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20)"),
+        format!("REPLACE INTO {protocol}_query_rules (rule_id, active, match_pattern, timeout) VALUES (1, 1, '{HURRIED}', {})", WRITE_LIMIT.as_millis()),
     ]);
     statements.extend(ports.iter().zip([10, 20, 20]).map(|(port, hostgroup)| {
         format!("REPLACE INTO {protocol}_servers (hostgroup_id, hostname, port) VALUES ({hostgroup}, 'database', {port})")
     }));
-    let modules = ["VARIABLES", "USERS", "SERVERS"];
+    let modules = ["VARIABLES", "USERS", "SERVERS", "QUERY RULES"];
     statements.extend(modules.map(|module| format!("LOAD {protocol} {module} TO RUNTIME")));
     statements
 }
