@@ -10,7 +10,8 @@ use std::process::Command;
 
 use quorumsql_harness::cluster::{binary, own_net};
 use quorumsql_harness::ports::Ports;
-use quorumsql_harness::process::{Process, run, try_output_trimmed};
+use quorumsql_harness::process::{Process, free_port, run, try_output_trimmed};
+use quorumsql_harness::servers::Postgres;
 use tempfile::TempDir;
 
 use crate::first_node::configure;
@@ -159,5 +160,20 @@ fn a_missing_or_empty_data_directory_is_given_to_the_packages_user() {
         let data = host.directory.path().join(name).display().to_string();
         let _token = run(&[&shell[..], &[&host.program, &host.config, &data]].concat());
         assert_eq!(run(&["find", &data, "!", "-user", SERVICE]), "");
+    }
+}
+
+#[test]
+fn only_its_owner_rejoins_a_postgresql_directory() {
+    let host = Host::new();
+    for (user, advice) in [("root", "as the owner of"), ("nobody", "as that user")] {
+        let mut command = Command::new("setpriv");
+        command.args(["--reuid", user, "--", &host.program, "rejoin"]);
+        command.args(["--pgdata", &host.home, "--user", "executor"]);
+        command.args(["--bindir", &Postgres::client_program("")]);
+        command.args(["--source", &format!("127.0.0.1:{}", free_port())]);
+        let refusal = try_output_trimmed(&mut command).unwrap_err();
+        assert!(refusal.contains(advice), "{refusal}");
+        host.assert_owned(&["rejoin"]);
     }
 }
