@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorumsql_config::{Protocol, Server};
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
-use quorumsql_servers::backend::mysql::{Backend, Mysql};
+use quorumsql_servers::backend::mysql::{Backend, Mysql, SameMachine};
 use quorumsql_servers::backend::{AckWait, stop_in_background};
 use quorumsql_servers::pool::{Dialect, PooledConnection};
 use quorumsql_wire::mysql::error_code;
@@ -88,7 +88,7 @@ impl ServerAccount<Mysql> {
         ));
     }
 
-    /// Runs `work` in the background, on a new connection to the server of `busy`.
+    /// Runs `work` in the background, on a new connection to the machine of `busy`.
     fn beside(
         &self,
         ctx: &Rc<WorkerContext>,
@@ -96,9 +96,11 @@ impl ServerAccount<Mysql> {
         request: String,
         work: impl AsyncFnOnce(&mut Backend) -> Result<(), BrokenBackend> + 'static,
     ) -> oneshot::Receiver<()> {
-        let (worker, server, account) = (Rc::clone(ctx), busy.server(), self.clone());
+        let (worker, account) = (Rc::clone(ctx), self.clone());
+        let machine = SameMachine::of(busy.server(), busy);
         stop_in_background(ctx.ticker(), request, async move {
-            let mut other = Mysql::connect(&worker, &server, &account.key, &account.login)
+            let mut other = machine
+                .connect(&worker, &account.key, &account.login)
                 .await
                 .map_err(|error| error.to_string())?;
             work(&mut other).await.map_err(|error| error.to_string())

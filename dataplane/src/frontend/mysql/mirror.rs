@@ -11,7 +11,7 @@ use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
 use quorumsql_servers::backend::mysql::align::AlignError;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::settings::Settings;
-use quorumsql_servers::backend::mysql::{Backend, Mysql};
+use quorumsql_servers::backend::mysql::{Backend, Mysql, SameMachine};
 use quorumsql_servers::pool::Dialect as _;
 use quorumsql_servers::sharing::ClientLogin;
 use quorumsql_wire::mysql::command::byte;
@@ -155,7 +155,8 @@ impl mirror::Request for MysqlCopy {
     }
 
     async fn stop(ctx: &Rc<WorkerContext>, client: &Client<Self>, at: &Server, on: &Backend) {
-        if let Ok(mut killer) = Mysql::connect(ctx, at, &client.key, &client.login).await {
+        let machine = SameMachine::of(at.clone(), on);
+        if let Ok(mut killer) = machine.connect(ctx, &client.key, &client.login).await {
             let sql = MysqlCommand::kill_connection_sql(on.state.thread_id.into());
             let _ended_or_gone = killer.run(&sql).await;
             killer.link.send_bytes(Mysql::quit_message());

@@ -1,4 +1,4 @@
-//! A second connection to the machine of a pooled one.
+//! A second connection to the machine of an open one.
 //!
 //! A thread id is valid on one machine. Behind a load balancer or a name that has moved, a `KILL`
 //! on just any new connection would end the statement of another client.
@@ -9,13 +9,13 @@ use quorumsql_config::Server;
 
 use super::{Backend, Mysql, ServerLogin, login};
 use crate::machine::Machine;
-use crate::pool::{ConnectError, Dialect as _, PoolKey, PooledConnection, WorkerResources};
+use crate::pool::{ConnectError, Dialect as _, PoolKey, WorkerResources};
 
 /// Most logins in search of one machine. A load balancer that takes 16 machines in turn, or 4 at
 /// random, almost always gets there.
 const MAX_LOGINS: usize = 32;
 
-/// The way to the machine that a pooled connection has reached.
+/// The way to the machine that a connection has reached.
 #[derive(Debug)]
 pub struct SameMachine {
     server: Server,
@@ -24,12 +24,12 @@ pub struct SameMachine {
 }
 
 impl SameMachine {
-    /// The way to the machine of `connection`.
-    pub fn of(connection: &PooledConnection<Mysql>) -> Self {
+    /// The way to the machine that `connection` has reached at the address of `server`.
+    pub fn of(server: Server, connection: &Backend) -> Self {
         Self {
-            server: connection.server(),
+            server,
             ip: connection.link.peer_addr().ip(),
-            machine: connection.machine(),
+            machine: connection.state.machine,
         }
     }
 
