@@ -37,6 +37,7 @@ struct Owner {
 /// What the file system says about the node's user.
 #[derive(Clone, Copy, Debug)]
 enum Ownership {
+    /// The owner of the node's tables, or of the directory before there are any.
     Directory(Owner),
     /// The data directory is missing, or is an empty one of root's such as a new volume.
     Unclaimed {
@@ -137,17 +138,27 @@ fn load(command: &NodeCommand) -> anyhow::Result<(NodeConfig, Option<StagedEdit>
 
 impl Owner {
     fn of(path: &Path) -> Option<Self> {
-        let metadata = path.metadata().ok()?;
-        Some(Self {
+        Some(Self::from(&path.metadata().ok()?))
+    }
+}
+
+impl From<&fs::Metadata> for Owner {
+    fn from(metadata: &fs::Metadata) -> Self {
+        Self {
             user: metadata.uid(),
             group: metadata.gid(),
-        })
+        }
     }
 }
 
 impl Ownership {
     /// `data_dir` is absolute.
     fn of(data_dir: &Path, bootstrap_file: Option<&Path>) -> anyhow::Result<Self> {
+        // A node that root has always run may live in another user's directory, so the tables
+        // decide. A link in their place counts as its maker's.
+        if let Ok(tables) = data_dir.join("state.db").symlink_metadata() {
+            return Ok(Self::Directory(Owner::from(&tables)));
+        }
         // Root must not give away the target of a link that another user may have made.
         let is_empty = !data_dir.is_symlink() && entries(data_dir).next().is_none();
         if let Some(owner) = Owner::of(data_dir)
@@ -168,7 +179,7 @@ impl Ownership {
 
 fn decide(user: u32, ownership: Ownership) -> Decision {
     match ownership {
-        // Containers are given volumes of root's that their own user may write to.
+        // Root's files in the way are reported later, with the remedy.
         Ownership::Directory(owner) if owner.user == user || owner.user == ROOT => {
             Decision::Proceed
         }

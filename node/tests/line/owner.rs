@@ -149,6 +149,16 @@ fn another_user_is_refused_and_foreign_files_are_named_with_their_remedy() {
 }
 
 #[test]
+fn a_node_of_roots_still_starts_in_another_users_directory() {
+    let host = Host::new();
+    let data = format!("{}/data", host.home);
+    host.as_root(&["init"]);
+    let _taken = run(&["chown", "-R", "root", &data]);
+    let _given = run(&["chown", SERVICE, &data]);
+    host.start(None).kill();
+}
+
+#[test]
 fn a_missing_or_empty_data_directory_is_given_to_the_packages_user() {
     let host = Host::new();
     let script = r#"owner=$(stat -c %u:%g "$1") && mount -t tmpfs none /etc &&
