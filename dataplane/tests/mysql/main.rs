@@ -6,6 +6,7 @@ mod failures;
 mod firewall;
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
+mod imitation;
 mod isolation;
 mod moves;
 mod protocol;

@@ -61,8 +61,9 @@ pub struct ConnectionAffinity {
     /// The connection's `FOUND_ROWS()` comes from this session, not from an earlier client. Does
     /// not pin.
     pub has_selected: bool,
-    /// An internal query has overwritten the connection's `ROW_COUNT()`. Does not pin.
-    pub has_lost_row_count: bool,
+    /// No response has shown that `FOUND_ROWS()`. Does not pin, but the value must be read before
+    /// the connection is released.
+    pub has_unreported_count: bool,
     /// The number of further statements for which a generated insert id keeps the connection.
     pub insert_id: u32,
     /// A procedure or function has run, and the next statement may ask for its counts.
@@ -328,6 +329,11 @@ impl ConnectionAffinity {
         self.hard() || self.warnings || self.found_rows || self.insert_id > 0 || self.routine
     }
 
+    /// Whether the connection has the session's `FOUND_ROWS()`, and the session does not.
+    pub fn must_read_count(&self) -> bool {
+        self.has_unreported_count && self.has_selected
+    }
+
     /// Drops the soft reasons.
     pub fn drop_soft(&mut self) {
         (self.warnings, self.found_rows, self.insert_id, self.routine) = (false, false, 0, false);
@@ -346,7 +352,7 @@ impl ConnectionAffinity {
     pub fn before(&mut self, sent: &StatementTraits) {
         self.routine &= self.concerns(sent);
         self.warnings &= sent.effects.contains(Effects::SHOW_WARNINGS);
-        (self.found_rows, self.has_lost_row_count) = (false, false);
+        self.found_rows = false;
         self.insert_id = self.insert_id.saturating_sub(1);
     }
 

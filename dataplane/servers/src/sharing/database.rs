@@ -101,6 +101,8 @@ pub(super) struct State {
     /// Statements have run without a catalog.
     pub(super) has_gone_without: bool,
     pub(super) answered: Option<Instant>,
+    /// The server has refused to show its code, so the catalog may lack new objects.
+    pub(super) is_refused: bool,
     /// Why the last attempt failed.
     pub(super) problem: Option<String>,
     /// The login that the reader uses if the monitor's account is not enough.
@@ -157,7 +159,10 @@ impl Database {
                 Protocol::Mysql => schema.name.clone(),
                 Protocol::Pgsql => self.key.scope.to_string(),
             },
-            verdict: catalog.verdict(key),
+            verdict: match catalog.verdict(key) {
+                "shared" if state.is_refused => "not verified",
+                verdict => verdict,
+            },
             objects: schema.objects.iter().cloned().collect(),
             routines: schema.routines.iter().cloned().collect(),
             account: catalog.account.clone(),

@@ -1,82 +1,134 @@
 //! Evaluates a MySQL account's schema privileges from the output of SHOW GRANTS. Unlike
 //! `information_schema`, that output includes the privileges of active roles.
+//!
+//! A server does not add up the grants that match a schema: it applies one. A name without
+//! wildcards comes first. The order of patterns differs between products, versions, and accounts
+//! with and without roles, so a privilege is certain only if every matching pattern has it.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The global and schema-level lines of SHOW GRANTS.
 #[derive(Debug, Default)]
-pub struct Grants(Vec<Line>);
+pub struct Grants {
+    global: Privileges,
+    /// By the name or pattern of the schema. The account's, its roles' and PUBLIC's add up.
+    granted: BTreeMap<String, Privileges>,
+    /// By the name of the schema; `None` for all.
+    revoked: BTreeMap<Option<String>, Privileges>,
+    /// The server takes wildcards and escapes literally.
+    is_literal: bool,
+}
 
-#[derive(Debug)]
-struct Line {
-    is_revoked: bool,
-    privileges: Vec<String>,
-    /// A LIKE pattern of schema names; `None` for all schemas.
-    schemas: Option<String>,
+#[derive(Debug, Default)]
+struct Privileges(BTreeSet<String>);
+
+impl Privileges {
+    fn has(&self, privilege: &str) -> bool {
+        self.0.contains(privilege) || self.0.contains("ALL PRIVILEGES")
+    }
 }
 
 impl Grants {
+    /// A query that has a row if [`Self::with_partial_revokes`] applies to the server.
+    pub const PARTIAL_REVOKES: &str =
+        "SHOW GLOBAL VARIABLES WHERE Variable_name = 'partial_revokes' AND Value = 'ON'";
+
     /// Skips the lines about tables, routines and roles.
     pub fn parse<'l>(lines: impl IntoIterator<Item = &'l str>) -> Self {
-        Self(lines.into_iter().filter_map(Line::parse).collect())
+        let mut grants = Self::default();
+        for (verb, privileges, schema) in lines.into_iter().filter_map(parse_line) {
+            let known = match (verb, schema) {
+                ("GRANT", None) => &mut grants.global,
+                ("GRANT", Some(schema)) => grants.granted.entry(schema).or_default(),
+                (_, schema) => grants.revoked.entry(schema).or_default(),
+            };
+            known.0.extend(privileges.split(", ").map(str::to_owned));
+        }
+        grants
     }
 
-    /// Whether the account has `privilege` in `schema`, or in every schema if that is `None`.
+    /// With MySQL's `partial_revokes`, the name in a grant is no pattern.
+    #[must_use]
+    pub fn with_partial_revokes(mut self, is_on: bool) -> Self {
+        self.is_literal = is_on;
+        self
+    }
+
+    /// Whether the account certainly has `privilege` in `schema`, or in every schema if that is
+    /// `None`.
     pub fn allow(&self, privilege: &str, schema: Option<&str>) -> bool {
-        let lines = self.0.iter().filter(|line| {
-            line.privileges
-                .iter()
-                .any(|name| name == privilege || name == "ALL PRIVILEGES")
+        let is_revoked = self.revoked.iter().any(|(name, privileges)| {
+            let applies = name.as_deref().zip(schema).is_none_or(|(a, b)| a == b);
+            applies && privileges.has(privilege)
         });
-        let covers = |line: &Line| match (&line.schemas, schema) {
-            (None, _) => true,
-            (Some(pattern), Some(schema)) => matches(pattern, schema),
-            (Some(_), None) => line.is_revoked,
-        };
-        let (revoked, granted): (Vec<_>, Vec<_>) = lines
-            .filter(|line| covers(line))
-            .partition(|line| line.is_revoked);
-        revoked.is_empty() && !granted.is_empty()
+        !is_revoked
+            && (self.global.has(privilege)
+                || schema.is_some_and(|schema| self.allow_in(privilege, schema)))
+    }
+
+    fn allow_in(&self, privilege: &str, schema: &str) -> bool {
+        // With roles, MySQL ranks even a name whose wildcards are all escaped as a pattern.
+        let is_exact = self.is_literal || !schema.contains(['%', '_', '\\']);
+        match self.granted.get(schema) {
+            Some(privileges) if is_exact => privileges.has(privilege),
+            _ => {
+                let grants: Vec<_> = self.matching(schema).collect();
+                let applies = |name: &str| matches(name, schema, u8::eq);
+                grants.iter().any(|(name, _)| applies(name))
+                    && grants.iter().all(|(_, granted)| granted.has(privilege))
+            }
+        }
+    }
+
+    /// Whether a grant on `schema` would compete with one that is spelled differently.
+    pub(super) fn has_pattern_for(&self, schema: &str) -> bool {
+        self.matching(schema).any(|(name, _)| name != schema)
+    }
+
+    /// The grants that a server may apply to `schema`, whether or not it ignores case.
+    fn matching(&self, schema: &str) -> impl Iterator<Item = (&String, &Privileges)> {
+        let granted = self.granted.iter().filter(|_| !self.is_literal);
+        granted.filter(move |(name, _)| matches(name, schema, u8::eq_ignore_ascii_case))
     }
 }
 
-impl Line {
-    fn parse(line: &str) -> Option<Self> {
-        let (verb, rest) = line.split_once(' ')?;
-        let (privileges, rest) = rest.split_once(" ON ")?;
-        let schemas = if rest.starts_with("*.* ") {
-            None
-        } else {
-            let (name, _) = rest.strip_prefix('`')?.split_once("`.* ")?;
-            Some(name.replace("``", "`"))
-        };
-        Some(Self {
-            is_revoked: verb != "GRANT",
-            privileges: privileges.split(", ").map(str::to_owned).collect(),
-            schemas,
-        })
+/// The verb, the privileges and the schema of a line; `None` as schema stands for all.
+fn parse_line(line: &str) -> Option<(&str, &str, Option<String>)> {
+    let (verb, rest) = line.split_once(' ')?;
+    let (privileges, rest) = rest.split_once(" ON ")?;
+    if rest.starts_with("*.* ") {
+        return Some((verb, privileges, None));
     }
+    let (name, _) = rest.split_once(".* ")?;
+    // `sql_mode` chooses the quotes, and `sql_quote_show_create` may leave them out.
+    let name = match ["`", "\""].into_iter().find(|mark| name.starts_with(mark)) {
+        Some(mark) => name[1..].strip_suffix(mark)?.replace(&mark.repeat(2), mark),
+        None => name.to_owned(),
+    };
+    Some((verb, privileges, Some(name)))
 }
 
-/// Matches `name` against a LIKE pattern, as grants do.
-fn matches(pattern: &str, name: &str) -> bool {
-    let name: Vec<char> = name.chars().collect();
+/// Matches `name` against a LIKE pattern, as grants do: `_` stands for one byte.
+fn matches(pattern: &str, name: &str, is_equal: fn(&u8, &u8) -> bool) -> bool {
+    let name = name.as_bytes();
     // The lengths of the name's prefixes that match the pattern so far.
     let mut ends = vec![0];
-    let mut pattern = pattern.chars();
-    while let Some(symbol) = pattern.next() {
+    let mut pattern = pattern.bytes();
+    while let Some(symbol) = pattern.next().filter(|_| !ends.is_empty()) {
         let wanted = match symbol {
-            '%' => {
+            b'%' => {
                 ends = ends
                     .first()
                     .map_or(Vec::new(), |first| (*first..=name.len()).collect());
                 continue;
             }
-            '_' => None,
-            '\\' => pattern.next(),
+            b'_' => None,
+            b'\\' => pattern.next().or(Some(symbol)),
             other => Some(other),
         };
         ends.retain(|end| {
             name.get(*end)
-                .is_some_and(|next| wanted.is_none_or(|wanted| wanted == *next))
+                .is_some_and(|next| wanted.is_none_or(|wanted| is_equal(&wanted, next)))
         });
         ends.iter_mut().for_each(|end| *end += 1);
     }
@@ -102,5 +154,33 @@ mod tests {
         }
         assert!(grants.allow("SELECT", Some("hr")));
         assert!(!grants.allow("SELECT", Some("vault")) && !grants.allow("SELECT", None));
+    }
+
+    #[test]
+    fn a_privilege_is_certain_only_if_each_grant_that_may_apply_has_it() {
+        // The names of the grants with and without the privilege.
+        for (with, without, schema, is_literal, expected) in [
+            ("`shop%`", "`shop`", "shop", false, false),
+            ("`shop%`", "shop", "shop", false, false),
+            ("\"shop\"", "\"shop%\"", "shop", false, true),
+            ("`shop`", "`shop`", "shop", false, true),
+            ("`s%`", "`sh%`", "shop", false, false),
+            ("`s%`", "`x%`", "shop", false, true),
+            ("`SHOP`", "`x`", "shop", false, false),
+            ("`my_db`", "`x`", "my_db", false, true),
+            ("`my_db`", r"`my\_db`", "my_db", false, false),
+            (r"`my\_db`", "`%`", "my_db", false, false),
+            ("`caf_`", "`x`", "café", false, false),
+            ("`c%`", "`caf__`", "café", false, false),
+            ("`shop%`", "`x`", "shop", true, false),
+            (r"`my\_db`", "`x`", "my_db", true, false),
+            ("`my_db`", "`%`", "my_db", true, true),
+        ] {
+            let lines = [("TRIGGER", with), ("SELECT", without)]
+                .map(|(privilege, name)| format!("GRANT {privilege} ON {name}.* TO `app`"));
+            let grants = Grants::parse(lines.iter().map(String::as_str));
+            let grants = grants.with_partial_revokes(is_literal);
+            assert_eq!(grants.allow("TRIGGER", Some(schema)), expected, "{lines:?}");
+        }
     }
 }

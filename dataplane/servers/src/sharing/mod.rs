@@ -34,6 +34,7 @@ mod requests;
 mod tests;
 mod verdicts;
 mod view;
+mod visibility;
 
 use std::time::Duration;
 

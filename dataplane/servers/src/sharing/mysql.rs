@@ -2,7 +2,7 @@
 //!
 //! `information_schema` silently omits the objects that an account has no privileges for. So the
 //! results of the monitor and of a client are merged, and a schema is verified only if one of the
-//! two accounts may see its triggers.
+//! two accounts certainly sees its triggers.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,7 +16,7 @@ use super::catalog::{Catalog, Schema};
 use super::grants::Grants;
 use super::object::{Object, Runs, routine_key};
 use super::reader::{PollState, ReadResult, judge_off_worker};
-use crate::advice::{mysql_grant, mysql_identifier};
+use super::visibility::{Visibility, spread_problems};
 
 const NOT_SYSTEM: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
 
@@ -58,6 +58,9 @@ fn queries() -> [String; 6] {
 struct AccountView {
     user: String,
     grants: Vec<String>,
+    has_partial_revokes: bool,
+    /// The privileges that the server applies to the columns in each schema.
+    applied: Rows,
     rows: Rows,
     /// Cascading keys can fire triggers.
     has_cascades: bool,
@@ -66,6 +69,7 @@ struct AccountView {
 impl AccountView {
     fn grants(&self) -> Grants {
         Grants::parse(self.grants.iter().map(String::as_str))
+            .with_partial_revokes(self.has_partial_revokes)
     }
 
     /// Whether the account sees all objects.
@@ -128,12 +132,23 @@ async fn read_as(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<Accoun
     for sql in queries() {
         rows.append(&mut accounts.query(who, &sql).await?);
     }
-    Ok(AccountView {
+    let partial_revokes = accounts.query(who, Grants::PARTIAL_REVOKES).await?;
+    let mut view = AccountView {
         user: accounts.user(who).into(),
         grants,
+        has_partial_revokes: !partial_revokes.is_empty(),
+        applied: Rows::new(),
         rows,
         has_cascades: !accounts.query(who, CASCADES).await?.is_empty(),
-    })
+    };
+    if !view.is_complete() {
+        let sql = format!(
+            "SELECT DISTINCT CAST(TABLE_SCHEMA AS BINARY), PRIVILEGES FROM information_schema.COLUMNS \
+             WHERE ORDINAL_POSITION = 1 AND TABLE_SCHEMA {NOT_SYSTEM}"
+        );
+        view.applied = accounts.query(who, &sql).await?;
+    }
+    Ok(view)
 }
 
 /// An object's definition, as the server returns it.
@@ -169,9 +184,11 @@ fn definitions<'r>(views: &'r [(AccountKind, AccountView)]) -> Definitions<'r> {
 }
 
 fn catalog(views: &[(AccountKind, AccountView)]) -> Catalog {
-    let grants: Vec<_> = views.iter().map(|(_, view)| view.grants()).collect();
+    let accounts: Vec<_> = (views.iter())
+        .map(|(_, view)| Visibility::new(&view.user, view.grants(), &view.applied))
+        .collect();
     let allow = |privilege: &str, schema: Option<&str>| {
-        grants.iter().any(|grants| grants.allow(privilege, schema))
+        accounts.iter().any(|one| one.allow(privilege, schema))
     };
     let (mut schemas, mut objects) = (BTreeMap::<Box<str>, Schema>::new(), Vec::new());
     for ((kind, name, own), definition) in definitions(views) {
@@ -179,9 +196,10 @@ fn catalog(views: &[(AccountKind, AccountView)]) -> Catalog {
         name.clone_into(&mut schema.name);
         let is_hidden = matches!(kind, "trigger" | "view") && definition.text.is_empty();
         if is_hidden || kind == "schema" && !allow("TRIGGER", Some(name)) {
-            let privileges = format!("TRIGGER, SHOW VIEW, SELECT ON {}.*", mysql_identifier(name));
-            let grant = mysql_grant(&privileges, &views[0].1.user, "%");
-            schema.problem = Some(format!("no account sees its triggers and views: {grant}"));
+            let grant = accounts[0].cure(name);
+            schema.problem = Some(format!(
+                "no account is certain to see its triggers and views: {grant}"
+            ));
         } else if kind != "schema" {
             let mut object = object((kind, name, own), &definition);
             if kind == "trigger" && views.iter().any(|(_, view)| view.has_cascades) {
@@ -197,6 +215,7 @@ fn catalog(views: &[(AccountKind, AccountView)]) -> Catalog {
             object.behind.clear();
         }
     }
+    spread_problems(&mut schemas, &objects, &accounts);
     // Stored code can call routines that the client may not call, and therefore cannot see.
     let known: HashSet<_> = objects
         .iter()

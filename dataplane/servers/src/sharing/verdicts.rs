@@ -113,6 +113,7 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
         state.catalog = Arc::new(state.catalog.without_proofs());
     }
     state.has_gone_without |= refusal.is_some() && !state.catalog.is_read;
+    state.is_refused = refusal.is_some();
     (state.problem, state.answered) = (refusal, Some(Instant::now()));
     if let Some(accounts) = accounts
         && state

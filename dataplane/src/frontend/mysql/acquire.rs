@@ -52,17 +52,22 @@ impl SessionState {
     /// The session's `LAST_INSERT_ID()`, if the request may need it and `server` may not have it.
     fn lost_insert_id(&self, server: &Backend, request: &Request) -> Option<u64> {
         let (id, sent) = (self.last_insert_id, &request.traits);
-        let needs_it = sent.effects.contains(Effects::LAST_INSERT_ID)
+        let names_id = sent.effects.contains(Effects::LAST_INSERT_ID);
+        let needs_it = names_id
+            || sent.effects.contains(Effects::EXECUTE_TEXT)
             || sent.is_opaque()
             || sent.hides_insert_id();
-        // Setting the id would replace the counts that the request asks for.
-        let needs_counts = request.on_held && sent.effects.contains(Effects::FOUND_ROWS);
-        (id != 0
-            && request.command.runs()
-            && !server.state.has_insert_id
-            && needs_it
-            && !needs_counts)
-            .then_some(id)
+        let is_lost = id != 0 && request.command.runs() && !server.state.has_insert_id && needs_it;
+        // Setting the id replaces the row count and the warnings. A request that asks for those goes
+        // without the id, unless it names the id and the connection has none of its own.
+        let must_keep_counts = || {
+            let has_own_id =
+                self.affinity.reported_insert_id != 0 || self.affinity.has_unreported_insert_id;
+            request.on_held
+                && (request.facts.needs_row_count || sent.effects.contains(Effects::SHOW_WARNINGS))
+                && (has_own_id || !names_id)
+        };
+        (is_lost && !must_keep_counts()).then_some(id)
     }
 }
 
@@ -275,12 +280,13 @@ impl MysqlSession {
             }
             if let Some(id) = insert_id {
                 // Keep a newer id that an INSERT has generated here. Its answer does not say
-                // whether the id was generated or given.
-                let _set = server
+                // whether the id was generated or given. On MySQL, a DO would change `FOUND_ROWS()`.
+                server
                     .run(&format!(
-                        "DO LAST_INSERT_ID(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()))"
+                        "SET last_insert_id = CAST(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()) AS UNSIGNED)"
                     ))
-                    .await?;
+                    .await?
+                    .map_err(AlignError::Refused)?;
                 server.state.leave(Leftovers::OfStatement);
                 server.state.has_insert_id = true;
             }

@@ -9,7 +9,7 @@ use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::{Capabilities, Status};
-use quorumsql_wire::sql::Effects;
+use quorumsql_wire::sql::{Effects, FoundRows};
 
 use super::execute::put_execute;
 use super::lost::TIMED_OUT;
@@ -98,7 +98,11 @@ impl MysqlSession {
         self.link.send_bytes(&result.bytes);
         let stats = self.ctx.stats(Protocol::Mysql);
         stats.bytes_sent.add(result.bytes.len() as u64);
-        self.state.note_counts(None, Some(result.rows));
+        self.state.row_count = -1;
+        self.state.found_rows = match request.facts.found_rows {
+            FoundRows::Unchanged => self.state.found_rows,
+            _ => self.state.found_rows_of(request, result.rows),
+        };
         let rows = RowCounts {
             affected: 0,
             sent: result.rows,

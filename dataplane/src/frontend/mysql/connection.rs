@@ -5,6 +5,7 @@
 use quorumsql_config::Protocol;
 use quorumsql_io::TICK;
 use quorumsql_servers::backend::STOP_LIMIT;
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pool::{Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::command::byte;
@@ -45,7 +46,7 @@ impl MysqlSession {
 
     /// Gives a connection back that nothing holds any more.
     pub(super) fn release(&mut self, server: PooledConnection<Mysql>) -> Next {
-        if server.state.traces != Leftovers::Nothing {
+        if server.state.traces != Leftovers::Nothing || self.state.affinity.must_read_count() {
             return self.begin(Task::GiveBack(server));
         }
         self.release_or_hold(server);
@@ -66,51 +67,65 @@ impl MysqlSession {
         }
         if self.take_traces(&mut server).await {
             self.release_or_hold(server);
-        } else if self.state.affinity.has_unreported_insert_id {
-            return Next::End;
+            return Next::Wait;
         }
-        Next::Wait
+        self.state.last_insert_id = self.state.known_insert_id();
+        self.state.affinity.reported_insert_id = 0;
+        if self.state.affinity.has_unreported_insert_id {
+            Next::End
+        } else {
+            Next::Wait
+        }
     }
 
-    /// Takes off a connection what others must not find. Its `LAST_INSERT_ID()` goes with the session, a lock cannot: who loses one must
-    /// not believe that it has it.
+    /// Removes from a connection what other clients must not find. `LAST_INSERT_ID()` and
+    /// `FOUND_ROWS()` move to the session. A lock cannot move, so a session that loses one ends.
     async fn take_traces(&mut self, server: &mut PooledConnection<Mysql>) -> bool {
         // MariaDB forgets warnings and errors only for a statement that names a table.
         const OF_STATEMENT: &str =
             "SELECT LAST_INSERT_ID(), LAST_INSERT_ID(0) FROM (SELECT 1) AS t LIMIT 1";
         const OF_SESSION: &str = "SELECT LAST_INSERT_ID(), RELEASE_ALL_LOCKS() LIMIT 1";
+        // A query of its own, because the next one must clear the warning that MySQL gives for it.
+        const COUNT: &str = "SELECT FOUND_ROWS() LIMIT 1";
+        let asks_count = self.state.affinity.must_read_count();
+        self.state.affinity.has_selected = false;
         // A connection that is reserved for its session is reset only after that session.
         let needs_reset = server.state.traces == Leftovers::OfSession && !server.is_reserved();
         let taken = Box::pin(async {
-            let row = if needs_reset {
-                server.select_row(OF_SESSION).await?
-            } else {
-                Vec::new()
-            };
+            let queries = [
+                COUNT,
+                if needs_reset {
+                    OF_SESSION
+                } else {
+                    OF_STATEMENT
+                },
+            ];
+            let mut rows = server
+                .select_rows(&queries[usize::from(!asks_count)..])
+                .await?;
+            let mut row = rows.pop().unwrap_or_default();
             // MariaDB before 10.5.2 cannot say whether there are locks.
-            if row.is_empty() {
-                server.select_row(OF_STATEMENT).await
-            } else {
-                Ok(row)
+            if needs_reset && row.is_empty() {
+                row = server.select_row(OF_STATEMENT).await?;
             }
+            Ok::<_, BrokenBackend>((rows.concat().pop().flatten(), row))
         });
-        let Ok(Ok(row)) = self.ctx.ticker().guard(RESET_LIMIT, taken).await else {
+        let Ok(Ok((count, row))) = self.ctx.ticker().guard(RESET_LIMIT, taken).await else {
             return false;
         };
+        self.state.found_rows = (count.as_deref().and_then(number)).or(self.state.found_rows);
         let [Some(id), locks] = &row[..] else {
             return false;
         };
-        // It was 0 before the session had the connection.
-        self.state.last_insert_id = id
-            .parse()
-            .ok()
-            .filter(|id| *id != 0)
+        // A connection comes with 0, which is the session's value only after the session's was set.
+        self.state.last_insert_id = number(id)
+            .filter(|id| *id != 0 || server.state.has_insert_id)
             .unwrap_or(self.state.last_insert_id);
         (
             self.state.affinity.reported_insert_id,
             self.state.affinity.has_unreported_insert_id,
         ) = (0, false);
-        if needs_reset && locks.as_deref() != Some("0") {
+        if needs_reset && locks.as_deref().and_then(number) != Some(0) {
             tracing::warn!(
                 client = %self.link.peer_addr(),
                 "session ends: a statement has taken a lock unnoticed, which was lost with the server connection; a rule with multiplex=0 for the \
@@ -160,6 +175,11 @@ impl MysqlSession {
             held.link.send_bytes(Mysql::quit_message());
         }
     }
+}
+
+/// A number in a text row. With a `character_set_results` such as utf16, zeros pad its digits.
+fn number(text: &str) -> Option<u64> {
+    text.replace('\0', "").parse().ok()
 }
 
 /// Waits until the KILL QUERYs for a statement of this connection are over, so that they hit nothing else.

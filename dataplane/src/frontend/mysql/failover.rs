@@ -168,7 +168,6 @@ impl MysqlSession {
                 request.on_held = false;
                 // The connection is queried for its `LAST_INSERT_ID()` if necessary, and then
                 // closed.
-                self.state.last_insert_id = self.state.known_insert_id();
                 server.state.is_dedicated = true;
                 let code = scanner.answer().error.as_ref().map(|error| error.code);
                 let task = if code == Some(CONNECTION_KILLED) && !server.is_cut() {

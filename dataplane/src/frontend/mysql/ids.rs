@@ -2,7 +2,10 @@
 
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::versions::is_mariadb;
+use quorumsql_wire::mysql::column::{Column, flag, kind};
 
+use super::reply::number;
 use super::{MysqlSession, Phase, Task};
 use crate::worker::inspect::ServerIds;
 
@@ -10,6 +13,16 @@ impl MysqlSession {
     /// The value of `SELECT CONNECTION_ID()`.
     pub(super) fn connection_id(&self) -> u32 {
         self.ids_on_servers().kept.unwrap_or(self.session.id())
+    }
+
+    /// The column of `SELECT CONNECTION_ID()`, as the session's servers define it.
+    pub(super) fn connection_id_column(&self, name: &str) -> Column {
+        let mut column = number(name);
+        if self.server_version().is_some_and(|text| is_mariadb(&text)) {
+            (column.kind, column.length) = (kind::LONG, 10);
+        }
+        column.flags |= flag::UNSIGNED;
+        column
     }
 
     pub(super) fn ids_on_servers(&self) -> ServerIds {

@@ -133,9 +133,8 @@ impl MysqlSession {
         let Ok(Ok(row)) = self.ctx.ticker().guard(RESET_LIMIT, answer).await else {
             return self.lose_held();
         };
+        self.state.note_internal_select();
         let affinity = &mut self.state.affinity;
-        affinity.has_lost_row_count = true;
-        affinity.has_selected &= self.state.found_rows == Some(1);
         let named = &mut affinity.named;
         (named.has_unchecked_locks, named.has_other_locks) = (false, row.is_empty());
         let mut held = row.into_iter();

@@ -19,6 +19,7 @@ mod cache;
 mod commands;
 mod compression;
 mod connection;
+mod counts;
 mod execute;
 mod failover;
 mod fast_forward;

@@ -79,16 +79,10 @@ impl MysqlSession {
     pub(super) fn local_version(&self) -> Option<String> {
         let config = self.ctx.config();
         let variables = config.variables(Protocol::Mysql);
-        let of_server = || {
-            let candidates = self.ctx.candidates();
-            let servers = candidates.of(Protocol::Mysql, self.default_hostgroup(&config));
-            let mut open = servers.iter().filter(|candidate| candidate.is_open());
-            open.find_map(|candidate| self.ctx.dialer.versions.of(&candidate.server.address))
-        };
         let known = match variables.options.version_source {
             _ if self.default_hostgroup.is_fixed() => return None,
             VersionSource::Server => return None,
-            VersionSource::Remembered => of_server().map(|version| version.text),
+            VersionSource::Remembered => self.server_version(),
             VersionSource::Greeting => None,
         };
         let text = known.unwrap_or_else(|| {
@@ -104,5 +98,14 @@ impl MysqlSession {
                 .unwrap_or(&text)
                 .to_owned(),
         )
+    }
+
+    /// The version in the last greeting of a server of the session's default hostgroup.
+    pub(super) fn server_version(&self) -> Option<String> {
+        let (config, candidates) = (self.ctx.config(), self.ctx.candidates());
+        let servers = candidates.of(Protocol::Mysql, self.default_hostgroup(&config));
+        let mut open = servers.iter().filter(|candidate| candidate.is_open());
+        let version = open.find_map(|open| self.ctx.dialer.versions.of(&open.server.address));
+        version.map(|version| version.text)
     }
 }

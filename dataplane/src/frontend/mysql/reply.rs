@@ -54,8 +54,7 @@ impl SessionState {
     /// Status of answers that no server gave.
     fn status(&self) -> Status {
         let state = self;
-        let mut status =
-            Status(state.modes.0 & (Status::NO_BACKSLASH_ESCAPES.0 | Status::ANSI_QUOTES.0));
+        let mut status = Status(state.modes.0 & Status::QUOTING_MODES.0);
         // A driver that hears of no transaction may leave out the COMMIT that would tell it of the loss.
         let is_open = state.is_in_transaction() || state.transaction_lost.is_some();
         for (_, bit) in [
@@ -81,6 +80,7 @@ impl MysqlSession {
     /// OK with an optional text; `sequence` is that of the request's last packet + 1.
     #[cold]
     pub(super) fn send_ok(&mut self, sequence: u8, info: &str) -> Next {
+        self.state.row_count = 0;
         let ok = OkPacket {
             status: self.state.status(),
             info: info.as_bytes(),
@@ -91,6 +91,7 @@ impl MysqlSession {
 
     /// EOF, or OK with 0xFE for a client with DEPRECATE_EOF.
     pub(super) fn send_eof(&mut self, sequence: u8) -> Next {
+        self.state.row_count = -1;
         let (capabilities, status) = (self.capabilities, self.state.status());
         self.send_answer(sequence, |packets| {
             End {
@@ -109,6 +110,7 @@ impl MysqlSession {
         code: ErrorCode,
         message: impl Into<String>,
     ) -> Next {
+        self.state.row_count = -1;
         self.ctx.stats(Protocol::Mysql).own_errors.add(1);
         let err = ErrPacket::new(code, message);
         (self.log()).note_client_error(Sender::Node, &err.code, &err.message);
@@ -119,6 +121,7 @@ impl MysqlSession {
     /// A payload as it is (a server's ERR).
     pub(super) fn send_payload(&mut self, sequence: u8, payload: &[u8]) -> Next {
         if let Ok(err) = ErrPacket::decode(payload) {
+            self.state.row_count = -1;
             (self.log()).note_client_error(Sender::Server, &err.code, &err.message);
             log_error(&self.session.log, || Some(err));
         }
@@ -127,6 +130,7 @@ impl MysqlSession {
 
     /// OK for a statement that is not the last of its text.
     pub(super) fn send_ok_before_more(&mut self, sequence: u8) {
+        self.state.row_count = 0;
         let ok = OkPacket {
             status: self.state.status().with(Status::MORE_RESULTS),
             ..OkPacket::default()
@@ -143,7 +147,7 @@ impl MysqlSession {
         rows: &[[Option<String>; N]],
     ) -> Next {
         let (capabilities, status) = (self.capabilities, self.state.status());
-        self.state.note_counts(None, Some(rows.len() as u64));
+        self.state.row_count = -1;
         let counts = RowCounts {
             affected: 0,
             sent: rows.len() as u64,
@@ -170,6 +174,18 @@ impl MysqlSession {
             }
             .write(capabilities, packets);
         })
+    }
+
+    /// The one row of a SELECT.
+    fn send_row<const N: usize>(
+        &mut self,
+        sequence: u8,
+        format: RowFormat,
+        columns: &[Column; N],
+        row: [Option<String>; N],
+    ) -> Next {
+        self.state.note_local_select();
+        self.send_rows(sequence, format, columns, &[row])
     }
 
     /// Whether the session can answer a statement without a server.
@@ -201,9 +217,10 @@ impl MysqlSession {
             MysqlCommand::Set(_) => false,
             MysqlCommand::Version(_) => self.local_version().is_some(),
             MysqlCommand::EndTransaction => !self.state.affinity.hard(),
-            // The connection in hand knows of the last statement.
+            // The connection in hand answers, unless its last command is not the client's.
             MysqlCommand::Select(SessionValue::RowCount, _) => {
-                self.held.is_none() || self.state.affinity.has_lost_row_count
+                let of_server = self.held.as_ref().map(|held| held.state.row_count);
+                of_server != Some(self.state.row_count) || self.state.begin.is_some()
             }
             // A transaction that has no connection yet takes one, so that its id stays the same.
             MysqlCommand::Select(SessionValue::ConnectionId, _) => self.state.begin.is_none(),
@@ -235,11 +252,14 @@ impl MysqlSession {
             ServerCommand::Execute { .. } => RowFormat::Binary,
             _ => RowFormat::Text,
         };
-        let next = match facts.command.as_deref() {
+        match facts.command.as_deref() {
             Some(MysqlCommand::Select(value, name)) => {
                 let (column, value) = match value {
                     // KILL takes it.
-                    SessionValue::ConnectionId => (number(name), self.connection_id().to_string()),
+                    SessionValue::ConnectionId => (
+                        self.connection_id_column(name),
+                        self.connection_id().to_string(),
+                    ),
                     SessionValue::FoundRows => (
                         number(name),
                         self.state.found_rows.unwrap_or_default().to_string(),
@@ -247,22 +267,22 @@ impl MysqlSession {
                     SessionValue::RowCount => (number(name), self.state.row_count.to_string()),
                     SessionValue::VersionComment => (Column::text(name), "(ProxySQL)".to_owned()),
                 };
-                return self.send_rows(sequence, format, &[column], &[[Some(value)]]);
+                self.send_row(sequence, format, &[column], [Some(value)])
             }
             Some(MysqlCommand::Version(name)) => {
                 let row = [self.local_version()];
-                return self.send_rows(sequence, format, &[Column::text(name)], &[row]);
+                self.send_row(sequence, format, &[Column::text(name)], row)
             }
-            Some(MysqlCommand::Use(schema)) => return self.refuse_schema(sequence, schema),
+            Some(MysqlCommand::Use(schema)) => self.refuse_schema(sequence, schema),
             Some(MysqlCommand::InternalSession) => {
                 let row = [Some(self.internal_session())];
-                return self.send_rows(sequence, format, &[Column::text("session_info")], &[row]);
+                self.send_rows(sequence, format, &[Column::text("session_info")], &[row])
             }
             Some(MysqlCommand::TlsStatus(variable)) => {
                 let value = tls_status(&self.link, *variable).unwrap_or_default();
                 let row = [variable.name().to_owned(), value].map(Some);
                 let columns = ["Variable_name", "Value"].map(Column::text);
-                return self.send_rows(sequence, format, &columns, &[row]);
+                self.send_row(sequence, format, &columns, row)
             }
             Some(&MysqlCommand::ProcessList { full }) => {
                 self.begin(Task::ShowProcesses { full, sequence })
@@ -291,8 +311,6 @@ impl MysqlSession {
                 self.state.begin = None;
                 self.send_ok(sequence, "")
             }
-        };
-        self.state.note_counts(Some(0), None);
-        next
+        }
     }
 }

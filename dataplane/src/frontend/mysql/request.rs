@@ -146,6 +146,17 @@ impl ServerCommand {
         matches!(self, Self::Query | Self::Execute { .. })
     }
 
+    /// Whether the command asks for a cursor, which keeps its connection until the last row is
+    /// fetched.
+    pub(super) fn asks_for_cursor(&self, packet: &CommandPacket) -> bool {
+        /// The offset of the flags in COM_STMT_EXECUTE, after the command byte and the statement id.
+        const FLAGS: usize = 5;
+        /// The only kind of cursor that servers open.
+        const READ_ONLY: u8 = 1;
+        let asks = |flags: &u8| flags & READ_ONLY != 0;
+        matches!(self, Self::Execute { .. }) && packet.payload().get(FLAGS).is_some_and(asks)
+    }
+
     /// The prepared statement that the command executes.
     pub(super) fn statement<'a>(&self, session: &'a SessionState) -> Option<&'a BoundStatement> {
         let Self::Execute { id, .. } = self else {

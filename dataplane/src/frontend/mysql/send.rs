@@ -36,15 +36,14 @@ impl MysqlSession {
             return self.lose(server, request, LossCause::out_of_service(), None);
         }
         self.state.affinity.has_selected &= request.on_held;
-        let lacks_select = request.facts.needs_select
-            && request.command.runs()
-            && !self.state.affinity.has_selected;
-        if request.has_lost(Effects::FOUND_ROWS) || lacks_select {
+        let lacks_count = request.facts.needs_select && !self.state.affinity.has_selected
+            || request.facts.needs_row_count && server.state.row_count != self.state.row_count;
+        if request.has_lost(Effects::FOUND_ROWS) || lacks_count && request.command.runs() {
             return self.fail_on(server, request, |client, sequence| {
                 client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST)
             });
         }
-        (request.cache).on_sent(self.scope(), &request.config.mysql, server.row());
+        (request.cache).on_sent(self.scope(), &request.config.mysql, &server);
         self.session
             .log
             .with(|trace| trace.sent_to(server.row().hostgroup(), server.row().address()));
@@ -52,6 +51,7 @@ impl MysqlSession {
             mirrored.start_clock();
         }
         let sequence = request.packet.sequence;
+        let wants_cursor = request.command.asks_for_cursor(&request.packet);
         let mut answer_sequence = request.packet.server_sequence;
         match &request.command {
             ServerCommand::Execute { id, types_follow } => {
@@ -90,6 +90,7 @@ impl MysqlSession {
             self.capabilities,
         )
         .with_file_requests()
+        .with_cursor(wants_cursor)
         .with_sequence_shift(sequence.wrapping_sub(answer_sequence));
         if let ServerCommand::Prepare { id, .. } = request.command {
             scanner = scanner.with_statement(id);

@@ -33,6 +33,7 @@ const ROLLBACKS: [u16; 4] = [1020, 1205, 1206, 1213];
 /// MySQL reports no changes in the EOF packet that ends a result set for old clients.
 fn needs_status_query(
     state: &BackendState,
+    modes: Status,
     sent: StatementTraits,
     answer: &ServerResponse,
 ) -> bool {
@@ -45,11 +46,15 @@ fn needs_status_query(
             || !sent.is_single_plain()
             || sent.effects.contains(Effects::CALLS_UNKNOWN);
     }
-    answer.last_rows.is_some()
-        && state.reports_changes_late()
-        && sent
-            .effects
-            .intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
+    // MariaDB's flags show the `sql_mode` of a SET STATEMENT, which has ended with its statement.
+    let has_own_modes = sent.effects.contains(Effects::SETS_FOR_ITSELF)
+        && (state.status.0 ^ modes.0) & Status::QUOTING_MODES.0 != 0;
+    has_own_modes
+        || answer.last_rows.is_some()
+            && state.reports_changes_late()
+            && sent
+                .effects
+                .intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
 }
 
 /// Whether the request has made changes, beyond its scanned effects, that cannot be replayed on
@@ -127,19 +132,7 @@ impl SessionState {
     ) -> bool {
         let sent = request.traits;
         if request.command.runs() {
-            let given = answer.last_rows.filter(|_| failed == Failed::No);
-            self.note_counts(
-                (failed == Failed::No && given.is_none()).then_some(answer.affected),
-                given,
-            );
-            let (selects, calls) = (request.facts.selects, sent.class == StatementClass::Call);
-            self.affinity.has_selected |=
-                failed == Failed::No && (selects || calls && answer.further_results > 0);
-            if sent.effects.contains(Effects::CALC_FOUND_ROWS)
-                || failed == Failed::No && given.is_none() && (selects || calls)
-            {
-                self.found_rows = None;
-            }
+            self.note_found_rows(server.state.product, request, answer);
         }
         let affinity = &mut self.affinity;
         let autocommit = server.state.settings.autocommit;
@@ -264,15 +257,14 @@ impl SessionState {
                 });
             }
             ServerCommand::Execute { id, .. } => {
-                let opened = status.contains(Status::CURSOR_EXISTS);
-                prepared.executed(*id, opened);
+                prepared.executed(*id, answer.has_cursor);
                 // After an error, the server may keep the long data for the next execution.
                 let is_unclean = code.is_some() && self.long_data.of(*id).next().is_some();
                 if is_unclean || code == Some(error_code::UNKNOWN_STATEMENT.code) {
                     let closed = prepared.forget_last();
                     server.close_statements(closed);
                 }
-                self.affinity.note_cursor(*id, opened);
+                self.affinity.note_cursor(*id, answer.has_cursor);
             }
             ServerCommand::Fetch { id } | ServerCommand::CloseCursor { id } => {
                 let is_over = matches!(request.command, ServerCommand::CloseCursor { .. });
@@ -311,8 +303,12 @@ impl MysqlSession {
         }
         let changed = server.state.on_answer(scanner.answer());
         log_answer(&self.session.log, scanner.answer());
-        let must_ask = needs_status_query(&server.state, request.traits, scanner.answer())
-            || request.has_open_settings() && scanner.answer().error.is_none();
+        let must_ask = needs_status_query(
+            &server.state,
+            self.state.modes,
+            request.traits,
+            scanner.answer(),
+        ) || request.has_open_settings() && scanner.answer().error.is_none();
         if must_ask && !matches!(request.command, ServerCommand::Prepare { .. }) {
             // If the connection is lost here, a transaction that may have begun is lost with it.
             server.state.in_doubt = true;
@@ -382,6 +378,7 @@ impl MysqlSession {
                 Failed::No
             },
         );
+        self.state.row_count = answer.row_count().unwrap_or(self.state.row_count);
         if failed == Failed::No {
             self.state.note_settings(server, request, answer, values);
         }
@@ -408,6 +405,9 @@ impl MysqlSession {
                 self.session.transaction_began.set(self.ctx.ticker().now());
             }
             self.state.note_insert_id(server, request, answer, failed);
+        }
+        if !values.is_empty() {
+            self.state.note_internal_select();
         }
         self.state.note_prepared(server, request, answer);
         self.note_stored_code(server, request, answer);

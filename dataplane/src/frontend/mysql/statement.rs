@@ -165,7 +165,6 @@ impl MysqlSession {
             && matches!(command, ServerCommand::Query)
             && self.defer_begin(&config.mysql, (&packet.payload()[1..], &facts), &mut run)
         {
-            self.state.note_counts(Some(0), None);
             self.count_answered(&config, &facts, started);
             return Break(self.send_ok(packet.sequence, ""));
         }
@@ -422,7 +421,7 @@ impl SessionFacts for Sender<'_> {
         let session = self.session;
         let isolation = session.state.settings.variables.get(ISOLATION);
         let is_serializable = isolation.is_some_and(|level| level == "SERIALIZABLE");
-        let keeps_connection = opens_cursor(self.command, self.packet);
+        let keeps_connection = self.command.asks_for_cursor(self.packet);
         session.own_writes.reader_facts(
             &session.default_hostgroup,
             is_serializable,
@@ -601,14 +600,4 @@ fn count_kind(
         }
         _ => {}
     }
-}
-
-/// Whether a command asks for a cursor, which keeps its connection until the last row is fetched.
-fn opens_cursor(command: &ServerCommand, packet: &CommandPacket) -> bool {
-    /// The offset of the flags in COM_STMT_EXECUTE, after the command byte and the statement id.
-    const FLAGS: usize = 5;
-    const CURSOR_TYPES: u8 = 0b111;
-    let asks = |flags: &u8| flags & CURSOR_TYPES != 0;
-    matches!(command, ServerCommand::Execute { .. })
-        && packet.payload().get(FLAGS).is_some_and(asks)
 }

@@ -35,9 +35,9 @@ pub(crate) struct SessionState {
     pub(crate) login_modes: Status,
     /// `LAST_INSERT_ID()`, unless the held connection has a newer value.
     pub(crate) last_insert_id: u64,
-    /// `FOUND_ROWS()`, unless the held connection has a newer value; `None` if unknown.
+    /// `FOUND_ROWS()`; `None` if at most the held connection knows it.
     pub(crate) found_rows: Option<u64>,
-    /// `ROW_COUNT()`, unless the held connection has a newer value.
+    /// `ROW_COUNT()`, which follows from the last response to the client.
     pub(crate) row_count: i64,
     /// The `flagIN` at which the rules start for the next statement, set by `next_query_flagIN`.
     pub(crate) flag: u32,
@@ -86,10 +86,9 @@ impl SessionState {
     }
 
     /// Handles COM_RESET_CONNECTION: restores the state after login, except for the schema and, as
-    /// on a server, `FOUND_ROWS()` and `ROW_COUNT()`.
+    /// on a server, `FOUND_ROWS()`.
     pub(crate) fn reset(&mut self) {
-        let (statements, found_rows, row_count) =
-            (self.statements.forgotten(), self.found_rows, self.row_count);
+        let (statements, found_rows) = (self.statements.forgotten(), self.found_rows);
         let of_reset = Settings::of_reset(self.login_charset, self.settings.multi_statements);
         let settings = Settings {
             schema: self.origin.schema.to_string(),
@@ -105,7 +104,6 @@ impl SessionState {
             settings,
             statements,
             found_rows,
-            row_count,
             ..of_login
         };
     }
@@ -124,11 +122,15 @@ impl SessionState {
         }
     }
 
-    /// Updates `ROW_COUNT()` and `FOUND_ROWS()` from the number of rows that a statement has
-    /// `changed` or returned (`given`). Both are `None` after an error.
-    pub(crate) fn note_counts(&mut self, changed: Option<u64>, given: Option<u64>) {
-        self.row_count = changed.map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX));
-        self.found_rows = given.or(self.found_rows);
+    /// Records a SELECT of one row that the session has answered without a server.
+    pub(crate) fn note_local_select(&mut self) {
+        self.note_internal_select();
+        (self.found_rows, self.affinity.has_unreported_count) = (Some(1), false);
+    }
+
+    /// Records a SELECT of one row that the held connection has run for the proxy.
+    pub(crate) fn note_internal_select(&mut self) {
+        self.affinity.has_selected &= self.found_rows == Some(1);
     }
 
     /// Whether a backslash in a string literal is an ordinary character.

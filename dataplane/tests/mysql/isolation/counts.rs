@@ -79,9 +79,9 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
     )
     .await;
     assert_eq!(
-        error(&mut a, "SELECT FOUND_ROWS()").await,
-        1235,
-        "10 went with the connection, and 3 would be wrong"
+        text(&mut a, "SELECT FOUND_ROWS()").await,
+        "10",
+        "read before the connection went"
     );
     assert_eq!(
         last_of(&mut a, "SELECT a FROM ten LIMIT 2; SELECT FOUND_ROWS()").await,
@@ -90,7 +90,7 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
     assert_eq!(error(&mut b, "DO 1; SELECT FOUND_ROWS()").await, 1235);
     assert_eq!(error(&mut b, "SELECT @@last_gtid").await, 1235);
     for no_select in [
-        "DO 1",
+        "SAVEPOINT s",
         "SHOW WARNINGS",
         "EXPLAIN DELETE FROM ten",
         "CALL idle()",

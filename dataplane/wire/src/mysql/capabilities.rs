@@ -147,14 +147,18 @@ impl Status {
     pub const AUTOCOMMIT: Self = Self(2);
     /// Another result follows.
     pub const MORE_RESULTS: Self = Self(8);
-    /// A cursor is open; rows come by COM_STMT_FETCH.
+    /// A cursor is open: the client's, or one in stored code that has run.
     pub const CURSOR_EXISTS: Self = Self(0x40);
-    /// The cursor is at its end.
+    /// A cursor is at its end. That is the client's only in the answer to COM_STMT_FETCH.
     pub const LAST_ROW_SENT: Self = Self(0x80);
+    /// The result holds the OUT parameters of a prepared CALL.
+    pub const OUT_PARAMETERS: Self = Self(0x1000);
     /// `NO_BACKSLASH_ESCAPES` is in `sql_mode`.
     pub const NO_BACKSLASH_ESCAPES: Self = Self(0x200);
     /// `ANSI_QUOTES` is in `sql_mode`; MariaDB says it, MySQL does not.
     pub const ANSI_QUOTES: Self = Self(0x8000);
+    /// The flags that tell how strings and names are quoted.
+    pub const QUOTING_MODES: Self = Self::NO_BACKSLASH_ESCAPES.with(Self::ANSI_QUOTES);
     /// Session state data follow in this OK.
     pub const SESSION_STATE_CHANGED: Self = Self(0x4000);
 

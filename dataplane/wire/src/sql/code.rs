@@ -28,6 +28,8 @@ pub struct Code {
     pub calls: Vec<Box<str>>,
     /// MySQL: names before a dot, in lower case. Those of schemas are among them.
     pub qualifiers: Vec<Box<str>>,
+    /// MySQL: the qualifiers that can only be schemas.
+    pub schemas: Vec<Box<str>>,
     /// The names in its statements. Those of tables and views are among them.
     pub names: Names,
 }
@@ -46,7 +48,7 @@ impl Code {
 
     /// Leaves each name once.
     pub(super) fn finished(mut self) -> Self {
-        for names in [&mut self.calls, &mut self.qualifiers] {
+        for names in [&mut self.calls, &mut self.qualifiers, &mut self.schemas] {
             names.sort_unstable();
             names.dedup();
         }

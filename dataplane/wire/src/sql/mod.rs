@@ -42,10 +42,10 @@ pub use fold::{Folded, fold};
 pub use hints::Hints;
 pub use lexeme::{Lexeme, LexemeKind, lexemes};
 pub use mysql::{
-    ACCESS_MODE, DistanceCall, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE,
+    ACCESS_MODE, DistanceCall, FoundRows, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE,
     NearestRows, SelectedDistance, SessionValue, SettingChanges, TableName, TemporaryTables,
     TlsVariable, is_mysql_builtin, local_files, lock_names, nearest_rows, optional_setting,
-    read_mysql_code, scan_mysql, temporary_tables,
+    read_mysql_code, scan_mysql, skipped_rows, temporary_tables,
 };
 pub use names::{NameKey, Names};
 pub use pgsql::{
@@ -131,10 +131,14 @@ pub struct StatementFacts {
     pub ends: bool,
     /// One of its statements is a BEGIN, SET, RESET or USE.
     pub begins_or_sets: bool,
-    /// MySQL: one of its statements surely sets `FOUND_ROWS()`.
+    /// MySQL: one of its statements is a query.
     pub selects: bool,
-    /// MySQL: it reads `FOUND_ROWS()` before any such statement.
+    /// MySQL: the value of `FOUND_ROWS()` after it.
+    pub found_rows: FoundRows,
+    /// MySQL: it reads the `FOUND_ROWS()` of an earlier text.
     pub needs_select: bool,
+    /// MySQL: it reads the `ROW_COUNT()` of an earlier text.
+    pub needs_row_count: bool,
     /// It has a FROM or TABLE, and so may read a table.
     pub names_table: bool,
     /// The routines that make it one that [`Effects::CALLS_UNKNOWN`], in lower case; MySQL's with
@@ -180,7 +184,9 @@ impl StatementFacts {
         self.ends = false;
         self.begins_or_sets = false;
         self.selects = false;
+        self.found_rows = FoundRows::Unchanged;
         self.needs_select = false;
+        self.needs_row_count = false;
         self.names_table = false;
         self.calls.clear();
         self.calls_only_vectors = false;

@@ -187,12 +187,30 @@ impl Backend {
     /// Runs an internal query and returns its first row as text. The result is empty if the query
     /// fails or has no rows.
     pub async fn select_row(&mut self, sql: &str) -> Result<Vec<Option<String>>, BrokenBackend> {
-        self.send_commands(&[&query(sql)]).await?;
-        let mut unread = Vec::new();
-        let (outcome, payloads) = self
-            .read_response(ResponseKind::Results, &mut unread)
+        Ok(self.select_rows(&[sql]).await?.pop().unwrap_or_default())
+    }
+
+    /// Like [`Self::select_row`], for several queries in one round trip.
+    pub async fn select_rows(
+        &mut self,
+        queries: &[&str],
+    ) -> Result<Vec<Vec<Option<String>>>, BrokenBackend> {
+        let commands: Vec<_> = queries.iter().map(|sql| query(sql)).collect();
+        self.send_commands(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>())
             .await?;
+        let (mut unread, mut rows) = (Vec::new(), Vec::new());
+        for _ in queries {
+            rows.push(self.read_first_row(&mut unread).await?);
+        }
         expect_end(&unread)?;
+        Ok(rows)
+    }
+
+    async fn read_first_row(
+        &mut self,
+        unread: &mut Vec<u8>,
+    ) -> Result<Vec<Option<String>>, BrokenBackend> {
+        let (outcome, payloads) = self.read_response(ResponseKind::Results, unread).await?;
         // Before the row come the column count, the definitions and, without DEPRECATE_EOF, an EOF.
         let columns = payloads
             .first()

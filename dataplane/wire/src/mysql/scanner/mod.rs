@@ -67,7 +67,7 @@ pub struct ServerResponse {
     pub affected: u64,
     /// Affected rows of all its OKs.
     pub rows_affected: u64,
-    /// Results behind its first.
+    /// Results behind its first, without that of a procedure's OUT parameters.
     pub further_results: u32,
     /// Rows of all its result sets.
     pub rows: u64,
@@ -81,6 +81,19 @@ pub struct ServerResponse {
     pub prepared: Option<PrepareOk>,
     /// Rows of the last result set; `None` = the last result had none (an OK).
     pub last_rows: Option<u64>,
+    /// The server has opened the cursor that the command asked for.
+    pub has_cursor: bool,
+}
+
+impl ServerResponse {
+    /// The connection's `ROW_COUNT()` after the answer; `None` if that has not changed.
+    #[must_use]
+    pub fn row_count(&self) -> Option<i64> {
+        if self.error.is_some() || self.last_rows.is_some() {
+            return Some(-1);
+        }
+        (self.prepared.is_none()).then_some(self.affected.cast_signed())
+    }
 }
 
 /// Bytes after a scan: `[..forward]` go to the client, `[forward..end]` must be kept and scanned again with more behind them. If the answer
@@ -108,6 +121,10 @@ pub struct ResponseScanner {
     tells_state: bool,
     /// A request for a file stops the scan, and is no error.
     takes_files: bool,
+    /// The command has asked for a cursor.
+    wants_cursor: bool,
+    /// The status in the EOF behind the current result's definitions.
+    status_of_columns: Status,
     /// Added to every sequence id.
     sequence_shift: u8,
     /// Statement id that the client is told.
@@ -136,6 +153,8 @@ impl ResponseScanner {
             server,
             tells_state: client.contains(Capabilities::SESSION_TRACK),
             takes_files: false,
+            wants_cursor: false,
+            status_of_columns: Status::default(),
             sequence_shift: 0,
             statement: None,
             last_sequence: None,
@@ -154,6 +173,13 @@ impl ResponseScanner {
     #[must_use]
     pub const fn with_statement(mut self, id: u32) -> Self {
         self.statement = Some(id);
+        self
+    }
+
+    /// The answer may end with its columns if the command has asked for a cursor.
+    #[must_use]
+    pub const fn with_cursor(mut self, is_wanted: bool) -> Self {
+        self.wants_cursor = is_wanted;
         self
     }
 
@@ -360,10 +386,10 @@ impl ResponseScanner {
             }
             (State::DefinitionsEof { then }, 0xfe) => {
                 let status = self.read_eof(packet)?.status;
-                self.answer.status = Some(status);
+                (self.answer.status, self.status_of_columns) = (Some(status), status);
                 // With a cursor the rows come by COM_STMT_FETCH.
-                let cursor = status.contains(Status::CURSOR_EXISTS);
-                self.enter(if then == Then::Rows && cursor {
+                self.answer.has_cursor = self.opens_cursor(status);
+                self.enter(if self.answer.has_cursor {
                     Then::Done
                 } else {
                     then
@@ -489,9 +515,24 @@ impl ResponseScanner {
     fn on_result_end(&mut self, status: Status, warnings: u16) {
         self.answer.status = Some(status);
         self.answer.warnings = self.answer.warnings.max(warnings);
-        let more = status.contains(Status::MORE_RESULTS) && self.question == ResponseKind::Results;
-        self.answer.further_results = self.answer.further_results.saturating_add(more.into());
+        self.answer.has_cursor = self.deprecate_eof && self.opens_cursor(status);
+        // The CALL's OK follows its OUT parameters, but MySQL leaves both flags out of the last EOF.
+        let of_result = status.with(std::mem::take(&mut self.status_of_columns));
+        let is_parameters = of_result.contains(Status::OUT_PARAMETERS.with(Status::MORE_RESULTS));
+        let more = (is_parameters || status.contains(Status::MORE_RESULTS))
+            && self.question == ResponseKind::Results;
+        let further = u32::from(more && !is_parameters);
+        self.answer.further_results = self.answer.further_results.saturating_add(further);
         self.state = if more { State::First } else { State::Done };
+    }
+
+    /// Whether `status`, which follows a result's definitions, tells of the client's cursor. Servers
+    /// also set the flag for a cursor in a procedure, a function or a trigger.
+    fn opens_cursor(&self, status: Status) -> bool {
+        self.wants_cursor
+            && self.answer.last_rows == Some(0)
+            && status.contains(Status::CURSOR_EXISTS)
+            && !status.contains(Status::MORE_RESULTS)
     }
 }
 

@@ -247,16 +247,14 @@ fn cursors_end_after_their_columns() {
             }
             .write(capabilities, &mut packets);
         }
-        let mut scanner = ResponseScanner::new(ResponseKind::Results, capabilities, capabilities);
-        relay(&mut scanner, &bytes, 6).unwrap();
-        assert!(
-            scanner.is_done()
-                && scanner
-                    .answer()
-                    .status
-                    .unwrap()
-                    .contains(Status::CURSOR_EXISTS)
-        );
+        for is_wanted in [true, false] {
+            let mut scanner =
+                ResponseScanner::new(ResponseKind::Results, capabilities, capabilities)
+                    .with_cursor(is_wanted);
+            relay(&mut scanner, &bytes, 6).unwrap();
+            assert_eq!(scanner.is_done(), is_wanted || capabilities == NO_EOF);
+            assert_eq!(scanner.answer().has_cursor, is_wanted);
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use super::functions;
 use super::lexer::Lexer;
+use super::schemas::named_schemas;
 use crate::sql::Names;
 use crate::sql::code::{Code, Cursor, Word};
 use crate::sql::token::Token;
@@ -42,7 +43,7 @@ pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code
             .code
             .keep("has a quote in a string, which the catalog does not show as it is");
     }
-    reader.code.names = names;
+    (reader.code.names, reader.code.schemas) = (names, named_schemas(&words));
     reader.code.finished()
 }
 

@@ -1,7 +1,10 @@
 //! Class and effects of MySQL text.
 
+mod kill;
 mod words;
 
+use self::kill::KillSearch;
+use super::found_rows::{Clauses, FoundRows};
 use super::functions;
 use super::lexer::Lexer;
 use super::questions::Questions;
@@ -57,6 +60,7 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
     if scan.effects.contains(Effects::AMBIGUOUS) {
         // What a server may skip ends nothing and sets nothing, and it may hide where a statement ends.
         (scan.class, scan.selects) = (StatementClass::Other, false);
+        scan.found_rows = FoundRows::Indirect;
         scan.effects = scan
             .effects
             .without(Effects::UNLOCK_TABLES | Effects::RELEASE_LOCKS)
@@ -131,6 +135,8 @@ struct Statement<'a> {
     is_block: bool,
     /// It calls `FOUND_ROWS()`.
     needs_select: bool,
+    /// It calls `ROW_COUNT()`.
+    needs_row_count: bool,
     /// The token before was the parenthesis of a call of LAST_INSERT_ID.
     calls_last_insert_id: bool,
     /// The token before, if it is a name; kept at a dot behind it.
@@ -143,6 +149,10 @@ struct Statement<'a> {
     dotted: bool,
     /// Parentheses hold columns so far, and what stands before them is a table, an index or a type.
     defines: bool,
+    clauses: Clauses<'a>,
+    kill: KillSearch,
+    /// The definition of a stored program has had a semicolon, so further statements may follow.
+    is_past_semicolon: bool,
     questions: Questions,
     similarity: Similarity<'a>,
 }
@@ -174,6 +184,7 @@ impl Release {
 impl<'a> Statement<'a> {
     fn on_token(&mut self, token: Token<'a>) {
         self.release = self.release.next(token);
+        self.search_kill(token);
         self.note_name(token);
         if !self.defines_routine() {
             self.similarity.on_token(token);
@@ -183,6 +194,7 @@ impl<'a> Statement<'a> {
         }
         let mut keyword = Keyword::Unknown;
         let starting = self.lead == Lead::Start;
+        self.clauses.on_token(token, self.depth, starting);
         let quoted = self.quoted.take();
         match token {
             Token::Quoted(name) => self.quoted = Some(Keyword::find(name)),
@@ -380,6 +392,7 @@ impl<'a> Statement<'a> {
             && !self.defines_routine()
         {
             self.needs_select |= self.is_after(Keyword::FoundRows);
+            self.needs_row_count |= self.is_after(Keyword::RowCount);
             self.effects |= Effects::FOUND_ROWS;
         }
         if self.depth > MAX_DEPTH {
@@ -418,6 +431,7 @@ impl<'a> Statement<'a> {
             Keyword::ReleaseLock => self.effects |= Effects::MAY_UNPIN,
             Keyword::ReleaseAllLocks => self.effects |= Effects::RELEASE_LOCKS,
             Keyword::LastInsertId => self.effects |= Effects::LAST_INSERT_ID,
+            Keyword::Identity if self.lead == Lead::Set => self.effects |= Effects::LAST_INSERT_ID,
             Keyword::SqlCalcFoundRows => self.effects |= Effects::CALC_FOUND_ROWS,
             _ => {}
         }
@@ -437,6 +451,18 @@ impl<'a> Statement<'a> {
         }
     }
 
+    fn found_rows(&self) -> FoundRows {
+        if self.is_block {
+            FoundRows::Indirect
+        } else if self.defines_routine() {
+            FoundRows::Unchanged
+        } else if self.lead == Lead::Explain(false) && self.clauses.describes_table() {
+            FoundRows::Returned
+        } else {
+            self.clauses.found_rows(self.lead == Lead::Query)
+        }
+    }
+
     /// Adds the statement to what is known of the text.
     fn finish(mut self, scan: &mut StatementFacts) {
         if self.lead == Lead::Start && self.previous.is_none() {
@@ -448,13 +474,21 @@ impl<'a> Statement<'a> {
         if matches!(self.class, StatementClass::Read | StatementClass::Neutral) {
             self.effects |= self.questions.effects;
         }
+        if self.runs_kill() {
+            self.effects |= Effects::KILLS;
+        }
         self.tell_names(scan);
         scan.workload = scan.workload.max(self.similarity.class(self.class));
         scan.calls_only_vectors = scan.statements == 0 && self.similarity.knows_all(&scan.calls);
         if self.release != Release::All {
             self.effects = self.effects.without(Effects::RELEASE_LOCKS);
         }
-        scan.needs_select |= self.needs_select && !scan.selects;
+        scan.needs_select |= self.needs_select && !scan.found_rows.is_replaced();
+        scan.needs_row_count |= self.needs_row_count && scan.statements == 0;
+        scan.found_rows = match scan.statements {
+            0 => self.found_rows(),
+            _ => scan.found_rows.then(self.found_rows()),
+        };
         scan.selects |= self.lead == Lead::Query || self.effects.contains(Effects::CALC_FOUND_ROWS);
         if scan.statements > 0 && !scan.needs_select {
             // The counts that it asks for are those of a statement before it in this text.

@@ -1,0 +1,108 @@
+//! Decides in which MySQL schemas an account certainly sees the stored code.
+//!
+//! SHOW GRANTS is not the whole truth: a server may apply a schema grant of the anonymous user, or
+//! of the same user name with another host. No statement without side effects tells whether an
+//! account has TRIGGER. But the server lists the privileges that it applies to a column, and if
+//! one of the grant's is missing there, another grant is in force.
+
+use std::collections::{BTreeMap, HashSet};
+
+use super::accounts::Rows;
+use super::catalog::Schema;
+use super::grants::Grants;
+use super::object::Object;
+use crate::advice::{mysql_grant, mysql_identifier};
+
+/// The privileges that `information_schema.COLUMNS` lists.
+const OF_COLUMNS: [&str; 4] = ["SELECT", "INSERT", "UPDATE", "REFERENCES"];
+
+/// The servers' own schemas, and MariaDB's qualifiers of data types.
+const BUILT_IN: [&str; 7] = [
+    "information_schema",
+    "mariadb_schema",
+    "maxdb_schema",
+    "mysql",
+    "oracle_schema",
+    "performance_schema",
+    "sys",
+];
+
+/// The certain privileges of one account.
+pub(super) struct Visibility<'a> {
+    user: &'a str,
+    grants: Grants,
+    /// The schemas in which the server applies a grant that `grants` lacks.
+    overruled: HashSet<&'a str>,
+}
+
+impl<'a> Visibility<'a> {
+    /// Each row of `applied` has a schema and the privileges on a column in it.
+    pub(super) fn new(user: &'a str, grants: Grants, applied: &'a Rows) -> Self {
+        let overruled = applied.iter().filter_map(|row| {
+            let [schema, listed] = &row[..] else {
+                return None;
+            };
+            let is_missing = |privilege: &&str| {
+                !listed.to_uppercase().contains(privilege) && grants.allow(privilege, Some(schema))
+            };
+            OF_COLUMNS.iter().any(is_missing).then_some(schema.as_str())
+        });
+        Self {
+            user,
+            overruled: overruled.collect(),
+            grants,
+        }
+    }
+
+    /// Like [`Grants::allow`].
+    pub(super) fn allow(&self, privilege: &str, schema: Option<&str>) -> bool {
+        let schema = schema.filter(|schema| !self.overruled.contains(schema));
+        self.grants.allow(privilege, schema)
+    }
+
+    /// The statement that lets the account see the code in `schema`. A grant on the schema could
+    /// lose against another one, or take that one's privileges away.
+    pub(super) fn cure(&self, schema: &str) -> String {
+        let scope = if self.grants.has_pattern_for(schema) || self.overruled.contains(schema) {
+            "*".to_owned()
+        } else {
+            mysql_identifier(schema)
+        };
+        let privileges = format!("TRIGGER, SHOW VIEW, SELECT ON {scope}.*");
+        mysql_grant(&privileges, self.user, "%")
+    }
+}
+
+/// Gives a problem to each schema whose code leads into one that is not verified. Code runs with its
+/// definer's privileges, so it also reaches schemas that no account lists. `accounts` is not empty.
+pub(super) fn spread_problems(
+    schemas: &mut BTreeMap<Box<str>, Schema>,
+    objects: &[Object],
+    accounts: &[Visibility<'_>],
+) {
+    loop {
+        let mut is_changed = false;
+        for object in objects {
+            if schemas[&object.schema].problem.is_some() {
+                continue;
+            }
+            let problem_of = |name: &str| match schemas.get(name) {
+                Some(schema) => schema.problem.clone(),
+                // A schema that an account would list does not exist.
+                None if accounts.iter().any(|one| one.allow("TRIGGER", Some(name))) => None,
+                None => Some(format!("no account sees it: {}", accounts[0].cure(name))),
+            };
+            let mut named =
+                (object.code.schemas.iter()).filter(|name| !BUILT_IN.contains(&&***name));
+            let problem = named.find_map(|name| {
+                let (label, problem) = (&object.label, problem_of(name)?);
+                Some(format!("{label} uses the schema {name}; {problem}"))
+            });
+            is_changed |= problem.is_some();
+            schemas.entry(object.schema.clone()).or_default().problem = problem;
+        }
+        if !is_changed {
+            return;
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Follows a session's `FOUND_ROWS()`, so that the session can answer it on any connection.
+//!
+//! The value is computed where the statement and its response decide it. Otherwise the connection
+//! is asked before it leaves the session, provided that its value cannot be another client's.
+
+use quorumsql_servers::backend::mysql::Product;
+use quorumsql_wire::mysql::Command;
+use quorumsql_wire::mysql::params::ExecuteBody;
+use quorumsql_wire::mysql::scanner::ServerResponse;
+use quorumsql_wire::sql::{Encoding, FoundRows, ScanOptions, skipped_rows};
+
+use super::request::Request;
+use crate::session::mysql::state::SessionState;
+
+impl SessionState {
+    /// Updates `FOUND_ROWS()` after a server has run a statement.
+    #[inline]
+    pub(super) fn note_found_rows(
+        &mut self,
+        product: Product,
+        request: &Request,
+        answer: &ServerResponse,
+    ) {
+        match effect(product, request, answer) {
+            FoundRows::Unchanged => {}
+            FoundRows::Unknown => self.found_rows = None,
+            _ => {
+                let rows = answer.last_rows.filter(|_| !answer.has_cursor);
+                self.found_rows = rows.and_then(|rows| self.found_rows_of(request, rows));
+                self.affinity.has_selected = true;
+                self.affinity.has_unreported_count = self.found_rows.is_none();
+            }
+        }
+    }
+
+    /// `FOUND_ROWS()` after a request that has returned `rows`; `None` if only its server knows.
+    #[inline]
+    pub(super) fn found_rows_of(&self, request: &Request, rows: u64) -> Option<u64> {
+        match request.facts.found_rows {
+            FoundRows::Returned => Some(rows),
+            FoundRows::Union if !self.settings.variables.contains_key("sql_select_limit") => {
+                Some(rows)
+            }
+            // An empty result does not tell how many rows there were to skip.
+            FoundRows::WithOffset => (self.offset_of(request))
+                .filter(|offset| rows > 0 || *offset == 0)?
+                .checked_add(rows),
+            _ => None,
+        }
+    }
+
+    #[inline(never)]
+    fn offset_of(&self, request: &Request) -> Option<u64> {
+        let bound = request.command.statement(self);
+        let sql = bound
+            .map(|bound| &*bound.text.sql)
+            .or_else(|| request.sql())?;
+        let mut options = ScanOptions::MYSQL;
+        if self.text_mode(sql, &mut options) != Encoding::Plain {
+            return None;
+        }
+        skipped_rows(sql, &options, |index| {
+            let statement = self.statements.get(bound?.id)?;
+            let Ok(Command::Execute { body, .. }) = Command::decode(request.packet.payload())
+            else {
+                return None;
+            };
+            let long_data = |at| self.long_data.get(statement.bound.id, at);
+            let values = ExecuteBody::decode(body, statement.parameters)
+                .and_then(|body| body.decode_values(&statement.types, long_data))
+                .ok()?;
+            let text = values.get(index)?.to_text()?;
+            str::from_utf8(&text).ok()?.parse().ok()
+        })
+    }
+}
+
+/// How a request has changed `FOUND_ROWS()` on this product, given its response.
+#[inline]
+fn effect(product: Product, request: &Request, answer: &ServerResponse) -> FoundRows {
+    let (of_text, statements) = (request.facts.found_rows, request.facts.statements);
+    let effect = match (of_text, product) {
+        (FoundRows::Do | FoundRows::Update, Product::Mariadb) => FoundRows::Unchanged,
+        (FoundRows::Do, Product::Mysql) => FoundRows::Unreported,
+        (FoundRows::Update, Product::Mysql) => FoundRows::Unknown,
+        (FoundRows::Indirect, _) => {
+            let has_result_set = answer.further_results >= statements
+                || statements == 1 && answer.last_rows.is_some();
+            if has_result_set {
+                FoundRows::Unreported
+            } else {
+                FoundRows::Unknown
+            }
+        }
+        _ => of_text,
+    };
+    let Some(error) = &answer.error else {
+        return effect;
+    };
+    // A syntax error, an unknown name or a missing privilege stops a statement before it runs.
+    let has_not_run =
+        error.sqlstate.starts_with(b"42") && statements == 1 && of_text != FoundRows::Indirect;
+    if has_not_run || effect == FoundRows::Unchanged {
+        FoundRows::Unchanged
+    } else {
+        FoundRows::Unknown
+    }
+}
