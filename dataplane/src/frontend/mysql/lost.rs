@@ -16,7 +16,7 @@ use super::relay::RunningRequest;
 use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Phase, Task};
 use crate::frontend::drive::Next;
-use crate::session::parts::{CommitWatch, note_loss};
+use crate::session::parts::note_loss;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
 pub(super) const LOST: &str = "Lost connection to MySQL server during query";
@@ -203,8 +203,6 @@ impl MysqlSession {
         loss: LossCause,
         answer: Option<&ResponseScanner>,
     ) -> Next {
-        let commit =
-            (answer.is_some() && request.may_commit(&self.state)).then(CommitWatch::default);
         self.state.last_insert_id = self.state.known_insert_id();
         let affinity = std::mem::take(&mut self.state.affinity);
         let (sent, autocommit) = (request.traits, self.state.settings.autocommit);
@@ -216,10 +214,9 @@ impl MysqlSession {
         let is_cut = answer.is_some_and(|answer| !answer.at_packet_boundary())
             || told.is_some() && matches!(loss, LossCause::Protocol(_));
         let kill = |server| {
-            let gate = commit.as_ref().map(|watch| (watch, &self.session));
             drop(
                 self.account
-                    .kill(&self.ctx, server, KillTarget::Connection, gate),
+                    .kill(&self.ctx, server, KillTarget::Connection, None),
             );
         };
         let cause = match loss {
