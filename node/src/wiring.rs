@@ -44,6 +44,9 @@ use crate::web_port::WebPort;
 pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()> {
     let telemetry = Arc::new(Telemetry::start(&config)?);
     report_panics();
+    if let Some(advice) = crate::owner::foreign_file_advice(&config.node.data_dir) {
+        tracing::warn!("{advice}");
+    }
     let life = Arc::new(Lifecycle::new());
     let mut signals = Signals::install()?;
     let raft = RaftOptions {
@@ -233,6 +236,7 @@ fn start_dataplane(
         consensus.clone(),
         certificates.clone(),
         LocalOverrides::load(&config.node.data_dir)?,
+        ai::check_rules,
     );
     if let Some(weakness) = admin_password::weakness(&variable(&runtime, "admin-admin_credentials"))
     {

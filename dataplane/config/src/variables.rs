@@ -131,8 +131,6 @@ pub struct Variables {
     pub query_retries: u32,
     /// `default_reconnect`.
     pub reconnect: bool,
-    /// `query_processor_iterations`.
-    pub rule_iterations: u32,
     /// `long_query_time`: a statement that takes longer counts as slow.
     pub long_query_micros: u64,
     /// `eventslog_*`, `auditlog_*` and `slowlog_*`; `None` if nothing is logged.
@@ -146,8 +144,6 @@ pub struct Variables {
     /// The other `query_digests_*` variables, which control how a statement is normalised. Each
     /// session overrides `backslash_escapes` with its own mode.
     pub digest_options: ScanOptions,
-    /// `query_processor_regex`; `false` (value 2) allows only the linear-time engine.
-    pub regex_backtracking: bool,
     /// `auto_increment_delay_multiplex`: for how many statements a session keeps its connection
     /// after it has generated an insert id.
     pub auto_increment_delay_multiplex: u32,
@@ -270,14 +266,12 @@ impl Default for Variables {
             query_delay: 0,
             query_retries: 1,
             reconnect: true,
-            rule_iterations: 0,
             long_query_micros: 1_000_000,
             logs: None,
             stats: StatsSettings::default(),
             query_digests: true,
             query_digests_track_hostname: false,
             digest_options: ScanOptions::MYSQL,
-            regex_backtracking: true,
             auto_increment_delay_multiplex: 5,
             auto_increment_delay_multiplex_timeout: Duration::from_millis(10_000),
         }

@@ -102,6 +102,26 @@ fn add_pool(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
     Ok(())
 }
 
+/// Stands in for a row of `table` that cannot be built. Merely leaving the row out would pass its
+/// clients on to the row `*`.
+pub(super) fn close(accounts: &mut Accounts, table: &str, row: &Row<'_>) {
+    let text = |column| row.text(column).unwrap_or_default();
+    match table {
+        "pgsql_databases" => {
+            let inactive = Database::default();
+            accounts.databases.insert(text("name"), inactive);
+        }
+        "pgsql_pools" => {
+            let unshared = PoolSettings {
+                multiplex: Some(false),
+                ..PoolSettings::default()
+            };
+            Arc::make_mut(&mut accounts.pools).insert(text("username"), text("database"), unshared);
+        }
+        _ => accounts.names.extend([text("username")]),
+    }
+}
+
 /// The rows' accounts under the variables.
 pub(super) fn with_settings(accounts: &Accounts, from: &Prefixed<'_>) -> Accounts {
     let text = |name| from.text(name).unwrap_or_default().to_owned();
@@ -125,8 +145,12 @@ pub(super) fn with_settings(accounts: &Accounts, from: &Prefixed<'_>) -> Account
 
 /// Refuses a LOAD whose rows name an account that has no row. Warns of accounts that cannot log
 /// in to a server, and of one that nothing names.
-pub(super) fn check(tables: &[TableRows], protocol: Protocol) -> Result<Vec<String>, String> {
-    let (accounts, users) = (parse(tables)?, format!("{}_users", prefix(protocol)));
+pub(super) fn check(
+    accounts: &Accounts,
+    tables: &[TableRows],
+    protocol: Protocol,
+) -> Result<Vec<String>, String> {
+    let users = format!("{}_users", prefix(protocol));
     let mut named = BTreeSet::new();
     for (user, backend) in &accounts.backend_users {
         named.insert((format!("{users} ({user}): backend_user"), backend));
@@ -143,7 +167,7 @@ pub(super) fn check(tables: &[TableRows], protocol: Protocol) -> Result<Vec<Stri
     }
     let mut warnings = Vec::new();
     for (place, account) in &named {
-        warnings.extend(check_account(&accounts, protocol, place, account)?);
+        warnings.extend(check_account(accounts, protocol, place, account)?);
     }
     for table in tables.iter().filter(|table| table.table == users) {
         let unused = each(table, |row| {

@@ -2,50 +2,17 @@
 
 use std::sync::Arc;
 
-use quorumsql_config::rules::RuleSet;
 use quorumsql_config::{Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig};
 use rustls::{KeyLog, NoKeyLog};
 
-use super::source::{Committed, Side};
+use super::source::Committed;
 use super::{attributes, variables};
 use crate::tls::{Shown, TlsByServer, TlsForClients};
-
-/// Whether patterns may backtrack, and `query_processor_iterations`.
-type Engine = (bool, u32);
-
-/// Compiled rules that can be kept while rows and engine stay the same.
-#[derive(Clone, Default)]
-pub(crate) struct CompiledRules {
-    key: Option<(Arc<Vec<quorumsql_config::rules::RuleRow>>, Engine)>,
-    rules: Arc<RuleSet>,
-}
-
-impl CompiledRules {
-    /// The compiled form of `side`'s rules; the previous one if nothing changed.
-    pub(crate) fn refresh(&mut self, side: &Side, engine: Engine) -> Result<Arc<RuleSet>, String> {
-        let fresh = self
-            .key
-            .as_ref()
-            .is_some_and(|(rows, known)| Arc::ptr_eq(rows, &side.rules) && *known == engine);
-        if !fresh {
-            self.rules = Arc::new(
-                super::compile_rules(
-                    side.rules.as_ref().clone(),
-                    side.fast_routes.clone(),
-                    engine,
-                )?
-                .0,
-            );
-            self.key = Some((side.rules.clone(), engine));
-        }
-        Ok(self.rules.clone())
-    }
-}
+use crate::variable_map::prefix;
 
 /// What one side's build leaves for the next.
 #[derive(Clone, Default)]
 pub(crate) struct Carried {
-    rules: CompiledRules,
     servers: TlsByServer,
     clients: TlsForClients,
 }
@@ -55,17 +22,17 @@ pub(crate) fn build(
     committed: &Committed,
     shown: Option<&Shown>,
     carried: &mut [Carried; 2],
-) -> Result<(RuntimeConfig, [TlsByServer; 2]), String> {
+) -> (RuntimeConfig, [TlsByServer; 2]) {
     let [mysql_carried, pgsql_carried] = carried;
-    let (mysql, to_mysql) = side(committed, Protocol::Mysql, shown, mysql_carried)?;
-    let (pgsql, to_pgsql) = side(committed, Protocol::Pgsql, shown, pgsql_carried)?;
+    let (mysql, to_mysql) = side(committed, Protocol::Mysql, shown, mysql_carried);
+    let (pgsql, to_pgsql) = side(committed, Protocol::Pgsql, shown, pgsql_carried);
     let config = RuntimeConfig {
         index: committed.index,
         revision: committed.revision,
         mysql: Arc::new(mysql),
         pgsql: Arc::new(pgsql),
     };
-    Ok((config, [to_mysql, to_pgsql]))
+    (config, [to_mysql, to_pgsql])
 }
 
 fn side(
@@ -73,17 +40,17 @@ fn side(
     protocol: Protocol,
     shown: Option<&Shown>,
     carried: &mut Carried,
-) -> Result<(ProtocolConfig, TlsByServer), String> {
+) -> (ProtocolConfig, TlsByServer) {
     let side = committed.side(protocol);
     let from = committed.variables.of(protocol);
     let variables = variables::dataplane(&from, protocol);
+    // The default of an unreadable variable may be to switch a protection off.
+    let module = format!("{} VARIABLES", prefix(protocol).to_ascii_uppercase());
+    let users = Some(side.users.as_ref()).filter(|_| !committed.is_out_of_service(&module));
     let config = ProtocolConfig {
-        users: side.users.as_ref().clone(),
+        users: users.cloned().unwrap_or_default(),
         accounts: Arc::new(super::accounts::with_settings(&side.accounts, &from)),
-        rules: carried.rules.refresh(
-            side,
-            (variables.regex_backtracking, variables.rule_iterations),
-        )?,
+        rules: Arc::clone(&side.rules.compiled),
         firewall: Arc::clone(&side.firewall),
         workload: side.workload.clone(),
         pairs: side
@@ -109,7 +76,7 @@ fn side(
     carried
         .servers
         .refresh(&from, &side.servers.ssl_params, generation, &key_log);
-    Ok((config, carried.servers.clone()))
+    (config, carried.servers.clone())
 }
 
 #[cfg(test)]
@@ -122,7 +89,7 @@ mod tests {
     #[test]
     fn committed_rows_become_users_and_pairs() {
         let committed = Committed::default().refresh(&state(), 1).unwrap();
-        let (config, _) = build(&committed, None, &mut Default::default()).unwrap();
+        let (config, _) = build(&committed, None, &mut Default::default());
         assert_eq!((config.index, config.revision), (30, 3));
         assert_eq!(
             config.mysql.pairs,

@@ -7,8 +7,9 @@
 //! monitor ─► Observations ────────────────┘                                        Effective, Consensus::runtime_live
 //! ```
 //! The configuration is built when `Applied::runtime_index` moves. Servers are placed then, and when a role or an observation changes,
-//! which touches neither users nor rules. A configuration that cannot be built (rows of another version, damage) leaves the previous one
-//! in force and says so, also to who asks whether this node is ready: the old one is never lost. A panic is no different.
+//! which touches neither users nor rules. Each module is built by itself (`modules`), by the code with which the leader has checked it.
+//! A module that cannot be built all the same gets a substitute (`faults`), and the others take effect. If the tables cannot be read at
+//! all, the previous configuration stays. [`Runtime::trouble`] tells of both.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -17,12 +18,14 @@ mod attributes;
 mod build;
 mod choice;
 mod domains;
+mod faults;
 mod firewall;
 mod jobs;
 mod level;
 mod logs;
 mod managed;
 pub mod mcp;
+mod modules;
 mod narrowing;
 mod options;
 mod overrides;
@@ -31,6 +34,7 @@ mod routes;
 mod row;
 mod rows;
 mod rule_attributes;
+mod rules;
 mod servers;
 mod source;
 mod states;
@@ -53,7 +57,6 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use quorumsql_config::rules::{CompileOptions, FastRoutes, RuleRow, RuleSet};
 use quorumsql_config::tls::ServerTls;
 use quorumsql_config::{Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
 use quorumsql_dataplane::DataPlane;
@@ -70,6 +73,7 @@ use crate::tls::{Certificates, TlsByServer};
 pub use self::targets::MonitorSettings;
 pub use self::validate::RowValidator;
 pub use self::{
+    faults::ModuleFault,
     jobs::Job,
     overrides::{LocalChange, LocalOverride, LocalOverrides},
     routes::ProgramRoute,
@@ -79,6 +83,8 @@ pub use self::{
 
 /// A configuration that could not be put in force is tried again with what changes next, but not more often than this.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// A module that cannot be built is read again after this many times the duration of the last build, since it may be large.
+const REREAD_PAUSE: u32 = 10;
 
 /// What is in force on this node, as its `runtime_*` tables show it.
 #[derive(Clone, Debug, Default)]
@@ -143,6 +149,7 @@ impl Runtime {
         consensus: Consensus,
         certificates: Arc<Certificates>,
         overrides: LocalOverrides,
+        check_mcp_rules: mcp::RuleCheck,
     ) -> (Arc<Self>, RuntimeState) {
         let members = u32::try_from(consensus.status().members.len()).unwrap_or(u32::MAX);
         let runtime = Arc::new(Self {
@@ -159,7 +166,10 @@ impl Runtime {
             predecessor: Mutex::default(),
             mcp_live: Mutex::default(),
         });
-        let mut effective = Effective::default();
+        let mut effective = Effective {
+            committed: Arc::new(Committed::new(check_mcp_rules)),
+            ..Effective::default()
+        };
         let config = runtime.configure(&mut effective).unwrap_or_else(|error| {
             tracing::error!(error, "starting without a configuration");
             RuntimeConfig::default()
@@ -182,6 +192,7 @@ impl Runtime {
             (self.certificates.watch(), self.overrides.list.subscribe());
         let (mut failed_at, mut generation, mut observed_anew) = (None::<Instant>, 0, true);
         let (mut config, mut live_nodes) = (dataplane.config(), self.live_nodes.subscribe());
+        let mut reread_at = Instant::now() + RETRY_INTERVAL;
         self.consensus.runtime_live(config.index);
         loop {
             let Applied {
@@ -193,12 +204,24 @@ impl Runtime {
             let mut effective = self.effective();
             let may_retry = failed_at.is_none_or(|failed| failed.elapsed() >= RETRY_INTERVAL);
             let mut trouble = None;
-            let configures = (index > config.index
+            let has_news = index > config.index
                 || shown != generation
-                || *overrides.borrow() != effective.overrides)
-                && may_retry;
+                || *overrides.borrow() != effective.overrides;
+            let rereads = !effective.committed.faults.is_empty() && Instant::now() >= reread_at;
+            let configures = (has_news || rereads) && may_retry;
             if configures {
-                match tokio::task::block_in_place(|| self.configured(&effective)) {
+                let started = Instant::now();
+                let built = tokio::task::block_in_place(|| self.configured(&effective, rereads));
+                if rereads {
+                    reread_at =
+                        Instant::now() + RETRY_INTERVAL.max(started.elapsed() * REREAD_PAUSE);
+                }
+                match built {
+                    Ok((_, next))
+                        if !has_news && next.committed.faults == effective.committed.faults =>
+                    {
+                        failed_at = None;
+                    }
                     Ok((built, next)) => {
                         if built.revision != config.revision {
                             tracing::info!(
@@ -242,6 +265,7 @@ impl Runtime {
             if troubled || failed_at.is_none() {
                 *self.trouble.lock() = trouble;
             }
+            let has_faults = !effective.committed.faults.is_empty();
             observed_anew = tokio::select! {
                 changed = applied.changed() => if changed.is_err() { return } else { troubled },
                 changed = observed.changed() => if changed.is_err() { return } else { true },
@@ -249,6 +273,7 @@ impl Runtime {
                 Ok(()) = overrides.changed() => troubled,
                 Ok(()) = live_nodes.changed() => true,
                 () = tokio::time::sleep(RETRY_INTERVAL), if troubled || failed_at.is_some() => true,
+                () = tokio::time::sleep_until(reread_at.into()), if has_faults && !troubled && failed_at.is_none() => false,
             };
         }
     }
@@ -290,6 +315,13 @@ impl Runtime {
 
     fn declare_live(&self) {
         let (mcp_live, effective) = (self.mcp_live.lock(), self.effective.load());
+        let unbuilt = effective
+            .committed
+            .faults
+            .iter()
+            .filter(|fault| fault.is_total());
+        self.consensus
+            .set_unbuilt_modules(unbuilt.map(|fault| fault.module.into()).collect());
         if mcp_live.is_none_or(|index| index >= effective.committed.mcp_index) {
             self.consensus.runtime_live(effective.committed.index);
         }
@@ -310,8 +342,15 @@ impl Runtime {
     }
 
     /// What is committed, and what is in force with it; on an error all stays as it was.
-    fn configured(&self, effective: &Effective) -> Result<(RuntimeConfig, Effective), String> {
+    fn configured(
+        &self,
+        effective: &Effective,
+        rereads: bool,
+    ) -> Result<(RuntimeConfig, Effective), String> {
         let mut next = effective.clone();
+        if rereads {
+            Arc::make_mut(&mut next.committed).forget_faulty_modules();
+        }
         let built = caught(|| self.configure(&mut next));
         if built.is_err() {
             // It may have been left half done.
@@ -320,8 +359,16 @@ impl Runtime {
         Ok((built?, next))
     }
 
-    /// Why this node serves with something older than what is committed or observed; `None` = it does not.
+    /// Why this node serves with something other than what is committed or observed; `None` = it does not.
     pub fn trouble(&self) -> Option<String> {
+        let effective = self.effective.load();
+        let faults = effective.committed.faults.iter().map(ToString::to_string);
+        let all: Vec<_> = self.standstill().into_iter().chain(faults).collect();
+        (!all.is_empty()).then(|| all.join(". "))
+    }
+
+    /// Why this node follows no change of the configuration or of the roles; `None` = it does.
+    pub fn standstill(&self) -> Option<String> {
         self.trouble.lock().clone()
     }
 
@@ -404,26 +451,23 @@ impl Runtime {
                 .overrides
                 .iter()
                 .filter_map(|one| one.change.variable());
-            self.read(|connection| committed.override_variables(connection, local))?;
+            committed
+                .override_variables(local)
+                .map_err(|error| error.to_string())?;
         }
         effective.states = Arc::new(self.read(States::read)?);
         let (config, server_tls) = build::build(
             &committed,
             Some(&self.certificates.current()),
             &mut self.carried.lock(),
-        )?;
+        );
         self.certificates.key_log().follow(
             committed
                 .variables
                 .get("admin-ssl_keylog_file")
                 .unwrap_or_default(),
         );
-        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let warning = |committed| warnings::tls::keepalive_off(committed, protocol);
-            if let (None, Some(text)) = (warning(&effective.committed), warning(&committed)) {
-                tracing::warn!("{text}");
-            }
-        }
+        log_news(&effective.committed, &committed);
         (effective.committed, effective.server_tls) = (Arc::new(committed), server_tls);
         let probed = targets::targets(effective);
         self.targets.send_if_modified(|current| {
@@ -441,6 +485,30 @@ impl Runtime {
         let effective = Arc::new(effective);
         self.effective.store(Arc::clone(&effective));
         self.changes.send_replace(effective);
+    }
+}
+
+/// Logs what is wrong with `now` and was not wrong `before`.
+fn log_news(before: &Committed, now: &Committed) {
+    for fault in now
+        .faults
+        .iter()
+        .filter(|fault| !before.faults.contains(fault))
+    {
+        tracing::error!("{fault}");
+    }
+    for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+        let warning = |committed| warnings::tls::keepalive_off(committed, protocol);
+        if let (None, Some(text)) = (warning(before), warning(now)) {
+            tracing::warn!("{text}");
+        }
+        let conflict = |committed: &Committed| {
+            let rules = &committed.side(protocol).rules;
+            rules.engine_conflict(protocol, &committed.variables)
+        };
+        if let (None, Some(text)) = (conflict(before), conflict(now)) {
+            tracing::warn!("{text}; the stored rule uses that engine all the same");
+        }
     }
 }
 
@@ -493,22 +561,6 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
             .or_else(|| panic.downcast_ref::<&str>().copied());
         Err(format!("a panic: {}", text.unwrap_or("of unknown kind")))
     })
-}
-
-fn compile_rules(
-    rows: Vec<RuleRow>,
-    fast_routes: Arc<FastRoutes>,
-    (backtracking, iterations): (bool, u32),
-) -> Result<(RuleSet, Vec<String>), String> {
-    RuleSet::compile(
-        rows,
-        CompileOptions {
-            backtracking,
-            iterations,
-            fast_routes,
-        },
-    )
-    .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

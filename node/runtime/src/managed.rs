@@ -8,6 +8,7 @@ use quorumsql_topology::{Domain, DomainId, Executor, Policy, Writers};
 
 use super::domains::{self, Policies, row_name};
 use super::rows;
+use crate::row::find_table;
 use crate::variable_map::{VariableMap, prefix};
 
 /// Checks the `loaded` module together with the `referred` ones.
@@ -15,13 +16,23 @@ use crate::variable_map::{VariableMap, prefix};
 /// # Errors
 /// The first row of `failover_domains` that the executor could not serve.
 pub(super) fn check(loaded: &[TableRows], referred: &[TableRows]) -> Result<(), String> {
-    let find = |name: &str| (loaded.iter().chain(referred)).find(|table| table.table == name);
-    let Some(settings) = find("failover_domains") else {
+    let name = "failover_domains";
+    let Some(settings) = find_table(loaded, name).or(find_table(referred, name)) else {
         return Ok(());
     };
-    let variables = find("global_variables").map(rows::variables).transpose()?;
-    let variables = VariableMap::new(variables.unwrap_or_default(), []);
-    let policies = Policies::parse(std::slice::from_ref(settings), &variables)?;
+    for (place, variables) in VariableMap::of_all_nodes(loaded, referred) {
+        let policies = Policies::parse(std::slice::from_ref(settings), &variables)?;
+        check_policies(&policies, loaded, referred).map_err(|why| format!("{why}{place}"))?;
+    }
+    Ok(())
+}
+
+fn check_policies(
+    policies: &Policies,
+    loaded: &[TableRows],
+    referred: &[TableRows],
+) -> Result<(), String> {
+    let find = |name: &str| find_table(loaded, name).or(find_table(referred, name));
     for protocol in [Protocol::Mysql, Protocol::Pgsql] {
         let mut managed = (policies.domains.iter())
             .filter(|(id, policy)| id.protocol == protocol && policy.executor == Executor::Managed)

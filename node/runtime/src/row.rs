@@ -16,6 +16,10 @@ pub(crate) fn each<T>(
         .collect()
 }
 
+pub(crate) fn find_table<'a>(tables: &'a [TableRows], name: &str) -> Option<&'a TableRows> {
+    tables.iter().find(|table| table.table == name)
+}
+
 /// A row whose columns are asked for by name.
 pub(crate) struct Row<'a> {
     table: &'a TableRows,
@@ -111,11 +115,26 @@ impl Row<'_> {
             "failover_domains" | "pgsql_pools" => 2,
             "workload_routes" | "workload_tenants" => 3,
             "workload_limits" => 6,
+            name if name.ends_with("_whitelist_rules") => 5,
+            name if name.ends_with("_whitelist_users") => 2,
             name if name.ends_with("_ssl_params") => 3,
             name if name.ends_with("_servers") || name.ends_with("_fast_routing") => 3,
             _ => 1,
         };
-        let key: Vec<String> = self.values.iter().take(width).map(show).collect();
+        // The firewall's tables begin with `active`, which tells no rows apart.
+        let start = usize::from(
+            self.table
+                .columns
+                .first()
+                .is_some_and(|name| name == "active"),
+        );
+        let key: Vec<String> = self
+            .values
+            .iter()
+            .skip(start)
+            .take(width)
+            .map(show)
+            .collect();
         format!(
             "{} ({}): {column} {message}",
             self.table.table,

@@ -1,27 +1,30 @@
-//! Reads the committed RUNTIME rows, and only those of modules that changed since the last time.
+//! Reads the committed RUNTIME rows, and builds only the modules that changed since the last time. A module that cannot be built
+//! becomes a [`ModuleFault`], and holds no other module back.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use quorumsql_config::rules::{FastRoutes, RuleRow};
 use quorumsql_config::whitelist::Whitelist;
 use quorumsql_config::workload::WorkloadConfig;
 use quorumsql_config::{Accounts, Protocol, User};
 use quorumsql_store::command::{TableRows, Value};
-use quorumsql_store::tables::{MCP_PROFILES, WORKLOAD};
+use quorumsql_store::tables::{MCP_PROFILES, ModuleDescription, Schema};
 use quorumsql_topology::Domain;
 use rusqlite::Connection;
 
-use super::attributes::{self, AttributeRows};
-use super::domains::{self, Policies};
+use super::attributes::AttributeRows;
+use super::domains::Policies;
 use super::jobs::{self, Job};
-use super::mcp::Mcp;
+use super::mcp::{Mcp, RuleCheck};
 use super::routes::{self, ProgramRoute};
 use super::rows::{self, ServerRow};
-use super::tls::params::{self, SslParams};
-use crate::variable_map::{VariableMap, prefix};
+use super::tls::params::SslParams;
+use crate::faults::{ModuleFault, Substitute};
+use crate::modules::{Module, split_name};
+use crate::rules::Rules;
+use crate::variable_map::VariableMap;
 
-/// Why committed rows cannot be put in force. LOAD validates, so this is a damaged file or rows of another version.
+/// Why nothing that is committed can be put in force.
 #[derive(thiserror::Error, Debug)]
 pub enum SourceError {
     /// SQLite's.
@@ -39,8 +42,7 @@ pub struct Side {
     pub users: Arc<HashMap<String, Arc<User>>>,
     /// Without the variables.
     pub(crate) accounts: Arc<Accounts>,
-    pub rules: Arc<Vec<RuleRow>>,
-    pub(crate) fast_routes: Arc<FastRoutes>,
+    pub rules: Rules,
     pub(crate) firewall: Arc<Whitelist>,
     /// `None` = module WORKLOAD has no active row for it.
     pub(crate) workload: Option<Arc<WorkloadConfig>>,
@@ -79,9 +81,22 @@ pub struct Committed {
     pub overrides: Vec<(String, String)>,
     /// By module: the log index that changed it last.
     indexes: HashMap<String, u64>,
+    /// By module: the rows in force of the small modules.
+    small: BTreeMap<&'static str, Arc<Vec<TableRows>>>,
+    /// The modules that are not in force as they are committed.
+    pub faults: Vec<ModuleFault>,
+    check_mcp_rules: Option<RuleCheck>,
 }
 
 impl Committed {
+    /// The state before the first refresh.
+    pub(crate) fn new(check_mcp_rules: RuleCheck) -> Self {
+        Self {
+            check_mcp_rules: Some(check_mcp_rules),
+            ..Self::default()
+        }
+    }
+
     /// What is committed now, reusing the parts of `self` whose module has not changed.
     pub(crate) fn refresh(
         &self,
@@ -96,69 +111,71 @@ impl Committed {
             [],
             |row| Ok((unsigned(row.get(0)?), unsigned(row.get(1)?))),
         )?;
-        let changed = |module: &str| match (indexes.get(module), self.indexes.get(module)) {
-            (Some(now), Some(before)) => now != before,
-            _ => true,
+        let is_changed = |module: &ModuleDescription| {
+            (self.indexes.get(module.name))
+                .is_none_or(|before| indexes.get(module.name) != Some(before))
         };
-        let overrides = node_overrides(&transaction, node_id)?;
-        let variables_changed = self.indexes.is_empty()
-            || indexes
-                .keys()
-                .any(|module| module.ends_with(" VARIABLES") && changed(module))
-            || overrides != self.overrides;
-        let variables = if variables_changed {
-            variables(&transaction, overrides.iter().cloned())?
-        } else {
-            self.variables.clone()
-        };
-        let mysql = self.mysql.refresh(&transaction, Protocol::Mysql, changed)?;
-        let pgsql = self.pgsql.refresh(&transaction, Protocol::Pgsql, changed)?;
-        let failover = existing_tables(&transaction, &["failover_domains", "failover_servers"])?;
-        let policies = Policies::parse(&failover, &variables).map_err(SourceError::Row)?;
-        let domains = mysql.servers.domains.iter().chain(&pgsql.servers.domains);
-        let domains = Arc::new(
-            domains
-                .map(|domain| policies.apply(domain, &variables))
-                .collect(),
-        );
-        let jobs = jobs::parse(&existing_tables(&transaction, &["scheduler"])?)
-            .map_err(SourceError::Row)?;
-        let routes = routes::parse(&existing_tables(&transaction, &["restapi_routes"])?)
-            .map_err(SourceError::Row)?;
-        let targets_index = indexes.get(MCP_PROFILES).copied().unwrap_or_default();
-        let mcp = Mcp::read(&transaction, &variables, targets_index)?;
-        let (mcp, mcp_index) = if mcp == *self.mcp {
-            (Arc::clone(&self.mcp), self.mcp_index)
-        } else {
-            (Arc::new(mcp), index)
-        };
-        let committed = Self {
+        let mut next = Self {
             index,
             revision,
-            mysql,
-            pgsql,
-            variables,
-            domains,
-            policies,
-            jobs,
-            routes,
-            mcp,
-            mcp_index,
-            overrides,
-            indexes,
+            overrides: node_overrides(&transaction, node_id)?,
+            indexes: indexes.clone(),
+            ..self.clone()
         };
+        // A node's id is the index of its join. What it has built before is history that it has never served.
+        let has_served = self.index >= node_id;
+        let modules = &Schema::newest().modules;
+        let of_variables = modules
+            .iter()
+            .filter(|module| module.variable_prefix.is_some());
+        let is_stored = |module: &&ModuleDescription| indexes.contains_key(module.name);
+        let mut variables_changed = next.overrides != self.overrides;
+        for module in of_variables
+            .filter(is_stored)
+            .filter(|module| is_changed(module))
+        {
+            next.rebuild(&transaction, module, has_served)?;
+            variables_changed = true;
+        }
+        if variables_changed {
+            next.variables = next.variables_under([])?;
+        }
+        let is_servers =
+            |module: &&ModuleDescription| matches!(split_name(module.name), (Some(_), "SERVERS"));
+        let of_tables = modules
+            .iter()
+            .filter(|module| module.variable_prefix.is_none());
+        let (of_servers, others): (Vec<&ModuleDescription>, Vec<&ModuleDescription>) =
+            of_tables.filter(is_stored).partition(is_servers);
+        for module in others.into_iter().filter(|module| is_changed(module)) {
+            next.rebuild(&transaction, module, has_served)?;
+        }
+        for module in of_servers {
+            if is_changed(module) || next.lacks_policies() != self.lacks_policies() {
+                next.rebuild(&transaction, module, has_served && !next.lacks_policies())?;
+            }
+        }
+        next.faults.sort_by_key(|fault| fault.module);
+        next.parse_small_modules(&transaction)?;
+        next.follow_variables()?;
         transaction.finish()?;
-        Ok(committed)
+        Ok(next)
+    }
+
+    /// Makes the next refresh read the modules with faults again.
+    pub(super) fn forget_faulty_modules(&mut self) {
+        for fault in &self.faults {
+            self.indexes.remove(fault.module);
+        }
     }
 
     /// Lays `local` over the variables, in place of what an earlier call has laid there.
     pub(super) fn override_variables(
         &mut self,
-        connection: &Connection,
         local: impl Iterator<Item = (String, String)>,
     ) -> Result<(), SourceError> {
-        self.variables = variables(connection, self.overrides.iter().cloned().chain(local))?;
-        Ok(())
+        self.variables = self.variables_under(local)?;
+        self.follow_variables()
     }
 
     /// The side of `protocol`.
@@ -168,90 +185,132 @@ impl Committed {
             Protocol::Pgsql => &self.pgsql,
         }
     }
-}
 
-impl Side {
-    fn refresh(
-        &self,
-        connection: &Connection,
-        protocol: Protocol,
-        changed: impl Fn(&str) -> bool,
-    ) -> Result<Self, SourceError> {
-        let name = prefix(protocol);
-        let module = |rest: &str| format!("{} {rest}", name.to_ascii_uppercase());
-        let mut side = self.clone();
-        if changed(&module("SERVERS")) {
-            let servers = table(
-                connection,
-                &format!("{name}_servers"),
-                "hostgroup_id, hostname, port",
-            )?;
-            let rows = rows::servers(&servers).map_err(SourceError::Row)?;
-            let hostgroups = existing_tables(connection, domains::tables(protocol))?;
-            let attributes =
-                existing_tables(connection, &[&format!("{name}_hostgroup_attributes")])?;
-            let attributes = attributes
-                .first()
-                .map(|table| attributes::parse(table, protocol, &mut Vec::new()));
-            let ssl_params = existing_tables(connection, &[&format!("{name}_servers_ssl_params")])?;
-            let ssl_params = ssl_params.first().map(params::parse).transpose();
-            side.servers = Arc::new(Servers {
-                ssl_params: ssl_params.map_err(SourceError::Row)?.unwrap_or_default(),
-                attributes: attributes
-                    .transpose()
-                    .map_err(SourceError::Row)?
-                    .unwrap_or_default(),
-                domains: domains::parse(protocol, &hostgroups, &rows).map_err(SourceError::Row)?,
-                rows,
-                columns: servers.columns,
-            });
-        }
-        if changed(&module("USERS")) {
-            let users = rows::users(&table(
-                connection,
-                &format!("{name}_users"),
-                "username, backend",
-            )?)
-            .map_err(SourceError::Row)?;
-            side.users = Arc::new(
-                users
-                    .into_iter()
-                    .map(|user| (user.name.clone(), Arc::new(user)))
-                    .collect(),
-            );
-            let names = ["users", "databases", "pools"].map(|end| format!("{name}_{end}"));
-            let tables = existing_tables(connection, &[&names[0], &names[1], &names[2]])?;
-            side.accounts = Arc::new(super::accounts::parse(&tables).map_err(SourceError::Row)?);
-        }
-        if changed(&module("QUERY RULES")) {
-            let rules = table(connection, &format!("{name}_query_rules"), "rule_id")?;
-            side.rules = Arc::new(rows::rules(&rules, protocol).map_err(SourceError::Row)?.0);
-            let routes =
-                existing_tables(connection, &[&format!("{name}_query_rules_fast_routing")])?;
-            side.fast_routes = Arc::new(rows::fast_routes(&routes).map_err(SourceError::Row)?);
-        }
-        if changed(&module("FIREWALL")) {
-            let names = ["users", "rules", "sqli_fingerprints"]
-                .map(|end| format!("{name}_firewall_whitelist_{end}"));
-            let tables = existing_tables(connection, &names.each_ref().map(String::as_str))?;
-            let (whitelist, _) = super::firewall::parse(&tables).map_err(SourceError::Row)?;
-            side.firewall = Arc::new(whitelist);
-        }
-        if changed(WORKLOAD) {
-            let tables = existing_tables(connection, &super::workload::TABLES)?;
-            side.workload = super::workload::parse(&tables, protocol).map_err(SourceError::Row)?;
-        }
-        Ok(side)
+    /// Whether `module` cannot be built, and has no previous build to fall back on.
+    pub(crate) fn is_out_of_service(&self, module: &str) -> bool {
+        let mut faults = self.faults.iter();
+        faults.any(|fault| fault.module == module && fault.substitute == Substitute::Nothing)
     }
-}
 
-fn variables(
-    connection: &Connection,
-    overrides: impl Iterator<Item = (String, String)>,
-) -> Result<Arc<VariableMap>, SourceError> {
-    let cluster = rows::variables(&table(connection, "global_variables", "variable_name")?)
-        .map_err(SourceError::Row)?;
-    Ok(Arc::new(VariableMap::new(cluster, overrides)))
+    /// Under the default policy, a domain would lose its fence and its executor.
+    fn lacks_policies(&self) -> bool {
+        self.is_out_of_service("FAILOVER") || self.is_out_of_service("FAILOVER VARIABLES")
+    }
+
+    /// Builds the committed rows of `module`, or else notes the fault and installs a substitute.
+    fn rebuild(
+        &mut self,
+        connection: &Connection,
+        module: &ModuleDescription,
+        has_served: bool,
+    ) -> Result<(), SourceError> {
+        let (name, mut tables) = (module.name, existing_tables(connection, module.tables)?);
+        for table in &mut tables {
+            table.rows.retain(|row| module.owns(row.first()));
+        }
+        let was_closed =
+            |fault: &ModuleFault| fault.module == name && fault.substitute != Substitute::Previous;
+        let has_previous = has_served && !self.faults.iter().any(was_closed);
+        self.faults.retain(|fault| fault.module != name);
+        let compiled = self.check_mcp_rules.map_or(Ok(()), |check| check(&tables));
+        let built =
+            compiled.and_then(|()| Module::build(name, &tables, &self.variables, &mut Vec::new()));
+        let reason = match built {
+            Ok(Module::Servers(_, servers))
+                if !servers.domains.is_empty() && self.lacks_policies() =>
+            {
+                "its failover domains have no policy, as FAILOVER or its variables cannot be built"
+                    .into()
+            }
+            Ok(built) => {
+                self.install(name, built);
+                return Ok(());
+            }
+            Err(reason) => reason,
+        };
+        let substitute = Substitute::choose(name, has_previous);
+        if substitute != Substitute::Previous {
+            let closed =
+                Module::closed(name, &tables, &self.variables).map_err(SourceError::Row)?;
+            self.install(name, closed);
+        }
+        self.faults.push(ModuleFault {
+            module: name,
+            index: self.indexes.get(name).copied().unwrap_or_default(),
+            reason,
+            substitute,
+        });
+        Ok(())
+    }
+
+    fn install(&mut self, name: &'static str, module: Module) {
+        let sides = [&mut self.mysql, &mut self.pgsql];
+        match module {
+            Module::Servers(protocol, servers) => {
+                sides[protocol.index()].servers = Arc::new(servers)
+            }
+            Module::Users(protocol, users) => {
+                sides[protocol.index()].users = Arc::new(users.by_name);
+                sides[protocol.index()].accounts = Arc::new(users.accounts);
+            }
+            Module::Rules(protocol, rules) => sides[protocol.index()].rules = rules,
+            Module::Firewall(protocol, whitelist) => {
+                sides[protocol.index()].firewall = Arc::new(whitelist)
+            }
+            Module::Workload([mysql, pgsql]) => {
+                (self.mysql.workload, self.pgsql.workload) = (mysql, pgsql)
+            }
+            Module::Rows(tables) => drop(self.small.insert(name, Arc::new(tables))),
+        }
+    }
+
+    fn parse_small_modules(&mut self, connection: &Connection) -> Result<(), SourceError> {
+        let tables = |module: &str| self.small.get(module).cloned().unwrap_or_default();
+        let (failover, scheduler, restapi) =
+            (tables("FAILOVER"), tables("SCHEDULER"), tables("RESTAPI"));
+        let of_mcp = [MCP_PROFILES, "MCP USERS", "MCP QUERY RULES", "RAG"].map(tables);
+        let of_mcp: Vec<_> = of_mcp.iter().flat_map(|tables| tables.to_vec()).collect();
+        self.policies = Policies::parse(&failover, &self.variables).map_err(SourceError::Row)?;
+        let domains = self
+            .mysql
+            .servers
+            .domains
+            .iter()
+            .chain(&self.pgsql.servers.domains);
+        let domains = domains.map(|domain| self.policies.apply(domain, &self.variables));
+        self.domains = Arc::new(domains.collect());
+        self.jobs = jobs::parse(&scheduler).map_err(SourceError::Row)?;
+        self.routes = routes::parse(&restapi).map_err(SourceError::Row)?;
+        let targets_index = self.indexes.get(MCP_PROFILES).copied().unwrap_or_default();
+        let mut mcp = Mcp::read(connection, &of_mcp, &self.variables, targets_index)?;
+        mcp.switch_off_without(|module| self.is_out_of_service(module));
+        if mcp != *self.mcp {
+            (self.mcp, self.mcp_index) = (Arc::new(mcp), self.index);
+        }
+        Ok(())
+    }
+
+    fn follow_variables(&mut self) -> Result<(), SourceError> {
+        (self.mysql.rules.follow(Protocol::Mysql, &self.variables))
+            .and_then(|()| self.pgsql.rules.follow(Protocol::Pgsql, &self.variables))
+            .map_err(SourceError::Row)
+    }
+
+    /// The cluster's variables under this node's overrides, and those under `local`.
+    fn variables_under(
+        &self,
+        local: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Arc<VariableMap>, SourceError> {
+        let (tables, mut cluster) = (
+            self.small.values().flat_map(|tables| tables.iter()),
+            Vec::new(),
+        );
+        for table in tables.filter(|table| table.table == "global_variables") {
+            cluster.extend(rows::variables(table).map_err(SourceError::Row)?);
+        }
+        let overrides = self.overrides.iter().cloned().chain(local);
+        Ok(Arc::new(VariableMap::new(cluster, overrides)))
+    }
 }
 
 /// SQLite's integers are signed; ours here never are.
@@ -291,13 +350,15 @@ pub(crate) fn existing_tables(
     let mut tables = Vec::new();
     for name in names {
         if lookup.exists([name])? {
-            tables.push(table(connection, name, "1, 2")?);
+            let is_servers = matches!(*name, "mysql_servers" | "pgsql_servers");
+            let key = if is_servers { "1, 2, 3" } else { "1, 2" };
+            tables.push(table(connection, name, key)?);
         }
     }
     Ok(tables)
 }
 
-/// All rows of the RUNTIME layer of `name` (a constant of this file), in key order.
+/// All rows of the RUNTIME layer of `name` (a described table), in key order.
 fn table(connection: &Connection, name: &str, key: &str) -> Result<TableRows, rusqlite::Error> {
     let mut statement =
         connection.prepare(&format!("SELECT * FROM base_runtime_{name} ORDER BY {key}"))?;
@@ -344,7 +405,7 @@ pub(super) mod tests {
                  CREATE TABLE node_overrides (node_id, name, value, author, \"index\");
                  CREATE TABLE raft_meta (id, runtime_index, runtime_revision);
                  INSERT INTO raft_meta VALUES (1, 30, 3);
-                 CREATE TABLE module_state (module, runtime_revision, runtime_index);
+                 CREATE TABLE module_state (module PRIMARY KEY, runtime_revision, runtime_index);
                  INSERT INTO module_state VALUES ('MYSQL SERVERS', 3, 30), ('MYSQL QUERY RULES', 2, 20), ('MYSQL USERS', 0, 0), ('PGSQL SERVERS', 0, 0),
                     ('PGSQL USERS', 0, 0), ('PGSQL QUERY RULES', 0, 0), ('MYSQL VARIABLES', 1, 10), ('PGSQL VARIABLES', 1, 10), ('ADMIN VARIABLES', 1, 10);
                  INSERT INTO base_runtime_mysql_servers VALUES (10, 'a', 3306, 'ONLINE', 1, 100, 0, 0, 'first');
@@ -381,7 +442,7 @@ pub(super) mod tests {
                 && Arc::ptr_eq(&first.variables, &second.variables)
         );
         assert_eq!(
-            (second.mysql.rules.len(), second.index, second.revision),
+            (second.mysql.rules.rows.len(), second.index, second.revision),
             (0, 31, 4)
         );
     }
@@ -403,19 +464,98 @@ pub(super) mod tests {
         );
     }
 
-    #[test]
-    fn a_row_that_does_not_parse_is_named() {
-        let connection = state();
-        connection
-            .execute_batch("UPDATE base_runtime_mysql_servers SET status = 'UP'")
-            .unwrap();
-        let error = Committed::default()
-            .refresh(&connection, 1)
-            .unwrap_err()
-            .to_string();
-        assert_eq!(
-            error,
-            "committed configuration: mysql_servers (10, a, 3306): status `UP` is no status"
+    fn load(connection: &Connection, module: &str, sql: &str) {
+        let moved = format!(
+            "{sql}; UPDATE raft_meta SET runtime_index = runtime_index + 1;
+             REPLACE INTO module_state SELECT '{module}', 1, runtime_index FROM raft_meta"
         );
+        connection.execute_batch(&moved).unwrap();
+    }
+
+    #[test]
+    fn a_module_that_cannot_be_built_keeps_what_the_node_has_served_or_else_nothing() {
+        let connection = state();
+        let first = Committed::default().refresh(&connection, 1).unwrap();
+        load(
+            &connection,
+            "MYSQL SERVERS",
+            "UPDATE base_runtime_mysql_servers SET status = 'UP'",
+        );
+        load(
+            &connection,
+            "MYSQL USERS",
+            "DELETE FROM base_runtime_mysql_users",
+        );
+        let running = first.refresh(&connection, 1).unwrap();
+        assert_eq!(
+            running.faults[0].to_string(),
+            "MYSQL SERVERS cannot be built: mysql_servers (10, a, 3306): status `UP` is no status; \
+             its previous rows stay in force"
+        );
+        let started = Committed::default().refresh(&connection, 1).unwrap();
+        let joining = first.refresh(&connection, 40).unwrap();
+        for (node, servers) in [(&running, 1), (&started, 0), (&joining, 0)] {
+            let side = &node.mysql;
+            assert_eq!((side.servers.rows.len(), side.users.len()), (servers, 0));
+        }
+        load(
+            &connection,
+            "MYSQL SERVERS",
+            "UPDATE base_runtime_mysql_servers SET status = 'ONLINE'",
+        );
+        let mended = started.refresh(&connection, 1).unwrap();
+        assert_eq!(
+            (mended.mysql.servers.rows.len(), mended.faults.len()),
+            (1, 0)
+        );
+    }
+
+    #[test]
+    fn a_local_override_must_be_valid_and_fit_the_rules() {
+        let connection = state();
+        let rule = "UPDATE base_runtime_mysql_query_rules SET match_digest = 'a(?!b)'";
+        load(&connection, "MYSQL QUERY RULES", rule);
+        let committed = Committed::default().refresh(&connection, 1).unwrap();
+        for (name, value, is_accepted) in [
+            ("mysql-query_processor_regex", "2", false),
+            ("pgsql-query_processor_regex", "2", true),
+            ("pgsql-proxy_protocol_networks", "nowhere", false),
+        ] {
+            let change = crate::LocalChange::Variable {
+                name: name.into(),
+                value: value.into(),
+            };
+            let resolved = change.resolve(&committed, Schema::newest());
+            assert_eq!(resolved.is_ok(), is_accepted, "{name}");
+        }
+    }
+
+    #[test]
+    fn domains_are_not_served_without_their_policies() {
+        let connection = state();
+        let broken = "CREATE TABLE base_runtime_failover_domains AS SELECT 'mysql' protocol, 10 writer_hostgroup, 'yes' active";
+        load(&connection, "FAILOVER", broken);
+        let started = Committed::default().refresh(&connection, 1).unwrap();
+        assert!(started.mysql.servers.rows.is_empty() && started.domains.is_empty());
+        assert!(!started.is_out_of_service("PGSQL SERVERS"));
+        load(
+            &connection,
+            "FAILOVER",
+            "DELETE FROM base_runtime_failover_domains",
+        );
+        let mended = started.refresh(&connection, 1).unwrap();
+        assert_eq!((mended.domains.len(), mended.faults.len()), (1, 0));
+    }
+
+    #[test]
+    fn an_invalid_user_is_neither_admitted_nor_looked_up() {
+        let connection = state();
+        let first = Committed::default().refresh(&connection, 1).unwrap();
+        let rows = "UPDATE base_runtime_mysql_users SET use_ssl = 'yes', frontend = 1;
+            INSERT INTO base_runtime_mysql_users VALUES ('*', '', 1, 0, 10, NULL, 1, 1, 1, 10, '')";
+        load(&connection, "MYSQL USERS", rows);
+        let side = first.refresh(&connection, 1).unwrap().mysql;
+        assert_eq!(Vec::from_iter(side.users.keys()), ["*"]);
+        assert!(side.accounts.names.contains("demo"));
     }
 }

@@ -1,107 +1,58 @@
-//! What LOAD asks before it publishes: every row must become a value of `RuntimeConfig`.
+//! What the leader asks before it commits a change of RUNTIME: the nodes must be able to build each module, and the modules must agree.
 
 use std::collections::HashMap;
 
-use quorumsql_config::Protocol;
 use quorumsql_store::command::{TableRows, Validator};
 use quorumsql_topology::{Domain, DomainKind};
 
-use super::attributes;
-use super::domains::{self, Policies, row_name};
+use super::domains::row_name;
 use super::rows;
+use crate::modules::{Module, Users};
 use crate::row::each;
 use crate::variable_map::VariableMap;
 
-/// Parses MEMORY rows as `runtime` will parse them. Pure; called on the leader.
+/// Builds a module as the nodes will. Also refuses mistakes that a build tolerates, because older builds have stored them. Pure.
 pub struct RowValidator;
 
 impl Validator for RowValidator {
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
-        let mut warnings = super::mcp::validate(tables)?;
+        let mut of_build = Vec::new();
+        let built = Module::build(module, tables, &VariableMap::default(), &mut of_build)?;
+        let mut warnings = super::mcp::warnings(tables)?;
         warnings.extend(super::workload::check(tables)?);
         for table in tables {
             warnings.extend(super::unbuilt::warning(table));
             warnings.extend(super::tls::check_params(table)?);
             warnings.extend(super::unbuilt::ignored_values(table));
-            if matches!(table.table.as_str(), "mysql_servers" | "pgsql_servers") {
-                warnings.extend(check_hostnames(table)?);
-            }
-            let protocol = if table.table.starts_with("pgsql_") {
-                Protocol::Pgsql
-            } else {
-                Protocol::Mysql
-            };
-            match table
-                .table
-                .strip_prefix("mysql_")
-                .or_else(|| table.table.strip_prefix("pgsql_"))
-            {
-                Some("servers") => warnings.extend(check_domains(&domains::parse(
-                    protocol,
-                    tables,
-                    &rows::servers(table)?,
-                )?)?),
-                None if table.table == "failover_domains" => {
-                    drop(Policies::parse(tables, &VariableMap::default())?)
+            match (table.table.as_str(), &built) {
+                ("mysql_servers" | "pgsql_servers", Module::Servers(_, servers)) => {
+                    warnings.extend(check_hostnames(table)?);
+                    warnings.extend(check_domains(&servers.domains)?);
                 }
-                Some("hostgroup_attributes") => {
-                    drop(attributes::parse(table, protocol, &mut warnings)?)
-                }
-                None if table.table == "scheduler" => drop(super::jobs::parse(tables)?),
-                None if table.table == "restapi_routes" => super::routes::check(table)?,
-                Some("users") => {
+                ("mysql_users" | "pgsql_users", Module::Users(protocol, users)) => {
                     super::access::check(table)?;
-                    let of_accounts = super::accounts::check(tables, protocol)?;
-                    warnings.extend(check_users(table)?.map_or(of_accounts, |text| vec![text]));
+                    let of_accounts = super::accounts::check(&users.accounts, tables, *protocol)?;
+                    warnings
+                        .extend(check_users(table, users).map_or(of_accounts, |text| vec![text]));
                     warnings.extend(super::access::misspelt(table)?);
                     warnings.extend(super::options::check_users(table)?);
                     rows::check_read_consistency(table)?;
                     rows::check_workload_class(table)?;
                 }
-                Some("firewall_whitelist_rules") => {
-                    warnings.extend(super::firewall::parse(tables)?.1)
-                }
-                Some("query_rules") => {
-                    let (rules, without_effect) = rows::rules(table, protocol)?;
+                ("mysql_query_rules" | "pgsql_query_rules", _) => {
                     rows::check_read_consistency(table)?;
                     rows::check_workload_class(table)?;
                     rows::check_flag_outs(table)?;
-                    warnings.extend(without_effect);
-                    let routes = rows::fast_routes(tables)?.into();
-                    let (_, notes) = super::compile_rules(rules, routes, (true, 0))
-                        .map_err(|error| format!("{} {error}", table.table))?;
-                    warnings.extend(notes);
                 }
-                None if table.table == "global_variables" => {
+                ("restapi_routes", _) => super::routes::check(table)?,
+                ("global_variables", _) => {
                     super::validate_variables::global_variables(table)?;
-                    for (name, sql) in rows::variables(table)?
-                        .iter()
-                        .filter(|(name, _)| name.ends_with("sql-init_connect"))
-                    {
-                        let protocol = if name.starts_with("pgsql") {
-                            Protocol::Pgsql
-                        } else {
-                            Protocol::Mysql
-                        };
-                        attributes::init_connect(sql, protocol)
-                            .map_err(|why| format!("{name} {why}"))?;
-                    }
-                    for (name, list) in rows::variables(table)?
-                        .iter()
-                        .filter(|(name, _)| name.ends_with("-proxy_protocol_networks"))
-                    {
-                        list.parse::<quorumsql_wire::proxy_protocol::Networks>()
-                            .map_err(|why| format!("{name}: {why}"))?;
-                    }
                     warnings.extend(super::validate_variables::without_effect(table));
                 }
-                _ => tracing::debug!(
-                    module,
-                    table = table.table,
-                    "rows are checked by the state machine alone"
-                ),
+                _ => {}
             }
         }
+        warnings.extend(of_build);
         Ok(warnings)
     }
 
@@ -116,6 +67,7 @@ impl Validator for RowValidator {
         referred: &[TableRows],
     ) -> Result<(), String> {
         super::managed::check(tables, referred)?;
+        super::rules::check_engines(tables, referred)?;
         super::workload::check_hostgroups(tables, referred)
     }
 
@@ -158,14 +110,13 @@ fn check_hostnames(table: &TableRows) -> Result<Vec<String>, String> {
 }
 
 /// Warns of users of whom none can log in.
-fn check_users(table: &TableRows) -> Result<Option<String>, String> {
-    if rows::users(table)?.is_empty() && !table.rows.is_empty() {
-        return Ok(Some(format!(
+fn check_users(table: &TableRows, users: &Users) -> Option<String> {
+    (users.by_name.is_empty() && !table.rows.is_empty()).then(|| {
+        format!(
             "no row of {} has active = 1 and frontend = 1: no client can log in",
             table.table
-        )));
-    }
-    Ok(None)
+        )
+    })
 }
 
 /// Refuses a server that two domains would check in different ways, and warns of domains without servers: tools create those first.

@@ -3,10 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_config::Protocol;
 use quorumsql_documents::unbuilt::is_unmet;
 use quorumsql_store::command::{TableRows, Value};
 use quorumsql_store::tables::Schema;
 use quorumsql_wire::mysql::charset;
+use quorumsql_wire::proxy_protocol::Networks;
+
+use crate::variable_map::prefix;
 
 /// `name:password;name:password`, with text or a stored hash as the password.
 pub fn credentials(list: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -14,11 +18,24 @@ pub fn credentials(list: &str) -> impl Iterator<Item = (&str, &str)> {
         .filter_map(|pair| pair.trim().split_once(':'))
 }
 
+/// Checks an override. An override is in force without a LOAD, so it gets a LOAD's checks of a single value.
+///
+/// # Errors
+/// Why the value cannot be used.
+pub fn check_override(schema: &Schema, name: &str, value: &str) -> Result<(), String> {
+    schema.check_variable(name, value)?;
+    global_variables(&TableRows {
+        table: "global_variables".into(),
+        columns: vec!["variable_name".into(), "variable_value".into()],
+        rows: vec![vec![Value::Text(name.into()), Value::Text(value.into())]],
+    })
+}
+
 /// Checks the rows of `global_variables` of one module.
 ///
 /// # Errors
 /// The first value that cannot be published, with row and column.
-pub fn global_variables(table: &TableRows) -> Result<(), String> {
+pub(crate) fn global_variables(table: &TableRows) -> Result<(), String> {
     let value = |wanted: &str| {
         table.rows.iter().find_map(|row| match row.as_slice() {
             [Value::Text(name), Value::Text(value), ..] if name == wanted => Some(value.as_str()),
@@ -48,6 +65,18 @@ pub fn global_variables(table: &TableRows) -> Result<(), String> {
             "mysql-server_version_by_interface",
             r#"must be JSON such as {"0.0.0.0:6033": "8.4.0"}"#,
         ));
+    }
+    for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+        let name = format!("{}-init_connect", prefix(protocol));
+        if let Some(sql) = value(&name) {
+            crate::attributes::init_connect(sql, protocol)
+                .map_err(|why| format!("{name} {why}"))?;
+        }
+        let name = format!("{}-proxy_protocol_networks", prefix(protocol));
+        if let Some(list) = value(&name) {
+            list.parse::<Networks>()
+                .map_err(|why| format!("{name}: {why}"))?;
+        }
     }
     crate::mcp::check_variables(value).map_err(|(name, why)| refusal(name, &why))?;
     if let Some((name, why)) = super::logs::refusal(value) {

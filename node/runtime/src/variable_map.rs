@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumsql_config::Protocol;
+use quorumsql_store::command::TableRows;
 use quorumsql_store::tables::Schema;
 use quorumsql_topology::{FailoverVariables, Policy};
+
+use crate::row::{each, find_table};
 
 /// Effective variables of one node: the cluster's rows under the node's own.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -34,6 +37,39 @@ impl VariableMap {
             failover: read.parse_failover(),
             ..read
         }
+    }
+
+    /// The variables of the cluster, then those of each node with overrides, from the tables of a
+    /// LOAD. Each comes with the words that an error adds for it. Unreadable rows are left out.
+    pub(crate) fn of_all_nodes(
+        loaded: &[TableRows],
+        referred: &[TableRows],
+    ) -> Vec<(String, Self)> {
+        let read = |table: &str, name: &str, value: &str| -> Vec<_> {
+            let table = find_table(loaded, table).or(find_table(referred, table));
+            let rows = table.map(|table| {
+                each(table, |row| {
+                    let node = row.number::<u64>("node_id").ok();
+                    Ok(row
+                        .text(name)
+                        .ok()
+                        .zip(row.text(value).ok())
+                        .map(|pair| (node, pair)))
+                })
+            });
+            rows.into_iter().flatten().flatten().flatten().collect()
+        };
+        let cluster = read("global_variables", "variable_name", "variable_value");
+        let mut nodes = BTreeMap::from([(None, Vec::new())]);
+        for (node, pair) in read("node_overrides", "name", "value") {
+            nodes.entry(node).or_default().push(pair);
+        }
+        let of_node = |(node, overrides): (Option<u64>, Vec<_>)| {
+            let place = node.map(|id| format!(" (on node {id}, by SET NODE)"));
+            let cluster = cluster.iter().map(|(_, pair)| pair.clone());
+            (place.unwrap_or_default(), Self::new(cluster, overrides))
+        };
+        nodes.into_iter().map(of_node).collect()
     }
 
     /// Full name, e.g. `mysql-max_connections`.

@@ -135,7 +135,6 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         query_delay: from.number("default_query_delay", d.query_delay),
         query_retries: from.number("query_retries_on_failure", d.query_retries),
         reconnect: from.flag("default_reconnect", d.reconnect),
-        rule_iterations: from.number("query_processor_iterations", d.rule_iterations),
         long_query_micros: from.number("long_query_time", d.long_query_micros / 1000) * 1000,
         logs: super::logs::settings(from),
         stats: super::statistics::settings(from),
@@ -146,7 +145,6 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         ),
         digest_options: digest_options(from, protocol),
         cache: cache_settings(from),
-        regex_backtracking: from.text("query_processor_regex") != Some("2"),
         auto_increment_delay_multiplex: from.number(
             "auto_increment_delay_multiplex",
             d.auto_increment_delay_multiplex,
@@ -278,7 +276,6 @@ mod tests {
                 ("mysql-connect_timeout_server", " 250"),
                 ("pgsql-default_client_encoding", "LATIN1"),
                 ("mysql-routing_guard", "reject"),
-                ("mysql-query_processor_regex", "2"),
                 ("mysql-shun_on_failures", "not a number"),
             ],
             &[("mysql-max_connections", "7")],
@@ -290,12 +287,8 @@ mod tests {
         assert_eq!(mysql.connect_timeout_server, Duration::from_millis(250));
         assert_eq!(pgsql.default_charset, "LATIN1");
         assert_eq!(
-            (
-                mysql.routing_guard,
-                mysql.regex_backtracking,
-                mysql.shun_on_failures
-            ),
-            (GuardMode::Reject, false, 5)
+            (mysql.routing_guard, mysql.shun_on_failures),
+            (GuardMode::Reject, 5)
         );
     }
 

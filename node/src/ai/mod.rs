@@ -45,7 +45,7 @@ pub(crate) struct NodeValidator;
 impl Validator for NodeValidator {
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
         let warnings = RowValidator.validate(module, tables)?;
-        rules::check(&mcp::rules(tables)?).map_err(|why| format!("mcp_query_rules {why}"))?;
+        check_rules(tables)?;
         quorumsql_ai_retrieval::config::check(&mcp::rag(tables)?)?;
         Ok(warnings)
     }
@@ -67,6 +67,11 @@ impl Validator for NodeValidator {
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {
         RowValidator.stored_secret(table, column, clear)
     }
+}
+
+/// Compiles `mcp_query_rules` as the worker will, if the table is among `tables`.
+pub(crate) fn check_rules(tables: &[TableRows]) -> Result<(), String> {
+    rules::check(&mcp::rules(tables)?).map_err(|why| format!("mcp_query_rules {why}"))
 }
 
 /// What the worker is told of the committed rows.

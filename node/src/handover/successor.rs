@@ -130,7 +130,7 @@ impl Successor {
             if let Err(error) = self.follow_once(node, SILENCE).await {
                 return format!("the new process: {error:#}");
             }
-            if let Some(trouble) = node.runtime.trouble() {
+            if let Some(trouble) = node.runtime.standstill() {
                 return trouble;
             }
         }

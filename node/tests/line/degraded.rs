@@ -1,10 +1,10 @@
-//! A configuration that cannot be put in force leaves the last good one serving, and is tried again.
+//! A module that a running node cannot build keeps its last good rows and is tried again. Other modules take effect.
 
 use std::time::Duration;
 
 use quorumsql_harness::cluster::Demo;
 
-use super::support::{admin, eventually, execute, mysql, one, run};
+use super::support::{admin, eventually, execute, mysql, one, refusal_of, run};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -36,19 +36,33 @@ fn a_node_whose_configuration_fails_stays_ready_and_recovers_by_itself() {
             ],
         )
         .await;
-        let reason = "degraded: the committed configuration cannot be put in force: rule_id 801";
+        let reason = "degraded: MYSQL QUERY RULES cannot be built: mysql_query_rules rule_id 801";
         eventually("the node to say why", PATIENCE, async || is_ready(reason)).await;
         assert_eq!(
             one(&mut mysql(&demo.host(1)).await, "SELECT 40 + 2").await,
             "42"
         );
 
-        // Other changes are accepted meanwhile.
-        execute(&mut conn, &["UPDATE mysql_servers SET comment = 'edited'"]).await;
+        assert_eq!(mysql(&demo.host(1)).await.server_version(), (8, 4, 1));
+
+        // A LOAD of that module is committed, and its answer tells that it has no effect.
+        execute(
+            &mut conn,
+            &["UPDATE mysql_query_rules SET comment = 'edited'"],
+        )
+        .await;
+        let answer = refusal_of(&mut conn, "LOAD MYSQL QUERY RULES TO RUNTIME").await;
+        assert!(
+            answer.contains("committed (revision") && answer.contains("rule_id 801"),
+            "{answer}"
+        );
+        execute(&mut conn, &["LOAD ALL TO RUNTIME WAIT ALL 50"]).await;
+        assert!(conn.info().contains("not confirmed"), "{}", conn.info());
+        execute(&mut conn, &["LOAD MYSQL USERS TO RUNTIME WAIT ALL"]).await;
+        assert!(conn.info().contains("live on all nodes"), "{}", conn.info());
         state
             .execute_batch("DELETE FROM base_runtime_mysql_query_rules WHERE rule_id = 801")
             .expect("the rule is removed");
         eventually("the node to recover", PATIENCE, async || is_ready("ok")).await;
-        assert_eq!(mysql(&demo.host(1)).await.server_version(), (8, 4, 1));
     });
 }

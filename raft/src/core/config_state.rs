@@ -32,6 +32,7 @@ impl Core {
             .filter(|live| *live < applied.runtime_index);
         Ok(pb::ConfigState {
             live_index: Some(behind.unwrap_or(applied.index)),
+            unbuilt_modules: self.unbuilt_modules.lock().clone(),
             applied_index,
             contact_ms: contact,
             layers: layers.into_iter().map(layer).collect(),
@@ -39,12 +40,17 @@ impl Core {
     }
 
     /// See [`crate::Consensus::wait_for_members`].
-    pub(crate) async fn wait_for_members(&self, index: u64, timeout: Duration) -> Vec<u64> {
+    pub(crate) async fn wait_for_members(
+        &self,
+        index: u64,
+        modules: &[String],
+        timeout: Duration,
+    ) -> Vec<u64> {
         let membership = self.metrics().membership_config;
         let mut waits = Vec::new();
         for (&id, node) in membership.nodes() {
             let live = async move {
-                while self.live_index_of(id, &node.raft_addr).await < Some(index) {
+                while self.live_index_of(id, &node.raft_addr, modules).await < Some(index) {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };
@@ -62,17 +68,17 @@ impl Core {
             .collect()
     }
 
-    async fn live_index_of(&self, id: u64, address: &str) -> Option<u64> {
-        if id == self.identity.node_id {
-            return self.config_state().ok()?.live_index;
-        }
-        let mut client = self.peers.internal(id, address).ok()?;
-        let state = client
-            .read_config_state(pb::ConfigStateRequest {})
-            .await
-            .ok()?
-            .into_inner();
-        Some(state.live_index.unwrap_or(state.applied_index))
+    /// `None` if the member does not answer, or cannot build one of `modules`.
+    async fn live_index_of(&self, id: u64, address: &str, modules: &[String]) -> Option<u64> {
+        let state = if id == self.identity.node_id {
+            self.config_state().ok()?
+        } else {
+            let mut client = self.peers.internal(id, address).ok()?;
+            let answer = client.read_config_state(pb::ConfigStateRequest {}).await;
+            answer.ok()?.into_inner()
+        };
+        let is_built = |module| !state.unbuilt_modules.contains(module);
+        (modules.iter().all(is_built)).then(|| state.live_index.unwrap_or(state.applied_index))
     }
 
     /// The configurations of all other members that answer within `timeout`, by node id.

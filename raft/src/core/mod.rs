@@ -89,6 +89,8 @@ pub(crate) struct Core {
     pub(crate) reports: Reports,
     /// `runtime_index` whose objects are live here; `None` = nobody builds such objects in this process.
     pub(crate) live: watch::Sender<Option<u64>>,
+    /// The modules for which `live` does not hold, because this node cannot build them.
+    pub(crate) unbuilt_modules: parking_lot::Mutex<Vec<String>>,
     /// Set = no part in consensus any more, and why.
     pub(crate) stopped: watch::Sender<Option<String>>,
     /// What becomes of doubts about this node's tables.

@@ -99,6 +99,7 @@ impl Core {
             contact: Contact::new(),
             reports: Reports::default(),
             live: watch::Sender::new(None),
+            unbuilt_modules: Mutex::default(),
             stopped: watch::Sender::new(None),
             divergence,
             membership_turn: tokio::sync::Mutex::default(),

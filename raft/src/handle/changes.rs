@@ -37,9 +37,15 @@ impl Consensus {
         .min(MAX_TIMEOUT)
     }
 
-    /// Waits until the entry at `index` is in force on all members. Returns the ids of those that did not confirm it in time.
-    pub async fn wait_for_members(&self, index: u64, timeout: Duration) -> Vec<u64> {
-        let missing = self.spawn(|core| async move { core.wait_for_members(index, timeout).await });
+    /// Waits until the entry at `index`, which has loaded `modules`, is in force on all members. Returns the ids of those that did not confirm it in time.
+    pub async fn wait_for_members(
+        &self,
+        index: u64,
+        modules: Vec<String>,
+        timeout: Duration,
+    ) -> Vec<u64> {
+        let missing =
+            self.spawn(|core| async move { core.wait_for_members(index, &modules, timeout).await });
         missing.await.unwrap_or_else(|_| {
             self.status()
                 .members

@@ -154,6 +154,11 @@ impl Consensus {
         });
     }
 
+    /// Names the modules whose committed rows this node cannot build. Call it before [`Self::runtime_live`].
+    pub fn set_unbuilt_modules(&self, modules: Vec<String>) {
+        *self.inner.core.unbuilt_modules.lock() = modules;
+    }
+
     /// The cluster as this node sees it; never waits for others.
     pub fn status(&self) -> ClusterStatus {
         self.inner.core.status()

@@ -1,5 +1,6 @@
 //! One batch: each request is computed on the rows left by the one before it, then everything is rolled back.
 
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,12 +14,12 @@ use quorumsql_store::state_machine::apply::{apply_entry, level_of};
 use quorumsql_store::state_machine::{
     ApplyOutcome, StateMachine, StorageError, known_result, parts, savepoint, transaction,
 };
-use quorumsql_store::tables::needs_upgrade;
+use quorumsql_store::tables::{Schema, needs_upgrade};
 use tokio::time::Instant;
 
 use super::capture::drop_unchanged;
 use super::entry::{copy_statement, entry, layer_copy_op};
-use super::publication::Publication;
+use super::publication::{Loads, Publication};
 use super::replaced::blanked_columns;
 use super::speculation::Speculation;
 use super::work::{Computed, Lane, QueuedRequest, RequestResult, What, depends_on_rows};
@@ -63,7 +64,7 @@ pub(super) fn compute(
     Ok(tasks
         .iter()
         .zip(computed)
-        .map(|(task, tried)| tried.validated(task, validator))
+        .map(|(task, tried)| tried.validated(task, validator, state.path()))
         .collect())
 }
 
@@ -84,23 +85,25 @@ pub(super) fn compute_on_copy(
     )?
     .pop();
     drop(copy);
-    Ok(tried.map_or(Computed::Deferred, |tried| tried.validated(task, validator)))
+    Ok(tried.map_or(Computed::Deferred, |tried| {
+        tried.validated(task, validator, state.path())
+    }))
 }
 
 /// What trying a task gave.
 struct Tried {
     computed: Computed,
-    /// Set for a LOAD: it counts only if these rows are valid.
+    /// Set for a change of RUNTIME, which counts only if these rows are valid.
     publication: Option<Publication>,
 }
 
 impl Tried {
     /// Takes as long as the validator takes: nobody may wait for the tables meanwhile.
-    fn validated(self, task: &QueuedRequest, validator: &dyn Validator) -> Computed {
+    fn validated(self, task: &QueuedRequest, validator: &dyn Validator, state: &Path) -> Computed {
         let Some(publication) = self.publication else {
             return self.computed;
         };
-        match publication.validate(validator) {
+        match publication.validate(validator, state) {
             Ok(warnings) => {
                 task.add_warnings(warnings);
                 self.computed
@@ -170,7 +173,7 @@ struct Batch<'a> {
     end: Instant,
     /// Nothing more can be computed on what has been computed so far.
     closed: bool,
-    /// What the LOAD just tried would publish.
+    /// The rows that the last task would put into RUNTIME.
     publication: Option<Publication>,
 }
 
@@ -360,25 +363,24 @@ impl Batch<'_> {
         let connection = self.speculation.connection();
         let (term, index) = (meta.last_term, meta.last_index + 1);
         let before = meta.clone();
+        let schema = self.speculation.schema();
         let answer = savepoint(connection, || {
+            let loads = entry.op.as_ref().map(loads).unwrap_or_default();
+            let loads = Loads::note(connection, schema, &loads)?;
             let result = apply_entry(connection, meta, term, index, &entry)?.result;
             if result.outcome != ApplyOutcome::Ok {
                 return Ok((false, Some(RequestResult::Applied(result))));
             }
-            if let Some(loads) = entry
-                .op
-                .as_ref()
-                .map(loads)
-                .filter(|loads| !loads.is_empty())
-            {
-                self.publication = Some(Publication::read(
+            self.publication = match &entry.op {
+                Some(Op::NodeOverride(op)) => Publication::of_override(connection, schema, op)?,
+                Some(Op::Migrate(_)) => Some(Publication::of_upgrade(
                     connection,
-                    self.speculation.schema(),
-                    &loads,
-                )?);
-                // Whether it takes effect is not known yet.
-                self.closed = true;
-            }
+                    Schema::at(meta.schema_version),
+                )?),
+                _ => loads.read(connection)?,
+            };
+            // Whether the entry will be proposed is not known yet.
+            self.closed |= self.publication.is_some();
             let answer = matches!(&task.what, What::LayerCopy(copy) if copy.dry_run).then(|| {
                 let (info, warnings) = (format!("dry run: {}", result.message), result.warnings);
                 RequestResult::Unchanged(Committed {

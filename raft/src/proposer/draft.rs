@@ -2,7 +2,7 @@
 //! hold no lock. What they change is collected as steps, which go to the leader at COMMIT.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::commit::{TableRead, failed_condition};
 use super::entry::{MAX_HISTORY_BYTES, copy_statement, layer_copy_op};
-use super::publication::Publication;
+use super::publication::Loads;
 use super::replaced::blanked_columns;
 use super::secrets;
 use super::speculation::Speculation;
@@ -32,6 +32,8 @@ const STATEMENT_TIME: Duration = Duration::from_secs(60);
 /// A transaction that is not committed. All methods block. One that fails leaves the rows as they were.
 pub struct Draft {
     tables: Speculation,
+    /// The file of the committed tables.
+    state: PathBuf,
     reader: DraftReader,
     validator: Arc<dyn Validator>,
     commit: pb::Commit,
@@ -81,6 +83,7 @@ impl Draft {
         };
         Ok(Self {
             tables,
+            state: state.to_owned(),
             reader: DraftReader { uri },
             validator,
             commit,
@@ -212,15 +215,16 @@ impl Draft {
     fn try_step(&self, step: &pb::Step, dry_run: bool) -> Result<Committed, Rejection> {
         let connection = self.tables.connection();
         let attempt = || {
+            let load = transaction::load_of(step);
+            let loads =
+                Loads::note(connection, self.tables.schema(), load.as_slice()).map_err(failed)?;
             let mut result = transaction::try_step(connection, step)
                 .map_err(failed)?
                 .into_committed()?;
-            if let Some(load) = transaction::load_of(step) {
-                let publication =
-                    Publication::read(connection, self.tables.schema(), &[load]).map_err(failed)?;
+            if let Some(publication) = loads.read(connection).map_err(failed)? {
                 result
                     .warnings
-                    .extend(publication.validate(&*self.validator)?);
+                    .extend(publication.validate(&*self.validator, &self.state)?);
             }
             Ok(result)
         };

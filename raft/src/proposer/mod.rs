@@ -15,6 +15,7 @@ mod publication;
 mod replaced;
 mod secrets;
 mod speculation;
+mod stored_faults;
 #[cfg(test)]
 mod tests;
 mod work;

@@ -1,96 +1,322 @@
-//! What a LOAD would put into RUNTIME, and whether it may: rules with their expressions take their time, so this runs when nothing
+//! What a change would put into RUNTIME, and whether it may: rules with their expressions take their time, so this runs when nothing
 //! waits for it but other changes of the configuration.
 
+use std::cell::LazyCell;
+use std::path::Path;
+
 use quorumsql_proto::log as pb;
-use quorumsql_store::command::{Layer, Rejection, TableRows, Validator};
+use quorumsql_store::command::{Layer, Rejection, TableRows, Validator, Value};
+use quorumsql_store::invalid_rows::emptied;
 use quorumsql_store::state_machine::row;
 use quorumsql_store::tables::{ModuleDescription, Schema};
+use rusqlite::{Connection, OpenFlags, OptionalExtension};
+
+use super::stored_faults::accept_if_not_worse;
 
 /// The rows that would be in RUNTIME, module by module.
 #[derive(Debug)]
 pub(super) struct Publication {
-    schema: &'static Schema,
+    cause: Cause,
     modules: Vec<ModuleRows>,
+}
+
+/// The kinds of change that reach RUNTIME.
+#[derive(Clone, Copy, Debug)]
+enum Cause {
+    Load,
+    /// `SET NODE`: the module has only the variable that is set.
+    Override,
+    Upgrade,
 }
 
 #[derive(Debug)]
 struct ModuleRows {
+    schema: &'static Schema,
     module: &'static ModuleDescription,
     rows: Vec<TableRows>,
-    /// The rows of the modules that it refers to.
+    /// The rows of the modules that it refers to; empty if the change cannot concern those.
     referred: Vec<TableRows>,
 }
 
-impl ModuleRows {
-    fn read(
-        connection: &rusqlite::Connection,
-        schema: &'static Schema,
-        module: &'static ModuleDescription,
-    ) -> rusqlite::Result<Self> {
-        let mut referred = Vec::new();
-        for other in module
-            .refers_to()
-            .iter()
-            .filter_map(|name| schema.module(name))
-        {
-            referred.extend(module_rows(connection, schema, other)?);
-        }
-        Ok(Self {
-            module,
-            rows: module_rows(connection, schema, module)?,
-            referred,
-        })
-    }
+/// LOADs that are about to be tried.
+pub(super) struct Loads {
+    schema: &'static Schema,
+    /// Each with the value that its referring variable has before the LOADs.
+    modules: Vec<(&'static ModuleDescription, Option<Value>)>,
 }
 
-impl Publication {
-    /// Reads them where the LOADs have been tried.
-    pub(super) fn read(
-        connection: &rusqlite::Connection,
+impl Loads {
+    /// Call this before `loads` are applied.
+    pub(super) fn note(
+        connection: &Connection,
         schema: &'static Schema,
         loads: &[&pb::LayerCopy],
     ) -> rusqlite::Result<Self> {
-        let loaded = |module: &&ModuleDescription| {
-            loads
-                .iter()
-                .flat_map(|load| &load.modules)
-                .any(|loaded| loaded.name == module.name)
+        let is_loaded = |module: &&ModuleDescription| {
+            let mut loaded = loads.iter().flat_map(|load| &load.modules);
+            loaded.any(|loaded| loaded.name == module.name)
         };
-        let modules = schema.modules.iter().filter(loaded);
-        let modules = modules.map(|module| ModuleRows::read(connection, schema, module));
+        let modules = schema.modules.iter().filter(is_loaded);
+        let modules = modules.map(|module| Ok((module, referring_value(connection, module)?)));
         Ok(Self {
             schema,
             modules: modules.collect::<rusqlite::Result<_>>()?,
         })
     }
 
-    /// Warnings for the client, or the first row that is wrong.
-    pub(super) fn validate(&self, validator: &dyn Validator) -> Result<Vec<String>, Rejection> {
+    /// Reads the result where the LOADs have been tried; `None` if there were none.
+    pub(super) fn read(self, connection: &Connection) -> rusqlite::Result<Option<Publication>> {
+        let mut modules = Vec::new();
+        for (module, before) in self.modules {
+            let refers = module.referring_variable().is_none()
+                || referring_value(connection, module)? != before;
+            modules.push(ModuleRows::read(connection, self.schema, module, refers)?);
+        }
+        Ok((!modules.is_empty()).then_some(Publication {
+            cause: Cause::Load,
+            modules,
+        }))
+    }
+}
+
+impl Publication {
+    /// All modules, where an upgrade of the tables to `schema` has been tried.
+    pub(super) fn of_upgrade(
+        connection: &Connection,
+        schema: &'static Schema,
+    ) -> rusqlite::Result<Self> {
+        let modules = schema.modules.iter();
+        let modules = modules.map(|module| ModuleRows::read(connection, schema, module, true));
+        Ok(Self {
+            cause: Cause::Upgrade,
+            modules: modules.collect::<rusqlite::Result<_>>()?,
+        })
+    }
+
+    /// One node's value of a variable; `None` if the value concerns no other module.
+    pub(super) fn of_override(
+        connection: &Connection,
+        schema: &'static Schema,
+        op: &pb::NodeOverride,
+    ) -> rusqlite::Result<Option<Self>> {
+        let (Some(module), Some(value)) = (referring_module(schema, op), &op.value) else {
+            return Ok(None);
+        };
+        let rows = vec![TableRows {
+            table: "global_variables".into(),
+            columns: vec!["variable_name".into(), "variable_value".into()],
+            rows: vec![vec![
+                Value::Text(op.name.clone()),
+                Value::Text(value.clone()),
+            ]],
+        }];
+        Ok(Some(Self {
+            cause: Cause::Override,
+            modules: vec![ModuleRows {
+                schema,
+                module,
+                rows,
+                referred: referred_rows(connection, schema, module)?,
+            }],
+        }))
+    }
+
+    /// Warnings for the client, or the first row that is wrong. The file `state` is read only after
+    /// a refusal, to learn whether RUNTIME has that fault already.
+    pub(super) fn validate(
+        &self,
+        validator: &dyn Validator,
+        state: &Path,
+    ) -> Result<Vec<String>, Rejection> {
         let mut warnings = Vec::new();
-        for ModuleRows {
-            module,
-            rows,
-            referred,
-        } in &self.modules
-        {
-            let checked = self
-                .schema
-                .check_variables(module, rows)
-                .and_then(|()| validator.check_level(self.schema.version, rows))
-                .and_then(|()| validator.validate(module.name, rows))
-                .and_then(|warnings| {
-                    validator.check_references(module.name, rows, referred)?;
-                    Ok(warnings)
-                });
-            let refused = |reason: String| Rejection::invalid_row(module.name, &reason);
-            warnings.extend(checked.map_err(refused)?);
+        for next in &self.modules {
+            match self.cause {
+                Cause::Load => warnings.extend(
+                    next.check_load(validator, state)
+                        .map_err(|reason| Rejection::invalid_row(next.module.name, &reason))?,
+                ),
+                Cause::Override => next
+                    .check_override(validator)
+                    .map_err(|reason| Rejection::admin(format!("SET NODE refused: {reason}")))?,
+                Cause::Upgrade => next.check_upgrade(validator, state).map_err(|reason| {
+                    Rejection::admin(format!("the upgrade cannot be finalized: {reason}"))
+                })?,
+            }
         }
         Ok(warnings)
     }
 }
 
+impl ModuleRows {
+    fn read(
+        connection: &Connection,
+        schema: &'static Schema,
+        module: &'static ModuleDescription,
+        refers: bool,
+    ) -> rusqlite::Result<Self> {
+        let mut referred = Vec::new();
+        if refers && !module.refers_to().is_empty() {
+            referred = referred_rows(connection, schema, module)?;
+            referred.push(node_overrides(connection)?);
+        }
+        Ok(Self {
+            schema,
+            module,
+            rows: module_rows(connection, schema, module)?,
+            referred,
+        })
+    }
+
+    /// The same module as it is committed; `None` if it is new or cannot be read.
+    fn stored(&self, state: &Path) -> Option<Self> {
+        let read = || -> rusqlite::Result<Option<Self>> {
+            let connection = Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+            let transaction = connection.unchecked_transaction()?;
+            let (schema, refers) = (Schema::of(&transaction)?, !self.referred.is_empty());
+            let module = schema.module(self.module.name);
+            module
+                .map(|module| Self::read(&transaction, schema, module, refers))
+                .transpose()
+        };
+        read()
+            .inspect_err(|error| tracing::error!(%error, "the rows of RUNTIME cannot be read"))
+            .ok()?
+    }
+
+    fn check_load(&self, validator: &dyn Validator, state: &Path) -> Result<Vec<String>, String> {
+        let stored = LazyCell::new(|| self.stored(state));
+        let mut warnings = Vec::new();
+        for check in [Self::check_rows, Self::check_references] {
+            warnings.extend(check(self, validator, &self.rows).or_else(|reason| {
+                let Some(stored) = &*stored else {
+                    return Err(reason);
+                };
+                if stored.has_fault_elsewhere(validator, &reason) {
+                    return Ok(vec![reason]);
+                }
+                accept_if_not_worse(
+                    reason,
+                    (&stored.rows, |rows: &[TableRows]| {
+                        check(stored, validator, rows)
+                    }),
+                    (&self.rows, |rows: &[TableRows]| {
+                        check(self, validator, rows)
+                    }),
+                )
+            })?);
+        }
+        warnings.dedup();
+        Ok(warnings)
+    }
+
+    fn check_override(&self, validator: &dyn Validator) -> Result<(), String> {
+        match self.check_references(validator, &self.rows) {
+            Err(reason) if !self.has_fault_elsewhere(validator, &reason) => Err(reason),
+            _ => Ok(()),
+        }
+    }
+
+    /// An upgrade gives every row new columns, so stored faults are recognised by module.
+    fn check_upgrade(&self, validator: &dyn Validator, state: &Path) -> Result<(), String> {
+        let check = |module: &Self| {
+            module.check_rows(validator, &module.rows)?;
+            module.check_references(validator, &module.rows)
+        };
+        match check(self) {
+            Err(reason) if self.stored(state).is_none_or(|old| check(&old).is_ok()) => Err(reason),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the referred modules give this refusal whatever rows the module has.
+    fn has_fault_elsewhere(&self, validator: &dyn Validator, reason: &str) -> bool {
+        self.check_references(validator, &emptied(&self.rows))
+            .is_err_and(|other| other == reason)
+    }
+
+    fn check_rows(
+        &self,
+        validator: &dyn Validator,
+        rows: &[TableRows],
+    ) -> Result<Vec<String>, String> {
+        self.schema.check_variables(self.module, rows)?;
+        validator.check_level(self.schema.version, rows)?;
+        validator.validate(self.module.name, rows)
+    }
+
+    fn check_references(
+        &self,
+        validator: &dyn Validator,
+        rows: &[TableRows],
+    ) -> Result<Vec<String>, String> {
+        validator.check_references(self.module.name, rows, &self.referred)?;
+        Ok(Vec::new())
+    }
+}
+
+/// The module of the variable that `op` sets, if other modules must agree with that variable.
+pub(super) fn referring_module(
+    schema: &'static Schema,
+    op: &pb::NodeOverride,
+) -> Option<&'static ModuleDescription> {
+    schema.modules.iter().find(|module| {
+        let owns = (module.variable_prefix).is_some_and(|prefix| op.name.starts_with(prefix));
+        let refers = module
+            .referring_variable()
+            .is_none_or(|name| name == op.name);
+        owns && refers && !module.refers_to().is_empty()
+    })
+}
+
+fn referring_value(
+    connection: &Connection,
+    module: &ModuleDescription,
+) -> rusqlite::Result<Option<Value>> {
+    let Some(name) = module.referring_variable() else {
+        return Ok(None);
+    };
+    let sql =
+        "SELECT variable_value FROM main.base_runtime_global_variables WHERE variable_name = ?1";
+    let mut statement = connection.prepare_cached(sql)?;
+    statement
+        .query_row([name], |row| row.get_ref(0).map(Value::from_sql_lossy))
+        .optional()
+}
+
+fn referred_rows(
+    connection: &Connection,
+    schema: &'static Schema,
+    module: &ModuleDescription,
+) -> rusqlite::Result<Vec<TableRows>> {
+    let mut referred = Vec::new();
+    for other in module
+        .refers_to()
+        .iter()
+        .filter_map(|name| schema.module(name))
+    {
+        referred.extend(module_rows(connection, schema, other)?);
+    }
+    Ok(referred)
+}
+
+fn node_overrides(connection: &Connection) -> rusqlite::Result<TableRows> {
+    let sql = "SELECT node_id, name, value FROM main.node_overrides ORDER BY 1, 2";
+    let mut statement = connection.prepare_cached(sql)?;
+    let columns = statement
+        .column_names()
+        .into_iter()
+        .map(String::from)
+        .collect();
+    let rows = statement.query_map([], |found| row::values_of(found, 0, 3))?;
+    Ok(TableRows {
+        table: "node_overrides".into(),
+        columns,
+        rows: rows.collect::<rusqlite::Result<_>>()?,
+    })
+}
+
 fn module_rows(
-    connection: &rusqlite::Connection,
+    connection: &Connection,
     schema: &'static Schema,
     module: &ModuleDescription,
 ) -> rusqlite::Result<Vec<TableRows>> {

@@ -13,6 +13,8 @@ use quorumsql_store::tables::Schema;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::publication::referring_module;
+
 /// What is to be done.
 #[derive(Debug)]
 pub(super) enum What {
@@ -100,7 +102,11 @@ impl What {
 
     pub(super) fn lane(&self) -> Lane {
         match self {
-            Self::Op(op) if !depends_on_rows(op) && !comes_from_agents(op) => Lane::Decisions,
+            Self::Op(op)
+                if !depends_on_rows(op) && !comes_from_agents(op) && !must_fit_rows(op) =>
+            {
+                Lane::Decisions
+            }
             Self::Sql { .. } | Self::LayerCopy(_) | Self::Commit(_) | Self::Op(_) => {
                 Lane::Statements
             }
@@ -125,7 +131,7 @@ impl What {
 /// Two queues, each worked off in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Lane {
-    /// What the cluster decides (failover, members, levels, tokens, overrides): small, and right whatever rows the admin tables have.
+    /// What the cluster decides (failover, members, levels, tokens, most overrides): small, and right whatever rows the admin tables have.
     Decisions,
     /// Changes of the admin tables: they may take long.
     Statements,
@@ -138,6 +144,11 @@ pub(super) fn depends_on_rows(op: &pb::log_entry::Op) -> bool {
         op,
         Op::Change(_) | Op::LayerCopy(_) | Op::Transaction(_) | Op::Migrate(_)
     )
+}
+
+/// Whether the entry is an override that is checked against other modules, which takes its time.
+fn must_fit_rows(op: &pb::log_entry::Op) -> bool {
+    matches!(op, pb::log_entry::Op::NodeOverride(op) if referring_module(Schema::newest(), op).is_some())
 }
 
 /// Whether an AI agent can cause the entry. A failover must never wait behind those.

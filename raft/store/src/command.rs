@@ -466,7 +466,8 @@ pub trait Validator: Send + Sync + 'static {
 
     /// Checks that everything that the rows of `module` refer to exists in `referred`: the RUNTIME
     /// rows, after the LOAD, of the modules in
-    /// [`refers_to`](crate::tables::ModuleDescription::refers_to).
+    /// [`refers_to`](crate::tables::ModuleDescription::refers_to). If variables are among them or
+    /// in `tables`, `referred` also has `node_overrides`, with `node_id`, `name` and `value`.
     ///
     /// # Errors
     /// The first row that refers to something unknown.

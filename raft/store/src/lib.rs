@@ -17,6 +17,7 @@
 //! | [`state_machine`] | applies entries; running hashes and snapshots |
 //! | [`revisions`] | reads history and diffs; plans rollbacks |
 //! | [`failover`], [`feeds`], [`mcp_tokens`], [`pauses`] | replicated state that has no layers |
+//! | [`invalid_rows`] | finds the rows of a module that a check refuses |
 //! | [`sqlname`], [`sqlfn`], [`sqlite_message`] | helpers for SQLite's dialect |
 #![forbid(unsafe_code)]
 
@@ -25,6 +26,7 @@ pub mod command;
 pub mod failover;
 pub mod feeds;
 pub mod integer;
+pub mod invalid_rows;
 pub mod mcp_tokens;
 pub mod meta;
 pub mod pauses;

@@ -14,25 +14,13 @@ use super::{MAX_RESTARTS, Multiplex, RuleActions, RuleRow, WeightedFlag, warning
 use crate::consistency::ReadConsistency;
 
 /// The inputs of compilation besides the rule rows.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct CompileOptions {
-    /// `query_processor_regex` = 1: patterns with look-around may use the backtracking engine.
-    pub backtracking: bool,
     /// `query_processor_iterations`: how often a changed flag may restart the evaluation at the
     /// first rule.
     pub iterations: u32,
     /// The fast routes, which are looked up when no rule with `apply` has matched.
     pub fast_routes: Arc<FastRoutes>,
-}
-
-impl Default for CompileOptions {
-    fn default() -> Self {
-        Self {
-            backtracking: true,
-            iterations: 0,
-            fast_routes: Arc::default(),
-        }
-    }
 }
 
 /// A row that cannot be compiled. One such row fails the whole LOAD.
@@ -142,11 +130,23 @@ impl RuleSet {
         };
         let (mut warnings, of_rows) = (Vec::new(), warnings::of_rows(&rows, &options.fast_routes));
         for row in rows {
-            set.rules.push(compile_row(row, &options, &mut warnings)?);
+            set.rules.push(compile_row(row, &mut warnings)?);
         }
         warnings.extend(of_rows);
         set.make_index();
         Ok((set, warnings))
+    }
+
+    /// The first rule with a pattern that needs the backtracking engine, and the pattern's column.
+    pub fn first_backtracking(&self) -> Option<(RuleId, &'static str)> {
+        self.rules.iter().find_map(|rule| {
+            let column = rule.criteria.iter().find_map(|criterion| match criterion {
+                Criterion::MatchDigest(Pattern::Backtracking(_)) => Some("match_digest"),
+                Criterion::MatchPattern(Pattern::Backtracking(_)) => Some("match_pattern"),
+                _ => None,
+            })?;
+            Some((rule.id, column))
+        })
     }
 
     /// Indexes the `match_pattern`s. Rules with a static criterion stay out of the index, because
@@ -202,15 +202,11 @@ impl RuleSet {
     }
 }
 
-fn compile_row(
-    row: RuleRow,
-    options: &CompileOptions,
-    warnings: &mut Vec<String>,
-) -> Result<Rule, RuleError> {
+fn compile_row(row: RuleRow, warnings: &mut Vec<String>) -> Result<Rule, RuleError> {
     let rule_id = row.rule_id;
     let mut compile = |column: &'static str, text: Option<String>| {
         let pattern = text
-            .map(|text| Pattern::compile(&text, row.caseless, options.backtracking))
+            .map(|text| Pattern::compile(&text, row.caseless))
             .transpose();
         let pattern = pattern.map_err(|message| RuleError {
             rule_id,

@@ -48,8 +48,8 @@ pub(super) struct Backtracking {
 }
 
 impl Pattern {
-    /// Compiles `text`, or returns a message that says why it is invalid.
-    pub(super) fn compile(text: &str, caseless: bool, backtracking: bool) -> Result<Self, String> {
+    /// Compiles `text` with the first engine that accepts it, or says why it is invalid.
+    pub(super) fn compile(text: &str, caseless: bool) -> Result<Self, String> {
         if text.len() > MAX_PATTERN {
             return Err(format!("pattern is longer than {MAX_PATTERN} bytes"));
         }
@@ -75,13 +75,10 @@ impl Pattern {
             .delegate_size_limit(SIZE_LIMIT)
             .build();
         match fancy {
-            Ok(regex) if backtracking => Ok(Self::Backtracking(Box::new(Backtracking {
+            Ok(regex) => Ok(Self::Backtracking(Box::new(Backtracking {
                 regex,
                 warned: AtomicBool::new(false),
             }))),
-            Ok(_) => Err(format!(
-                "{refused} (the pattern needs query_processor_regex = 1)"
-            )),
             Err(_) => Err(refused),
         }
     }
@@ -317,7 +314,7 @@ mod tests {
             ("^(?!x).{3}$", true, &[0xff, 0xfe, 0xfd], true),
         ];
         for (pattern, caseless, text, want) in table {
-            let compiled = Pattern::compile(pattern, *caseless, true).unwrap();
+            let compiled = Pattern::compile(pattern, *caseless).unwrap();
             assert_eq!(
                 compiled.is_match(text),
                 Some(*want),
@@ -329,7 +326,7 @@ mod tests {
 
     #[test]
     fn a_pattern_is_compiled_once_for_as_long_as_a_rule_has_it() {
-        let compile = |caseless| Pattern::compile("^once", caseless, true).unwrap();
+        let compile = |caseless| Pattern::compile("^once", caseless).unwrap();
         let patterns = [compile(true), compile(true), compile(false)];
         assert!(
             matches!(&patterns, [Pattern::Linear(first), Pattern::Linear(second), _] if Arc::ptr_eq(first, second))
@@ -345,22 +342,17 @@ mod tests {
     #[test]
     fn a_bad_pattern_says_what_is_wrong() {
         assert!(
-            Pattern::compile("a(b", true, true)
+            Pattern::compile("a(b", true)
                 .unwrap_err()
                 .contains("unclosed group")
         );
-        assert!(
-            Pattern::compile("a(?=b)", true, false)
-                .unwrap_err()
-                .contains("query_processor_regex")
-        );
-        assert!(Pattern::compile(&"a".repeat(MAX_PATTERN + 1), true, true).is_err());
-        assert!(Pattern::compile("((a{1000}){1000}){1000}", true, true).is_err());
+        assert!(Pattern::compile(&"a".repeat(MAX_PATTERN + 1), true).is_err());
+        assert!(Pattern::compile("((a{1000}){1000}){1000}", true).is_err());
     }
 
     #[test]
     fn a_pattern_that_explodes_gives_up() {
-        let pattern = Pattern::compile("(?=a)(a+)+\\1$b", true, true).unwrap();
+        let pattern = Pattern::compile("(?=a)(a+)+\\1$b", true).unwrap();
         assert_eq!(pattern.is_match(&[b'a'; 60]), None);
     }
 }

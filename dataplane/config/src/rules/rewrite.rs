@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     fn rewrite(pattern: &str, with: &str, is_global: bool, sql: &[u8]) -> (Vec<u8>, usize) {
-        let (pattern, mut warnings) = (Pattern::compile(pattern, true, true).unwrap(), 0);
+        let (pattern, mut warnings) = (Pattern::compile(pattern, true).unwrap(), 0);
         let replacement = Replacement::parse(with, is_global, pattern.groups(), |_| warnings += 1);
         let text = replacement.apply(&pattern, sql, 4000);
         let text = text.unwrap_or_else(|error| format!("{error:?}").into_bytes());

@@ -70,7 +70,7 @@ impl AdminSession {
             modules: Vec::new(),
             wait_all: Some(CONFIRM_TIME),
         };
-        self.after_commit(after, &mut committed).await;
+        self.after_commit(after, &mut committed).await?;
         Ok(committed.info.trim_start_matches(", ").to_owned())
     }
 

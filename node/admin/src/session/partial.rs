@@ -172,7 +172,10 @@ fn invalid_rows(
             );
             search.tables.push((table, runtime));
         }
-        search.add(&staged)?;
+        // An invalid row in RUNTIME would fail every trial, and so would skip valid changes too.
+        if search.check().is_ok() {
+            search.add(&staged)?;
+        }
         skipped.append(&mut search.skipped);
     }
     Ok(skipped)

@@ -194,8 +194,7 @@ impl AdminSession {
             modules: Vec::new(),
             wait_all: Some(PATIENCE),
         };
-        self.after_commit(after, &mut committed).await;
-        Ok(())
+        self.after_commit(after, &mut committed).await
     }
 
     async fn reload(&mut self) -> Result<(), SqlError> {

@@ -1,8 +1,8 @@
 //! SET: variables of the cluster, of one node, and of this connection.
 
-use quorumsql_runtime::validate_variables;
+use quorumsql_runtime::validate_variables::check_override;
 use quorumsql_sql::{Done, SqlError, StatementResult};
-use quorumsql_store::command::{Op, ReadLevel, TableRows, Value as RaftValue};
+use quorumsql_store::command::{Op, ReadLevel, Value as RaftValue};
 use quorumsql_store::tables::{Schema, is_secret_variable, needs_upgrade};
 
 use super::{AdminSession, done};
@@ -168,17 +168,4 @@ impl AdminSession {
             ..Done::default()
         }))
     }
-}
-
-/// An override is in force without a LOAD, so it gets the checks that a LOAD makes of a single value.
-fn check_override(schema: &Schema, name: &str, value: &str) -> Result<(), String> {
-    schema.check_variable(name, value)?;
-    validate_variables::global_variables(&TableRows {
-        table: "global_variables".into(),
-        columns: vec!["variable_name".into(), "variable_value".into()],
-        rows: vec![vec![
-            RaftValue::Text(name.into()),
-            RaftValue::Text(value.into()),
-        ]],
-    })
 }

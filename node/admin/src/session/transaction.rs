@@ -168,7 +168,7 @@ impl AdminSession {
         };
         let op = draft.finish(move |draft| draft.into_commit(&reads)).await?;
         let mut committed = self.submit(op).await?;
-        self.after_commit(after, &mut committed).await;
+        self.after_commit(after, &mut committed).await?;
         Ok(committed)
     }
 }

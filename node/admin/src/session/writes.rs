@@ -211,7 +211,7 @@ impl AdminSession {
                 pending.modules.extend(after.modules);
                 pending.wait_all = pending.wait_all.max(wait_all);
             }
-            _ => self.after_commit(after, &mut committed).await,
+            _ => self.after_commit(after, &mut committed).await?,
         }
         Ok(committed)
     }
@@ -221,8 +221,9 @@ impl AdminSession {
         &mut self,
         AfterCommit { modules, wait_all }: AfterCommit,
         committed: &mut Committed,
-    ) {
+    ) -> Result<(), SqlError> {
         if !modules.is_empty() {
+            self.report_faults(&modules, committed)?;
             crate::member_ports::warnings(&self.context, &modules)
                 .await
                 .into_iter()
@@ -235,11 +236,13 @@ impl AdminSession {
                 .chain(mixed)
                 .for_each(|warning| self.warn(warning));
         }
-        let Some(timeout) = wait_all else { return };
+        let Some(timeout) = wait_all else {
+            return Ok(());
+        };
         let missing = self
             .context
             .consensus
-            .wait_for_members(committed.index, timeout)
+            .wait_for_members(committed.index, modules, timeout)
             .await;
         let status = self.context.consensus.status();
         let names: Vec<&str> = status
@@ -259,6 +262,28 @@ impl AdminSession {
             committed.info += &format!(", {text}");
             self.warn(format!("committed, but {text}"));
         }
+        Ok(())
+    }
+
+    /// Fails a committed LOAD whose changes this node cannot build. A fault that is not the LOAD's
+    /// subject, such as that of an unchanged module in LOAD ALL, is a warning.
+    fn report_faults(&mut self, modules: &[String], committed: &Committed) -> Result<(), SqlError> {
+        let Some(operator) = self.context.facts.operator() else {
+            return Ok(());
+        };
+        let effective = operator.runtime.effective();
+        let faults = effective.committed.faults.iter();
+        for fault in faults.filter(|fault| modules.iter().any(|name| name == fault.module)) {
+            let is_subject = modules.len() == 1 || fault.index >= committed.index;
+            if is_subject && fault.is_total() {
+                let info = &committed.info;
+                return Err(handler_error(format!(
+                    "committed ({info}), but one module is not in force on this node: {fault}"
+                )));
+            }
+            self.warn(fault.to_string());
+        }
+        Ok(())
     }
 
     /// One write: into the open transaction, or else through the log, with this connection's identity.
@@ -339,7 +364,8 @@ mod tests {
                     },
                     &mut late,
                 )
-                .await;
+                .await
+                .unwrap();
             assert_eq!(late.info, expected);
         }
     }

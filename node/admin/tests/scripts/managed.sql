@@ -65,6 +65,10 @@ SHOW CONFIG REVISION 4
 mysql_variables | global_variables | ~ | ('mysql-executor_password') | variable_value | … | ********
 mysql_variables | global_variables | ~ | ('mysql-executor_username') | variable_value | … | monitor
 
+SET NODE 1 failover-default_writers = 'many'
+----
+error 1045 28000: …SET NODE refused: failover_domains (mysql, 10): executor = 'managed' needs a single writer…
+
 SET failover-default_writers = 'many'
 ----
 ok 1

@@ -10,9 +10,10 @@ mod tests;
 use quorumsql_config::TlsMode;
 use quorumsql_proto::ai;
 use quorumsql_store::command::TableRows;
+use quorumsql_store::tables::MCP_PROFILES;
 use rusqlite::Connection;
 
-use crate::source::{SourceError, existing_tables};
+use crate::source::SourceError;
 use crate::variable_map::VariableMap;
 
 pub use self::rag::rag;
@@ -20,15 +21,8 @@ pub use self::rows::rules;
 pub use self::settings::McpSettings;
 pub(crate) use self::settings::check as check_variables;
 
-const TABLES: [&str; 7] = [
-    "mcp_auth_profiles",
-    "mcp_target_profiles",
-    "mcp_users",
-    "mcp_query_rules",
-    "rag_sources",
-    "genai_endpoints",
-    "vector_columns",
-];
+/// Compiles `mcp_query_rules`, if it is among the tables. The code is the worker's, which this crate cannot use.
+pub type RuleCheck = fn(&[TableRows]) -> Result<(), String>;
 
 /// All that is committed about MCP. A cluster before feature level 5 has the default.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -70,28 +64,52 @@ impl std::fmt::Debug for McpTarget {
 }
 
 impl Mcp {
+    /// The rows of `tables` with the variables and the tokens.
     pub(crate) fn read(
         connection: &Connection,
+        tables: &[TableRows],
         variables: &VariableMap,
         targets_index: u64,
     ) -> Result<Self, SourceError> {
-        let tables = existing_tables(connection, &TABLES)?;
         if tables.is_empty() {
             return Ok(Self::default());
         }
+        let mut mcp = Self::parse(tables).map_err(SourceError::Row)?;
+        mcp.rag.settings = Some(settings::of_rag(variables));
         Ok(Self {
             settings: McpSettings::of(variables),
-            users: rows::users(&tables).map_err(SourceError::Row)?,
             tokens: tokens(connection)?,
-            targets: rows::targets(&tables).map_err(SourceError::Row)?,
             targets_index,
-            rules: rules(&tables).map_err(SourceError::Row)?,
-            rag: ai::Rag {
-                settings: Some(settings::of_rag(variables)),
-                ..rag(&tables).map_err(SourceError::Row)?
-            },
-            accounts: rows::accounts(&tables).map_err(SourceError::Row)?,
+            ..mcp
         })
+    }
+
+    /// The rows of those tables of MCP and RAG that are among `tables`. The patterns of rules and
+    /// the JSON of sources stay text: only the worker's code knows those.
+    pub(crate) fn parse(tables: &[TableRows]) -> Result<Self, String> {
+        Ok(Self {
+            users: rows::users(tables)?,
+            targets: rows::targets(tables)?,
+            rules: rules(tables)?,
+            rag: rag(tables)?,
+            accounts: rows::accounts(tables)?,
+            ..Self::default()
+        })
+    }
+
+    /// Disables MCP or retrieval if one of its modules is missing: without rules, every call would be allowed.
+    pub(crate) fn switch_off_without(&mut self, is_missing: impl Fn(&str) -> bool) {
+        let of_mcp = ["MCP VARIABLES", "MCP USERS", "MCP QUERY RULES"];
+        if of_mcp.into_iter().any(&is_missing) {
+            self.settings.is_enabled = false;
+        }
+        if ["GENAI VARIABLES", MCP_PROFILES, "RAG"]
+            .into_iter()
+            .any(&is_missing)
+            && let Some(rag) = &mut self.rag.settings
+        {
+            rag.enabled = false;
+        }
     }
 
     /// `genai-rag_enabled`.
@@ -156,11 +174,8 @@ fn tokens(connection: &Connection) -> rusqlite::Result<Vec<ai::Token>> {
     tokens.collect()
 }
 
-/// Checks the rows of a LOAD, but for the patterns of rules and the JSON of sources: only the
-/// worker's code knows those. Returns the warnings.
-pub(crate) fn validate(tables: &[TableRows]) -> Result<Vec<String>, String> {
-    rules(tables)?;
-    rag(tables)?;
+/// The warnings of a LOAD.
+pub(crate) fn warnings(tables: &[TableRows]) -> Result<Vec<String>, String> {
     let idle = rows::users(tables)?.into_iter().filter(|user| {
         user.targets.is_empty() && user.scopes.iter().any(|scope| scope.starts_with("query:"))
     });
@@ -170,7 +185,6 @@ pub(crate) fn validate(tables: &[TableRows]) -> Result<Vec<String>, String> {
             user.name
         )
     });
-    rows::targets(tables)?;
     Ok(idle.collect())
 }
 

@@ -3,6 +3,17 @@ use quorumsql_store::tables::Schema;
 
 use super::*;
 use crate::RowValidator;
+use crate::source::existing_tables;
+
+const TABLES: [&str; 7] = [
+    "mcp_auth_profiles",
+    "mcp_target_profiles",
+    "mcp_users",
+    "mcp_query_rules",
+    "rag_sources",
+    "genai_endpoints",
+    "vector_columns",
+];
 
 /// What LOAD says of the rows that `sql` makes.
 fn load(sql: &str) -> Result<Vec<String>, String> {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::placement::{Placed, ServerLayout};
 use crate::rows::ServerRow;
 use crate::source::Committed;
+use crate::variable_map::VariableMap;
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::Mysql, Protocol::Pgsql];
 
@@ -70,7 +71,7 @@ impl LocalChange {
     pub fn resolve(mut self, committed: &Committed, schema: &Schema) -> Result<Self, String> {
         match &mut self {
             Self::Variable { name, value } => {
-                schema.check_variable(name, value)?;
+                crate::validate_variables::check_override(schema, name, value)?;
                 let is_live = schema
                     .variable(name)
                     .is_some_and(|variable| variable.is_effective() && !variable.restart);
@@ -78,6 +79,13 @@ impl LocalChange {
                     return Err(format!(
                         "{name} cannot be overridden: only mysql- and pgsql- variables that take effect at once can"
                     ));
+                }
+                let alone = VariableMap::new([(name.clone(), value.clone())], []);
+                for protocol in PROTOCOLS {
+                    let rules = &committed.side(protocol).rules;
+                    rules
+                        .engine_conflict(protocol, &alone)
+                        .map_or(Ok(()), Err)?;
                 }
             }
             Self::Status { server, status } => {

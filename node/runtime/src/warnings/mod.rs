@@ -80,7 +80,7 @@ fn flags_loop(committed: &Committed, protocol: Protocol) -> Option<String> {
     let restarts = variables
         .number("query_processor_iterations", 0)
         .min(MAX_RESTARTS);
-    let rule = (restarts > 0).then(|| looping_rule(&committed.side(protocol).rules))??;
+    let rule = (restarts > 0).then(|| looping_rule(&committed.side(protocol).rules.rows))??;
     Some(format!(
         "{}_query_rules ({rule}): the rule closes a loop of flags, which ends after {restarts} \
          restarts; a rule rewrites a statement only once in it",

@@ -6,4 +6,4 @@ mod rows;
 mod tests;
 
 pub(crate) use self::check::{check, check_hostgroups};
-pub(crate) use self::rows::{TABLES, parse};
+pub(crate) use self::rows::parse;

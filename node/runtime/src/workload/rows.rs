@@ -17,7 +17,6 @@ pub(super) const ROUTES: &str = "workload_routes";
 pub(super) const LIMITS: &str = "workload_limits";
 pub(super) const TENANTS: &str = "workload_tenants";
 pub(super) const BREAKERS: &str = "workload_breakers";
-pub(crate) const TABLES: [&str; 4] = [ROUTES, LIMITS, TENANTS, BREAKERS];
 
 /// Longest name or pattern. Names stand in error texts and in the labels of metrics.
 const MAX_NAME: usize = 255;

@@ -54,7 +54,7 @@ fn load(name: &str, changes: &[&str]) -> Result<Vec<String>, String> {
 
 #[test]
 fn good_rows_belong_to_their_protocol() {
-    for name in TABLES {
+    for name in [ROUTES, LIMITS, TENANTS, BREAKERS] {
         assert_eq!(load(name, &[""]), Ok(Vec::new()));
         let tables = [table(name, &[&row(name, "")])];
         assert!(parse(&tables, Protocol::Mysql).unwrap().is_some());

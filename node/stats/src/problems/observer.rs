@@ -287,7 +287,7 @@ impl Observer {
             } else if is_default && !domains.clone().any(|it| it.hostgroups().contains(&id)) {
                 Purpose::Default
             } else if is_default
-                || (side.rules.iter()).any(|rule| rule.destination_hostgroup == Some(id))
+                || (side.rules.rows.iter()).any(|rule| rule.destination_hostgroup == Some(id))
                 || waits.is_some_and(|waits| waits.waiting > 0)
                 || window.failed_waits(protocol, id) > 0
             {

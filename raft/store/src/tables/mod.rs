@@ -66,7 +66,23 @@ impl ModuleDescription {
             "MYSQL SERVERS" | "PGSQL SERVERS" => &["FAILOVER", "FAILOVER VARIABLES"],
             "FAILOVER" => &["MYSQL SERVERS", "PGSQL SERVERS", "FAILOVER VARIABLES"],
             "FAILOVER VARIABLES" => &["MYSQL SERVERS", "PGSQL SERVERS", "FAILOVER"],
+            // The variables choose the engine of the rules' patterns.
+            "MYSQL QUERY RULES" => &["MYSQL VARIABLES"],
+            "PGSQL QUERY RULES" => &["PGSQL VARIABLES"],
+            "MYSQL VARIABLES" => &["MYSQL QUERY RULES"],
+            "PGSQL VARIABLES" => &["PGSQL QUERY RULES"],
             _ => &[],
+        }
+    }
+
+    /// The module's only variable that concerns [`Self::refers_to`], where there is just one. A
+    /// change of another variable need not read those modules, which may be large.
+    #[must_use]
+    pub fn referring_variable(&self) -> Option<&'static str> {
+        match self.name {
+            "MYSQL VARIABLES" => Some("mysql-query_processor_regex"),
+            "PGSQL VARIABLES" => Some("pgsql-query_processor_regex"),
+            _ => None,
         }
     }
 

@@ -1,0 +1,182 @@
+//! Builds one module from its rows. The leader does so before it commits a LOAD, and every node afterwards.
+//!
+//! Whether a build succeeds depends on the module's own rows alone, so no module can break another. What must agree across modules
+//! is checked only before the commit, by `Validator::check_references`.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use quorumsql_config::whitelist::Whitelist;
+use quorumsql_config::workload::WorkloadConfig;
+use quorumsql_config::{Accounts, Protocol, User};
+use quorumsql_store::command::TableRows;
+use quorumsql_store::invalid_rows;
+use quorumsql_store::tables::{MCP_PROFILES, WORKLOAD};
+
+use crate::domains::{self, Policies};
+use crate::mcp::Mcp;
+use crate::row::{each, find_table};
+use crate::rules::Rules;
+use crate::source::Servers;
+use crate::tls::params;
+use crate::variable_map::{VariableMap, prefix};
+use crate::{accounts, attributes, caught, firewall, jobs, routes, rows, workload};
+
+/// A built module.
+pub(crate) enum Module {
+    Servers(Protocol, Servers),
+    Users(Protocol, Box<Users>),
+    Rules(Protocol, Rules),
+    Firewall(Protocol, Whitelist),
+    /// Of MySQL and of PostgreSQL.
+    Workload([Option<Arc<WorkloadConfig>>; 2]),
+    /// The rows of a small module, which are known to parse. Their values also depend on variables, so each refresh parses them again.
+    Rows(Vec<TableRows>),
+}
+
+/// Module `… USERS`.
+pub(crate) struct Users {
+    /// The active frontend rows.
+    pub(crate) by_name: HashMap<String, Arc<User>>,
+    /// Without the variables.
+    pub(crate) accounts: Accounts,
+}
+
+impl Module {
+    /// Builds the module `name`, e.g. `MYSQL USERS`. The error names the first invalid row.
+    pub(crate) fn build(
+        name: &str,
+        tables: &[TableRows],
+        variables: &VariableMap,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, String> {
+        caught(|| {
+            Ok(match split_name(name) {
+                (Some(protocol), "SERVERS") => {
+                    Self::Servers(protocol, servers(tables, protocol, warnings)?)
+                }
+                (Some(protocol), "USERS") => {
+                    Self::Users(protocol, Users::build(tables, protocol)?.into())
+                }
+                (Some(protocol), "QUERY RULES") => Self::Rules(
+                    protocol,
+                    Rules::build(tables, protocol, variables, warnings)?,
+                ),
+                (Some(protocol), "FIREWALL") => {
+                    let (whitelist, notes) = firewall::parse(tables)?;
+                    warnings.extend(notes);
+                    Self::Firewall(protocol, whitelist)
+                }
+                (None, WORKLOAD) => Self::Workload([
+                    workload::parse(tables, Protocol::Mysql)?,
+                    workload::parse(tables, Protocol::Pgsql)?,
+                ]),
+                _ => {
+                    parse_small(name, tables, variables)?;
+                    Self::Rows(tables.to_vec())
+                }
+            })
+        })
+    }
+
+    /// Stands in for a module that cannot be built, and allows nothing that an invalid row may have been meant to forbid.
+    pub(crate) fn closed(
+        name: &str,
+        tables: &[TableRows],
+        variables: &VariableMap,
+    ) -> Result<Self, String> {
+        let invalid = || {
+            invalid_rows::find(tables, |rows| {
+                Self::build(name, rows, variables, &mut Vec::new()).is_ok()
+            })
+        };
+        Ok(match split_name(name) {
+            (Some(protocol), "USERS") => Self::Users(
+                protocol,
+                Users::closed(tables, &invalid(), protocol)?.into(),
+            ),
+            (Some(protocol), "QUERY RULES") => Self::Rules(
+                protocol,
+                Rules::closed(tables, &invalid(), protocol, variables)?,
+            ),
+            _ if name.ends_with(" VARIABLES") => {
+                Self::Rows(invalid_rows::without(tables, &invalid()))
+            }
+            // Leaving out single rows would lift what they demand: TLS, a role, a firewall's mode.
+            _ => Self::build(
+                name,
+                &invalid_rows::emptied(tables),
+                variables,
+                &mut Vec::new(),
+            )?,
+        })
+    }
+}
+
+/// `MYSQL USERS` as its protocol and `USERS`. Other modules keep their whole name.
+pub(crate) fn split_name(name: &str) -> (Option<Protocol>, &str) {
+    match name.split_once(' ') {
+        Some(("MYSQL", rest)) => (Some(Protocol::Mysql), rest),
+        Some(("PGSQL", rest)) => (Some(Protocol::Pgsql), rest),
+        _ => (None, name),
+    }
+}
+
+fn parse_small(name: &str, tables: &[TableRows], variables: &VariableMap) -> Result<(), String> {
+    match name {
+        "FAILOVER" => Policies::parse(tables, variables).map(drop),
+        "SCHEDULER" => jobs::parse(tables).map(drop),
+        "RESTAPI" => routes::parse(tables).map(drop),
+        MCP_PROFILES | "MCP USERS" | "MCP QUERY RULES" | "RAG" => Mcp::parse(tables).map(drop),
+        _ => find_table(tables, "global_variables")
+            .map_or(Ok(()), |table| rows::variables(table).map(drop)),
+    }
+}
+
+fn servers(
+    tables: &[TableRows],
+    protocol: Protocol,
+    warnings: &mut Vec<String>,
+) -> Result<Servers, String> {
+    let table = |end: &str| find_table(tables, &format!("{}_{end}", prefix(protocol)));
+    let mut servers = Servers::default();
+    if let Some(table) = table("servers") {
+        (servers.rows, servers.columns) = (rows::servers(table)?, table.columns.clone());
+    }
+    servers.domains = domains::parse(protocol, tables, &servers.rows)?;
+    if let Some(table) = table("hostgroup_attributes") {
+        servers.attributes = attributes::parse(table, protocol, warnings)?;
+    }
+    if let Some(table) = table("servers_ssl_params") {
+        servers.ssl_params = params::parse(table)?;
+    }
+    Ok(servers)
+}
+
+impl Users {
+    fn build(tables: &[TableRows], protocol: Protocol) -> Result<Self, String> {
+        let table = find_table(tables, &format!("{}_users", prefix(protocol)));
+        let users = table.map(rows::users).transpose()?.into_iter().flatten();
+        Ok(Self {
+            by_name: users
+                .map(|user| (user.name.clone(), Arc::new(user)))
+                .collect(),
+            accounts: accounts::parse(tables)?,
+        })
+    }
+
+    fn closed(
+        tables: &[TableRows],
+        invalid: &[TableRows],
+        protocol: Protocol,
+    ) -> Result<Self, String> {
+        let mut users = Self::build(&invalid_rows::without(tables, invalid), protocol)?;
+        for table in invalid {
+            each(table, |row| {
+                accounts::close(&mut users.accounts, &table.table, &row);
+                Ok(())
+            })?;
+        }
+        Ok(users)
+    }
+}
