@@ -11,11 +11,13 @@ mod mariadb;
 mod mysql9;
 mod mysql_router;
 mod odyssey;
+mod older_mysql;
 mod patroni;
 mod peer;
 mod pgbouncer;
 mod postgres;
 mod prepared;
+mod relay;
 mod toxiproxy;
 
 pub use embeddings::Embeddings;
@@ -27,10 +29,12 @@ pub use mariadb::MariaDb;
 pub use mysql_router::MysqlRouter;
 pub use mysql9::Mysql9;
 pub use odyssey::Odyssey;
+pub use older_mysql::OlderMysql;
 pub use patroni::Patroni;
 pub use peer::PeerOptions;
 pub use pgbouncer::PgBouncer;
 pub use postgres::Postgres;
+pub use relay::Relay;
 pub use toxiproxy::{Toxiproxy, ToxiproxyServer};
 
 use std::fs::{Permissions, set_permissions};
