@@ -85,6 +85,7 @@ fn a_rule_and_an_engine_that_forbids_it_are_refused_on_every_path() {
 }
 
 /// Commits `statements` and a LOAD of all modules to the log of a stopped node, unchecked.
+#[expect(clippy::disallowed_methods, reason = "the test owns the directory")]
 async fn load_as_a_laxer_build(demo: &Demo, statements: Vec<String>) {
     let config = NodeConfig::load(Some(&demo.node_dir(1).join("quorumsql.toml")))
         .expect("the bootstrap file");

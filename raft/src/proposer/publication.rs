@@ -302,11 +302,7 @@ fn referred_rows(
 fn node_overrides(connection: &Connection) -> rusqlite::Result<TableRows> {
     let sql = "SELECT node_id, name, value FROM main.node_overrides ORDER BY 1, 2";
     let mut statement = connection.prepare_cached(sql)?;
-    let columns = statement
-        .column_names()
-        .into_iter()
-        .map(String::from)
-        .collect();
+    let columns = statement.column_names().map(String::from).collect();
     let rows = statement.query_map([], |found| row::values_of(found, 0, 3))?;
     Ok(TableRows {
         table: "node_overrides".into(),
