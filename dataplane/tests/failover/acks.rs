@@ -135,6 +135,19 @@ pub(crate) async fn a_commit_is_not_cancelled_unless_it_is_known_not_to_wait(ser
             "SET synchronous_commit = local; ALTER ROLE demo CONNECTION LIMIT {limit}"
         ))
     };
+    // A full server without synchronous standbys needs cancel requests more than ever.
+    let (proxy, _lock) = (Proxy::start(server), server.lock(232).await);
+    let client = proxy.client(&[]).await;
+    let (cancel, client) = (
+        client.cancel(proxy.port),
+        client.will_get("INSERT INTO t VALUES (232)", "57014"),
+    );
+    server.until_an_insert_runs(232).await;
+    limit_logins(0);
+    cancel.await;
+    answered(client).await;
+    limit_logins(-1);
+
     server.require_acks(true);
     let proxy = Proxy::start(server);
     let client = proxy.client(&[]).await;

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
-use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::driver;
 use quorumsql_servers::backend::AckWait;
 use quorumsql_servers::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
@@ -29,7 +29,7 @@ use crate::worker::WorkerContext;
 /// The time that a server gets to say whether commits wait for a standby.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 /// [`ASK_LIMIT`] for a server whose statement is not cancelled without an answer.
-const WRITER_ASK_LIMIT: Duration = Duration::from_secs(3);
+const SYNCHRONOUS_ASK_LIMIT: Duration = Duration::from_secs(3);
 
 impl AttachedServer {
     /// Whether the server may commit something while the request runs.
@@ -233,12 +233,10 @@ impl PgsqlSession {
             .server
             .as_ref()
             .filter(|server| !server.conn.due.is_empty());
-        let Some((key, hostgroup)) = running
-            .and_then(|server| Some((server.conn.state.key.clone()?, server.conn.hostgroup())))
-        else {
+        let Some(key) = running.and_then(|server| server.conn.state.key.clone()) else {
             return Ok(());
         };
-        let asked = (self.identity).ask_before_cancel(&self.ctx, key.clone(), hostgroup);
+        let asked = self.identity.ask_before_cancel(&self.ctx, key.clone());
         let Some(server) = &mut self.server else {
             return Ok(());
         };
@@ -272,29 +270,27 @@ impl PgsqlIdentity {
         &self,
         ctx: &Rc<WorkerContext>,
         key: CancelKey,
-        hostgroup: HostgroupId,
     ) -> impl Future<Output = AckWait> + use<> {
         let (ctx, account) = (Rc::clone(ctx), self.account.clone());
-        async move { ask_before_cancel(&ctx, &key, account.credentials(), hostgroup).await }
+        async move { ask_before_cancel(&ctx, &key, account.credentials()).await }
     }
 }
 
 /// Asks whether the statement that is to be cancelled is a commit that waits for a standby.
 ///
-/// If the writer of a failover domain does not say, the commit counts as waiting. Waiting commits
+/// If a server with synchronous standbys does not say, the commit counts as waiting. Waiting commits
 /// use up a server's connections, so the login fails just when the answer matters; and a cancel
 /// request would show other clients rows that a failover loses.
 pub(super) async fn ask_before_cancel(
     ctx: &WorkerContext,
     key: &CancelKey,
     credentials: Credentials<'_>,
-    hostgroup: HostgroupId,
 ) -> AckWait {
-    if !ctx.config().pgsql.is_writer(hostgroup) {
+    if !key.is_synchronous {
         let wait = ask_ack_wait(ctx, key, credentials, ASK_LIMIT).await;
         return wait.unwrap_or(AckWait::Possible);
     }
-    let wait = ask_ack_wait(ctx, key, credentials, WRITER_ASK_LIMIT).await;
+    let wait = ask_ack_wait(ctx, key, credentials, SYNCHRONOUS_ASK_LIMIT).await;
     wait.unwrap_or_else(|error| {
         tracing::warn!(
             error,

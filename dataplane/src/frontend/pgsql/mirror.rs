@@ -231,12 +231,7 @@ impl mirror::Request for PgsqlCopy {
         }
     }
 
-    async fn stop(
-        ctx: &Rc<WorkerContext>,
-        client: &Client<Self>,
-        at: &Server,
-        on: &Box<PgBackend>,
-    ) {
+    async fn stop(ctx: &Rc<WorkerContext>, client: &Client<Self>, _: &Server, on: &Box<PgBackend>) {
         let credentials = Credentials {
             user: &client.key.parts().user,
             password: &client.login.password,
@@ -244,7 +239,7 @@ impl mirror::Request for PgsqlCopy {
             startup: &[],
         };
         if let Some(key) = on.state.key.clone()
-            && ask_before_cancel(ctx, &key, credentials, at.hostgroup).await != AckWait::Own
+            && ask_before_cancel(ctx, &key, credentials).await != AckWait::Own
         {
             let _sent_or_failed = send_cancel(ctx, key, std::future::ready(true)).await;
         }

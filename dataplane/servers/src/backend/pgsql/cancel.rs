@@ -25,6 +25,8 @@ pub struct CancelKey {
     /// The id of the connection's backend process.
     pub pid: u32,
     pub(crate) secret: Box<[u8]>,
+    /// At the connection's login, the server was a primary with synchronous standbys.
+    pub is_synchronous: bool,
 }
 
 /// Completes when the server has processed the cancel request, or when the attempt is given up.

@@ -64,7 +64,7 @@ impl Dialect for Pgsql {
         {
             return Ok(backend);
         }
-        backend.note_machine().await?;
+        backend.note_server().await?;
         backend.note_read_only_account().await?;
         match backend.run_init_connect().await {
             Ok(()) if backend.status == TransactionStatus::Idle => {

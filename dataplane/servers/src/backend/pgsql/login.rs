@@ -81,6 +81,7 @@ pub async fn log_in(
                     tls: target.tls.clone(),
                     pid,
                     secret: secret.into(),
+                    is_synchronous: false,
                 });
             }
             tag::NOTICE => {}

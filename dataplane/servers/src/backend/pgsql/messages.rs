@@ -161,11 +161,18 @@ impl PgBackend {
         Ok(state)
     }
 
-    /// Asks which machine the connection has reached.
-    pub(super) async fn note_machine(&mut self) -> Result<(), BackendError> {
-        let row = self.select_row(machine::PGSQL_QUERY).await?;
-        let values = backend::decode_data_row(&row).unwrap_or_default();
+    /// Asks which machine the connection has reached, and whether commits there wait for a standby.
+    pub(super) async fn note_server(&mut self) -> Result<(), BackendError> {
+        const IS_SYNCHRONOUS: &str = "NOT pg_catalog.pg_is_in_recovery() AND \
+            pg_catalog.current_setting('synchronous_standby_names') OPERATOR(pg_catalog.<>) ''";
+        let sql = format!("{}, {IS_SYNCHRONOUS}", machine::PGSQL_QUERY);
+        let row = self.select_row(&sql).await?;
+        let mut values = backend::decode_data_row(&row).unwrap_or_default();
+        let is_synchronous = values.pop().flatten() == Some(b"t");
         self.state.machine = Machine::of_row(&values);
+        if let Some(key) = &mut self.state.key {
+            key.is_synchronous = is_synchronous;
+        }
         Ok(())
     }
 

@@ -132,8 +132,7 @@ impl Stream for PgsqlStream<'_> {
         }
         if self.cancel.is_none() {
             let may_go_on = watch.gate(self.session.entry());
-            let asked =
-                (self.identity).ask_before_cancel(self.ctx, key.clone(), server.hostgroup());
+            let asked = self.identity.ask_before_cancel(self.ctx, key.clone());
             let runs_sql = self.kind != TunnelKind::Physical;
             let is_wanted = async move { !runs_sql || may_go_on(asked.await) };
             self.cancel = Some(send_cancel(self.ctx, key, is_wanted));
