@@ -52,6 +52,10 @@ impl Database {
         }
     }
 
+    fn resume_replay(&self) {
+        self.root("START SLAVE", "SELECT pg_wal_replay_resume()");
+    }
+
     fn promote(&self) {
         match self {
             Self::MariaDb(server) => server.promote(),
@@ -214,7 +218,28 @@ impl Lab {
             };
             eventually("reads that try the second replica", LIMIT, is_done).await;
         }
-        (self.second).root("START SLAVE", "SELECT pg_wal_replay_resume()");
+        self.second.resume_replay();
+        self.until_reads_on(&self.second, &mut client).await;
+    }
+
+    /// While the only known replica lags, no read goes to the address and meets the other.
+    async fn reads_find_the_replica_that_keeps_up(&self) {
+        let mut client = self.client("strong").await;
+        self.second.pause_replay();
+        self.reader.close_connections();
+        let read = self.write(&mut client).await;
+        let logins = self.reader.accepted();
+        let is_back = async || {
+            assert_eq!(client.ask(&read).await, self.primary.port().to_string());
+            self.reader.accepted() >= logins + 2
+        };
+        eventually("the monitor's logins to the second replica", LIMIT, is_back).await;
+        self.reader.point_to(&[&self.first.address()]);
+        self.until_reads_on(&self.first, &mut client).await;
+
+        self.second.resume_replay();
+        self.reader.point_to(&[&self.second.address()]);
+        self.reader.close_connections();
         self.until_reads_on(&self.second, &mut client).await;
     }
 
@@ -319,6 +344,7 @@ async fn all_cases(servers: [Database; 3]) {
     let mut lab = Lab::start(servers).await;
     lab.a_position_holds_only_for_the_replica_that_told_it()
         .await;
+    lab.reads_find_the_replica_that_keeps_up().await;
     lab.a_kill_goes_to_the_machine_of_its_statement().await;
     lab.the_position_of_the_writer_follows_its_address().await;
     lab.work_ends_on_a_former_address_that_falls_silent().await;

@@ -6,10 +6,14 @@ use std::sync::atomic::Ordering;
 
 use quorumsql_config::{HostgroupId, Protocol, ReplicationPair};
 use quorumsql_io::TICK;
+use quorumsql_io::ticker::micros;
 
 use super::{ReaderChoice, Readers};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool, PooledConnection};
+
+/// Shortest time between two closings of connections to a row's late machines, in microseconds.
+const REPLACE_INTERVAL: u64 = 1_000_000;
 
 /// The planner's decisions about a read, apart from its hostgroup: how fresh the reader must be,
 /// and where the read goes if no reader can serve it.
@@ -87,7 +91,7 @@ impl Readers {
         }
     }
 
-    /// Releases a connection whose machine is not known to have applied `since`, and has the
+    /// Gives up a connection whose machine is not known to have applied `since`, and has the
     /// watcher look at that machine. Returns whether the machine has caught up after a wait.
     async fn await_machine<D: Dialect>(
         &self,
@@ -106,7 +110,26 @@ impl Readers {
                 row.address()
             );
         }
-        behind.release();
+        // Without other traffic, every read would get this connection until it is too old. The
+        // next login may reach a better machine.
+        let (is_late, now) = (
+            progress
+                .as_ref()
+                .is_some_and(|own| own.is_late.load(Ordering::Relaxed)),
+            micros(),
+        );
+        let claim = |last: u64| (now >= last + REPLACE_INTERVAL).then_some(now);
+        let replaced = &row.progress.replaced;
+        if is_late
+            && !behind.is_reserved()
+            && replaced
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
+                .is_ok()
+        {
+            behind.close();
+        } else {
+            behind.release();
+        }
         let Some(progress) = progress.filter(|_| may_wait) else {
             return false;
         };

@@ -1,9 +1,10 @@
 //! Polls the replicas behind one reader address, and publishes the progress of each.
 //!
 //! Most addresses lead to one machine, and have one *poller*: a task with a connection. If reads
-//! reach a machine that has no poller, as behind a load balancer, another poller starts. The
-//! balancer decides where its connection goes. A poller that arrives at a machine which already has
-//! one ends, and a later sample starts the next attempt.
+//! reach a machine that has no poller, as behind a load balancer, another poller starts. So does
+//! one while all known machines lag, because reads then stay away and find no other. The balancer
+//! decides where a connection goes. A poller that arrives at a machine which already has one ends,
+//! and a later sample starts the next attempt.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -24,6 +25,8 @@ use crate::pool::ServerRow;
 
 /// Most pollers of one address. Reads that reach further machines go to the writer.
 const MAX_POLLERS: usize = 32;
+/// Pause between two attempts to find a machine that does not lag. Most addresses have no other.
+const SEARCH_PAUSE: Duration = Duration::from_secs(5);
 /// How long a replica's last position may be reused without a new query, in microseconds.
 const MAX_POSITION_AGE: u64 = 1_000_000;
 
@@ -34,8 +37,8 @@ pub(super) struct Replicas {
     /// The model for each poller's source; never connected.
     model: PositionSource,
     pollers: RefCell<Vec<Rc<Poller>>>,
-    /// The earliest time at which another poller may start.
-    next_start: Cell<Instant>,
+    /// When the newest poller started.
+    last_start: Cell<Instant>,
 }
 
 /// The state that the writers' task shares with the task of one poller.
@@ -43,11 +46,21 @@ pub(super) struct Replicas {
 struct Poller {
     /// The machine that told the last position; `None` before the first and after a failure.
     machine: Cell<Option<Machine>>,
-    /// The machine keeps up, so reads may wait for it.
-    is_prompt: Cell<bool>,
+    pace: Cell<Pace>,
     backlog: RefCell<Backlog>,
     /// Notified when a sample is added to the backlog.
     sampled: Notify,
+}
+
+/// How well a poller's machine follows the writer.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Pace {
+    /// No position has been compared.
+    #[default]
+    Unknown,
+    /// Reads may wait for the machine.
+    Prompt,
+    Lagging,
 }
 
 impl Replicas {
@@ -61,14 +74,14 @@ impl Replicas {
             row: Arc::clone(row),
             model,
             pollers: RefCell::default(),
-            next_start: Cell::new(Instant::now()),
+            last_start: Cell::new(Instant::now()),
         })
     }
 
     /// Makes each poller compare its machine with `sample`.
     pub(super) fn add(self: &Rc<Self>, sample: &WriterSample) {
         if self.needs_poller() {
-            self.next_start.set(Instant::now() + RETRY_PAUSE);
+            self.last_start.set(Instant::now());
             let poller = Rc::<Poller>::default();
             self.pollers.borrow_mut().push(Rc::clone(&poller));
             self.domain.spawn(Rc::clone(self).run(poller));
@@ -79,21 +92,21 @@ impl Replicas {
         }
     }
 
-    /// Whether there is no poller yet, or reads have reached a machine without one.
+    /// Whether there is no poller yet, or a machine without one is worth looking for.
     fn needs_poller(&self) -> bool {
-        let pollers = self.pollers.borrow();
-        let may_search = || {
-            pollers.len() < MAX_POLLERS
-                && pollers.iter().all(|poller| poller.machine.get().is_some())
-                && Instant::now() >= self.next_start.get()
-        };
+        let (pollers, paused) = (self.pollers.borrow(), self.last_start.get().elapsed());
+        let may_search = pollers.len() < MAX_POLLERS
+            && pollers.iter().all(|poller| poller.machine.get().is_some())
+            && paused >= RETRY_PAUSE;
+        let all_lag = || (pollers.iter()).all(|poller| poller.pace.get() == Pace::Lagging);
         let is_one_missing = || {
             self.row.progress.machines().iter().any(|known| {
                 self.pollers_of(known.machine) == 0
                     && known.is_wanted.swap(false, Ordering::Relaxed)
             })
         };
-        pollers.is_empty() || may_search() && is_one_missing()
+        pollers.is_empty()
+            || may_search && (is_one_missing() || paused >= SEARCH_PAUSE && all_lag())
     }
 
     fn pollers_of(&self, machine: Machine) -> usize {
@@ -129,7 +142,7 @@ impl Replicas {
                 let Some(answer) = answer else {
                     // The next demand polls the address again.
                     poller.backlog.take();
-                    poller.is_prompt.set(false);
+                    poller.pace.set(Pace::Unknown);
                     self.wake_reads();
                     (position, answered) = (Position::Absent, 0);
                     sleep(RETRY_PAUSE).await;
@@ -187,7 +200,13 @@ impl Replicas {
             None if status.is_assumed => progress.assume(status.applied),
             None => {}
         }
-        poller.is_prompt.set(!status.is_late);
+        poller.pace.set(match status {
+            ReaderStatus {
+                is_assumed: true, ..
+            } => Pace::Unknown,
+            ReaderStatus { is_late: true, .. } => Pace::Lagging,
+            _ => Pace::Prompt,
+        });
         self.wake_reads();
     }
 
@@ -201,7 +220,8 @@ impl Replicas {
     }
 
     fn wake_reads(&self) {
-        let is_late = (self.pollers.borrow().iter()).all(|poller| !poller.is_prompt.get());
+        let is_late =
+            (self.pollers.borrow().iter()).all(|poller| poller.pace.get() != Pace::Prompt);
         self.row.progress.is_late.store(is_late, Ordering::Relaxed);
         self.domain.progress.notify_waiters();
     }
