@@ -152,10 +152,16 @@ fn serve(
     loop {
         while let Ok(Some(message)) = frame::decode(&bytes, usize::MAX) {
             let (tag, size) = (message.tag, message.size());
-            bytes.drain(..size);
+            let text: Vec<u8> = bytes.drain(..size).collect();
             if tag == b'Q' {
                 let right: &[&[u8]] = &[b"C\0\0\0\x0dSELECT 1\0", READY];
-                let answer = std::mem::take(&mut answer);
+                // The node's own query after a login is not the client's statement.
+                let is_own = String::from_utf8_lossy(&text).contains("pg_postmaster_start_time");
+                let answer = if is_own {
+                    right
+                } else {
+                    std::mem::take(&mut answer)
+                };
                 socket
                     .write_all(&if answer.is_empty() { right } else { answer }.concat())
                     .ok()?;

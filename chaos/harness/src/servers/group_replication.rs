@@ -64,6 +64,10 @@ impl GroupReplication {
         let sql = format!(
             "SELECT {column} FROM performance_schema.replication_group_members WHERE MEMBER_ID = @@server_uuid"
         );
-        self.servers[member].root(&sql).trim().to_owned()
+        // A member ends its sessions when it learns that it was expelled.
+        let value = wait_for(&sql, Duration::from_secs(60), || {
+            self.servers[member].try_root(&sql).ok()
+        });
+        value.trim().to_owned()
     }
 }

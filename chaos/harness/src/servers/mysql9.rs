@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, greets, words};
-use crate::process::{Process, Signal, free_port, run};
+use crate::process::{Process, Signal, free_port, run, try_run};
 
 /// A running MySQL 9; its accounts use caching_sha2_password.
 #[derive(Debug)]
@@ -167,11 +167,18 @@ impl Mysql9 {
     }
 
     /// Runs statements as root through the Unix socket and returns what the client prints.
+    ///
+    /// # Panics
+    /// When a statement fails.
     #[must_use]
     pub fn root(&self, sql: &str) -> String {
+        (self.try_root(sql)).unwrap_or_else(|error| panic!("{sql} failed: {error}"))
+    }
+
+    pub(super) fn try_root(&self, sql: &str) -> Result<String, String> {
         let socket = format!("{}/s", inside(&self.dir));
         let options = ["--no-defaults", "-uroot", "-S", &socket, "-N", "-e", sql];
-        run(&[&Self::program("mysql")[..], &options].concat())
+        try_run(&[&Self::program("mysql")[..], &options].concat())
     }
 }
 
