@@ -7,7 +7,7 @@
 //! ```text
 //! 0 ──────────────── Client ───── Server ──── Brief ──── Node = the limit of open files
 //!         limit 256:   128          160        192        256
-//!       limit 32768:  29184        31232      31744      32768
+//!       limit 32768:  30976        32000      32256      32768
 //! ```
 //! The ports for peers, health and gRPC refuse nobody. They keep fewer unknown callers while
 //! descriptors are short ([`Position::max_strangers`]).
@@ -42,7 +42,7 @@ impl Share {
     pub fn ceiling(self, limit: u64) -> u64 {
         let reserve = reserve(limit);
         match self {
-            Self::Client => Self::Server.ceiling(limit) - (limit / 8).min(2048),
+            Self::Client => Self::Server.ceiling(limit) - (limit / 8).min(1024),
             Self::Server => limit - reserve - reserve / 2,
             Self::Brief => limit - reserve,
             Self::Node => limit,
@@ -64,7 +64,7 @@ impl Share {
 
 /// The numbers that only [`Share::Node`] may use.
 fn reserve(limit: u64) -> u64 {
-    (limit / 8).clamp(64, 1024).min(limit / 4)
+    (limit / 8).clamp(64, 512).min(limit / 4)
 }
 
 /// Whether `error` says that the share, the process or the machine has no descriptors left.
@@ -146,7 +146,8 @@ mod tests {
     #[test]
     fn each_share_leaves_numbers_to_the_next() {
         assert_eq!(ceilings(256), [128, 160, 192, 256]);
-        assert_eq!(ceilings(32_768), [29_184, 31_232, 31_744, 32_768]);
+        assert_eq!(ceilings(32_768), [30_976, 32_000, 32_256, 32_768]);
+        assert_eq!(ceilings(20_000), [18_208, 19_232, 19_488, 20_000]);
         assert_eq!(ceilings(0), [0; 4]);
         for limit in (8..20_000).chain([u64::MAX]) {
             assert!(ceilings(limit).is_sorted_by(|a, b| a < b), "{limit}");
