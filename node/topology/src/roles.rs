@@ -236,7 +236,7 @@ impl Reason {
             Self::LastResort => "it is desynced, a donor or behind, but no better member is left",
             Self::Operator => "an operator asked for it",
             Self::Switchover => "an operator asked for a switchover",
-            Self::New => "there is no verdict on it yet",
+            Self::New => "its health has not been checked yet",
             Self::Downtime => "it is in a downtime",
             Self::Starting => "it is starting, joining or shutting down",
             Self::Promoted => "it was promoted",

@@ -152,7 +152,7 @@ pub(super) async fn forked_ackers_are_not_chosen_from(lab: &mut Lab) {
     lab.servers[old].kill();
     let alert = [
         "promotion_refused",
-        "no acker has all that the others have",
+        "no synchronous replica has all that the others have",
         "FORCE loses",
     ];
     lab.wait_alert(&alert).await;

@@ -102,7 +102,7 @@ async fn a_lagging_or_latched_server_needs_force(
     cluster
         .wait_role(replica.port, "quarantined operator 1")
         .await;
-    assert_has(&cluster.ask(&promote).await, "it is latched");
+    assert_has(&cluster.ask(&promote).await, "its data may differ");
     cluster.wait_online(10, &[]).await;
 }
 

@@ -208,7 +208,7 @@ impl<'a> Draft<'a> {
         awaited.retain(|at| self.note(*at, Topic::Unjudged).duration < FIRST_VERDICTS);
         if !awaited.is_empty() {
             self.hold = Some(format!(
-                "waiting for the first verdict on {}",
+                "waiting for the first health checks of {}",
                 self.names(&awaited)
             ));
         }
@@ -244,7 +244,9 @@ impl<'a> Draft<'a> {
         let (server, policy) = (&self.servers[at], &self.domain.policy);
         let why = match self.obstacle(at) {
             Some((_, text)) => text,
-            None if server.after.latched && !self.may_write_again(at) => "it is latched",
+            None if server.after.latched && !self.may_write_again(at) => {
+                "its data may differ from the writer's"
+            }
             None if policy.segment_policy == SegmentPolicy::Require
                 && !server.in_main_segment(policy) =>
             {

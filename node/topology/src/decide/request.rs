@@ -80,7 +80,7 @@ pub fn request(
                 {
                     return Err((
                         Reason::WriterDown,
-                        "it is down and gets no traffic; FAILOVER PROMOTE one of its ackers first",
+                        "it is down and gets no traffic; FAILOVER PROMOTE one of its synchronous replicas first",
                     ));
                 }
                 draft.quarantine(at, reason, true);
@@ -156,7 +156,7 @@ fn promote(draft: &mut Draft<'_>, at: usize, reason: Reason, force: bool) -> Res
     if !force && server.before.latched && force_helps {
         return Err((
             server.before.reason,
-            "it is latched, because its data may differ from the writer's; PROMOTE … FORCE accepts that",
+            "its data may differ from the writer's; PROMOTE … FORCE accepts that",
         ));
     }
     match (draft.obstacle(at), draft.domain.kind.group()) {

@@ -90,7 +90,7 @@ fn needs_rejoin(situation: &Situation<'_>, server: &ServerAddress) -> Option<Ale
         "it has replicated without the semi-sync flag, and so has skipped commits of its own that it had dropped. Rebuild it as a replica".into()
     } else if let Some(objection) = situation.objection(server).filter(|_| gap.is_some()) {
         format!(
-            "only as an acker can it fetch the commits that it has dropped, but it {objection}. Change that for a moment"
+            "only as a synchronous replica can it fetch the commits that it has dropped, but it {objection}. Change that for a moment"
         )
     } else if situation.is_pgsql() {
         format!(
@@ -151,7 +151,7 @@ pub(super) fn unprotected(
         } else {
             return None;
         };
-        let text = format!("a failover would be refused: the acker {acker} {advice}");
+        let text = format!("a failover would be refused: the synchronous replica {acker} {advice}");
         return Some(alert(AlertKind::Unprotected, Some(acker), text));
     }
     let why = upkeep

@@ -76,7 +76,10 @@ pub(super) fn choose<'a>(situation: &Situation<'a>) -> Result<Choice<'a>, Hindra
     let forked = || {
         Hindrance::Refused(
             None,
-            format!("no acker has all that the others have ({})", positions()),
+            format!(
+                "no synchronous replica has all that the others have ({})",
+                positions()
+            ),
         )
     };
     let mut longest = ackers.clone();
@@ -114,7 +117,7 @@ pub(super) fn choose<'a>(situation: &Situation<'a>) -> Result<Choice<'a>, Hindra
     }
     let logged = situation.promotion().position.as_ref();
     if let Some(logged) = logged.filter(|logged| !inspection.history.includes(logged)) {
-        let text = format!("no acker has {logged}, which one of them once had");
+        let text = format!("no synchronous replica has {logged}, which one of them once had");
         return Err(Hindrance::Refused(None, text));
     }
     let has_all_of = |other: &Inspection| {
@@ -165,7 +168,7 @@ fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindranc
     if let Some((server, _)) = situation.answers().find(is_pending) {
         return Hindrance::Waits(
             server.clone(),
-            "is needed as the target's acker, and is not yet cut off from the old writer",
+            "is needed as the target's synchronous replica, and is not yet cut off from the old writer",
         );
     }
     let old = situation.promotion().old_writer.as_ref();

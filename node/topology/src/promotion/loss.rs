@@ -33,7 +33,7 @@ impl Loss {
             Self::Down => "is down",
             Self::Unavailable => "has been starting or shutting down for the grace time",
             Self::Restarted => "has restarted read-only",
-            Self::CutOff => "is reached by no acker, and by a minority of the nodes",
+            Self::CutOff => "is reached by no synchronous replica, and by a minority of the nodes",
             Self::Full => "has a full disk",
         }
     }

@@ -80,7 +80,7 @@ fn check_proof(situation: &Situation<'_>, server: &ServerAddress) -> Result<(), 
     let why = match choice::witnesses(situation) {
         Err(Hindrance::Refused(_, why)) => why,
         _ if situation.promotion().ackers.contains(server) => return Ok(()),
-        _ => "it is no acker".into(),
+        _ => "it is no synchronous replica".into(),
     };
     Err((
         Reason::StaleData,

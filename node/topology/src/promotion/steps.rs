@@ -83,7 +83,8 @@ pub(super) fn fail_over(situation: &Situation<'_>, writer: &ServerAddress, what:
         target: None,
         ..situation.promotion().clone()
     };
-    let summary = format!("the writer {writer} {what}; its ackers are cut off from it");
+    let summary =
+        format!("the writer {writer} {what}; its synchronous replicas are cut off from it");
     Entry {
         roles: vec![(writer.clone(), LOST)],
         ..entry(Action::Revoke, Reason::WriterDown, summary, promotion)
@@ -152,7 +153,8 @@ fn drain(situation: &Situation<'_>, memory: &Memory, old: &ServerAddress) -> Pro
         step: Some(Step::Revoke),
         ..situation.promotion().clone()
     };
-    let summary = format!("{old} takes no more writes; its ackers are cut off from it");
+    let summary =
+        format!("{old} takes no more writes; its synchronous replicas are cut off from it");
     let revoke = Entry {
         roles: vec![(old.clone(), SWITCHED_OVER)],
         ..entry(Action::Revoke, Reason::Switchover, summary, promotion)
@@ -244,7 +246,7 @@ fn replace(situation: &Situation<'_>, memory: &Memory, old: Option<&ServerAddres
         return commit(go_back(
             situation,
             old,
-            "it answers again, and has all that its ackers have",
+            "it answers again, and has all that its synchronous replicas have",
             true,
         ));
     }
@@ -322,7 +324,7 @@ fn begin_promote(situation: &Situation<'_>, choice: &Choice<'_>) -> Entry {
         (Reason::Promoted, "it has every acknowledged write".into())
     };
     let ackers = if choice.ackers.is_empty() {
-        "no acker".into()
+        "no synchronous replica".into()
     } else {
         names(&choice.ackers)
     };
@@ -380,7 +382,7 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
         return commit(go_back(
             situation,
             target,
-            "it has all that its ackers have",
+            "it has all that its synchronous replicas have",
             true,
         ));
     }
@@ -415,7 +417,10 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     }
     (
         work,
-        wait(target, "has no acker that confirms its commits yet"),
+        wait(
+            target,
+            "has no synchronous replica that confirms its commits yet",
+        ),
     )
 }
 

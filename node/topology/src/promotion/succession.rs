@@ -32,7 +32,7 @@ pub(super) fn replace(
     let (acker, _) = (ackers.iter()).find(|(_, own)| own.history.includes(position))?;
     let mut entry = steps::fail_over(situation, target, what);
     entry.summary = format!(
-        "the target {target} {what}, and {acker} has reached {position}; its ackers are cut off from it"
+        "the target {target} {what}, and {acker} has reached {position}; its synchronous replicas are cut off from it"
     );
     entry.promotion.protected = true;
     entry.roles.retain(|_| !situation.is_given_up(target));

@@ -101,9 +101,9 @@ fn explain(situation: &Situation<'_>, server: Option<ServerAddress>, mut why: St
             // The choice's own words have positions, which change in every round.
             let objection = situation.objection(acker).unwrap_or_default();
             why = format!("it may be the only replica with the last writes, but {objection}");
-            "change that, or add a replica that can take its place as an acker".into()
+            "add a replica that can take its place".into()
         }
-        _ => "bring a replica back or add one, or set min_copies = 1".into(),
+        _ => "provide another working replica, as min_copies demands".into(),
     };
     Problem {
         server,

@@ -30,7 +30,7 @@ pub(super) fn problems(
     let awaits_ackers = (own.slots.awaited.as_ref())
         .is_some_and(|awaited| !awaited.is_empty() && awaited.is_subset(ackers));
     if !originals.is_empty() && situation.promotion().protected && !awaits_ackers && lasts(writer) {
-        let problem = "synchronized_standby_slots does not list the ackers, so a consumer may get changes that a failover loses";
+        let problem = "synchronized_standby_slots does not list the synchronous replicas, so a consumer may get changes that a failover loses";
         add(writer, problem.into(), SEE_LOG);
     }
     for (server, standby) in situation.answers() {

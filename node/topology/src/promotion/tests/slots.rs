@@ -87,7 +87,10 @@ fn a_failover_does_not_wait_for_changes_of_slots_that_fail() {
     assert!(cluster.state.promotion.protected);
     cluster.pass(4);
     let texts = format!("{:?}", cluster.alerts);
-    assert!(texts.contains("does not list the ackers"), "{texts}");
+    assert!(
+        texts.contains("does not list the synchronous replicas"),
+        "{texts}"
+    );
 }
 
 #[test]

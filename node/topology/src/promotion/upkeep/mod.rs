@@ -184,7 +184,7 @@ impl<'a> Upkeep<'a> {
             return None;
         }
         let summary = format!(
-            "no replica confirms the commits of {}, which wait; an acker has replayed {position}",
+            "no replica confirms the commits of {}, which wait; a synchronous replica has replayed {position}",
             self.writer
         );
         let promotion = Promotion {
@@ -224,14 +224,16 @@ impl<'a> Upkeep<'a> {
             Waiting::Otherwise(clause) => format!("{writer}: {clause}"),
             Waiting::For(named) if named.is_subset(ackers) => return None,
             Waiting::For(named) => format!(
-                "{} can confirm commits, but is no acker",
+                "{} can confirm commits, but the cluster has not registered it as a synchronous replica",
                 names(named.difference(ackers))
             ),
             Waiting::ForAny if self.own.confirmers > ackers.len() => {
-                format!("{writer} has more semi-synchronous replicas than ackers")
+                format!(
+                    "{writer} has a semi-synchronous replica that the cluster has not registered"
+                )
             }
             Waiting::ForAny => format!(
-                "{} confirms commits, but is no acker",
+                "{} confirms commits, but the cluster has not registered it as a synchronous replica",
                 self.strangers().next()?
             ),
         })
