@@ -1,6 +1,6 @@
 //! Statements that do not end: timeouts, cancels and stalls.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorumsql_config::Protocol;
 use quorumsql_servers::pool::StallCause;
@@ -33,10 +33,11 @@ pub(crate) async fn a_rules_timeout_ends_reads_and_writes(server: &Database) {
 
 pub(crate) async fn stalls_are_told_with_their_cause(server: &Database) {
     let (proxy, mut lock) = (Proxy::start(server), server.lock(210).await);
+    let limit = Duration::from_millis(300);
     let cause = || {
         proxy
             .plane
-            .write_stalls(Duration::from_millis(300))
+            .write_stalls(limit)
             .first()
             .map(|stall| stall.cause)
     };
@@ -66,12 +67,19 @@ pub(crate) async fn stalls_are_told_with_their_cause(server: &Database) {
     if server.protocol() == Protocol::Mysql {
         server.root("SET max_heap_table_size = 16384; CREATE TABLE small (v CHAR(255)) ENGINE = MEMORY; INSERT INTO small VALUES ('')");
         while writer.ask("INSERT INTO small SELECT * FROM small").await == "ok" {}
-        while cause().is_none() {
+        // Each sample lets the node ask once about the table. The samples span more than the limit.
+        let start = Instant::now();
+        while start.elapsed() < 2 * limit {
             writer
                 .gets("INSERT INTO small SELECT * FROM small", "1114")
                 .await;
+            assert_ne!(cause(), Some(StallCause::StorageFull), "a table in memory");
         }
-        assert_eq!(cause(), Some(StallCause::StorageFull));
+        server.root("CREATE TABLE large (v INT) ENGINE = InnoDB; CREATE TRIGGER no_room BEFORE INSERT ON large FOR EACH ROW \
+            SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1114, MESSAGE_TEXT = 'The table ''large'' is full'");
+        while cause() != Some(StallCause::StorageFull) {
+            writer.gets("INSERT INTO large VALUES (1)", "1114").await;
+        }
     }
 }
 

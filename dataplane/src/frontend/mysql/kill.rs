@@ -87,6 +87,32 @@ impl ServerAccount<Mysql> {
         ));
     }
 
+    /// Asks a server whether a write found `table` full because of the disk. The error is the same
+    /// for a table in memory or with `MAX_ROWS`, which is the client's own affair.
+    #[cold]
+    pub(super) fn explain_full_table(
+        &self,
+        ctx: &Rc<WorkerContext>,
+        refused: &mut PooledConnection<Mysql>,
+        table: &str,
+    ) {
+        if !refused.claim_table_inquiry() {
+            return;
+        }
+        let (table, row) = (table.to_owned(), Arc::clone(refused.row()));
+        drop(self.beside(
+            ctx,
+            refused,
+            format!("asking {} why a table is full", row.address()),
+            async move |server| {
+                if server.fills_disk(&table).await? {
+                    row.note_full_table_on_disk();
+                }
+                Ok(())
+            },
+        ));
+    }
+
     /// Runs `work` in the background, on a new connection to the machine of `busy`.
     fn beside(
         &self,

@@ -15,6 +15,7 @@ use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner, error_code
 
 use super::lost::LossCause;
 use super::request::{Request, ServerCommand};
+use super::retry::full_table;
 use super::upload::NOT_NAMED;
 use super::{MysqlSession, Phase, Task};
 use crate::frontend::drive::{Input, Needs, Next, Session as _, SessionEvent, poll_event};
@@ -61,6 +62,10 @@ impl MysqlSession {
             if request.started.is_some() {
                 log.count_failure(request.admission.class(), request.route.hostgroup());
             }
+        }
+        if let Some(table) = running.scanner.answer().error.as_ref().and_then(full_table) {
+            let account = &self.core.account;
+            account.explain_full_table(&self.core.ctx, &mut running.server, table);
         }
         if (running.scanner.answer().error.is_some() || self.state.affinity.writes != Writes::No)
             && let Some(remedy) = running.remedy(&self.state, is_start)

@@ -30,10 +30,16 @@ impl Symptom {
             1290 if error.message.contains("read-only") => Some(Self::ReadOnly),
             1836 => Some(Self::ReadOnly),
             1047 | 1053 | 1927 | 3100 => Some(Self::Leaving),
-            1021 | 1114 => Some(Self::StorageFull),
+            1021 => Some(Self::StorageFull),
             _ => None,
         }
     }
+}
+
+/// The table of `ER_RECORD_FILE_FULL`, whose message quotes the name in every language.
+pub(super) fn full_table(error: &ErrPacket) -> Option<&str> {
+    let (_, rest) = (error.code == 1114).then(|| error.message.split_once('\''))??;
+    Some(rest.rsplit_once('\'')?.0)
 }
 
 /// The action that the session takes instead of relaying a response.

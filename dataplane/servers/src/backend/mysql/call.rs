@@ -266,7 +266,21 @@ impl Backend {
     pub async fn lacks_disk_space(&mut self) -> Result<bool, BrokenBackend> {
         const WAITERS: &str = "SELECT 1 FROM information_schema.PROCESSLIST \
             WHERE STATE IN ('Waiting for disk space', 'Waiting for someone to free space') LIMIT 1";
-        Ok(match self.run(WAITERS).await? {
+        self.shows_full_disk(WAITERS).await
+    }
+
+    /// Whether every table of this name is InnoDB's, and so is full only when the disk is.
+    pub async fn fills_disk(&mut self, table: &str) -> Result<bool, BrokenBackend> {
+        let name: String = table.bytes().map(|byte| format!("{byte:02x}")).collect();
+        let sql = format!(
+            "SELECT MIN(ENGINE = 'InnoDB') AS on_disk FROM information_schema.TABLES \
+             WHERE TABLE_NAME = _utf8mb4 x'{name}' HAVING on_disk LIMIT 1"
+        );
+        self.shows_full_disk(&sql).await
+    }
+
+    async fn shows_full_disk(&mut self, sql: &str) -> Result<bool, BrokenBackend> {
+        Ok(match self.run(sql).await? {
             Ok(answer) => answer.rows > 0,
             // MySQL needs space for a temporary table to answer.
             Err(payload) => matches!(ErrPacket::decode(&payload)?.code, 1021 | 1114),

@@ -164,6 +164,17 @@ impl<D: Dialect> PooledConnection<D> {
         }
     }
 
+    /// Records that a write found its table full, which counts neither as an answer nor as a full
+    /// disk. Returns whether this session should ask the server which it is: one may for each sample.
+    pub fn claim_table_inquiry(&mut self) -> bool {
+        let connection = self.connection.as_mut();
+        if !connection.is_some_and(|connection| std::mem::take(&mut connection.is_writing)) {
+            return false;
+        }
+        self.cells().writes_waiting.sub(1);
+        !std::mem::replace(&mut self.row().stall.lock().has_asked_about_table, true)
+    }
+
     /// Whether this session should ask the server why writes stall. Only one waiting session gets
     /// `true` for each inquiry.
     pub fn claim_stall_inquiry(&self) -> bool {

@@ -154,6 +154,11 @@ impl ServerRow {
         self.stall.lock().cause = Some(StallCause::StorageFull);
     }
 
+    /// Records that a write has failed because its table cannot grow on the disk.
+    pub fn note_full_table_on_disk(&self) {
+        self.stall.lock().has_full_table = true;
+    }
+
     fn status(&self) -> ServerStatus {
         ServerStatus::ALL[usize::from(self.status.load(Ordering::Relaxed))]
     }

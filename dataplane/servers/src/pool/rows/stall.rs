@@ -27,7 +27,7 @@ pub struct WriteStall {
 pub enum StallCause {
     /// The cause is unknown.
     Stalled,
-    /// Writes fail with 1021, 1114 or 53100, or wait for disk space.
+    /// Writes fail with 1021, 53100, or 1114 on an InnoDB table, or wait for disk space.
     StorageFull,
     /// Commits wait for a synchronous replica.
     AcksMissing,
@@ -83,6 +83,10 @@ pub(crate) struct StallWatch {
     asked: Option<Instant>,
     /// One session with a waiting write should ask the server for the cause.
     pub(crate) wants_cause: bool,
+    /// Since the last sample, a session has asked the server why a table is full.
+    pub(crate) has_asked_about_table: bool,
+    /// Since the last sample, the server has said that a full table is on its disk.
+    pub(crate) has_full_table: bool,
 }
 
 impl StallWatch {
@@ -94,7 +98,8 @@ impl StallWatch {
         now: Instant,
         limit: Duration,
     ) -> Option<(Duration, StallCause)> {
-        let is_full = counts.full != self.counts.full;
+        self.has_asked_about_table = false;
+        let is_full = std::mem::take(&mut self.has_full_table) || counts.full != self.counts.full;
         let is_tried = is_full || counts.waiting > 0;
         if counts.answered != self.counts.answered
             || self
