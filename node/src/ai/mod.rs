@@ -81,6 +81,7 @@ fn config_of(mcp: &Mcp) -> ai::Config {
         users: mcp.users.clone(),
         tokens: mcp.tokens.clone(),
         targets: mcp.targets.iter().map(|one| one.public.clone()).collect(),
+        tools: mcp.tools.clone(),
         rules: mcp.rules.clone(),
         ..ai::Config::default()
     }

@@ -196,6 +196,7 @@ impl Audit {
             targets,
             connections: admission.used(&Capacity::Connections) as u32,
             dropped_records: counts.dropped,
+            issuer_error: String::new(),
         }
     }
 }

@@ -17,7 +17,7 @@ impl Arguments {
     /// Checks `given` against `parameters`. A null counts as omitted, because many clients send
     /// null for an omitted argument.
     pub fn check(
-        parameters: &[Parameter],
+        parameters: &[Parameter<&str>],
         mut given: Map<String, Value>,
     ) -> Result<Self, ToolError> {
         given.retain(|_, value| !value.is_null());

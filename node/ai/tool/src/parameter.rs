@@ -92,17 +92,18 @@ pub(crate) fn integer(value: &Value) -> Option<i64> {
         .or_else(|| value.as_f64().filter(whole).map(|number| number as i64))
 }
 
-/// One parameter of a tool or a prompt.
+/// One parameter of a tool or a prompt. A curated tool's parameter borrows its texts from the
+/// configuration.
 #[derive(Clone, Copy, Debug)]
-pub struct Parameter {
+pub struct Parameter<Text = &'static str> {
     /// The name in a call's arguments.
-    pub name: &'static str,
+    pub name: Text,
     /// The values that are accepted.
     pub kind: Kind,
     /// Whether every call must give this parameter.
     pub required: bool,
     /// A description for the model, such as the default value; may be empty.
-    pub about: &'static str,
+    pub about: Text,
 }
 
 impl Parameter {
@@ -132,8 +133,8 @@ impl Parameter {
 }
 
 /// The input schema of a tool with these parameters.
-pub fn input_schema(parameters: &[Parameter]) -> Map<String, Value> {
-    let property = |parameter: &Parameter| {
+pub fn input_schema(parameters: &[Parameter<&str>]) -> Map<String, Value> {
+    let property = |parameter: &Parameter<&str>| {
         let mut schema = parameter.kind.schema();
         if !parameter.about.is_empty() {
             schema["description"] = parameter.about.into();

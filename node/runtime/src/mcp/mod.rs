@@ -17,7 +17,7 @@ use crate::source::SourceError;
 use crate::variable_map::VariableMap;
 
 pub use self::rag::rag;
-pub use self::rows::rules;
+pub use self::rows::{rules, targets, tools, users};
 pub use self::settings::McpSettings;
 pub(crate) use self::settings::check as check_variables;
 
@@ -37,6 +37,8 @@ pub struct Mcp {
     pub targets: Vec<McpTarget>,
     /// The log index of their last LOAD.
     pub targets_index: u64,
+    /// The active curated tools.
+    pub tools: Vec<ai::CuratedTool>,
     /// The active rules.
     pub rules: Vec<ai::Rule>,
     /// The rows of the module RAG, and its variables.
@@ -85,11 +87,12 @@ impl Mcp {
     }
 
     /// The rows of those tables of MCP and RAG that are among `tables`. The patterns of rules and
-    /// the JSON of sources stay text: only the worker's code knows those.
+    /// the JSON of claims, tools and sources stay text: only the worker's code knows those.
     pub(crate) fn parse(tables: &[TableRows]) -> Result<Self, String> {
         Ok(Self {
-            users: rows::users(tables)?,
-            targets: rows::targets(tables)?,
+            users: users(tables)?,
+            targets: targets(tables)?,
+            tools: tools(tables)?,
             rules: rules(tables)?,
             rag: rag(tables)?,
             accounts: rows::accounts(tables)?,
@@ -176,7 +179,7 @@ fn tokens(connection: &Connection) -> rusqlite::Result<Vec<ai::Token>> {
 
 /// The warnings of a LOAD.
 pub(crate) fn warnings(tables: &[TableRows]) -> Result<Vec<String>, String> {
-    let idle = rows::users(tables)?.into_iter().filter(|user| {
+    let idle = users(tables)?.into_iter().filter(|user| {
         user.targets.is_empty() && user.scopes.iter().any(|scope| scope.starts_with("query:"))
     });
     let idle = idle.map(|user| {

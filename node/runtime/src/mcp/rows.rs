@@ -14,9 +14,10 @@ const MAX_ROWS: usize = 2_000;
 /// Longest name of a user, a target or a time zone.
 const MAX_NAME: usize = 64;
 
-const SCOPES: [&str; 14] = [
+const SCOPES: [&str; 15] = [
     "query:meta",
     "query:sql",
+    "query:named",
     "catalog:write",
     "catalog:review",
     "stats",
@@ -65,8 +66,12 @@ fn globs(row: &Row<'_>, column: &str) -> Result<Vec<String>, String> {
         .collect())
 }
 
-pub(super) fn users(tables: &[TableRows]) -> Result<Vec<ai::User>, String> {
-    parse(tables, "mcp_users", |row| {
+/// The active rows of `mcp_users`, by name.
+///
+/// # Errors
+/// The first row that is not valid.
+pub fn users(tables: &[TableRows]) -> Result<Vec<ai::User>, String> {
+    let mut users = parse(tables, "mcp_users", |row| {
         let (name, scopes) = (name(&row, "name")?, list(&row.text("scopes")?));
         if name.starts_with("endpoint:") {
             return Err(row.error("name", "is reserved for the tokens mcp-*_endpoint_auth"));
@@ -91,9 +96,34 @@ pub(super) fn users(tables: &[TableRows]) -> Result<Vec<ai::User>, String> {
             max_rows: row.optional_number("max_rows")?,
             max_bytes: row.optional_number("max_bytes")?,
             timeout_ms: row.optional_number("timeout_ms")?,
+            claims: match row.has("claims") {
+                true => row.text("claims")?,
+                false => String::new(),
+            },
         };
         Ok(row.flag("active")?.then_some(user))
-    })
+    })?;
+    users.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(users)
+}
+
+/// The active rows of `mcp_tools`, by name.
+///
+/// # Errors
+/// The first row that is not valid.
+pub fn tools(tables: &[TableRows]) -> Result<Vec<ai::CuratedTool>, String> {
+    let mut tools = parse(tables, "mcp_tools", |row| {
+        let tool = ai::CuratedTool {
+            name: row.text("name")?,
+            target_id: row.text("target_id")?,
+            description: row.text("description")?,
+            statement: row.text("statement")?,
+            parameters: row.text("parameters")?,
+        };
+        Ok(row.flag("active")?.then_some(tool))
+    })?;
+    tools.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(tools)
 }
 
 /// A row of `mcp_auth_profiles`.
@@ -142,7 +172,11 @@ fn account(row: Row<'_>) -> Result<Option<Account>, String> {
     }))
 }
 
-pub(super) fn targets(tables: &[TableRows]) -> Result<Vec<McpTarget>, String> {
+/// All rows of `mcp_target_profiles`, with their accounts.
+///
+/// # Errors
+/// The first row that is not valid.
+pub fn targets(tables: &[TableRows]) -> Result<Vec<McpTarget>, String> {
     let accounts = accounts(tables)?;
     parse(tables, "mcp_target_profiles", |row| {
         let profile = row.text("auth_profile_id")?;

@@ -105,6 +105,8 @@ fn of_worker(values: &Values<'_>) -> ai::Settings {
         endpoint_tokens: ENDPOINTS.into_iter().filter_map(endpoint_token).collect(),
         catalog_keep_runs: values.number("genai-catalog_keep_runs"),
         discovery_max_qps: values.number("genai-discovery_max_qps"),
+        oauth_issuer: values.text("mcp-oauth_issuer").into(),
+        oauth_resource: values.text("mcp-oauth_resource").into(),
     }
 }
 

@@ -124,6 +124,23 @@ pub(super) static MCP_USERS: TableDescription = TableDescription {
         column("max_bytes", "INT", "CHECK (max_bytes >= 1024)"),
         column("timeout_ms", "INT", "CHECK (timeout_ms >= 10)"),
         COMMENT,
+        text("claims").since(7),
+    ],
+    primary_key: &["name"],
+    ..PLAIN
+};
+
+pub(super) static MCP_TOOLS: TableDescription = TableDescription {
+    name: "mcp_tools",
+    since: 7,
+    columns: &[
+        column("name", "VARCHAR", "NOT NULL PRIMARY KEY"),
+        ACTIVE,
+        required_text("target_id"),
+        text("description"),
+        required_text("statement"),
+        text("parameters"),
+        COMMENT,
     ],
     primary_key: &["name"],
     ..PLAIN

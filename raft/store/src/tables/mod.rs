@@ -41,7 +41,7 @@ pub use variables::{
 /// (`state_machine::apply::level_of`).
 const LEVEL: u32 = 7;
 
-/// The module of the MCP server's targets and their accounts.
+/// The module of the MCP server's targets, their accounts and their curated tools.
 pub const MCP_PROFILES: &str = "MCP PROFILES";
 
 /// The module of routes, limits, tenants and breakers.
@@ -207,7 +207,10 @@ static MODULES: &[ModuleDescription] = &[
     module("SCHEDULER", &["scheduler"]),
     module("RESTAPI", &["restapi_routes"]),
     module("COREDUMP", &["coredump_filters"]),
-    module(MCP_PROFILES, &["mcp_auth_profiles", "mcp_target_profiles"]),
+    module(
+        MCP_PROFILES,
+        &["mcp_auth_profiles", "mcp_target_profiles", "mcp_tools"],
+    ),
     module("MCP USERS", &["mcp_users"]),
     module("MCP QUERY RULES", &["mcp_query_rules"]),
     variables_module("MCP VARIABLES", "mcp-"),
@@ -227,6 +230,7 @@ static TABLES: &[&TableDescription] = &[
     &mcp::MCP_AUTH_PROFILES,
     &mcp::MCP_QUERY_RULES,
     &mcp::MCP_TARGET_PROFILES,
+    &mcp::MCP_TOOLS,
     &mcp::MCP_USERS,
     &cluster_hostgroups::MYSQL_AWS_AURORA_HOSTGROUPS,
     &firewall::MYSQL_FIREWALL_WHITELIST_RULES,
