@@ -146,15 +146,36 @@ fn log_files(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// The queries of a run, each from when it was sent to its answer.
+/// The queries of a run.
 #[derive(Debug)]
-pub(crate) struct Log(Vec<Range<Duration>>);
+pub(crate) struct Log(Vec<Logged>);
+
+/// One query, from when it was sent to its answer.
+#[derive(Debug)]
+struct Logged {
+    start: Duration,
+    end: Duration,
+    /// The query's kind in a load that has several.
+    script: u8,
+}
+
+impl Logged {
+    fn latency_ms(&self) -> f64 {
+        (self.end - self.start).as_secs_f64() * 1000.0
+    }
+}
 
 impl Log {
     /// The queries that were answered in `period`. Fails if there is none.
     pub(crate) fn ended_in(&self, period: Range<Duration>) -> anyhow::Result<Done> {
         let length = period.end.saturating_sub(period.start);
         self.summarize(length, |query| period.contains(&query.end))
+    }
+
+    /// The latencies of one script's queries that were answered in `period`.
+    pub(crate) fn latencies_ms(&self, script: u8, period: &Range<Duration>) -> Vec<f64> {
+        let counts = |query: &&Logged| query.script == script && period.contains(&query.end);
+        Vec::from_iter(self.0.iter().filter(counts).map(Logged::latency_ms))
     }
 
     /// The queries that were sent within `length` of the first, however late their answers came.
@@ -167,10 +188,10 @@ impl Log {
     fn summarize(
         &self,
         length: Duration,
-        counts: impl Fn(&Range<Duration>) -> bool,
+        counts: impl Fn(&Logged) -> bool,
     ) -> anyhow::Result<Done> {
         let latencies: Vec<f64> = (self.0.iter().filter(|query| counts(query)))
-            .map(|query| (query.end - query.start).as_secs_f64() * 1000.0)
+            .map(Logged::latency_ms)
             .collect();
         ensure!(!latencies.is_empty(), "no answer came in {length:.2?}");
         Ok(Done::of(&latencies, length.as_secs_f64()))
@@ -178,12 +199,14 @@ impl Log {
 }
 
 /// Parses `client number latency_µs script end_s end_µs`. A failed query has a word as its latency.
-fn parse_line(line: &str) -> Option<Range<Duration>> {
+fn parse_line(line: &str) -> Option<Logged> {
     let mut fields = line.split(' ');
     let latency = Duration::from_micros(fields.nth(2)?.parse().ok()?);
-    let seconds = Duration::from_secs(fields.nth(1)?.parse().ok()?);
+    let script = fields.next()?.parse().ok()?;
+    let seconds = Duration::from_secs(fields.next()?.parse().ok()?);
     let end = seconds + Duration::from_micros(fields.next()?.parse().ok()?);
-    Some(end.checked_sub(latency)?..end)
+    let start = end.checked_sub(latency)?;
+    Some(Logged { start, end, script })
 }
 
 #[cfg(test)]
@@ -195,7 +218,7 @@ mod tests {
             "0 1 500000 0 100 500000",
             "0 2 250000 0 101 0",
             "1 1 failed 0 101 1",
-            "0 3 125000 0 101 500000",
+            "0 3 125000 1 101 500000",
             "2 1 4000000 0 104 0",
             "0 4 12",
         ];
@@ -212,6 +235,7 @@ mod tests {
             p99_ms: 250.0,
         };
         assert_eq!(log().ended_in(period(101, 103)).unwrap(), expected);
+        assert_eq!(log().latencies_ms(0, &period(101, 103)), [250.0]);
         assert!(log().ended_in(period(102, 104)).is_err());
     }
 

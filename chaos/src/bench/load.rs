@@ -1,4 +1,4 @@
-//! The loads of sysbench (MySQL) and pgbench (PostgreSQL): point selects, transactions and logins.
+//! The loads of sysbench (MySQL) and pgbench (PostgreSQL): point selects, updates, transactions and logins.
 
 use std::fs;
 use std::io::Write as _;
@@ -27,6 +27,20 @@ function event()
   connection:disconnect()
 end
 "#;
+const MIX_SCRIPT: &str = r#"require("oltp_common")
+function prepare_statements() end
+function event()
+  local name = "sbtest" .. sysbench.rand.uniform(1, sysbench.opt.tables)
+  local row = " WHERE id=" .. sysbench.rand.uniform(1, sysbench.opt.table_size)
+  if sysbench.rand.uniform(1, 10) == 1 then
+    con:query("UPDATE " .. name .. " SET k=k+1" .. row)
+    return 1
+  end
+  con:query("SELECT c FROM " .. name .. row)
+end
+"#;
+/// The number that the point selects of [`Query::Mix`] have in a log.
+pub(crate) const READ_SCRIPT: u8 = 0;
 
 /// What the clients do over and over.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +48,8 @@ pub(crate) enum Query {
     PointSelect,
     /// Point selects of so few rows that a cache soon has them all.
     FewRows,
+    /// Nine point selects to one update of a row, at random and outside transactions.
+    Mix,
     /// `SELECT f(5)`, a user's function (PostgreSQL).
     Call,
     /// `SELECT 6`: the same answer without the call (PostgreSQL).
@@ -66,6 +82,7 @@ impl Load {
             (Query::PointSelect | Query::FewRows | Query::Sum, true) => "prepared",
             (Query::Transaction, false) => "text, read-write",
             (Query::Transaction, true) => "prepared, read-write",
+            (Query::Mix, _) => "nine reads to a write",
             (Query::Login, _) => "a login a query",
             (Query::Call, false) => "text, f(5)",
             (Query::Call, true) => "prepared, f(5)",
@@ -103,6 +120,7 @@ impl Load {
         let test = match self.query {
             Query::Transaction => "require('oltp_read_write')",
             Query::Login => LOGIN_SCRIPT,
+            Query::Mix => MIX_SCRIPT,
             _ => "require('oltp_point_select')",
         };
         let script = directory.join("test.lua");
@@ -124,10 +142,12 @@ impl Load {
     }
 
     fn pgbench(&self, way: &Way, directory: &Path) -> anyhow::Result<Command> {
-        let script = |sql: &str| {
-            let path = directory.join("query.sql");
+        let file = |name: &str, sql: &str| {
+            let path = directory.join(name);
             fs::write(&path, sql).map(|()| format!("--file={}", path.display()))
         };
+        let script = |sql: &str| file("query.sql", sql);
+        let mut command = pgbench(way);
         let query = match self.query {
             Query::PointSelect => "-S".into(),
             Query::Login => "-SC".into(),
@@ -135,12 +155,19 @@ impl Load {
             Query::FewRows => script(
                 "\\set aid random(1, 400)\nSELECT abalance FROM pgbench_accounts WHERE aid = :aid;",
             )?,
+            Query::Mix => {
+                let on_row = |sql| format!("\\set aid random(1, 100000)\n{sql} WHERE aid = :aid;");
+                let read = on_row("SELECT abalance FROM pgbench_accounts");
+                command.arg(file("read.sql", &read)? + "@9");
+                script(&on_row(
+                    "UPDATE pgbench_accounts SET abalance = abalance + 1",
+                ))?
+            }
             Query::Sum => script("SELECT sum(abalance) FROM pgbench_accounts WHERE aid < 4000;")?,
             Query::Call => script("SELECT f(5);")?,
             Query::Constant => script("SELECT 6;")?,
         };
         let mode = if self.prepared { "prepared" } else { "simple" };
-        let mut command = pgbench(way);
         command
             .args(["-n", "-M", mode, &query])
             .arg(format!("--client={}", self.clients))

@@ -1,6 +1,6 @@
 
 -- Follows a sysbench test. Logs each of the test's events in the format of `pgbench --log`, and
--- ends the run once the file `stop` exists.
+-- ends the run once the file `stop` exists. An event may return the number of its script.
 local ffi = require("ffi")
 ffi.cdef([[
   typedef struct { long seconds; long nanos; } logged_time;
@@ -24,9 +24,9 @@ end
 
 function event(thread)
   local sent = now_micros()
-  test_event(thread)
+  local script = test_event(thread) or 0
   local ended = now_micros()
-  log:write(string.format("0 0 %d 0 %d %d\n", ended - sent, math.floor(ended / 1e6), ended % 1e6))
+  log:write(string.format("0 0 %d %d %d %d\n", ended - sent, script, math.floor(ended / 1e6), ended % 1e6))
   if not next_check then
     -- The first line tells the benchmark that all clients have logged in.
     log:flush()

@@ -9,6 +9,7 @@ mod compression;
 mod consensus;
 mod consoles;
 mod crowd;
+mod delay;
 mod generator;
 mod leader_loss;
 mod learners;
@@ -23,6 +24,7 @@ pub(crate) mod rig;
 mod rounds;
 mod rules;
 mod snapshot;
+mod split;
 mod syscalls;
 mod traffic;
 mod usage;
@@ -48,6 +50,8 @@ const BOTH: &[Protocol] = &[Protocol::Mysql, Protocol::Pgsql];
 /// What is measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Part {
+    /// Nine point selects to one update behind `ctl setup --split`, at each read consistency, beside PgBouncer or HAProxy on the primary.
+    Split,
     /// MySQL point selects by sysbench: directly, through HAProxy, MySQL Router and a node on each I/O driver.
     Mysql,
     /// PostgreSQL point selects by pgbench: directly, through HAProxy, PgBouncer, Odyssey and a node on each I/O driver.
@@ -126,6 +130,9 @@ pub(crate) struct BenchArgs {
     budget: u32,
     #[command(flatten)]
     selection: Selection,
+    /// For the part split: the delays each way to the servers, up to 10,000 each.
+    #[arg(long, value_name = "MICROSECONDS", value_delimiter = ',', default_values_t = [0, 500], value_parser = clap::value_parser!(u16).range(..=10_000))]
+    delays: Vec<u16>,
     /// Users in the snapshot.
     #[arg(long, default_value_t = 100_000)]
     users: usize,
@@ -236,6 +243,9 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         }
         let begin = Instant::now();
         let outcomes = match part {
+            Part::Split => [Protocol::Pgsql, Protocol::Mysql]
+                .map(|protocol| split(&runtime, protocol, args))
+                .into(),
             Part::Mysql => traffic(&[traffic::POINT_SELECTS], &[Protocol::Mysql]),
             Part::Pgsql => traffic(&[traffic::POINT_SELECTS], &[Protocol::Pgsql]),
             Part::Calls => traffic(&[traffic::CALLS], &[Protocol::Pgsql]),
@@ -286,6 +296,18 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         "{failed} measurements ended before their time, for the reasons above"
     );
     Ok(())
+}
+
+fn split(runtime: &Runtime, protocol: Protocol, args: &BenchArgs) -> anyhow::Result<()> {
+    let has_peer = || match protocol {
+        Protocol::Mysql => wanted("haproxy", rig::HAPROXY),
+        Protocol::Pgsql => wanted("pgbouncer", rig::PGBOUNCER),
+    };
+    if !args.selection.includes(protocol) || !generator(protocol) || !has_peer() {
+        return Ok(());
+    }
+    let clients = args.selection.clients_or(&split::CLIENTS);
+    split::run(runtime, protocol, &args.delays, clients, args.limits())
 }
 
 fn memory(

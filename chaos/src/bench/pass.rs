@@ -87,7 +87,7 @@ pub(crate) struct Reading {
     proxy: Option<ProxyReading>,
     /// The server's processor time in seconds; NaN if the way names no server.
     server: f64,
-    time: Duration,
+    pub(crate) time: Duration,
 }
 
 struct ProxyReading {
@@ -136,7 +136,7 @@ pub(crate) fn measure(load: &Load, way: &Way, is_first: bool) -> anyhow::Result<
 /// The untimed start of a run. A node takes some tenths of a second to adapt its workers to a load,
 /// a new PostgreSQL backend takes milliseconds to fill its caches, and in a first run, a pooler
 /// must also start the backends.
-fn lead_in(clients: usize, is_first: bool) -> Duration {
+pub(crate) fn lead_in(clients: usize, is_first: bool) -> Duration {
     let client_ms = if is_first { 8 } else { 2 };
     Duration::from_millis((client_ms * clients as u64).max(400))
 }

@@ -134,10 +134,10 @@ pub(crate) const NODE: &str = "node";
 /// A node of the build with which this one is compared.
 pub(crate) const BEFORE: &str = "before";
 
-/// Which ways take part, besides the node.
+/// Which ways take part, besides the node. The part split has ways of its own.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Field {
-    /// Another build of the node, which has its turns wherever peers have.
+    /// Another build of the node, which has its turns wherever peers have, except in the part split.
     #[arg(long, value_name = "BINARY")]
     against: Option<PathBuf>,
     /// The same for a node with this variable in its environment, such as QUORUMSQL_NODE__THREADS=1. May be repeated.

@@ -16,15 +16,30 @@ enum Statements {
 /// Which loads of a series run.
 #[derive(Args, Debug)]
 pub(crate) struct Selection {
-    /// Numbers of clients for point selects, up to 400 each.
-    #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256], value_parser = clap::value_parser!(u16).range(1..=400))]
+    /// Numbers of clients for point selects, up to 400 each [default: 1,16,64 in the part split, else 1,16,64,256].
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=400))]
     clients: Vec<u16>,
     /// Only loads with this kind of statements, in the parts from mysql to full-pool.
     #[arg(long)]
     statements: Option<Statements>,
-    /// Only loads of this protocol, in the same parts.
+    /// Only loads of this protocol, in the parts from split to full-pool.
     #[arg(long)]
     protocol: Option<Protocol>,
+}
+
+impl Selection {
+    pub(crate) fn includes(&self, protocol: Protocol) -> bool {
+        self.protocol.is_none_or(|only| only == protocol)
+    }
+
+    /// The numbers of `--clients`, or else `usual`.
+    pub(crate) fn clients_or<'a>(&'a self, usual: &'a [u16]) -> &'a [u16] {
+        if self.clients.is_empty() {
+            usual
+        } else {
+            &self.clients
+        }
+    }
 }
 
 /// Loads on one rig.
@@ -129,11 +144,12 @@ pub(crate) fn run(
     selection: &Selection,
     limits: Limits,
 ) -> anyhow::Result<()> {
-    if selection.protocol.is_some_and(|only| only != protocol) {
+    if !selection.includes(protocol) {
         return Ok(());
     }
     let rig = Rig::start(protocol, field, series.duty)?;
-    let counts = (series.clients).map_or(selection.clients.clone(), |count| vec![count]);
+    let selected = selection.clients_or(&[1, 16, 64, 256]);
+    let counts = (series.clients).map_or(selected.to_vec(), |count| vec![count]);
     // The server alone has no duty.
     let has_direct = series.duty == NO_DUTY && field.includes(DIRECT);
     for &(query, prepared) in series.queries {

@@ -1,0 +1,287 @@
+//! A primary with a replica, and in front of them a peer and a node that `ctl setup` has configured.
+
+use std::any::Any;
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{anyhow, ensure};
+use quorumsql_harness::cluster::{binary, own_net};
+use quorumsql_harness::ports::Ports;
+use quorumsql_harness::process::{Process, free_port, try_output};
+use quorumsql_harness::servers::{HaProxy, MariaDb, PgBouncer, Postgres};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::bench::clients::Client;
+use crate::bench::delay::DelayRelay;
+use crate::bench::load;
+use crate::bench::report::median;
+use crate::bench::rig::{DIRECT, HAPROXY, NODE, PGBOUNCER, Protocol, Way};
+
+const LOOPBACK: &str = "127.0.0.1";
+const LISTENERS: [(&str, u16); 9] = [
+    ("mysql", 6033),
+    ("pgsql", 6133),
+    ("admin_mysql", 6032),
+    ("admin_pgsql", 6132),
+    ("grpc", 6034),
+    ("peer", 6035),
+    ("http", 6070),
+    ("mcp", 6071),
+    ("web", 6080),
+];
+/// The round trips whose median is a way's latency.
+const PINGS: usize = 300;
+
+/// A primary and its replica, with the tables of the loads. They replicate without delay.
+pub(super) struct Pair {
+    protocol: Protocol,
+    /// The primary's port comes first.
+    pub(super) ports: [u16; 2],
+    primary_pid: u32,
+    _servers: Box<dyn Any>,
+}
+
+impl Pair {
+    pub(super) fn start(protocol: Protocol) -> anyhow::Result<Self> {
+        let prepare = |port| load::prepare(protocol, &Way::plain(DIRECT, LOOPBACK.into(), port));
+        let (ports, primary_pid, servers): (_, _, Box<dyn Any>) = match protocol {
+            Protocol::Mysql => {
+                let [primary, replica] = MariaDb::replicated();
+                prepare(primary.port)?;
+                replica.catch_up(&primary);
+                let (ports, pid) = ([primary.port, replica.port], primary.process.pid());
+                (ports, pid, Box::new([replica, primary]))
+            }
+            Protocol::Pgsql => {
+                let primary = Postgres::start(&[
+                    "max_connections=2000",
+                    "shared_preload_libraries=pg_stat_statements",
+                ]);
+                let _created = primary.root("demo", "CREATE EXTENSION pg_stat_statements");
+                prepare(primary.port)?;
+                let replica = primary.standby();
+                let (ports, pid) = ([primary.port, replica.port], primary.process.pid());
+                (ports, pid, Box::new([replica, primary]))
+            }
+        };
+        Ok(Self {
+            protocol,
+            ports,
+            primary_pid,
+            _servers: servers,
+        })
+    }
+}
+
+/// The proxies of a pair, at one distance from it. All are stopped on drop.
+pub(super) struct Site {
+    pub(super) node: Way,
+    pub(super) peer: Way,
+    protocol: Protocol,
+    delay: Duration,
+    process: Node,
+    _peer: Box<dyn Any>,
+    /// The relay, and the delay that it adds each way on an idle machine.
+    relay: Option<(DelayRelay, Duration)>,
+}
+
+impl Site {
+    pub(super) fn start(runtime: &Runtime, pair: &Pair, delay: Duration) -> anyhow::Result<Self> {
+        let (protocol, net) = (pair.protocol, own_net());
+        let (servers_host, peer_target, relay) = if delay.is_zero() {
+            (LOOPBACK.to_owned(), pair.ports[0], None)
+        } else {
+            let (host, port) = (format!("{net}.2"), free_port());
+            let relay = runtime.block_on(start_relay(pair, &host, port, delay))?;
+            (host, port, Some(relay))
+        };
+        let (name, port, pid, peer): (_, _, _, Box<dyn Any>) = match protocol {
+            Protocol::Mysql => {
+                let peer = HaProxy::start(&[(format!("{LOOPBACK}:{peer_target}"), String::new())]);
+                (HAPROXY, peer.port, peer.process.pid(), Box::new(peer))
+            }
+            Protocol::Pgsql => {
+                let peer = PgBouncer::start(peer_target);
+                (PGBOUNCER, peer.port, peer.process.pid(), Box::new(peer))
+            }
+        };
+        let way = |name, host, port, pid| Way {
+            pid: Some(pid),
+            server_pid: Some(pair.primary_pid),
+            ..Way::plain(name, host, port)
+        };
+        let host = format!("{net}.1");
+        let node = Node::start(&host)?;
+        let servers = pair.ports.map(|port| format!("{servers_host}:{port}"));
+        node.set_up(protocol, &servers.join(","))?;
+        let node_port = match protocol {
+            Protocol::Mysql => 6033,
+            Protocol::Pgsql => 6133,
+        };
+        Ok(Self {
+            node: way(NODE, host, node_port, node.process.pid()),
+            peer: way(name, LOOPBACK.into(), port, pid),
+            protocol,
+            delay,
+            process: node,
+            _peer: peer,
+            relay,
+        })
+    }
+
+    /// Changes the user's `read_consistency`. Setup itself offers no `eventual`.
+    pub(super) fn set_level(&self, level: &str) -> anyhow::Result<()> {
+        let prefix = self.protocol.prefix();
+        let sql = format!(
+            "UPDATE {prefix}_users SET attributes = json_set(attributes, '$.read_consistency', '{level}'); \
+             LOAD {prefix} USERS TO RUNTIME"
+        );
+        self.process.ctl(&["sql", "-e", &sql]).map(drop)
+    }
+
+    pub(super) fn delay_name(&self) -> String {
+        match self.relay {
+            Some(_) => format!("{} ms", milliseconds(self.delay)),
+            None => "none".into(),
+        }
+    }
+
+    /// A sentence on the delay that was really reached.
+    pub(super) fn describe_delay(&self) -> Option<String> {
+        let (relay, reached) = self.relay.as_ref()?;
+        Some(format!(
+            "The relay added {:.2} ms each way when idle, and was {:.2} ms late on average under load.",
+            milliseconds(*reached),
+            milliseconds(relay.take_lateness()),
+        ))
+    }
+}
+
+fn milliseconds(time: Duration) -> f64 {
+    time.as_micros() as f64 / 1000.0
+}
+
+/// Puts both servers at `host`, and the primary also at `peer_port` of loopback. The servers keep
+/// their ports, by which setup sees that the replica follows the primary. Returns the relay with
+/// the delay that it reaches.
+async fn start_relay(
+    pair: &Pair,
+    host: &str,
+    peer_port: u16,
+    delay: Duration,
+) -> anyhow::Result<(DelayRelay, Duration)> {
+    let [primary, replica] = pair.ports;
+    let mut routes = Vec::new();
+    for (address, target) in [
+        ((host, primary), primary),
+        ((host, replica), replica),
+        ((LOOPBACK, peer_port), primary),
+    ] {
+        let target = SocketAddr::from((Ipv4Addr::LOCALHOST, target));
+        routes.push((TcpListener::bind(address)?, target));
+    }
+    let relay = DelayRelay::start(routes, delay)?;
+    let direct = round_trip(pair.protocol, primary).await?;
+    let added = async || {
+        let relayed = round_trip(pair.protocol, peer_port).await?;
+        anyhow::Ok(relayed.saturating_sub(direct) / 2)
+    };
+    // The relay's own wake-ups are part of the delay. A busy machine must not shorten it by much.
+    let excess = added().await?.saturating_sub(delay);
+    relay.set_hold(delay - excess.min(delay / 2));
+    let reached = added().await?;
+    relay.take_lateness();
+    Ok((relay, reached))
+}
+
+async fn round_trip(protocol: Protocol, port: u16) -> anyhow::Result<Duration> {
+    let (mut client, mut seconds) = (Client::connect(protocol, LOOPBACK, port).await?, Vec::new());
+    for _ in 0..PINGS {
+        let sent = Instant::now();
+        client.read("SELECT 1").await?;
+        seconds.push(sent.elapsed().as_secs_f64());
+    }
+    Ok(Duration::from_secs_f64(median(seconds)))
+}
+
+/// A new cluster of one node, as `quorumsql init` makes it. The demo has servers and rules already.
+struct Node {
+    process: Process,
+    config: PathBuf,
+    _directory: TempDir,
+}
+
+impl Node {
+    fn start(host: &str) -> anyhow::Result<Self> {
+        let directory = TempDir::with_prefix("quorumsql-split-")?;
+        let [config, data, log] =
+            ["quorumsql.toml", "data", "log"].map(|name| directory.path().join(name));
+        let listen = LISTENERS.map(|(key, port)| format!("{key} = \"{host}:{port}\"\n"));
+        let text = format!(
+            "[node]\nname = \"bench\"\ndata_dir = \"{}\"\n[drain]\ninitial_wait = \"0s\"\n[listen]\n{}",
+            data.display(),
+            listen.concat()
+        );
+        fs::write(&config, text)?;
+        output(
+            Command::new(binary())
+                .args(["init", "--config"])
+                .arg(&config),
+        )?;
+        let [program, file] = [&binary(), &config].map(|path| path.display().to_string());
+        let argv = [program, "run".into(), "--config".into(), file];
+        let mut process = Process::start("quorumsql run", None, &argv, &log);
+        Ports::of(&config, &[]).wait_open(&mut process, &[]);
+        let mut node = Self {
+            process,
+            config,
+            _directory: directory,
+        };
+        let mut status = node.ctl_command(&["status"]);
+        node.process.wait_ready(Duration::from_secs(60), || {
+            try_output(&mut status).is_ok_and(|text| text.contains("1 of 1 voters reachable"))
+        });
+        Ok(node)
+    }
+
+    fn set_up(&self, protocol: Protocol, servers: &str) -> anyhow::Result<()> {
+        let database = match protocol {
+            Protocol::Mysql => "sbtest",
+            Protocol::Pgsql => "demo",
+        };
+        let prefix = protocol.prefix();
+        let line = format!("setup --{prefix} {servers} --user demo --database {database} --split");
+        let printed = self.ctl(&Vec::from_iter(line.split(' ')))?;
+        let is_split = printed.contains("was answered by the replica");
+        ensure!(is_split, "no read has reached the replica:\n{printed}");
+        Ok(())
+    }
+
+    fn ctl(&self, words: &[&str]) -> anyhow::Result<String> {
+        output(&mut self.ctl_command(words))
+    }
+
+    fn ctl_command(&self, words: &[&str]) -> Command {
+        let mut command = Command::new(binary());
+        command.args(["ctl", "--config"]).arg(&self.config);
+        command.args(words).envs([
+            ("QUORUMSQL_APP_PASSWORD", "demo"),
+            ("QUORUMSQL_MONITOR_PASSWORD", "monitor"),
+        ]);
+        command
+    }
+}
+
+/// Runs a command. An error has both its outputs, since setup prints its findings on stdout.
+fn output(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.output()?;
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    if !output.status.success() {
+        return Err(anyhow!("{command:?} failed: {stdout}{stderr}"));
+    }
+    Ok(stdout.into_owned())
+}

@@ -1,0 +1,30 @@
+//! The first table of `quorumsql-chaos bench`, from real servers. Runs only with `--long`.
+
+use quorumsql_harness::process::run;
+
+#[test]
+fn the_split_benchmark_sees_reads_on_replicas_and_what_they_cost_the_writer() {
+    // Cargo tells tests of no example. `deploy/test` builds it, beside the directory of this test.
+    let test = std::env::current_exe().expect("the test binary");
+    let program = test.with_file_name("../examples/quorumsql-chaos");
+    let program = program.display().to_string();
+    let arguments = "bench split --clients 2 --delays 500 --rounds 2 --seconds 1".split(' ');
+    let output = run(&Vec::from_iter([&*program].into_iter().chain(arguments)));
+    println!("{output}");
+    // The figures of a column in the rows of one way, for both protocols.
+    let figures = |way: &str, column: &str| -> [f64; 2] {
+        let rows = (output.lines()).map(|line| Vec::from_iter(line.split('|').map(str::trim)));
+        let place = (rows.clone()).find_map(|cells| cells.iter().position(|cell| *cell == column));
+        let place = place.expect("the table has the column");
+        let cells = rows.filter(|cells| cells.contains(&way));
+        let figures = Vec::from_iter(cells.flat_map(|cells| cells[place].parse::<f64>()));
+        figures.try_into().expect("a figure for each protocol")
+    };
+    for share in figures("`eventual`", "Reads on the replica, %") {
+        assert!(share > 90.0, "{share}");
+    }
+    for micros in figures("`strong`", "Added CPU, µs") {
+        assert!(micros > 0.0, "{micros}");
+    }
+    assert_eq!(output.matches("The relay added").count(), 2);
+}
