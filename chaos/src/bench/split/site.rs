@@ -133,11 +133,11 @@ impl Site {
         })
     }
 
-    /// Changes the user's `read_consistency`. Setup itself offers no `eventual`.
+    /// Changes the user's only attribute, `read_consistency`. Setup itself offers no `eventual`.
     pub(super) fn set_level(&self, level: &str) -> anyhow::Result<()> {
         let prefix = self.protocol.prefix();
         let sql = format!(
-            "UPDATE {prefix}_users SET attributes = json_set(attributes, '$.read_consistency', '{level}'); \
+            "UPDATE {prefix}_users SET attributes = '{{\"read_consistency\": \"{level}\"}}'; \
              LOAD {prefix} USERS TO RUNTIME"
         );
         self.process.ctl(&["sql", "-e", &sql]).map(drop)
