@@ -21,8 +21,9 @@ use tokio::sync::Notify;
 
 use crate::driver::Driven;
 
-/// The most connections that the kernel queues. A storm of logins after a failover is normal.
-const BACKLOG: i32 = 4096;
+/// The most connections that the kernel queues, if `net.core.somaxconn` allows as many. After a
+/// restart, all clients of a node come at once.
+const BACKLOG: i32 = 65_535;
 
 /// A listening socket. Once it is dropped, the socket is closed and no client is accepted any more.
 #[derive(Debug)]

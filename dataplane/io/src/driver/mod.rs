@@ -40,7 +40,7 @@ use rustix::time::{
 
 pub use kind::{DriverKind, NoIoUring};
 use sleep::Sleepers;
-pub use sleep::sleep;
+pub use sleep::{sleep, yield_to_sockets};
 pub(crate) use socket::Driven;
 use tasks::{MAIN, TaskWaker, Tasks};
 

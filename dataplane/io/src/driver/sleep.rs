@@ -48,14 +48,27 @@ impl Drop for Place {
 
 /// Sleeps for `time`, to the millisecond. Never completes if no driver runs on this thread.
 pub async fn sleep(time: Duration) {
+    let due = Instant::now() + time;
+    sleep_until(due, || Instant::now() >= due).await;
+}
+
+/// Waits until the driver has polled the sockets again. A task that only yields can run many times
+/// before that.
+pub async fn yield_to_sockets() {
+    let mut has_waited = false;
+    sleep_until(Instant::now(), || std::mem::replace(&mut has_waited, true)).await;
+}
+
+/// Asks `is_over` at each poll. The first turn at or after `due` wakes the task.
+async fn sleep_until(due: Instant, mut is_over: impl FnMut() -> bool) {
     let Some(driver) = current() else {
         return std::future::pending().await;
     };
     let count = &driver.sleepers.count;
-    let key = (Instant::now() + time, count.replace(count.get() + 1));
+    let key = (due, count.replace(count.get() + 1));
     let place = Place(driver, key);
     std::future::poll_fn(|cx| {
-        if Instant::now() >= key.0 {
+        if is_over() {
             return Poll::Ready(());
         }
         let mut waiting = place.0.sleepers.waiting.borrow_mut();
@@ -69,6 +82,22 @@ pub async fn sleep(time: Duration) {
 mod tests {
     use super::super::{block_on, spawn, yield_now};
     use super::*;
+
+    #[test]
+    fn a_task_that_yields_to_sockets_runs_once_in_a_turn() {
+        block_on(async {
+            let polls = Rc::new(Cell::new(0));
+            let counted = Rc::clone(&polls);
+            spawn(async move {
+                loop {
+                    counted.set(counted.get() + 1);
+                    yield_now().await;
+                }
+            });
+            yield_to_sockets().await;
+            assert!(polls.get() >= super::super::ROUND - 1);
+        });
+    }
 
     #[test]
     fn sleepers_wake_and_one_that_is_dropped_leaves_nothing() {
