@@ -8,11 +8,22 @@ use parking_lot::Mutex;
 use quorumsql_servers::gauge::Gauge;
 use quorumsql_types::Protocol;
 
+/// Users without clients are not swept out while fewer users than this are known.
+const MIN_SWEPT_USERS: usize = 1024;
+
 /// Counts clients per protocol and per user, over all workers.
 #[derive(Debug, Default)]
 pub struct ClientLimits {
     clients: [Arc<Gauge>; 2],
-    users: Mutex<HashMap<(Protocol, String), Arc<Gauge>>>,
+    users: Mutex<Users>,
+}
+
+#[derive(Debug, Default)]
+struct Users {
+    gauges: HashMap<(Protocol, String), Arc<Gauge>>,
+    /// The number of users that had clients at the last sweep. The next sweep comes at twice as
+    /// many, so that many users do not make every login sweep.
+    kept: usize,
 }
 
 /// One client's share of a connection limit. Dropping the permit frees it.
@@ -31,11 +42,12 @@ impl ClientLimits {
     /// (MySQL) or 53300 (PostgreSQL). Pass only authenticated users, so that unknown names are not
     /// stored.
     pub fn user(&self, protocol: Protocol, user: &str, max: u32) -> Option<Permit> {
-        let mut users = self.users.lock();
-        if users.len() >= 1024 {
-            users.retain(|_, gauge| gauge.get() > 0);
+        let Users { gauges, kept } = &mut *self.users.lock();
+        if gauges.len() >= MIN_SWEPT_USERS.max(2 * *kept) {
+            gauges.retain(|_, gauge| gauge.get() > 0);
+            *kept = gauges.len();
         }
-        Permit::take(users.entry((protocol, user.to_owned())).or_default(), max)
+        Permit::take(gauges.entry((protocol, user.to_owned())).or_default(), max)
     }
 
     /// The number of clients that have logged in.
@@ -47,6 +59,7 @@ impl ClientLimits {
     pub(crate) fn by_user(&self, protocol: Protocol) -> HashMap<String, u32> {
         self.users
             .lock()
+            .gauges
             .iter()
             .filter(|(key, _)| key.0 == protocol)
             .map(|((_, user), gauge)| (user.clone(), gauge.get()))
@@ -69,6 +82,17 @@ impl Drop for Permit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn users_are_swept_only_when_their_number_has_doubled() {
+        let limits = ClientLimits::default();
+        let log_in = |user: usize| limits.user(Protocol::Mysql, &user.to_string(), 1);
+        let _staying: Vec<_> = (0..MIN_SWEPT_USERS).map(log_in).collect();
+        (MIN_SWEPT_USERS..2 * MIN_SWEPT_USERS).for_each(|user| drop(log_in(user)));
+        assert_eq!(limits.by_user(Protocol::Mysql).len(), 2 * MIN_SWEPT_USERS);
+        assert!(log_in(0).is_none());
+        assert_eq!(limits.by_user(Protocol::Mysql).len(), MIN_SWEPT_USERS);
+    }
 
     #[test]
     fn users_and_protocols_have_places_of_their_own() {

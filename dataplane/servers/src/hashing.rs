@@ -8,8 +8,8 @@ use std::thread;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as Turn, oneshot};
 
-/// Number of per-caller queues at which the unused ones are dropped.
-const MAX_CALLERS: usize = 1000;
+/// Unused per-caller queues are not dropped while there are fewer queues than this.
+const MIN_SWEPT_CALLERS: usize = 1000;
 
 /// A fair queue that hashes one password at a time.
 ///
@@ -19,7 +19,15 @@ const MAX_CALLERS: usize = 1000;
 pub struct Hashing {
     turn: Arc<Turn<()>>,
     /// A lock for each caller, so that only one of its requests at a time waits for `turn`.
-    callers: Mutex<HashMap<Box<str>, Arc<Turn<()>>>>,
+    callers: Mutex<Callers>,
+}
+
+#[derive(Debug, Default)]
+struct Callers {
+    queues: HashMap<Box<str>, Arc<Turn<()>>>,
+    /// The number of queues in use at the last sweep. The next sweep comes at twice as many, so that
+    /// a storm from many addresses does not make every login sweep.
+    kept: usize,
 }
 
 impl Hashing {
@@ -33,11 +41,12 @@ impl Hashing {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let own = {
-            let mut callers = self.callers.lock();
-            if callers.len() >= MAX_CALLERS {
-                callers.retain(|_, own| Arc::strong_count(own) > 1);
+            let Callers { queues, kept } = &mut *self.callers.lock();
+            if queues.len() >= MIN_SWEPT_CALLERS.max(2 * *kept) {
+                queues.retain(|_, own| Arc::strong_count(own) > 1);
+                *kept = queues.len();
             }
-            Arc::clone(callers.entry(caller.into()).or_default())
+            Arc::clone(queues.entry(caller.into()).or_default())
         };
         let _own = own.lock().await;
         let turn = Arc::clone(&self.turn).lock_owned().await;

@@ -214,7 +214,7 @@ impl DataPlane {
         for seat in shared.seats.iter().filter(|_| !unexplained.is_empty()) {
             let rows = unexplained.clone();
             let tell = move |ctx: &Rc<WorkerContext>| {
-                ctx.sessions().signal_all(Signal::Stalled, |entry| {
+                ctx.sessions().signal_active(Signal::Stalled, |entry| {
                     rows.contains(&entry.holder().row())
                 })
             };
@@ -465,7 +465,7 @@ impl DataPlane {
         drop(
             self.plane
                 .shared
-                .ask(|ctx| ctx.sessions().signal_all(Signal::Kill, |_| true))
+                .ask(|ctx| ctx.sessions().signal_all(Signal::Kill))
                 .await,
         );
     }

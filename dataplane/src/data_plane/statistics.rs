@@ -226,18 +226,19 @@ impl DataPlane {
     /// The counters of each workload class in each hostgroup, with the number of its statements
     /// that servers run now.
     pub async fn classes(&self, protocol: Protocol) -> Vec<(ClassRow, u64)> {
-        let running = move |entry: &SessionEntry| {
-            let session = (entry.protocol() == protocol).then(|| entry.view.summary())?;
-            session.running.zip(session.hostgroup)
+        let running = move |ctx: &Rc<WorkerContext>| {
+            let mut running = Vec::new();
+            ctx.sessions().each_active(protocol, |entry| {
+                let session = entry.view.summary();
+                running.extend(session.running.zip(session.hostgroup));
+            });
+            running
         };
         let counted = self.workload().classes(protocol).into_iter();
         let mut rows: BTreeMap<_, _> = counted
             .map(|it| ((it.class, it.hostgroup), (it, 0)))
             .collect();
-        for (class, hostgroup) in self
-            .gather(move |ctx| ctx.sessions().collect(running))
-            .await
-        {
+        for (class, hostgroup) in self.gather(running).await {
             let new = || {
                 (
                     ClassRow {
@@ -267,7 +268,7 @@ impl DataPlane {
         };
         let count = move |ctx: &Rc<WorkerContext>| {
             let mut count = 0;
-            ctx.sessions().each(protocol, |entry| {
+            ctx.sessions().each_active(protocol, |entry| {
                 count += usize::from(entry.holder().row() == row && entry.view.has_work());
             });
             [count]
@@ -280,6 +281,18 @@ impl DataPlane {
         self.gather(move |ctx| {
             ctx.sessions()
                 .collect(|entry| (entry.protocol() == protocol).then(|| session(ctx, entry)))
+        })
+        .await
+    }
+
+    /// The sessions that have or await a server connection, are in a transaction, or have just
+    /// worked. Of the other sessions, each worker adds the `idle` that have been idle longest.
+    pub async fn active_sessions(&self, protocol: Protocol, idle: usize) -> Vec<SessionRow> {
+        self.gather(move |ctx| {
+            let dormant = ctx.sessions().longest_dormant(protocol, idle);
+            let mut rows: Vec<_> = dormant.iter().map(|entry| session(ctx, entry)).collect();
+            (ctx.sessions()).each_active(protocol, |entry| rows.push(session(ctx, entry)));
+            rows
         })
         .await
     }
@@ -331,8 +344,11 @@ impl DataPlane {
 }
 
 fn gauges(ctx: &WorkerContext, protocol: Protocol) -> WorkerGauges {
-    let mut sum = WorkerGauges::default();
-    ctx.sessions().each(protocol, |entry| {
+    let mut sum = WorkerGauges {
+        statements: ctx.sessions().dormant_statements(protocol),
+        ..WorkerGauges::default()
+    };
+    ctx.sessions().each_active(protocol, |entry| {
         let session = entry.view.summary();
         sum.transactions += u64::from(session.in_transaction);
         sum.busy += u64::from(session.hostgroup.is_some());

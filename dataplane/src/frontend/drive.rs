@@ -32,7 +32,7 @@ use super::pace::Pace;
 use crate::worker::WorkerContext;
 use crate::worker::inspect::Inspect;
 use crate::worker::moves::Departure;
-use crate::worker::session::{SessionEntry, Signal};
+use crate::worker::session::{SessionGuard, Signal};
 
 /// The number of unsent bytes for a client above which the session stops reading from that client.
 pub(super) const BACKLOG: usize = 256 * 1024;
@@ -88,7 +88,7 @@ impl From<ControlFlow<Next, Infallible>> for Next {
 /// The sources of events that the loop polls for a session.
 pub(crate) struct Needs<'a, D: Dialect> {
     /// Delivers signals and the deadline. The session arms the deadline itself.
-    pub(crate) entry: &'a SessionEntry,
+    pub(crate) entry: &'a SessionGuard,
     /// This worker's counters.
     pub(crate) stats: &'a ProtocolCells,
     /// The client connection.
@@ -217,6 +217,7 @@ pub(super) fn poll_event<D: Dialect>(
         reads_ahead,
         may_drain,
     } = needs;
+    entry.activate();
     let mut has_sent = false;
     if client.unsent() > 0 {
         has_sent = flush(client, cx);

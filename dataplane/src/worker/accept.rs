@@ -111,8 +111,8 @@ async fn serve(ctx: Rc<WorkerContext>, port: Port) {
     }
 }
 
-/// Accepts clients until the listener is closed. While a worker is far behind, later clients wait
-/// in the kernel's queue.
+/// Accepts clients until the listener is closed. While the workers are behind, later clients wait in
+/// the kernel's queue.
 async fn accept_all(ctx: &Rc<WorkerContext>, port: &Port) -> io::Result<()> {
     let mut acceptor = Acceptor::new(&port.backlog)?;
     let mut refusals = Refusals::new(ctx, port.protocol);
@@ -139,6 +139,11 @@ async fn accept_all(ctx: &Rc<WorkerContext>, port: &Port) -> io::Result<()> {
         // This worker's own clients go through the inbox too, so that a panic at a session's start
         // cannot end this task. A worker that has stopped takes no clients.
         let _ = seat.inbox.send(Message::Accept(client)).await;
+        // Accepting is cheaper than a login. At full speed, a storm would close its own first
+        // clients to make room, or let them time out. Silent peers make no work, and so no delay.
+        if ctx.sessions().has_many_newcomers() {
+            driver::yield_to_sockets().await;
+        }
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use quorumsql_config::Protocol;
 use super::WorkerContext;
 use super::kill::{KillAuthority, KillOutcome, KillRequest};
 use super::runtime::SharedState;
+use super::session::SessionEntry;
 use super::sessions::slot_of;
 
 /// Longest wait for the other nodes.
@@ -105,12 +106,20 @@ impl SharedState {
     pub(crate) async fn find_here(&self, id: u32, user: String) -> Found {
         let search = move |ctx: &Rc<WorkerContext>| {
             let mut found = Found::default();
-            ctx.sessions().each(Protocol::Mysql, |entry| {
-                let is_named = entry.id() == id || entry.view.server_ids().contains(id);
-                if is_named && entry.is_of(&user) {
+            let mut add = |entry: &SessionEntry| {
+                if entry.is_of(&user) {
                     found.sessions.push(entry.id());
                 } else {
-                    found.has_other_user |= is_named;
+                    found.has_other_user = true;
+                }
+            };
+            let own = ctx.sessions().get(id);
+            if let Some(entry) = own.filter(|entry| entry.protocol() == Protocol::Mysql) {
+                add(&entry);
+            }
+            ctx.sessions().each_active(Protocol::Mysql, |entry| {
+                if entry.id() != id && entry.view.server_ids().contains(id) {
+                    add(entry);
                 }
             });
             found

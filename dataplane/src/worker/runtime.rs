@@ -353,12 +353,13 @@ impl WorkerContext {
     fn keep_up(&self) {
         let cut = |servers: &CutServers| {
             let is_cut = |entry: &SessionEntry| servers.include(entry.holder());
-            self.sessions.signal_all(Signal::ServerGone, is_cut);
+            self.sessions.signal_active(Signal::ServerGone, is_cut);
         };
         if self.upkeep.keep_up(cut, &|key| self.has_client(key)) {
             self.sweep_caches();
+            self.sessions.sweep();
             self.end_long_transactions();
-            (self.sessions).signal_all(Signal::Review, |entry| entry.is_dedicated.get());
+            (self.sessions).signal_active(Signal::Review, |entry| entry.is_dedicated.get());
         }
     }
 

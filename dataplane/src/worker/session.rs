@@ -115,6 +115,10 @@ pub struct SessionEntry {
     pub(crate) is_dedicated: Cell<bool>,
     /// The first tick at which the session may move to another worker.
     pub(super) stays_until: Cell<u64>,
+    /// The client's number in the order of arrival, until it has logged in.
+    pub(super) arrival: Cell<Option<u64>>,
+    /// The number of the session's prepared statements, while it is [dormant](super::sessions).
+    pub(super) dormant: Cell<Option<u32>>,
     /// The session goes on elsewhere, under the same id.
     has_moved: Cell<bool>,
 }
@@ -149,6 +153,8 @@ impl SessionEntry {
             is_private: Cell::new(false),
             is_dedicated: Cell::new(false),
             stays_until: Cell::new(ticker.now() + SETTLE_TICKS),
+            arrival: Cell::new(None),
+            dormant: Cell::new(None),
             has_moved: Cell::new(false),
         }
     }
@@ -167,14 +173,31 @@ impl SessionEntry {
     /// Whether the session has just ended a statement, so that its idle time may begin anew, and
     /// nothing on this worker refers to it.
     pub(super) fn may_move(&self, now: u64) -> bool {
-        // Every connection that the session holds, also in session mode, has a pointer to `holder`.
-        let has_connection = Rc::strong_count(&self.holder) + Rc::weak_count(&self.holder) > 1;
         now >= self.stays_until.get()
             && self.activity.borrow().0 == now
             && self.signals.get() == 0
-            && !has_connection
+            && !self.has_connection()
             && !self.is_dedicated.get()
             && !self.log.is_tracing()
+    }
+
+    fn has_connection(&self) -> bool {
+        // Every connection that the session holds, also in session mode, has a pointer to `holder`.
+        Rc::strong_count(&self.holder) + Rc::weak_count(&self.holder) > 1
+    }
+
+    /// The number of the session's prepared statements, if sweeps, gauges and a search for a server
+    /// connection can find nothing else in it until its next event.
+    pub(super) fn statements_if_dormant(&self) -> Option<u32> {
+        if self.has_connection() || self.is_dedicated.get() {
+            return None;
+        }
+        self.view.inspect(|session| {
+            let summary = session.summary();
+            let is_busy =
+                summary.hostgroup.is_some() || summary.in_transaction || summary.is_pinned;
+            (!is_busy && session.server_ids().parked.is_empty()).then_some(summary.statements)
+        })?
     }
 
     /// Connection id on the wire: `slot << 24 | counter`.
@@ -358,7 +381,15 @@ impl SessionGuard {
     /// Notes that the client has logged in, so that it can no longer be closed to make room for new
     /// clients.
     pub(crate) fn logged_in(&self) {
-        self.sessions.leave_newcomers(self.entry.id);
+        self.sessions.leave_newcomers(&self.entry);
+    }
+
+    /// Makes a dormant session active. Must be called before the session handles an event.
+    #[inline]
+    pub(crate) fn activate(&self) {
+        if self.entry.dormant.get().is_some() {
+            self.sessions.activate(&self.entry);
+        }
     }
 
     /// Runs `work` to its end, unless the client closes or a signal other than `Drain` comes first.
@@ -397,7 +428,7 @@ impl Drop for SessionGuard {
         if std::thread::panicking() {
             tracing::error!(session.id = self.entry.id, "session ended by a panic");
         }
-        self.sessions.close(self.entry.id, self.entry.protocol);
+        self.sessions.close(&self.entry);
         if !self.has_moved.get() {
             self.sessions.release_id(self.entry.id);
         }

@@ -32,7 +32,7 @@ impl WorkerContext {
                 self.stats(protocol).long_transactions.add(1);
                 entry.signal(Signal::Kill);
             };
-            self.sessions().each(protocol, look);
+            self.sessions().each_active(protocol, look);
         }
     }
 }

@@ -179,10 +179,10 @@ impl Statistics {
                     self.dataplane.sessions(Protocol::Pgsql).await,
                 ),
                 StatsRequest::MysqlHolders => {
-                    holders(self.dataplane.sessions(Protocol::Mysql).await)
+                    holders(self.dataplane.active_sessions(Protocol::Mysql, 0).await)
                 }
                 StatsRequest::PgsqlHolders => {
-                    holders(self.dataplane.sessions(Protocol::Pgsql).await)
+                    holders(self.dataplane.active_sessions(Protocol::Pgsql, 0).await)
                 }
                 StatsRequest::Checksums => {
                     let modules = self

@@ -132,7 +132,15 @@ fn server_id(context: &Context, connection: &OpenConnection) -> String {
 
 impl Census {
     pub(super) async fn take(plane: &DataPlane) -> Self {
-        let sessions = plane.sessions(Protocol::Pgsql).await;
+        Self::with(plane, plane.sessions(Protocol::Pgsql).await).await
+    }
+
+    /// A census without most idle clients, which is enough for questions about server connections.
+    pub(super) async fn of_servers(plane: &DataPlane) -> Self {
+        Self::with(plane, plane.active_sessions(Protocol::Pgsql, 0).await).await
+    }
+
+    async fn with(plane: &DataPlane, sessions: Vec<SessionRow>) -> Self {
         let idle = plane.idle_connections(Protocol::Pgsql).await;
         let mut connections = plane.open_connections();
         connections.sort_by_key(|connection| connection.id);

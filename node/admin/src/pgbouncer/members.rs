@@ -72,11 +72,14 @@ fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<Stri
         match request {
             Request::Pools => json(local::Census::take(plane).await.pools(plane), max_bytes),
             Request::Clients => json(local::Census::take(plane).await.clients(context), max_bytes),
-            Request::Servers => json(local::Census::take(plane).await.servers(context), max_bytes),
+            Request::Servers => json(
+                local::Census::of_servers(plane).await.servers(context),
+                max_bytes,
+            ),
             Request::Stats => json(local::stats(plane), max_bytes),
             Request::DnsHosts => json(local::dns_hosts(plane), max_bytes),
             Request::Closing(database) => {
-                let census = local::Census::take(plane).await;
+                let census = local::Census::of_servers(plane).await;
                 json(
                     vec![census.closing(context, database.as_deref())],
                     max_bytes,

@@ -148,7 +148,8 @@ impl Source<'_> {
 
     /// Those that wait, work or hold a connection come first, the longest first.
     fn sessions(&self, protocol: Protocol) -> Vec<Row> {
-        let mut sessions = Handle::current().block_on(self.node.dataplane.sessions(protocol));
+        let sessions = self.node.dataplane.active_sessions(protocol, TOP);
+        let mut sessions = Handle::current().block_on(sessions);
         sessions
             .sort_by_key(|one| Reverse((one.command != "Sleep", one.server.is_some(), one.time)));
         sessions.iter().take(TOP).map(session).collect()
