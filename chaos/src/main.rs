@@ -31,7 +31,10 @@ enum Command {
         mysql9: bool,
     },
     /// Measures queries, memory and consensus beside HAProxy and PgBouncer, and prints ratios and figures.
-    Bench(bench::BenchArgs),
+    Bench(Box<bench::BenchArgs>),
+    /// Holds clients for `bench idle-crowd`.
+    #[command(hide = true)]
+    Clients(bench::idle_crowd::clients::ClientsArgs),
     /// Injects faults into a cluster under load and writes a report. Exits with 1 if an invariant is broken. Needs root.
     Run(run::RunArgs),
     /// Kills and cuts off the servers and nodes of a managed domain at random. Exits with 1 if an acknowledged write is lost, or writes do not resume. Needs root.
@@ -42,6 +45,7 @@ fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Lab { mysql9 } => lab(mysql9).map(|()| ExitCode::SUCCESS),
         Command::Bench(args) => bench::run(&args).map(|()| ExitCode::SUCCESS),
+        Command::Clients(args) => bench::idle_crowd::clients::run(args).map(|()| ExitCode::SUCCESS),
         Command::Run(args) => run::run(&args),
         Command::Promotion(args) => run::promotion::run(&args),
     };

@@ -1,5 +1,5 @@
-//! `quorumsql-chaos bench`: what the data plane and consensus cost, beside their peers in the same run. No test: nothing
-//! is judged here, and only a set-up that fails is an error.
+//! `quorumsql-chaos bench`: what the data plane and consensus cost, beside their peers in the same run. Only the part
+//! `idle-crowd` judges; elsewhere only a set-up that fails is an error.
 
 mod ai;
 pub(crate) mod clients;
@@ -11,6 +11,7 @@ mod consoles;
 mod crowd;
 mod delay;
 mod generator;
+pub(crate) mod idle_crowd;
 mod leader_loss;
 mod learners;
 mod load;
@@ -70,6 +71,8 @@ enum Part {
     ColdCrowd,
     /// Point selects of 1,000 and 10,000 clients on 40 connections.
     Crowd,
+    /// 90,000 clients on five nodes, one in a hundred active, through LOADs, a promotion and restarts. Fails if an idle client of another node is dropped, or a node does not answer.
+    IdleCrowd,
     /// Point selects with the query cache, with 10,000 rules and a million fast routes, and with mirroring to a silent server.
     Rules,
     /// A vector flood, a noisy tenant and 256 clients, with and without workload control.
@@ -147,6 +150,8 @@ pub(crate) struct BenchArgs {
     short: bool,
     #[command(flatten)]
     field: Field,
+    #[command(flatten)]
+    crowd: idle_crowd::CrowdArgs,
     /// For the part ai: Chinook_PostgreSql.sql of the Chinook database, plain or compressed by gzip.
     #[arg(long, value_name = "FILE")]
     chinook: Option<PathBuf>,
@@ -258,6 +263,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Crowd => (BOTH.iter().filter(|protocol| generator(**protocol)))
                 .map(|protocol| runtime.block_on(crowd::run(*protocol, field, limits)))
                 .collect(),
+            Part::IdleCrowd => vec![runtime.block_on(idle_crowd::run(&args.crowd, limits.seconds))],
             Part::Rules => [Protocol::Mysql, Protocol::Pgsql]
                 .into_iter()
                 .filter(|protocol| generator(*protocol))

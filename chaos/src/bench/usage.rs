@@ -126,15 +126,22 @@ pub(crate) async fn core_shares(pids: &[u32], interval: Duration) -> anyhow::Res
 
 /// Resident memory in KiB.
 pub(crate) fn rss(pid: u32) -> anyhow::Result<f64> {
-    let status = own_file::read_to_string(format!("/proc/{pid}/status"))
-        .with_context(|| format!("process {pid} has ended"))?;
-    parse_rss(&status).with_context(|| format!("/proc/{pid}/status has no VmRSS"))
+    memory(pid, "VmRSS:")
 }
 
-fn parse_rss(status: &str) -> Option<f64> {
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+/// Resident memory without pages of files, in KiB.
+pub(crate) fn anonymous_rss(pid: u32) -> anyhow::Result<f64> {
+    memory(pid, "RssAnon:")
+}
+
+fn memory(pid: u32, label: &str) -> anyhow::Result<f64> {
+    let status = own_file::read_to_string(format!("/proc/{pid}/status"))
+        .with_context(|| format!("process {pid} has ended"))?;
+    parse_memory(&status, label).with_context(|| format!("/proc/{pid}/status has no {label}"))
+}
+
+fn parse_memory(status: &str, label: &str) -> Option<f64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(label))?;
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
@@ -200,10 +207,13 @@ mod tests {
     #[test]
     fn resident_memory_is_the_line_of_that_name() {
         assert_eq!(
-            parse_rss("VmHWM:\t   99 kB\nVmRSS:\t  2048 kB\nRssAnon:\t 1 kB\n"),
+            parse_memory(
+                "VmHWM:\t   99 kB\nVmRSS:\t  2048 kB\nRssAnon:\t 1 kB\n",
+                "VmRSS:"
+            ),
             Some(2048.0)
         );
-        assert_eq!(parse_rss("VmHWM:\t   99 kB\n"), None);
+        assert_eq!(parse_memory("VmHWM:\t   99 kB\n", "VmRSS:"), None);
     }
 
     #[test]
