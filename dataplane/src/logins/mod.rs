@@ -8,6 +8,7 @@
 //! | Resource | Limit for unauthenticated clients | Enforced by |
 //! |---|---|---|
 //! | Connections | 8192; the oldest is closed for a new one | `worker::sessions` |
+//! | Pace | Above 512 connections, one more for each turn of the first worker's driver | `worker::accept` |
 //! | Descriptors | Those of clients; a further client is refused | `worker::refuse` |
 //! | Permits under `max_connections` | None: they are taken once the password is right | [`crate::client_limits`] |
 //! | Time per client | `connect_timeout_client`, from the first byte to the end of the login | `frontend::login_with_timeout` |

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::{FromRow, Queryable as _};
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{ManagedServer, Product};
 
@@ -185,8 +186,11 @@ impl Site {
 
     /// Waits until another process than `old` serves as `node`.
     pub(super) async fn await_successor(&self, node: usize, old: u32) -> anyhow::Result<()> {
+        let file = &self.demo.node_dir(node).join("quorumsql.pid");
         retry(HANG, || async move {
-            ensure!(self.demo.pid(node) != old, "node{node} has no new process");
+            // The file is empty for a moment.
+            let pid: u32 = own_file::read_to_string(file)?.trim().parse()?;
+            ensure!(pid != old, "node{node} has no new process");
             Ok(())
         })
         .await
