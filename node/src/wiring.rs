@@ -82,7 +82,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     crate::spans::connect(&config.otel, &telemetry, &dataplane);
     runtime.set_predecessor(predecessor.as_ref().map(|_| 0));
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
-    let _positions = dataplane.watch_positions()?;
+    dataplane.watch_positions();
     let mut tasks = JoinSet::new();
     let failover = Failover::start(
         consensus.clone(),

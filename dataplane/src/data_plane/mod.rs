@@ -24,7 +24,6 @@ use quorumsql_observe::stats::Stats;
 use quorumsql_policy::explain::{self, ExplainQuery, ExplainStep};
 use quorumsql_policy::vector::VectorIndex;
 use quorumsql_policy::workload::{BreakerInputs, Workload};
-use quorumsql_servers::consistency::PositionWatcher;
 use quorumsql_servers::fence::Fence;
 use quorumsql_servers::pool::WriteStall;
 use quorumsql_servers::probe::Prober;
@@ -269,20 +268,12 @@ impl DataPlane {
         Prober::start("binlog", Arc::clone(&self.plane.shared.dialer))
     }
 
-    /// Starts the thread that asks servers for their positions, as [`ProtocolConfig::monitor`].
-    /// Without it, reads that must see a write all go to the writer. Call it once.
+    /// Lets the first worker ask servers for their positions, as [`ProtocolConfig::monitor`].
+    /// Until then, reads that must see a write all go to the writer.
     ///
     /// [`ProtocolConfig::monitor`]: quorumsql_config::ProtocolConfig::monitor
-    ///
-    /// # Errors
-    /// As for [`Self::start_prober`].
-    pub fn watch_positions(&self) -> io::Result<PositionWatcher> {
-        let shared = &self.plane.shared;
-        PositionWatcher::start(
-            Arc::clone(&shared.domains),
-            Arc::clone(&shared.rows),
-            Arc::clone(&shared.dialer),
-        )
+    pub fn watch_positions(&self) {
+        self.plane.shared.domains.start_watching();
     }
 
     /// Sets how KILL and cancel requests reach the sessions of other nodes. Only the first call has

@@ -310,6 +310,8 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
     let (mut meter, handlers) = (LoadMeter::new(), (ctx.shared.handlers)());
     if ctx.index == 0 {
         driver::spawn(accept::serve_ports(Rc::clone(&ctx)));
+        let ctx = Rc::clone(&ctx);
+        driver::spawn(async move { ctx.readers.watch().await });
     }
     loop {
         tokio::select! {

@@ -11,10 +11,9 @@ use quorumsql_config::{
 };
 use quorumsql_harness::servers::MariaDb;
 use quorumsql_observe::stats::SessionStats;
-use quorumsql_servers::consistency::PositionWatcher;
 use quorumsql_wire::mysql::Status;
 
-use crate::fixtures::block_on;
+use crate::fixtures::{block_on, mysql_login};
 use crate::raw::{PLAIN, Raw};
 use crate::support::{Proxy, READER, Setup, WRITER, error, rule, run, text};
 
@@ -26,7 +25,7 @@ const SERVER: &str = "SELECT @@server_id";
 const COUNT: &str = "SELECT COUNT(*) FROM log";
 
 /// A node with `session` in front of `servers`: the first is the writer, and all others read.
-fn start(servers: &[&MariaDb], password: &str) -> (Proxy, PositionWatcher) {
+fn start(servers: &[&MariaDb], password: &str) -> Proxy {
     let mut setup = Setup::sharing(servers[0].port);
     (setup.reader, setup.connections) = (Some(servers[1].port), 4);
     setup.variables.read_consistency = ReadConsistency::Session;
@@ -63,8 +62,8 @@ fn start(servers: &[&MariaDb], password: &str) -> (Proxy, PositionWatcher) {
         ..RuntimeConfig::clone(&config)
     };
     place(&proxy, Arc::new(config), servers);
-    let watcher = proxy.plane.watch_positions().unwrap();
-    (proxy, watcher)
+    proxy.plane.watch_positions();
+    proxy
 }
 
 fn place(proxy: &Proxy, config: Arc<RuntimeConfig>, servers: &[&MariaDb]) {
@@ -96,7 +95,7 @@ fn to_its_client_the_proxy_is_one_server() {
     replica.catch_up(source);
     slow.catch_up(source);
     block_on(async {
-        let (proxy, _watcher) = start(&[source, replica], "monitor");
+        let proxy = start(&[source, replica], "monitor");
         questions_go_to_the_source(&proxy).await;
         a_refused_read_runs_on_the_source(&proxy, replica).await;
         a_cursor_ties_nobody_to_a_replica(&proxy);
@@ -105,6 +104,9 @@ fn to_its_client_the_proxy_is_one_server() {
         an_implicit_begin_ties_nobody_to_a_replica(&proxy).await;
         a_session_reads_its_own_writes(&proxy, replica).await;
         rules_and_hints_ask_for_current_data(&proxy, replica).await;
+        a_session_returns_when_the_replica_has_its_write(&proxy, replica).await;
+        an_early_answer_is_discarded_unless_the_replica_had_all_writes(&proxy, source, replica)
+            .await;
         only_replicas_that_have_the_write_are_used(source, replica, slow).await;
         without_positions_time_decides(source, replica).await;
         positions_follow_a_switchover(&proxy, source, replica).await;
@@ -282,13 +284,84 @@ async fn rules_and_hints_ask_for_current_data(proxy: &Proxy, replica: &MariaDb) 
     until_on(&mut other, &hinted("min_gtid=0-1-1"), "2").await;
 }
 
+async fn directly(server: &MariaDb) -> Conn {
+    let login = mysql_login(server.port, "demo", "demo").db_name(Some("demo"));
+    Conn::new(login).await.unwrap()
+}
+
+/// A node that looked at the positions only now and then could not do this five times in a row.
+async fn a_session_returns_when_the_replica_has_its_write(proxy: &Proxy, replica: &MariaDb) {
+    let (mut client, mut direct) = (proxy.client().await, directly(replica).await);
+    let mut prompt_returns = 0;
+    for value in 1000..2000 {
+        run(&mut client, &[&format!("UPDATE t SET v = {value}")]).await;
+        while text(&mut direct, "SELECT MAX(v) FROM t").await != value.to_string() {}
+        let mut on_source = 0;
+        while text(&mut client, SERVER).await == "1" {
+            on_source += 1;
+        }
+        prompt_returns = if on_source <= 3 {
+            prompt_returns + 1
+        } else {
+            0
+        };
+        if prompt_returns == 5 {
+            return;
+        }
+    }
+    panic!("the session stays on the source although the replica has its write");
+}
+
+/// After a run of reads without writes, a strong read is sent before the source's position is
+/// known. A direct write then makes it run twice, even if the replica has that write by now.
+async fn an_early_answer_is_discarded_unless_the_replica_had_all_writes(
+    proxy: &Proxy,
+    source: &MariaDb,
+    replica: &MariaDb,
+) {
+    const NEWEST: &str = "SELECT MAX(v) AS strong FROM t";
+    let (mut reader, mut direct) = (proxy.client().await, directly(source).await);
+    let mut values = 2000..2200;
+    for (is_prepared, is_stopped) in [(false, true), (false, false), (true, true)] {
+        let read = async |reader: &mut Conn| -> Option<i32> {
+            if is_prepared {
+                reader.exec_first(NEWEST, ()).await.unwrap()
+            } else {
+                reader.query_first(NEWEST).await.unwrap()
+            }
+        };
+        // A round proves less if the node has found the replica late, as on a loaded machine.
+        loop {
+            let value = values.next().expect("an early read runs again");
+            until_on(&mut reader, "SELECT @@server_id AS strong", "2").await;
+            for _ in 0..40 {
+                read(&mut reader).await;
+            }
+            let before = counters(proxy);
+            if is_stopped {
+                let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+            }
+            run(&mut direct, &[&format!("UPDATE t SET v = {value}")]).await;
+            assert_eq!(read(&mut reader).await, Some(value));
+            let _started = replica.root("START SLAVE");
+            while proxy.plane.stats().pool.iter().any(|row| row.used > 0) {
+                tokio::task::yield_now().await;
+            }
+            let after = counters(proxy);
+            if after.forwarded - before.forwarded == 2 && after.discarded == before.discarded {
+                break;
+            }
+        }
+    }
+}
+
 /// The source is a reader, too.
 async fn only_replicas_that_have_the_write_are_used(
     source: &MariaDb,
     replica: &MariaDb,
     slow: &MariaDb,
 ) {
-    let (proxy, _watcher) = start(&[source, replica, slow, source], "monitor");
+    let proxy = start(&[source, replica, slow, source], "monitor");
     let _stopped = slow.root("STOP SLAVE SQL_THREAD");
     let (mut client, mut other) = (proxy.client().await, proxy.client().await);
     for value in 1..=30 {
@@ -307,7 +380,7 @@ async fn only_replicas_that_have_the_write_are_used(
 }
 
 async fn without_positions_time_decides(source: &MariaDb, replica: &MariaDb) {
-    let (proxy, _watcher) = start(&[source, replica], "wrong");
+    let proxy = start(&[source, replica], "wrong");
     let mut client = proxy.client().await;
     run(&mut client, &["UPDATE t SET v = 0"]).await;
     while text(&mut client, SERVER).await != "2" {

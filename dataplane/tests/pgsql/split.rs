@@ -11,7 +11,9 @@ use tokio_postgres::Client;
 
 use crate::bytes::{Raw, run_unnamed};
 use crate::routing::to_reader;
-use crate::support::{Plane, READER, Setup, WRITER, connect, one, quick, run, told, user};
+use crate::support::{
+    Plane, READER, Setup, WRITER, config_at, connect, one, quick, run, told, until, user,
+};
 
 const SCHEMA: &str = "CREATE TABLE t (a int); CREATE INDEX t_brin ON t USING brin (a);
     CREATE UNLOGGED TABLE cache AS SELECT 7 AS a; CREATE UNLOGGED TABLE bound AS SELECT 8 AS a;
@@ -26,6 +28,7 @@ const SCHEMA: &str = "CREATE TABLE t (a int); CREATE INDEX t_brin ON t USING bri
 /// The standby again, outside the pair.
 const SHARD: HostgroupId = HostgroupId(30);
 const PORT: &str = "SELECT inet_server_port()";
+const NEWEST: &str = "SELECT max(a) FROM notes";
 
 struct Pair {
     primary: Postgres,
@@ -337,13 +340,15 @@ async fn reads_see_what_their_consistency_promises() {
         setup.users.push(level("strong", ReadConsistency::Strong));
         setup.users.push(level("loose", ReadConsistency::Eventual));
         let plane = setup.start();
-        let watcher = plane.plane.watch_positions().unwrap();
-        (plane, watcher)
+        plane.plane.watch_positions();
+        plane
     };
-    let ((plane, _watcher), (other_node, _others)) = (start(), start());
+    let (plane, other_node) = (start(), start());
     a_session_reads_its_own_writes(&pair, &plane).await;
     a_strong_read_sees_every_write(&pair, &plane, &other_node).await;
     hints_bound_the_lag(&pair, &plane).await;
+    a_session_returns_when_the_standby_has_its_write(&pair, &plane).await;
+    an_early_answer_is_discarded_unless_the_standby_had_all_writes(&pair, &plane).await;
 }
 
 async fn hints_bound_the_lag(pair: &Pair, plane: &Plane) {
@@ -407,10 +412,7 @@ async fn a_strong_read_sees_every_write(pair: &Pair, plane: &Plane, other_node: 
     let sees = async |value: i32| {
         let insert = format!("INSERT INTO notes VALUES ({value})");
         run(&writer, &insert).await;
-        assert_eq!(
-            one(&reader, "SELECT max(a) FROM notes").await,
-            value.to_string()
-        );
+        assert_eq!(one(&reader, NEWEST).await, value.to_string());
     };
     pair.until_on_standby(&reader).await;
     for value in 0..50 {
@@ -424,4 +426,80 @@ async fn a_strong_read_sees_every_write(pair: &Pair, plane: &Plane, other_node: 
     assert_eq!(counters(plane).strong_reads_on_writer - counted, 3);
     pair.resume();
     pair.until_on_standby(&reader).await;
+}
+
+/// A node that looked at the positions only now and then could not do this five times in a row.
+async fn a_session_returns_when_the_standby_has_its_write(pair: &Pair, plane: &Plane) {
+    let client = plane.client().await;
+    let standby = connect(&config_at(pair.standby.port)).await.unwrap();
+    let mut prompt_returns = 0;
+    for value in 1000..2000 {
+        run(&client, &format!("INSERT INTO notes VALUES ({value})")).await;
+        let has_it = format!("SELECT count(*) FROM notes WHERE a = {value}");
+        while one(&standby, &has_it).await == "0" {}
+        let mut on_primary = 0;
+        while !pair.is_on_standby(&client, PORT).await {
+            on_primary += 1;
+        }
+        prompt_returns = if on_primary <= 3 {
+            prompt_returns + 1
+        } else {
+            0
+        };
+        if prompt_returns == 5 {
+            return;
+        }
+    }
+    panic!("the session stays on the primary although the standby has its write");
+}
+
+/// After a run of reads without writes, a strong read is sent before the primary's position is
+/// known. A direct write then makes it run twice, even if the standby has that write by now.
+async fn an_early_answer_is_discarded_unless_the_standby_had_all_writes(
+    pair: &Pair,
+    plane: &Plane,
+) {
+    const QUIET_READS: u64 = 40;
+    let reader = login(plane, "strong").await;
+    let primary = connect(&config_at(pair.primary.port)).await.unwrap();
+    let prepared = reader.prepare(NEWEST).await.unwrap();
+    let mut values = 2000..2200;
+    for (form, is_paused) in [
+        ("text", true),
+        ("text", false),
+        ("prepared", true),
+        ("unnamed", false),
+        ("named", false),
+    ] {
+        let read = async || match form {
+            "text" => one(&reader, NEWEST).await.parse::<i32>().unwrap(),
+            "prepared" => reader.query_one(&prepared, &[]).await.unwrap().get(0),
+            "unnamed" => reader.query_typed(NEWEST, &[]).await.unwrap()[0].get(0),
+            _ => reader.query_one(NEWEST, &[]).await.unwrap().get(0),
+        };
+        // A round proves less if the node has found the standby late, as on a loaded machine.
+        loop {
+            let value = values.next().expect("an early read runs again");
+            pair.until_on_standby(&reader).await;
+            let start = counters(plane);
+            for _ in 0..QUIET_READS {
+                read().await;
+            }
+            let quiet = counters(plane);
+            if is_paused {
+                pair.pause();
+            }
+            run(&primary, &format!("INSERT INTO notes VALUES ({value})")).await;
+            assert_eq!(read().await, value, "{form}");
+            if is_paused {
+                pair.resume();
+            }
+            until("the discarded answer is read", || plane.used() == 0).await;
+            let end = counters(plane);
+            let usual = (quiet.forwarded - start.forwarded) / QUIET_READS;
+            if end.forwarded - quiet.forwarded == usual + 1 && end.discarded == quiet.discarded {
+                break;
+            }
+        }
+    }
 }

@@ -216,16 +216,21 @@ impl Readers {
     async fn wait_for_reader(&self, protocol: Protocol, pair: ReplicationPair, since: u64) {
         let choice = || self.check_readers(protocol, pair.reader, since);
         let is_awaited = || matches!(choice(), ReaderChoice::Awaited(_));
-        if !self.wait_while(protocol, pair.writer, is_awaited).await
-            && let Some(domain) = self.domains.find(protocol, pair.writer)
-        {
+        if !self.wait_while(protocol, pair.writer, is_awaited).await {
+            self.give_up_waiting(protocol, pair.writer);
+        }
+    }
+
+    /// Stops all reads from waiting for the readers of `writer`, after one has waited in vain.
+    pub(super) fn give_up_waiting(&self, protocol: Protocol, writer: HostgroupId) {
+        if let Some(domain) = self.domains.find(protocol, writer) {
             domain.give_up_waiting();
         }
     }
 
     /// Waits for news from the watcher of `writer` while `is_awaited`. Returns `false` after a
     /// timeout, which happens only if a server does not answer the watcher.
-    async fn wait_while(
+    pub(super) async fn wait_while(
         &self,
         protocol: Protocol,
         writer: HostgroupId,
@@ -237,7 +242,7 @@ impl Readers {
         let decided = pin!(async {
             loop {
                 // Subscribe before checking, so that no progress in between is missed.
-                let progress = domain.progress.notified();
+                let progress = domain.signals.progress.notified();
                 if !is_awaited() {
                     return;
                 }

@@ -10,8 +10,12 @@ use super::position::Position;
 const ASSUMED_LAG: u64 = 5_000_000;
 /// Reads do not wait for a reader that lags by more than this.
 const LONGEST_WAIT: u64 = 50_000;
-/// Shortest and longest pause between two polls of a lagging reader.
-const PAUSE: (u64, u64) = (1_000, 250_000);
+/// The bounds of [`Pause::most`].
+const PAUSE: (u64, u64) = (250, 250_000);
+/// The bounds of a [`Pause::least`] other than 0. Shorter sleeps would be rounded up.
+const LEAST_PAUSE: (u64, u64) = (1_000, 5_000);
+/// A backlog keeps about this many samples for each stretch of time that equals the reader's lag.
+const RESOLUTION: u64 = 32;
 /// Most samples in a backlog. When it is full the newest sample is replaced, so that a lagging
 /// reader can still reach the oldest.
 const MAX_SAMPLES: usize = 256;
@@ -43,6 +47,17 @@ pub(super) struct ReaderStatus {
     pub(super) is_late: bool,
     /// `applied` follows from [`ASSUMED_LAG`], not from positions.
     pub(super) is_assumed: bool,
+    /// The reader's position at the start of its epoch does not prove `applied`.
+    pub(super) begins_epoch: bool,
+}
+
+/// The time between two polls of a reader that is behind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Pause {
+    /// Grows with the lag, so that busy sessions do not flood a lagging reader with polls.
+    pub(super) least: u64,
+    /// Is short while the newest sample is young, because a read may be waiting for the answer.
+    pub(super) most: u64,
 }
 
 /// The writer samples that one reader has yet to reach, oldest first.
@@ -51,7 +66,10 @@ pub(super) struct Backlog(VecDeque<WriterSample>);
 
 impl Backlog {
     pub(super) fn push(&mut self, sample: WriterSample) {
-        if self.0.len() >= MAX_SAMPLES {
+        let lag = self.0.front().map_or(0, |oldest| sample.time - oldest.time);
+        let mut newest = self.0.iter().rev().map(|sample| sample.time);
+        let gap = (newest.next().zip(newest.next())).map(|(last, before)| last - before);
+        if self.0.len() >= MAX_SAMPLES || gap.is_some_and(|gap| gap < lag / RESOLUTION) {
             self.0.pop_back();
         }
         self.0.push_back(sample);
@@ -77,19 +95,27 @@ impl Backlog {
     }
 
     /// Drops the samples that a reader at this position has reached, and reports how current it is.
-    pub(super) fn settle(&mut self, reader: &Position, now: u64) -> ReaderStatus {
+    /// `epoch_start` is the reader's position at the start of its epoch.
+    pub(super) fn settle(
+        &mut self,
+        reader: &Position,
+        epoch_start: &Position,
+        now: u64,
+    ) -> ReaderStatus {
         let is_assumed = self
             .0
             .back()
             .is_some_and(|sample| sample.is_applied_by(reader).is_none());
-        let applied = if is_assumed {
-            now.saturating_sub(ASSUMED_LAG)
+        let (applied, begins_epoch) = if is_assumed {
+            (now.saturating_sub(ASSUMED_LAG), true)
         } else {
             let newest = self
                 .0
                 .iter()
                 .rfind(|sample| sample.is_applied_by(reader) == Some(true));
-            newest.map_or(0, |sample| sample.time)
+            newest.map_or((0, false), |sample| {
+                (sample.time, sample.is_applied_by(epoch_start) != Some(true))
+            })
         };
         self.0.retain(|sample| sample.time > applied);
         let is_old = |sample: &WriterSample| now.saturating_sub(sample.time) >= LONGEST_WAIT;
@@ -97,14 +123,18 @@ impl Backlog {
             applied,
             is_late: is_assumed || self.0.front().is_some_and(is_old),
             is_assumed,
+            begins_epoch,
         }
     }
 
-    /// The time until the next poll of the reader. It is short while the newest sample is young,
-    /// because a read may be waiting for the answer.
-    pub(super) fn pause(&self, now: u64) -> u64 {
+    /// The pause before the next poll of the reader; `None` if the reader has reached all samples.
+    pub(super) fn pause(&self, now: u64) -> Option<Pause> {
         let age = |sample: &WriterSample| now.saturating_sub(sample.time);
-        self.0.back().map_or(0, age).clamp(PAUSE.0, PAUSE.1)
+        let least = (age(self.0.front()?) / 16).min(LEAST_PAUSE.1);
+        Some(Pause {
+            least: if least < LEAST_PAUSE.0 { 0 } else { least },
+            most: (age(self.0.back()?) / 2).clamp(PAUSE.0, PAUSE.1),
+        })
     }
 }
 
@@ -135,7 +165,7 @@ mod tests {
             backlog.push(sample(time, &[at(lsn)]));
         }
         let mut settle = |lsn, now| {
-            let status = backlog.settle(&at(lsn), START + now);
+            let status = backlog.settle(&at(lsn), &at(0), START + now);
             (status.applied, status.is_late)
         };
         assert_eq!(settle(9, 4), (0, false));
@@ -161,18 +191,47 @@ mod tests {
         let mut backlog = Backlog::default();
         backlog.push(sample(0, &[Position::Absent]));
         assert!(!backlog.has_positions());
-        let early = backlog.settle(&Position::Absent, START + ASSUMED_LAG - 1);
+        let early = backlog.settle(&Position::Absent, &at(0), START + ASSUMED_LAG - 1);
         assert!(early.applied < START && early.is_late && !backlog.is_empty());
-        let due = backlog.settle(&Position::Absent, START + ASSUMED_LAG);
+        let due = backlog.settle(&Position::Absent, &at(0), START + ASSUMED_LAG);
         assert!(due.applied == START && due.is_late && backlog.is_empty());
+    }
+
+    #[test]
+    fn a_sample_that_only_a_newer_position_contains_begins_an_epoch() {
+        for (needed, expected) in [
+            (10, (true, false)),
+            (11, (true, true)),
+            (21, (false, false)),
+        ] {
+            let mut backlog = Backlog::default();
+            backlog.push(sample(1, &[at(needed)]));
+            let status = backlog.settle(&at(20), &at(10), START);
+            assert_eq!((status.applied > 0, status.begins_epoch), expected);
+        }
+    }
+
+    #[test]
+    fn a_long_backlog_keeps_samples_from_all_of_its_time() {
+        let mut backlog = Backlog::default();
+        (1..=10_000).for_each(|millis| backlog.push(sample(millis * 1000, &[at(millis)])));
+        assert!(backlog.0.len() < MAX_SAMPLES);
+        for millis in [5, 700, 6_000, 10_000] {
+            let applied = backlog.settle(&at(millis), &at(0), START).applied;
+            let lost = millis - (applied - START) / 1000;
+            assert!(lost <= 2 * millis / RESOLUTION, "{lost} of {millis} ms");
+        }
+        assert!(backlog.is_empty());
     }
 
     #[test]
     fn a_full_backlog_keeps_its_oldest_and_its_newest() {
         let mut backlog = Backlog::default();
-        (1..=1000).for_each(|step| backlog.push(sample(step, &[at(step)])));
+        (1..=100_000).for_each(|step| backlog.push(sample(step, &[at(step)])));
         assert_eq!(backlog.0.len(), MAX_SAMPLES);
-        assert_eq!(backlog.settle(&at(5), START).applied, START + 5);
-        assert_eq!(backlog.settle(&at(1000), START).applied, START + 1000);
+        for step in [5, 100_000] {
+            let status = backlog.settle(&at(step), &at(0), START);
+            assert_eq!(status.applied, START + step);
+        }
     }
 }

@@ -1,9 +1,9 @@
-//! The domains whose replication positions are tracked, and the signals between workers and the
-//! watcher thread. A *domain* here is one writer hostgroup with its readers and followers.
+//! The domains whose replication positions are tracked. A *domain* here is one writer hostgroup with
+//! its readers and followers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -16,25 +16,19 @@ use quorumsql_io::ticker::micros;
 use tokio::sync::{Notify, watch};
 
 use super::followers;
+use super::signals::{Demand, Signals};
 use super::survey::{self, Survey};
 use crate::machine::Machine;
 use crate::pool::{Progress, ServerRow, ServerRows};
 use crate::probe::{Identity, ProbedServer};
 
-/// How urgently the writer's position is needed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Demand {
-    /// A session has written, or is reading from the writer until a reader catches up.
-    Soon = 1,
-    /// A read is waiting for the position.
-    Now = 2,
-}
-
-/// All writer hostgroups with their readers, shared by the workers and the watcher thread.
+/// All writer hostgroups with their readers, shared by the workers and the watcher.
 #[derive(Debug, Default)]
 pub struct Domains {
     pub(super) all: ArcSwap<Vec<Arc<Domain>>>,
-    /// Notified when `all` is replaced.
+    /// The watcher may query servers.
+    pub(super) is_watched: AtomicBool,
+    /// Notified when `all` is replaced, or `is_watched` is set.
     pub(super) changed: Notify,
     inputs: Mutex<Inputs>,
     /// By protocol: notified when the servers' identities are needed.
@@ -60,11 +54,7 @@ pub(super) struct Domain {
     pub(super) rows: Vec<Arc<ServerRow>>,
     /// The rows of `members.writers`.
     pub(super) writer_rows: Vec<Arc<ServerRow>>,
-    /// The highest [`Demand`] since the writer was last queried; 0 if there is none.
-    demand: AtomicU8,
-    demanded: Notify,
-    /// Notified when the status of a reader is updated.
-    pub(super) progress: Notify,
+    pub(super) signals: Signals,
     /// Becomes `true` when the domain is replaced, which ends its watcher tasks.
     pub(super) is_replaced: watch::Sender<bool>,
 }
@@ -104,6 +94,12 @@ impl Domains {
                 self.survey_demands[protocol.index()].notify_one();
             }
         }
+    }
+
+    /// Lets the watcher query servers from now on.
+    pub fn start_watching(&self) {
+        self.is_watched.store(true, Ordering::Release);
+        self.changed.notify_one();
     }
 
     /// Rebuilds the domains with newly surveyed server identities.
@@ -197,16 +193,21 @@ impl Domains {
         found.cloned()
     }
 
-    /// Makes the watcher query the writer's position after this call. Only the first demand of each
-    /// urgency after a query writes to shared memory.
-    pub(super) fn demand(&self, protocol: Protocol, writer: HostgroupId, demand: Demand) {
+    /// Calls `signal` with the signals of the domain of `writer`, if there is one.
+    pub(super) fn signal<T>(
+        &self,
+        protocol: Protocol,
+        writer: HostgroupId,
+        signal: impl FnOnce(&Signals) -> T,
+    ) -> Option<T> {
         let all = self.all.load();
-        if let Some(domain) = all.iter().find(|domain| domain.serves(protocol, writer))
-            && !domain.has_demand(demand)
-        {
-            domain.demand.fetch_max(demand as u8, Ordering::SeqCst);
-            domain.demanded.notify_one();
-        }
+        let found = all.iter().find(|domain| domain.serves(protocol, writer));
+        found.map(|domain| signal(&domain.signals))
+    }
+
+    /// Makes the watcher query the position of `writer` after this call.
+    pub(super) fn demand(&self, protocol: Protocol, writer: HostgroupId, demand: Demand) {
+        self.signal(protocol, writer, |signals| signals.demand(demand));
     }
 }
 
@@ -308,8 +309,10 @@ impl Domain {
             }
         }
         // Start with a demand, because sessions may have written before the follower was known.
-        let is_wanted =
-            !followers.is_empty() && side.variables.read_consistency != ReadConsistency::Eventual;
+        let signals = Signals::default();
+        if !followers.is_empty() && side.variables.read_consistency != ReadConsistency::Eventual {
+            signals.demand(Demand::Soon);
+        }
         Self {
             members: Members {
                 followers,
@@ -323,9 +326,7 @@ impl Domain {
             writer_rows: (online(state, protocol, hostgroup)
                 .map(|server| rows.row(protocol, server)))
             .collect(),
-            demand: AtomicU8::new(if is_wanted { Demand::Soon as u8 } else { 0 }),
-            demanded: Notify::new(),
-            progress: Notify::new(),
+            signals,
             is_replaced: watch::Sender::new(false),
         }
     }
@@ -349,22 +350,6 @@ impl Domain {
             && (own.hostgroup == hostgroup || own.followers.contains(&hostgroup))
     }
 
-    pub(super) fn has_demand(&self, least: Demand) -> bool {
-        self.demand.load(Ordering::SeqCst) >= least as u8
-    }
-
-    /// Waits for a demand that is at least as urgent as `least`.
-    pub(super) async fn demanded(&self, least: Demand) {
-        while !self.has_demand(least) {
-            self.demanded.notified().await;
-        }
-    }
-
-    /// Clears the demand. The query that is about to be sent serves all demands so far.
-    pub(super) fn take_demand(&self) {
-        self.demand.store(0, Ordering::SeqCst);
-    }
-
     /// Stops reads from waiting for any reader until the watcher finds that reader current again.
     pub(super) fn give_up_waiting(&self) {
         for row in &self.rows {
@@ -373,7 +358,7 @@ impl Domain {
                 machine.is_late.store(true, Ordering::Relaxed);
             }
         }
-        self.progress.notify_waiters();
+        self.signals.progress.notify_waiters();
     }
 }
 

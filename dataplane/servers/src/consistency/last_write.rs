@@ -5,7 +5,7 @@ use std::cell::Cell;
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, ReadConsistency};
 use quorumsql_io::ticker::micros;
 
-use super::domains::{Demand, Domains};
+use super::domains::Domains;
 
 /// When a session last wrote, and to which hostgroup.
 #[derive(Debug, Default)]
@@ -38,11 +38,14 @@ impl LastWrite {
         if !side.is_writer(hostgroup) && side.is_in_domain(hostgroup) {
             return;
         }
-        let is_only = self.time.replace(micros()) == 0 || self.hostgroup() == Some(hostgroup);
+        let now = micros();
+        let is_only = self.time.replace(now) == 0 || self.hostgroup() == Some(hostgroup);
         self.hostgroup.set(is_only.then_some(hostgroup));
         let level = own.unwrap_or(side.variables.read_consistency);
-        if level == ReadConsistency::Session || side.rules.asks_for_session_consistency() {
-            domains.demand(protocol, hostgroup, Demand::Soon);
-        }
+        let is_followed =
+            level == ReadConsistency::Session || side.rules.asks_for_session_consistency();
+        domains.signal(protocol, hostgroup, |signals| {
+            signals.note_write(now, is_followed)
+        });
     }
 }

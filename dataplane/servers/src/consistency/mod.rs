@@ -2,13 +2,36 @@
 //! read must see.
 //!
 //! ```text
-//! session: wrote at t ─► choose ─► a reader has applied t ─► the pool picks only such readers
-//!                          └─ none has ─► use the writer, and ask the watcher for positions
-//! watcher: gets the writer's position at T ─► polls each reader until it is there ─► applied = T
+//! read: must see t ─► a reader has applied t ─► the pool picks only such readers
+//!                      ├─ session: none has ─► use the writer, and have the watcher look again
+//!                      └─ strong: none has ─► wait for a sample, or run `early` meanwhile
+//! watcher: samples the writer's position at T ─► polls each reader until it is there ─► applied = T
 //! ```
-//! Workers compare only timestamps of this node's clock ([`micros`]). Replication positions (GTIDs,
-//! LSNs) stay with the [`PositionWatcher`]. A reader that has reached the position which the writer
-//! reported after time T has every commit acknowledged before T, through any node.
+//! Sessions compare only timestamps of this node's clock ([`micros`]). Replication positions (GTIDs,
+//! LSNs) stay with the `watcher`.
+//!
+//! # Why a read sees what it must
+//!
+//! 1. A read must see the commits that were acknowledged before a time t. With `session`, t is when
+//!    the node got the answer to the session's last write. With `strong`, t is when the node plans
+//!    the read, which is after its client has sent it.
+//! 2. A sample's time T is taken before its query is sent, and a server's position includes a
+//!    commit before the server acknowledges that commit. So a sample with T ≥ t contains every
+//!    commit acknowledged before t, to whichever client and through whichever node.
+//! 3. A machine gets `applied = T` only after it has itself reported a position that contains the
+//!    sample, in the same history (`position`). A machine does not lose commits while it runs, and
+//!    a restart makes another [`Machine`]. So an earlier report counts too, and a replica is queried
+//!    only if its last report is not enough or is a second old.
+//! 4. A read is sent on a connection whose machine has `applied ≥ t`, so its snapshot is later than
+//!    that report. The exception is an `early` read, whose answer is held back until the report is
+//!    proven to have come before the read was sent.
+//! 5. A change of the writer replaces the domain before any statement goes to the new writer, and a
+//!    replaced domain publishes no further sample.
+//!
+//! Servers without positions are outside this argument: a lag is assumed for them, which serves
+//! `session` reads but no `strong` read.
+//!
+//! # Addresses and hostgroups
 //!
 //! One address may lead to several machines, so progress is kept by [`Machine`]. The plan picks
 //! an address by its best machine. The connection that the read then gets is checked by its own.
@@ -20,11 +43,13 @@
 mod acquire;
 mod backlog;
 mod domains;
+mod early;
 mod followers;
 mod last_write;
 mod position;
 mod refusals;
 mod replicas;
+mod signals;
 mod source;
 mod survey;
 mod watcher;
@@ -39,14 +64,14 @@ use quorumsql_io::ticker::micros;
 use crate::machine::Machine;
 use crate::pool::snapshot::Candidate;
 use crate::pool::{MachineProgress, Progress, ServerRow, WorkerResources};
-use domains::Demand;
+use signals::Demand;
 
 pub use acquire::ReadRoute;
 pub use domains::Domains;
+pub use early::EarlyRead;
 pub use last_write::LastWrite;
 pub use refusals::Refusals;
 pub use source::has_position;
-pub use watcher::PositionWatcher;
 
 /// Where a read can run and still see the commits that it must.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -142,6 +167,9 @@ impl Readers {
     ) -> ReaderChoice {
         let is_strong = level == ReadConsistency::Strong;
         let domains = &*self.domains;
+        if !is_strong {
+            domains.signal(protocol, pair.writer, |signals| signals.note_read(micros()));
+        }
         match self.check_readers(protocol, pair.reader, since) {
             ready @ ReaderChoice::Ready(_) => {
                 if is_strong {
@@ -155,7 +183,9 @@ impl Readers {
                 awaited
             }
             _ => {
-                domains.demand(protocol, pair.writer, Demand::Soon);
+                domains.signal(protocol, pair.writer, |signals| {
+                    signals.note_miss(since, is_strong)
+                });
                 // Count only the pairs' readers. A read that a follower cannot serve stays in its
                 // source hostgroup, which need not be the writer.
                 if self

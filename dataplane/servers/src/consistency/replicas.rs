@@ -10,13 +10,13 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use quorumsql_io::driver::sleep;
 use quorumsql_io::ticker::micros;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
 
-use super::backlog::{Backlog, ReaderStatus, WriterSample};
+use super::backlog::{Backlog, Pause, ReaderStatus, WriterSample};
 use super::domains::Domain;
 use super::position::Position;
 use super::source::{IDLE_TIME, PositionSource, RETRY_PAUSE, idle_until};
@@ -48,7 +48,9 @@ struct Poller {
     machine: Cell<Option<Machine>>,
     pace: Cell<Pace>,
     backlog: RefCell<Backlog>,
-    /// Notified when a sample is added to the backlog.
+    /// A sample is under way that the machine's last position will probably not contain.
+    asks_ahead: Cell<bool>,
+    /// Notified when a sample is added to the backlog, or `asks_ahead` is set.
     sampled: Notify,
 }
 
@@ -92,6 +94,15 @@ impl Replicas {
         }
     }
 
+    /// Queries the machines that keep up now, without waiting for the sample that is under way.
+    pub(super) fn ask_ahead(&self) {
+        let pollers = self.pollers.borrow();
+        for poller in (pollers.iter()).filter(|poller| poller.pace.get() == Pace::Prompt) {
+            poller.asks_ahead.set(true);
+            poller.sampled.notify_one();
+        }
+    }
+
     /// Whether there is no poller yet, or a machine without one is worth looking for.
     fn needs_poller(&self) -> bool {
         let (pollers, paused) = (self.pollers.borrow(), self.last_start.get().elapsed());
@@ -125,16 +136,19 @@ impl Replicas {
     async fn poll(&self, poller: &Poller, mut source: PositionSource) {
         let (mut position, mut answered, mut was_assumed) = (Position::Absent, 0, false);
         let mut review = Instant::now() + IDLE_TIME;
+        // The machine's position at the start of its epoch.
+        let mut epoch_start = Position::Absent;
         loop {
-            while poller.backlog.borrow().is_empty() {
+            while poller.backlog.borrow().is_empty() && !poller.asks_ahead.get() {
                 idle_until(std::slice::from_mut(&mut source), poller.sampled.notified()).await;
             }
-            if poller.must_ask(&position, answered) {
+            if poller.asks_ahead.take() || poller.must_ask(&position, answered) {
                 let answer = source.ask().await;
                 let machine = source.machine.filter(|_| answer.is_some());
                 if machine != poller.machine.get() {
                     self.leave_machine(poller);
                     poller.machine.set(machine);
+                    epoch_start = Position::Absent;
                 }
                 if self.is_redundant(poller, &mut review) {
                     return;
@@ -150,18 +164,37 @@ impl Replicas {
                 };
                 (position, answered) = (answer, micros());
             }
+            if poller.backlog.borrow().is_empty() {
+                continue;
+            }
             let is_asked = poller.backlog.borrow().has_positions();
-            let status = poller.backlog.borrow_mut().settle(&position, micros());
+            let status = (poller.backlog.borrow_mut()).settle(&position, &epoch_start, micros());
+            if status.begins_epoch {
+                epoch_start.clone_from(&position);
+            }
             self.publish(poller, poller.machine.get().filter(|_| is_asked), status);
             if status.is_assumed && !was_assumed {
                 self.warn_of_assumed_lag();
             }
             was_assumed = status.is_assumed;
-            if !poller.backlog.borrow().is_empty() {
-                let pause = Duration::from_micros(poller.backlog.borrow().pause(micros()));
-                let sampled = timeout(pause, poller.sampled.notified());
-                let _is_sampled = idle_until(std::slice::from_mut(&mut source), sampled).await;
+            let pause = poller.backlog.borrow().pause(micros());
+            if let Some(pause) = pause {
+                idle_until(std::slice::from_mut(&mut source), self.pause(poller, pause)).await;
             }
+        }
+    }
+
+    /// Waits between two polls of a machine that is behind. A new sample, or a read that has found
+    /// no reader, ends the pause early.
+    async fn pause(&self, poller: &Poller, pause: Pause) {
+        if pause.least > 0 {
+            sleep(Duration::from_micros(pause.least)).await;
+        }
+        tokio::select! {
+            biased;
+            () = poller.sampled.notified() => {}
+            () = self.domain.signals.next_miss() => {}
+            () = sleep(Duration::from_micros(pause.most.saturating_sub(pause.least))) => {}
         }
     }
 
@@ -195,6 +228,9 @@ impl Replicas {
             Some(machine) => {
                 let own = progress.of(machine);
                 own.is_late.store(status.is_late, Ordering::Relaxed);
+                if status.begins_epoch {
+                    own.begin_epoch();
+                }
                 progress.advance(&own, status.applied, !status.is_assumed);
             }
             None if status.is_assumed => progress.assume(status.applied),
@@ -223,7 +259,7 @@ impl Replicas {
         let is_late =
             (self.pollers.borrow().iter()).all(|poller| poller.pace.get() != Pace::Prompt);
         self.row.progress.is_late.store(is_late, Ordering::Relaxed);
-        self.domain.progress.notify_waiters();
+        self.domain.signals.progress.notify_waiters();
     }
 
     fn warn_of_assumed_lag(&self) {

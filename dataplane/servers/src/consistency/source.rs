@@ -1,16 +1,16 @@
 //! Queries one server for its replication position, using the monitor's account.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::{ProbeAccount, Protocol};
 use quorumsql_io::ticker::micros;
-use tokio::time::timeout;
 
 use super::position::Position;
 use crate::machine::Machine;
-use crate::pool::{ConnectError, DatabaseUse, Fault, Gate};
+use crate::pool::{ConnectError, DatabaseUse, Fault, Gate, WorkerResources};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 
 /// Timeout for one query, including the login.
@@ -32,9 +32,10 @@ const GALERA: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
 /// setting makes `SHOW` wait for every transaction that the cluster has ordered so far.
 const GALERA_WRITER_SETUP: &str = "SET SESSION wsrep_sync_wait = 8";
 const GALERA_READER_SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
-/// Without the role `pg_monitor`, all columns of `pg_stat_wal_receiver` except `pid` are NULL.
-const PGSQL_READER: &str = "SELECT in_recovery, pg_last_wal_replay_lsn() AS replayed, pid, \
-    received_tli FROM pg_is_in_recovery() AS in_recovery LEFT JOIN pg_stat_wal_receiver ON true";
+/// Calls the function behind the view `pg_stat_wal_receiver`, which needs no join: without a
+/// receiver it gives a row of NULLs. Without the role `pg_monitor`, all columns but `pid` are NULL.
+const PGSQL_READER: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
+    pg_last_wal_replay_lsn() AS replayed, pid, received_tli FROM pg_stat_get_wal_receiver()";
 /// Reads the insert position, because a commit with `synchronous_commit = off` may not be flushed
 /// yet.
 const PGSQL_WRITER: &str = "SELECT pg_current_wal_insert_lsn() AS lsn, \
@@ -61,11 +62,13 @@ enum ServerKind {
 /// Reads the position of one server in one role. The connection is opened on first use.
 pub(super) struct PositionSource {
     connector: Rc<ProbeConnector>,
-    gate: Arc<Gate>,
+    worker: Rc<WorkerResources>,
     pub(super) server: ProbedServer,
     account: Option<Arc<ProbeAccount>>,
     role: Role,
     open: Option<(ProbeConnection, ServerKind)>,
+    /// The last answer on the open connection.
+    answer: QueryRows,
     /// The machine that the last login has reached.
     pub(super) machine: Option<Machine>,
     absent_until: u64,
@@ -77,18 +80,19 @@ pub(super) struct PositionSource {
 impl PositionSource {
     pub(super) fn new(
         connector: Rc<ProbeConnector>,
-        gate: Arc<Gate>,
+        worker: Rc<WorkerResources>,
         server: ProbedServer,
         account: Option<Arc<ProbeAccount>>,
         role: Role,
     ) -> Self {
         Self {
             connector,
-            gate,
+            worker,
             server,
             account,
             role,
             open: None,
+            answer: QueryRows::default(),
             machine: None,
             absent_until: 0,
             commits: LastCommits::default(),
@@ -98,19 +102,23 @@ impl PositionSource {
 
     /// Another source for the same address, without a connection yet.
     pub(super) fn sibling(&self) -> Self {
-        let (connector, gate) = (Rc::clone(&self.connector), Arc::clone(&self.gate));
+        let (connector, worker) = (Rc::clone(&self.connector), Rc::clone(&self.worker));
         let (server, account) = (self.server.clone(), self.account.clone());
-        Self::new(connector, gate, server, account, self.role)
+        Self::new(connector, worker, server, account, self.role)
     }
 
     pub(super) fn close(&mut self) {
         self.open = None;
     }
 
+    fn gate(&self) -> &Arc<Gate> {
+        self.worker.rows.gate(self.server.protocol)
+    }
+
     /// Waits until a `PAUSE` of the monitor's database requires the open connection to be closed.
     async fn must_close(&self) {
         match self.account.as_ref().filter(|_| self.is_open()) {
-            Some(account) => self.gate.pause_begun(&account.database).await,
+            Some(account) => self.gate().pause_begun(&account.database).await,
             None => std::future::pending().await,
         }
     }
@@ -140,12 +148,16 @@ impl PositionSource {
         let used = self
             .account
             .as_ref()
-            .map(|account| self.gate.enter(&account.database));
+            .map(|account| self.gate().enter(&account.database));
         if used.as_ref().is_some_and(DatabaseUse::is_paused) {
             self.close();
             return Err(std::io::Error::other("the monitor's database is paused").into());
         }
-        let asked = timeout(QUERY_TIMEOUT, self.ask_on_any_connection()).await;
+        let asked = {
+            let ticker = self.worker.ticker().clone();
+            let asking = pin!(self.ask_on_any_connection());
+            ticker.guard(QUERY_TIMEOUT, asking).await
+        };
         let position = match asked.unwrap_or(Err(ConnectError::Timeout)) {
             Err(error) if is_permanent(&error) => {
                 tracing::debug!(server = %self.server.address, %error, "no position");
@@ -180,8 +192,8 @@ impl PositionSource {
         let disabled = || ConnectError::Unusable("the monitor is disabled".into());
         let account = self.account.as_ref().ok_or_else(disabled)?;
         let mut connection = self.connector.connect(&self.server, account).await?;
-        connection.uses.push(self.gate.enter(&account.database));
-        self.commits = LastCommits::default();
+        connection.uses.push(self.gate().enter(&account.database));
+        (self.commits, self.answer) = Default::default();
         self.machine = connection.machine().await?;
         if self.role == Role::Reader && self.machine.is_none() {
             let reason = "the server does not say which machine it is";
@@ -197,9 +209,10 @@ impl PositionSource {
         (mut connection, kind): (ProbeConnection, ServerKind),
     ) -> Result<Position, ConnectError> {
         let asked = micros();
-        let answer = connection.query(kind.query(self.role)).await?;
+        let sql = kind.query(self.role);
+        connection.repeat(sql, &mut self.answer).await?;
         self.open = Some((connection, kind));
-        Ok(kind.position(self.role, &answer, &mut self.commits, asked))
+        Ok(kind.position(self.role, &self.answer, &mut self.commits, asked))
     }
 }
 
@@ -285,12 +298,15 @@ pub(super) async fn idle_until<T>(
     sources: &mut [PositionSource],
     demand: impl Future<Output = T>,
 ) -> T {
-    let mut demand = std::pin::pin!(demand);
+    let mut demand = pin!(demand);
     if let Some(open) = sources.iter().find(|source| source.is_open()) {
-        tokio::select! {
-            biased;
-            _ = timeout(IDLE_TIME, open.must_close()) => {}
-            demanded = &mut demand => return demanded,
+        {
+            let must_close = pin!(open.must_close());
+            tokio::select! {
+                biased;
+                demanded = &mut demand => return demanded,
+                _ = open.worker.ticker().guard(IDLE_TIME, must_close) => {}
+            }
         }
         sources.iter_mut().for_each(PositionSource::close);
     }

@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use quorumsql_config::{Protocol, RuntimeState, ServerAddress, ServerStatus};
 use quorumsql_io::ticker::micros;
-use tokio::time::timeout;
 
 use super::Domains;
 use crate::machine::Machine;
-use crate::pool::{ConnectError, ServerRows};
+use crate::pool::{ConnectError, WorkerResources};
 use crate::probe::{Identity, ProbeConnector, ProbedServer};
 
 /// Timeout for one server's answer, including the login.
@@ -33,7 +32,7 @@ pub(super) struct SurveyResult {
 pub(super) type Survey = HashMap<ServerAddress, SurveyResult>;
 
 pub(super) async fn run(
-    (domains, rows): (Arc<Domains>, Arc<ServerRows>),
+    (domains, worker): (Arc<Domains>, Rc<WorkerResources>),
     connector: Rc<ProbeConnector>,
     protocol: Protocol,
 ) {
@@ -54,7 +53,7 @@ pub(super) async fn run(
                 let mut connection = connector.connect(&server, account).await?;
                 Ok((connection.identify().await?, connection.machine().await?))
             };
-            let answer = timeout(QUERY_TIMEOUT, Box::pin(asking)).await;
+            let answer = worker.ticker().guard(QUERY_TIMEOUT, Box::pin(asking)).await;
             let answer = answer.unwrap_or(Err(ConnectError::Timeout));
             if let Err(error) = &answer
                 && last.is_none_or(|last| last.identity.is_some())
@@ -74,7 +73,7 @@ pub(super) async fn run(
                 },
             );
         }
-        domains.learn(protocol, survey.clone(), &rows);
+        domains.learn(protocol, survey.clone(), &worker.rows);
     }
 }
 

@@ -1,87 +1,72 @@
-//! The `positions` thread, which polls servers for their replication positions.
+//! The watcher: tasks that poll servers for their replication positions.
 //!
 //! Each domain has one task for its writers and one for each replica. The tasks query only on
-//! demand, and close their connections when there is none. Strong reads wait for these queries,
-//! which must not delay health checks, so the thread is separate from the monitor's `prober`.
+//! demand, and close their connections when there is none.
+//!
+//! The tasks run on the first worker, onto which sessions are packed. Waking a thread costs more
+//! than a position query, and there the queries share their system calls with the sessions'.
 
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use quorumsql_config::Protocol;
-use quorumsql_io::driver;
+use quorumsql_io::driver::{self, sleep};
 use quorumsql_io::ticker::micros;
-use tokio::time::{sleep, timeout};
 
 use super::backlog::WriterSample;
-use super::domains::{Demand, Domain, Domains};
+use super::domains::Domain;
+use super::early::Forecast;
 use super::position::Position;
 use super::replicas::Replicas;
 use super::source::{PositionSource, RETRY_PAUSE, Role, idle_until};
-use super::survey;
-use crate::dialer::Dialer;
+use super::{Readers, survey};
 use crate::machine::Machine;
-use crate::pool::ServerRows;
-use crate::probe::{ProbeConnector, ProbedServer, Prober};
+use crate::pool::WorkerResources;
+use crate::probe::{ProbeConnector, ProbedServer};
 
-/// Minimum interval between two queries to a writer, unless a read is waiting.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// From this round trip to the writer, in microseconds, replicas are queried at the same time as
+/// the writer. Over a shorter one, the query would reach most replicas before the commit does.
+const LONG_ROUND_TRIP: u64 = 500;
 
-/// Owns the thread that polls servers for their replication positions. Dropping it ends the thread.
-#[derive(Debug)]
-pub struct PositionWatcher {
-    _thread: Prober,
-}
-
-impl PositionWatcher {
-    /// Starts the thread.
-    ///
-    /// # Errors
-    /// The system has no thread or no descriptors left, or the caller is not in a tokio runtime.
-    pub fn start(
-        domains: Arc<Domains>,
-        rows: Arc<ServerRows>,
-        dialer: Arc<Dialer>,
-    ) -> io::Result<Self> {
-        let thread = Prober::start("positions", dialer)?;
-        thread.spawn(move |connector| supervise(domains, rows, Rc::new(connector)));
-        Ok(Self { _thread: thread })
-    }
-}
-
-/// Starts the tasks of each new domain.
-async fn supervise(domains: Arc<Domains>, rows: Arc<ServerRows>, connector: Rc<ProbeConnector>) {
-    for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-        driver::spawn(survey::run(
-            (Arc::clone(&domains), Arc::clone(&rows)),
-            Rc::clone(&connector),
-            protocol,
-        ));
-    }
-    let mut started = Arc::<Vec<Arc<Domain>>>::default();
-    loop {
-        let all = domains.all.load_full();
-        for domain in all.iter() {
-            if !started.iter().any(|known| Arc::ptr_eq(known, domain)) {
-                start_tasks(domain, &connector, &rows);
-            }
+impl Readers {
+    /// Runs the watcher on this worker's thread, and starts the tasks of each new domain. Only one
+    /// worker may call this.
+    pub async fn watch(&self) {
+        let (worker, domains) = (&self.worker, &self.domains);
+        while !domains.is_watched.load(Ordering::Acquire) {
+            domains.changed.notified().await;
         }
-        started = all;
-        domains.changed.notified().await;
+        let connector = Rc::new(ProbeConnector::of_worker(worker).with_node_share());
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            driver::spawn(survey::run(
+                (Arc::clone(domains), Rc::clone(worker)),
+                Rc::clone(&connector),
+                protocol,
+            ));
+        }
+        let mut started = Arc::<Vec<Arc<Domain>>>::default();
+        loop {
+            let all = domains.all.load_full();
+            for domain in all.iter() {
+                if !started.iter().any(|known| Arc::ptr_eq(known, domain)) {
+                    start_tasks(domain, &connector, worker);
+                }
+            }
+            started = all;
+            domains.changed.notified().await;
+        }
     }
 }
 
-fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, rows: &ServerRows) {
+fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, worker: &Rc<WorkerResources>) {
     let members = &domain.members;
     if members.writers.is_empty() || members.readers.is_empty() {
         return domain.give_up_waiting();
     }
     let source = |server: &ProbedServer, role| {
         let (connector, account) = (Rc::clone(connector), members.account.clone());
-        let gate = Arc::clone(rows.gate(server.protocol));
-        PositionSource::new(connector, gate, server.clone(), account, role)
+        PositionSource::new(connector, Rc::clone(worker), server.clone(), account, role)
     };
     let readers = members.readers.iter().zip(&domain.rows);
     let readers = readers
@@ -100,10 +85,13 @@ async fn watch_writers(
     readers: Vec<Rc<Replicas>>,
 ) {
     let mut reached = vec![0; writers.len()];
+    let (signals, mut forecast, mut round_trip) = (&domain.signals, Forecast::default(), 0);
     loop {
-        idle_until(&mut writers, domain.demanded(Demand::Soon)).await;
-        domain.take_demand();
-        let time = micros();
+        idle_until(&mut writers, signals.sample_due()).await;
+        let (time, hints) = signals.begin_sample();
+        if round_trip >= LONG_ROUND_TRIP && forecast.expects_commits(hints) {
+            readers.iter().for_each(|reader| reader.ask_ahead());
+        }
         follow_pools(&domain, &mut writers, &mut reached);
         let Some(positions) = ask_all(&mut writers).await else {
             domain.give_up_waiting();
@@ -114,9 +102,11 @@ async fn watch_writers(
         if *domain.is_replaced.borrow() {
             return;
         }
+        round_trip = micros() - time;
         let sample = WriterSample { time, positions };
+        forecast.learn(&sample, hints);
+        signals.set_still_since(forecast.still_since());
         readers.iter().for_each(|reader| reader.add(&sample));
-        let _is_urgent = timeout(INTERVAL, domain.demanded(Demand::Now)).await;
     }
 }
 

@@ -175,6 +175,13 @@ impl ProbeConnector {
         }
     }
 
+    /// The same connector with the node's own share of the file descriptors, which clients cannot
+    /// use up.
+    pub(crate) fn with_node_share(self) -> Self {
+        let share = Share::Node;
+        Self { share, ..self }
+    }
+
     /// The same connector for health checks. Its logins reach the server in time even if a
     /// referenced password is not at hand, so that a slow program causes no failover.
     #[must_use]
@@ -354,6 +361,27 @@ impl ProbeConnection {
         let rows = pgsql::query_for(&mut link, sql, value, MAX_ANSWER).await;
         self.keep_if_usable(link, &rows);
         rows
+    }
+
+    /// Runs the one statement that this connection repeats, and puts its rows into `rows`, which
+    /// must be empty at the first call and unchanged afterwards. PostgreSQL plans the statement only
+    /// once. After an error, the connection must not repeat the statement.
+    pub(crate) async fn repeat(
+        &mut self,
+        sql: &str,
+        rows: &mut QueryRows,
+    ) -> Result<(), ConnectError> {
+        let mut link = self.take_link()?;
+        let answer = match self.protocol {
+            Protocol::Mysql => mysql::query(&mut link, sql, MAX_ANSWER).await,
+            Protocol::Pgsql => {
+                let columns = std::mem::take(&mut rows.columns);
+                pgsql::repeat(&mut link, sql, columns, MAX_ANSWER).await
+            }
+        };
+        self.keep_if_usable(link, &answer);
+        *rows = answer?;
+        Ok(())
     }
 
     /// Like [`Self::query`], for a response of at most `limit` bytes.

@@ -3,7 +3,7 @@
 use quorumsql_config::ProbeAccount;
 use quorumsql_io::Link;
 use quorumsql_wire::pgsql::backend::{self, tag};
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_wire::pgsql::frontend::{self, Target};
 
 use super::QueryRows;
 use crate::backend::LoginTarget;
@@ -67,6 +67,32 @@ pub(super) async fn query_for(
     frontend::sync(&mut request);
     link.send_bytes(&request).await?;
     Ok(rows(MessageReader::new(link, limit)).await?)
+}
+
+/// Executes the prepared statement `sql`, whose `columns` are known from its last answer. Without
+/// columns, prepares the statement first.
+pub(super) async fn repeat(
+    link: &mut Link,
+    sql: &str,
+    columns: Vec<String>,
+    limit: usize,
+) -> Result<QueryRows, ConnectError> {
+    const NAME: &[u8] = b"quorumsql_repeated";
+    let mut request = Vec::with_capacity(64);
+    if columns.is_empty() {
+        frontend::parse(&mut request, NAME, sql.as_bytes(), &[]);
+        frontend::describe(&mut request, Target::Statement, NAME);
+    }
+    // No parameters and no format codes, which means text.
+    frontend::bind(&mut request, b"", NAME, &[0; 6]);
+    frontend::execute(&mut request, b"", 0);
+    frontend::sync(&mut request);
+    link.send_bytes(&request).await?;
+    let mut answer = rows(MessageReader::new(link, limit)).await?;
+    if answer.columns.is_empty() {
+        answer.columns = columns;
+    }
+    Ok(answer)
 }
 
 async fn rows(messages: MessageReader<'_>) -> Result<QueryRows, BackendError> {

@@ -164,6 +164,13 @@ impl Lookup {
         (Basis(view.epoch()) != basis).then(|| Rc::clone(view))
     }
 
+    /// A check whether a verdict on `basis` still holds, for a connection that leaves its session
+    /// while the judged statement runs.
+    pub fn verdict_check(&self, basis: Basis) -> impl Fn() -> bool + use<> {
+        let view = (self.last.borrow().clone()).filter(|_| basis != Basis::default());
+        move || (view.as_ref()).is_none_or(|view| Basis(view.epoch()) == basis)
+    }
+
     /// Whether only explicitly called routines can leave state in the database that was viewed
     /// last.
     #[inline]

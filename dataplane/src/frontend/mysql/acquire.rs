@@ -14,6 +14,7 @@ use quorumsql_policy::workload::Entry;
 use quorumsql_servers::backend::mysql::align::AlignError;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql};
+use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pins::mysql::InsertId;
 use quorumsql_servers::pool::{self, Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::error_code;
@@ -32,13 +33,15 @@ use crate::worker::session::{Interruption, NoConnection, SessionEntry, Signal};
 /// The outcome of the acquire step.
 pub(super) enum Acquired {
     Ready(PooledConnection<Mysql>),
+    /// The request can be sent, but its answer needs confirmation.
+    Early(PooledConnection<Mysql>, EarlyRead),
     /// The request needs a dialogue, to prepare this connection or to wait for one.
     Pending(Option<PooledConnection<Mysql>>),
 }
 
 impl SessionState {
     /// Whether `request` can be sent to `server` without any internal command before it.
-    fn is_ready(&self, server: &Backend, request: &Request) -> bool {
+    pub(super) fn is_ready(&self, server: &Backend, request: &Request) -> bool {
         server.state.settings == self.settings
             && self.begin.is_none()
             && request
@@ -124,6 +127,8 @@ impl MysqlSession {
             };
             (self.core.hold.take(&wanted))
                 .or_else(|| self.core.account.pool.acquire_now(&request.config, &wanted))
+        } else if request.route.read().must_wait {
+            return (self.acquire_early(request)).unwrap_or(Acquired::Pending(None));
         } else {
             None
         };

@@ -20,6 +20,7 @@ mod commands;
 mod connection;
 mod counts;
 mod deadline;
+mod early;
 mod execute;
 mod fast_forward;
 mod greeting;
@@ -250,6 +251,12 @@ impl Session for MysqlSession {
     }
 
     async fn dialogue(&mut self) -> Next {
+        if let Phase::Running(running) = &mut self.phase
+            && let Some(early) = running.early.take()
+        {
+            let next = self.confirm_early(early).await;
+            return self.go_on(next);
+        }
         let Phase::Dialogue(task) = std::mem::replace(&mut self.phase, Phase::Idle) else {
             return self.go_on(Next::Wait);
         };

@@ -7,6 +7,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use quorumsql_io::Chunk;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pins::mysql::Writes;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
@@ -30,6 +31,8 @@ pub(super) struct RunningRequest {
     pub(super) server: PooledConnection<Mysql>,
     pub(super) request: Request,
     pub(super) scanner: ResponseScanner,
+    /// Set while the answer must not be read.
+    pub(super) early: Option<EarlyRead>,
     /// Bytes from the server that are not scanned yet, or that the scanner can only process
     /// together with later bytes.
     pub(super) rest: Option<Chunk>,

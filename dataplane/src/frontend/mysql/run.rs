@@ -61,6 +61,7 @@ impl MysqlSession {
                 self.skip_ignored_set(&request)?;
                 Break(match self.acquire(&request) {
                     Acquired::Ready(server) => self.send(server, request),
+                    Acquired::Early(server, early) => self.send_early(server, request, early),
                     Acquired::Pending(server) => {
                         self.start_dialogue(Task::Acquire(request, server))
                     }

@@ -115,6 +115,7 @@ impl MysqlSession {
             server,
             request,
             scanner,
+            early: None,
             rest: None,
             commit: None,
             is_overdue: false,

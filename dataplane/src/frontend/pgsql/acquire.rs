@@ -148,6 +148,7 @@ impl PgsqlSession {
             chunks: self.core.ctx.chunks().clone(),
             request: Request::default(),
             exchange: Exchange::Plain,
+            early: None,
             cancellation: None,
             awaits_write: false,
             pins: PinSet::default(),
@@ -165,7 +166,7 @@ impl PgsqlSession {
 impl AttachedServer {
     /// Whether `request` can be sent without internal commands before it. A failed transaction
     /// counts as ready, because it runs neither the proxy's commands nor the client's.
-    fn is_ready(&self, state: &SessionState, request: &Request) -> bool {
+    pub(super) fn is_ready(&self, state: &SessionState, request: &Request) -> bool {
         // SET TRANSACTION must come before any query of the transaction, the proxy's included.
         let sets_transaction = || {
             self.conn.status == TransactionStatus::InTransaction

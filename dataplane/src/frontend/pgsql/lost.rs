@@ -10,8 +10,10 @@ use quorumsql_config::Variables;
 use quorumsql_io::Chunk;
 use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_policy::pipeline::attempts::Failure;
+use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::Unfinished;
 use quorumsql_servers::fence::UNSEEN_WRITES;
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
@@ -349,10 +351,29 @@ impl PgsqlSession {
         }
     }
 
-    /// Closes the connection, and leaves the session as it was before the request in flight was
-    /// sent.
+    /// Closes the connection, and starts the request in flight again on another.
     #[cold]
     pub(super) fn run_again(&mut self, server: AttachedServer, cause: &str) {
+        let Some((conn, mut request)) = self.rewind(server) else {
+            return;
+        };
+        tracing::info!(session.id = self.entry.id(), server.addr = %conn.address(), cause, "statement runs again on another connection");
+        let avoid = if request.retry_after == Some(Failure::Refused) {
+            conn.avoid_refusing()
+        } else {
+            conn.avoid_lost()
+        };
+        request.attempts.retry_elsewhere(avoid, true);
+        self.phase.keep(request);
+    }
+
+    /// Leaves the session as it was before the request in flight was sent, and returns that request
+    /// with its connection. `None` if the request is not repeatable.
+    #[cold]
+    pub(super) fn rewind(
+        &mut self,
+        server: AttachedServer,
+    ) -> Option<(PooledConnection<Pgsql>, Request)> {
         let AttachedServer {
             conn,
             mut request,
@@ -360,9 +381,8 @@ impl PgsqlSession {
             ..
         } = server
         else {
-            return;
+            return None;
         };
-        tracing::info!(session.id = self.entry.id(), server.addr = %conn.address(), cause, "statement runs again on another connection");
         replay
             .sent
             .extend_from_slice(self.input.bytes.as_deref().unwrap_or_default());
@@ -374,15 +394,8 @@ impl PgsqlSession {
             .for_each(|name| drop(self.state.statements.remove(name)));
         self.state.portals.clear();
         self.entry.log.with(|trace| trace.discard_open(true));
-        let avoid = if request.retry_after == Some(Failure::Refused) {
-            conn.avoid_refusing()
-        } else {
-            conn.avoid_lost()
-        };
-        request.attempts.retry_elsewhere(avoid, true);
         request.has_bound = false;
-        request.begin_wait();
-        self.phase = Phase::Waiting(Box::new(request));
+        Some((conn, request))
     }
 
     /// Records a reader's refusal, and returns true if the request is to run on the writer instead.

@@ -97,7 +97,11 @@ impl PgsqlSession {
             _ => 0,
         };
         self.arm_timer();
-        Ok(Next::Wait)
+        Ok(if self.is_unconfirmed() {
+            Next::Dialogue
+        } else {
+            Next::Wait
+        })
     }
 
     /// Handles messages until one must wait, and returns that message's step.

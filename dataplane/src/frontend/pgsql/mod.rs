@@ -19,6 +19,7 @@ mod cache;
 mod connection;
 mod deadline;
 mod dynamic;
+mod early;
 mod execute;
 mod failover;
 mod inspect;
@@ -60,6 +61,7 @@ use quorumsql_servers::backend::pgsql::names::SettingNames;
 use quorumsql_servers::backend::pgsql::pending::PendingResponse;
 use quorumsql_servers::backend::pgsql::prepared::{Names, StatementText};
 use quorumsql_servers::backend::pgsql::settings::Settings;
+use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::notifiers::ListenStart;
 use quorumsql_servers::pins::{PinSet, PinTickets};
 use quorumsql_servers::pool::PooledConnection;
@@ -224,6 +226,8 @@ struct AttachedServer {
     /// The request in flight, or the last one.
     request: Request,
     exchange: Exchange,
+    /// Set while the answer to the request in flight must not be read.
+    early: Option<EarlyRead>,
     cancellation: Option<Cancellation>,
     /// The fence counts the request in flight as a write, and the request has not failed.
     awaits_write: bool,
@@ -405,7 +409,9 @@ impl Session for PgsqlSession {
 
     async fn dialogue(&mut self) -> Next {
         self.entry.activity.borrow_mut().0 = self.core.ctx.ticker().now();
-        let outcome = if self
+        let outcome = if self.is_unconfirmed() {
+            self.confirm_early().await
+        } else if self
             .server
             .as_deref()
             .is_some_and(AttachedServer::is_killing)

@@ -84,6 +84,8 @@ pub(super) struct Request {
     pub(super) wait: Option<Wait>,
     /// The failure after which the request may run again.
     pub(super) retry_after: Option<Failure>,
+    /// The request has been sent early, and its answer was discarded.
+    pub(super) has_run_early: bool,
     /// Set if the server has terminated the request. The request is repeated only if the cause was
     /// a shutdown.
     pub(super) terminated: Option<Box<Terminated>>,

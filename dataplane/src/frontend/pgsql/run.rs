@@ -64,6 +64,9 @@ impl PgsqlSession {
                     request = self.admit(config, request, header)?;
                 }
                 self.pass_fence(&mut request, header)?;
+                if request.route.read().must_wait {
+                    self.acquire_early(config, &request, source);
+                }
                 if let Break(step) = self.acquire(config, &request) {
                     return Break(self.phase.wait(request, step));
                 }
@@ -123,10 +126,15 @@ impl PgsqlSession {
 
 impl Phase {
     /// Keeps `request` while its message waits for `step`.
-    pub(super) fn wait(&mut self, mut request: Request, step: MessageStep) -> MessageStep {
+    pub(super) fn wait(&mut self, request: Request, step: MessageStep) -> MessageStep {
+        self.keep(request);
+        step
+    }
+
+    /// Keeps `request` until its message is handled again.
+    pub(super) fn keep(&mut self, mut request: Request) {
         request.begin_wait();
         *self = Self::Waiting(Box::new(request));
-        step
     }
 
     /// Keeps `request` until a dialogue has performed `wait`.

@@ -34,6 +34,7 @@
 //! | admit | the end of its database's pause | at most a cache fill, which only equal statements await |
 //! | admit | a slot under the workload limits | the same |
 //! | acquire | a connection of the pool | the same, and its slot for at most 250 ms |
+//! | relay | the writer's position, if it has been sent early | its connection, for at most 200 ms |
 //!
 //! No request waits while it holds something that a running session needs. A request that gets no
 //! connection at once gives its slot back. If the limits are full when its connection comes, it
@@ -59,6 +60,7 @@ mod admission;
 mod affinity;
 mod begin;
 mod cache;
+mod early;
 mod failover;
 mod inspect;
 mod log;

@@ -65,6 +65,11 @@ impl<P> Sharing<P> {
         self.lookup.outdated_view(basis)
     }
 
+    /// A check whether a verdict on `basis` still holds, which outlives the session.
+    pub(super) fn verdict_check(&self, basis: Basis) -> impl Fn() -> bool + use<P> {
+        self.lookup.verdict_check(basis)
+    }
+
     /// Whether the last catalog shows that only routines named in a statement's text can leave
     /// state.
     #[inline]

@@ -5,7 +5,6 @@ use mysql_async::{Conn, Row};
 use quorumsql_config::{Protocol, ReadConsistency};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_harness::servers::MariaDb;
-use quorumsql_servers::consistency::PositionWatcher;
 
 use super::Twins;
 use crate::fixtures::mysql_login;
@@ -30,7 +29,7 @@ impl Mariadb {
 
 impl Twins for Mariadb {
     type Client = Conn;
-    type Plane = (Proxy, PositionWatcher);
+    type Plane = Proxy;
 
     const PROTOCOL: Protocol = Protocol::Mysql;
     const ROUTINES: &[&str] = &[
@@ -76,7 +75,7 @@ impl Twins for Mariadb {
     ];
 
     fn data_plane(plane: &Self::Plane) -> &DataPlane {
-        &plane.0.plane
+        &plane.plane
     }
 
     fn begin(&self, caches: bool) -> Self::Plane {
@@ -90,13 +89,12 @@ impl Twins for Mariadb {
         setup.rules.extend(caches.then(super::cache::rule));
         setup.variables.read_consistency = ReadConsistency::Session;
         let proxy = setup.start();
-        let watcher = proxy.plane.watch_positions().unwrap();
-        (proxy, watcher)
+        proxy.plane.watch_positions();
+        proxy
     }
 
     async fn connect(&self, plane: Option<&Self::Plane>, user: &str) -> Conn {
-        let (port, schema) =
-            plane.map_or((self.0[0].port, "twin"), |(proxy, _)| (proxy.port, "demo"));
+        let (port, schema) = plane.map_or((self.0[0].port, "twin"), |proxy| (proxy.port, "demo"));
         let login = mysql_login(port, user, user).db_name(Some(schema));
         Conn::new(login).await.unwrap()
     }

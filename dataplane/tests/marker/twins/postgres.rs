@@ -4,7 +4,6 @@ use quorumsql_config::rules::RuleRow;
 use quorumsql_config::{Protocol, ReadConsistency, Variables};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_servers::consistency::PositionWatcher;
 use tokio_postgres::Client;
 
 use super::Twins;
@@ -34,7 +33,7 @@ impl Postgresql {
 
 impl Twins for Postgresql {
     type Client = Client;
-    type Plane = (Plane, PositionWatcher);
+    type Plane = Plane;
 
     const PROTOCOL: Protocol = Protocol::Pgsql;
     const ROUTINES: &[&str] = &[
@@ -112,7 +111,7 @@ impl Twins for Postgresql {
     ];
 
     fn data_plane(plane: &Self::Plane) -> &DataPlane {
-        &plane.0.plane
+        &plane.plane
     }
 
     fn begin(&self, caches: bool) -> Self::Plane {
@@ -140,14 +139,13 @@ impl Twins for Postgresql {
             ..quick()
         });
         let plane = setup.start();
-        let watcher = plane.plane.watch_positions().unwrap();
-        (plane, watcher)
+        plane.plane.watch_positions();
+        plane
     }
 
     async fn connect(&self, plane: Option<&Self::Plane>, user: &str) -> Client {
-        let (port, database) = plane.map_or((self.primary.port, "twin"), |(plane, _)| {
-            (plane.port, "demo")
-        });
+        let (port, database) =
+            plane.map_or((self.primary.port, "twin"), |plane| (plane.port, "demo"));
         connect(config_at(port).user(user).password(user).dbname(database))
             .await
             .unwrap()

@@ -50,9 +50,11 @@ pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Ch
         "USE" => Chatter::Use(tokens.get(1).map(Token::unquoted).unwrap_or_default()),
         "SHUTDOWN" => Chatter::Shutdown,
         "SELECT"
-            if tokens
-                .iter()
-                .any(|token| token.is("pg_stat_wal_receiver") || token.is("pg_walfile_name")) =>
+            if tokens.iter().any(|token| {
+                token.is("pg_stat_wal_receiver")
+                    || token.is("pg_stat_get_wal_receiver")
+                    || token.is("pg_walfile_name")
+            }) =>
         {
             Chatter::StatementResult(facts.server.replication.recovery_status(facts.server.id))
         }

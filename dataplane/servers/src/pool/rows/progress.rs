@@ -42,6 +42,8 @@ pub(crate) struct MachineProgress {
     applied: AtomicU64,
     /// Like `applied`, but proven by replication positions, never derived from an assumed lag.
     proven: AtomicU64,
+    /// Grows whenever `proven` comes to depend on a newer position of the machine.
+    epoch: AtomicU64,
     /// Reads should not wait for the machine: it lags, or nobody asks for its position.
     pub(crate) is_late: AtomicBool,
     /// A read has needed this progress since the watcher last cleared the flag.
@@ -54,6 +56,7 @@ impl MachineProgress {
             machine,
             applied: AtomicU64::new(0),
             proven: AtomicU64::new(0),
+            epoch: AtomicU64::new(0),
             is_late: AtomicBool::new(true),
             is_wanted: AtomicBool::new(false),
         }
@@ -61,6 +64,21 @@ impl MachineProgress {
 
     pub(crate) fn has(&self, since: u64) -> bool {
         self.applied.load(Ordering::Acquire) >= since
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Acquire)
+    }
+
+    /// Begins an epoch. Call this before the [`Progress::advance`] that needs it.
+    pub(crate) fn begin_epoch(&self) {
+        self.epoch.fetch_add(1, Ordering::Release);
+    }
+
+    /// Whether positions prove that the machine had the commits up to `since` when `epoch` began.
+    pub(crate) fn had_in(&self, epoch: u64, since: u64) -> bool {
+        // In this order, the epoch is at least that of the value of `proven`.
+        self.proven.load(Ordering::Acquire) >= since && self.epoch() == epoch
     }
 
     /// Sets `is_wanted`. The usual call does not write to the memory that all workers share.
