@@ -179,7 +179,7 @@ install_mcp_sdks() {
         say "installing the MCP SDK for Python"
         pip_install "$QUORUMSQL_PYTHON" --no-compile mcp==2.4.1
     fi
-    npm_install "the MCP SDK for TypeScript" node/tests/ai/sdk "$QUORUMSQL_MCP/sdk" --ignore-scripts
+    npm_install "the MCP SDK for TypeScript and oidc-provider" node/tests/ai/sdk "$QUORUMSQL_MCP/sdk" --ignore-scripts
 }
 
 # The embedding model all-MiniLM-L6-v2, and what runs it as an endpoint.

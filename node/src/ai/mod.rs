@@ -24,7 +24,7 @@ mod service;
 mod supervisor;
 mod targets;
 
-use quorumsql_ai_mcp::rules;
+use quorumsql_ai_mcp::{curated, oauth, rules};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_proto::ai;
 use quorumsql_runtime::RowValidator;
@@ -39,13 +39,14 @@ pub(crate) use self::nearest::WorkerIndex;
 pub(crate) use self::retrieval::Retrieval;
 pub(crate) use self::supervisor::{Parts, Supervisor};
 
-/// The checks of a LOAD, with those of MCP rules and of the module RAG by the worker's own code.
+/// The checks of a LOAD, with those of MCP and of the module RAG by the worker's own code.
 pub(crate) struct NodeValidator;
 
 impl Validator for NodeValidator {
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
         let warnings = RowValidator.validate(module, tables)?;
         check_rules(tables)?;
+        check_access(tables)?;
         quorumsql_ai_retrieval::config::check(&mcp::rag(tables)?)?;
         Ok(warnings)
     }
@@ -72,6 +73,14 @@ impl Validator for NodeValidator {
 /// Compiles `mcp_query_rules` as the worker will, if the table is among `tables`.
 pub(crate) fn check_rules(tables: &[TableRows]) -> Result<(), String> {
     rules::check(&mcp::rules(tables)?).map_err(|why| format!("mcp_query_rules {why}"))
+}
+
+/// Checks the users' claims and the curated tools, as far as they are among `tables`.
+/// Only a LOAD does so: the worker leaves out what it cannot parse, which admits nobody.
+fn check_access(tables: &[TableRows]) -> Result<(), String> {
+    oauth::check_claims(&mcp::users(tables)?)?;
+    let targets = mcp::targets(tables)?.into_iter().map(|one| one.public);
+    curated::check(&mcp::tools(tables)?, &targets.collect::<Vec<_>>())
 }
 
 /// What the worker is told of the committed rows.
@@ -112,6 +121,9 @@ pub(crate) fn load_warnings(
         let config = dataplane.config();
         let of_target = |one| targets::warning(one, &config, &state.targets);
         warnings.extend(mcp.targets.iter().filter_map(of_target));
+    }
+    if is_loaded(MCP_PROFILES) || is_loaded("MCP USERS") {
+        warnings.extend(curated::warnings(&mcp.users, &mcp.tools));
     }
     if is_loaded("RAG") {
         warnings.extend(rag::warnings(mcp));

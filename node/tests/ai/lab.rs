@@ -259,8 +259,18 @@ impl Lab {
         method: &str,
         params: &Value,
     ) -> StreamOwned<ClientConnection, TcpStream> {
-        let body =
-            json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).to_string();
+        let request = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
+        self.post(node, token, &request)
+    }
+
+    /// As [`Self::send`], for any message.
+    pub(crate) fn post(
+        &self,
+        node: usize,
+        token: &str,
+        message: &Value,
+    ) -> StreamOwned<ClientConnection, TcpStream> {
+        let body = message.to_string();
         let request = format!(
             "POST /mcp HTTP/1.1\r\nHost: {}\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\
              Content-Type: application/json\r\nAccept: application/json, text/event-stream\r\n\

@@ -10,6 +10,7 @@
 mod catalog;
 mod lab;
 mod node;
+mod oauth;
 mod rag;
 mod server;
 mod sql;
@@ -29,11 +30,14 @@ const BASIC_PARTS: &[Part] = &[
     ("input", server::input::check),
     ("calls", server::calls::check),
     ("proxy_tools", server::proxy_tools::check),
+    // After the parts that look for refusals in the audit, which takes only so many a minute.
+    ("oauth", oauth::check),
 ];
 
 const FURTHER_PARTS: &[Part] = &[
     ("sql_mysql_9", sql::check_mysql_9),
     ("sdks", server::sdks::check),
+    ("oauth_flow", oauth::flow::check),
     ("conformance", server::conformance::check),
     // It restarts nodes, and switches MCP off.
     ("worker", node::worker::check),

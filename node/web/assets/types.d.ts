@@ -267,6 +267,7 @@ export interface Views {
     | "phase"
     | "call_id"
     | "username"
+    | "subject"
     | "tool"
     | "target_id"
     | "digest_text"

@@ -2,6 +2,7 @@
 //! statistics.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,9 +15,9 @@ use serde_json::{Map, Value};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admission::{Admission, Bucket, Capacity};
+use crate::admission::{Bucket, Capacity};
 use crate::scope::Scope;
-use crate::services::Services;
+use crate::server::Server;
 use crate::tool::Tool;
 
 /// The most records that wait for the node. While the queue is full, no call runs.
@@ -51,7 +52,7 @@ pub(crate) struct Audit {
     records: mpsc::Sender<ai::Record>,
     counts: Mutex<Counts>,
     refusals: Mutex<Bucket>,
-    counted: Notify,
+    counted: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -83,7 +84,7 @@ impl Audit {
             records,
             counts: Mutex::default(),
             refusals: Mutex::new(Bucket::full(Instant::now())),
-            counted: Notify::new(),
+            counted: Arc::default(),
         };
         (audit, receiver)
     }
@@ -125,13 +126,14 @@ impl Audit {
         self.counted.notify_one();
     }
 
+    /// A handle with which another task does what [`Self::wake`] does.
+    pub(crate) fn waker(&self) -> Arc<Notify> {
+        self.counted.clone()
+    }
+
     /// Sends reports, one at a time, for as long as the worker runs.
-    pub(crate) async fn report(
-        &self,
-        services: &Services,
-        admission: &Admission,
-        mut queue: mpsc::Receiver<ai::Record>,
-    ) {
+    pub(crate) async fn report(&self, server: &Server, mut queue: mpsc::Receiver<ai::Record>) {
+        let services = &server.services;
         let (mut node, mut reported, mut first) = (services.node.clone(), Vec::new(), None);
         loop {
             let mut records = Vec::from_iter(first.take());
@@ -147,7 +149,7 @@ impl Audit {
                 .cloned()
                 .collect();
             reported = checks;
-            let report = self.assemble(admission, records, targets);
+            let report = self.assemble(server, records, targets);
             while let Err(error) = node.report(report.clone()).await {
                 tracing::warn!("the node takes no report of MCP calls: {}", error.message());
                 sleep(NODE_WAIT).await;
@@ -179,7 +181,7 @@ impl Audit {
 
     fn assemble(
         &self,
-        admission: &Admission,
+        server: &Server,
         records: Vec<ai::Record>,
         targets: Vec<ai::TargetCheck>,
     ) -> ai::ReportRequest {
@@ -194,9 +196,9 @@ impl Audit {
             records,
             requests: counts.requests.into_iter().map(count).collect(),
             targets,
-            connections: admission.used(&Capacity::Connections) as u32,
+            connections: server.admission.used(&Capacity::Connections) as u32,
             dropped_records: counts.dropped,
-            issuer_error: String::new(),
+            issuer_error: server.oauth().map(|it| it.error()).unwrap_or_default(),
         }
     }
 }

@@ -42,6 +42,8 @@ pub(crate) struct Call {
     /// The configuration under which the call runs.
     pub config: Arc<Config>,
     pub user: Arc<User>,
+    /// The subject of an OAuth token, which tells the people of one user apart; else empty.
+    pub subject: String,
     /// The arguments, after any rewriting by rules.
     pub arguments: Arguments,
     /// Whether a rule has rewritten the arguments.

@@ -11,6 +11,7 @@ use quorumsql_proto::ai;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 
+use crate::curated::CuratedTool;
 use crate::rules::Rules;
 use crate::user::{Addresses, User};
 
@@ -24,6 +25,8 @@ pub struct Config {
     pub(crate) users: HashMap<String, Arc<User>>,
     /// The valid tokens, by id.
     pub(crate) tokens: HashMap<String, ai::Token>,
+    /// The active curated tools.
+    pub(crate) tools: Vec<CuratedTool>,
     /// The MCP query rules, or why they cannot be used.
     pub(crate) rules: Result<Rules, String>,
     /// The clients that `mcp-client_cidrs` admits.
@@ -52,6 +55,7 @@ impl Config {
             targets: node.targets.drain(..).map(Arc::new).collect(),
             users: node.users.drain(..).map(user).collect(),
             tokens: node.tokens.drain(..).map(token).collect(),
+            tools: node.tools.drain(..).filter_map(curated_tool).collect(),
             rules: Rules::compile(&node.rules),
             data_dir: node.data_dir.as_str().into(),
             node,
@@ -72,6 +76,14 @@ impl Config {
             .iter()
             .filter(|target| user.has_target(&target.id))
     }
+}
+
+/// LOAD has checked the row, but a later build may have a built-in tool of the same name.
+fn curated_tool(row: ai::CuratedTool) -> Option<CuratedTool> {
+    let name = row.name.clone();
+    CuratedTool::parse(row)
+        .inspect_err(|why| tracing::warn!("mcp_tools ({name}) is not offered: {why}"))
+        .ok()
 }
 
 /// The TLS settings of the port, with the node's certificate.

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use quorumsql_ai_tool::{Arguments, ErrorCode, Parameter, cut, plain_name};
+use quorumsql_ai_tool::{Arguments, ErrorCode, Parameter, cut, input_schema, plain_name};
 use quorumsql_proto::ai;
 use rmcp::model::{
     self, CacheScope, CallToolRequestParams, CallToolResponse, CallToolResult, ContentBlock,
@@ -17,8 +17,9 @@ use rmcp::model::{
 use rmcp::service::RequestContext;
 use rmcp::{ErrorData, RoleServer, ServerHandler};
 
+use crate::curated::CuratedTool;
 use crate::instructions::instructions;
-use crate::pipeline::{self, Reply};
+use crate::pipeline::{self, Callee, Reply};
 use crate::registry;
 use crate::request::Request;
 use crate::scope::Scope;
@@ -48,6 +49,20 @@ impl Handler {
         self.sees_scope(tool.scope)
             && user.has_tool(tool.name, tool.scope)
             && (tool.target == TargetUse::None || self.0.config.targets_of(user).next().is_some())
+    }
+
+    fn sees_curated(&self, tool: &CuratedTool) -> bool {
+        self.sees_scope(Scope::QueryNamed) && tool.is_offered_to(&self.0.caller.user)
+    }
+
+    /// The tool with this name, whether or not the caller may use it.
+    fn find_tool(&self, name: &str) -> Option<Callee<'_>> {
+        let name = plain_name(name);
+        let built_in = registry::tools().find(|tool| plain_name(tool.name) == name);
+        let curated = || self.0.config.tools.iter().find(|it| it.row.name == name);
+        built_in
+            .map(Callee::BuiltIn)
+            .or_else(|| curated().map(Callee::Curated))
     }
 
     fn resources(&self) -> impl Iterator<Item = &'static Resource> {
@@ -80,15 +95,21 @@ impl Handler {
 
     /// Refuses and audits a call of a tool or resource that the caller cannot see. The error does
     /// not reveal whether the name exists.
-    fn unknown(&self, kind: &str, name: &str, tool: Option<&Tool>) -> ErrorData {
+    fn unknown(&self, kind: &str, name: &str, tool: Option<Callee<'_>>) -> ErrorData {
         let record = ai::Record {
-            tool: tool.map(|tool| tool.name.into()).unwrap_or_default(),
+            tool: tool.map(|tool| tool.name().into()).unwrap_or_default(),
             error_code: "UNKNOWN_TOOL".into(),
             ..self.0.record.clone()
         };
         self.0.server.audit.refusal(ai::Phase::Denied, record);
         ErrorData::invalid_params(format!("{kind}: {}", cut(name, MAX_QUOTED_BYTES)), None)
     }
+}
+
+fn describe_curated(tool: &CuratedTool) -> model::Tool {
+    let schema = input_schema(&tool.visible_parameters());
+    model::Tool::new(tool.row.name.clone(), tool.row.description.clone(), schema)
+        .with_annotations(ToolAnnotations::new().open_world(false).read_only(true))
 }
 
 /// Refuses any cursor. Every list fits one page, so this server never issues a cursor.
@@ -144,6 +165,12 @@ impl ServerHandler for Handler {
         first_page(&page)?;
         let visible = registry::tools().filter(|tool| self.sees(tool));
         let mut tools: Vec<_> = visible.map(|tool| self.describe(tool)).collect();
+        let curated = self.0.config.tools.iter();
+        tools.extend(
+            curated
+                .filter(|it| self.sees_curated(it))
+                .map(describe_curated),
+        );
         tools.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(ListToolsResult::with_all_items(tools)
             .with_ttl_ms(LIST_TTL_MS)
@@ -155,9 +182,12 @@ impl ServerHandler for Handler {
         call: CallToolRequestParams,
         context: Context,
     ) -> Result<CallToolResponse, ErrorData> {
-        let name = plain_name(&call.name);
-        let known = registry::tools().find(|tool| plain_name(tool.name) == name);
-        let Some(tool) = known.filter(|tool| self.sees(tool)) else {
+        let known = self.find_tool(&call.name);
+        let is_seen = |callee: &Callee<'_>| match callee {
+            Callee::BuiltIn(tool) => self.sees(tool),
+            Callee::Curated(tool) => self.sees_curated(tool),
+        };
+        let Some(tool) = known.filter(is_seen) else {
             return Err(self.unknown("Unknown tool", &call.name, known));
         };
         let reply = pipeline::run(
@@ -231,7 +261,8 @@ impl ServerHandler for Handler {
         let Some((resource, arguments)) = found else {
             return Err(self.unknown(NOT_FOUND, &read.uri, None));
         };
-        let reply = pipeline::run(&self.0, &resource.tool, arguments, &context.ct).await;
+        let tool = Callee::BuiltIn(&resource.tool);
+        let reply = pipeline::run(&self.0, tool, arguments, &context.ct).await;
         let meta = meta(&reply);
         match reply.error {
             None => {}

@@ -8,9 +8,10 @@
 //! 1. **Configure.** The node reads the tables `mcp_*` and the tokens (`node/runtime/src/mcp`),
 //!    opens port 6071, starts the worker with that socket, and streams it a [`Config`]
 //!    (`node/src/ai/supervisor.rs`).
-//! 2. **Admit.** `http` checks TLS, the token and the caps on requests. The library `rmcp` decodes
-//!    the protocol and calls `handler`, which shows only the tools of the caller's scopes.
-//!    `pipeline` checks the arguments, the target, the [`rules`] and the limits.
+//! 2. **Admit.** `http` checks TLS, the token (the node's own, or one of [`oauth`]) and the caps on
+//!    requests. The library `rmcp` decodes the protocol and calls `handler`, which shows only the
+//!    built-in and [`curated`] tools of the caller's scopes. `pipeline` checks the arguments, the
+//!    target, the [`rules`] and the limits.
 //! 3. **Read.** One of the `tools` runs. Tools on databases connect through the data plane with
 //!    `quorumsql_ai_sql`. Tools on statistics and configuration ask the node instead
 //!    (`node/src/ai/service.rs`, `node/admin/src/agents.rs`).
@@ -26,9 +27,11 @@ mod audit;
 mod call;
 mod catalog;
 mod config;
+pub mod curated;
 mod handler;
 mod http;
 mod instructions;
+pub mod oauth;
 mod output;
 mod pipeline;
 mod registry;

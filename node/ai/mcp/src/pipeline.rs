@@ -19,12 +19,14 @@ use crate::admission::{Capacity, Demand, Permit};
 use crate::audit::{MAX_ARGUMENTS_BYTES, Reservation, describe_arguments};
 use crate::call::{AuditNotes, Call, Limits};
 use crate::config::{Config, target_unavailable};
+use crate::curated::CuratedTool;
 use crate::output::Output;
 use crate::request::Request;
 use crate::rules::{Action, RuleInput, Subject, Verdict};
 use crate::scope::Scope;
 use crate::tool::{TARGET_ID, TargetUse, Tool};
 use crate::tools::rag::target_of_documents;
+use crate::tools::sql::curated::RUNNER;
 
 /// The limits of a call without a target.
 const DEFAULT_ROWS: u64 = 1_000;
@@ -50,11 +52,28 @@ pub(crate) struct Reply {
     pub(crate) error: Option<ToolError>,
 }
 
-/// Runs `tool` and audits the call. The handler has checked that the caller may use the tool.
+/// The tool that a client has named.
+#[derive(Clone, Copy)]
+pub(crate) enum Callee<'a> {
+    BuiltIn(&'static Tool),
+    Curated(&'a CuratedTool),
+}
+
+impl<'a> Callee<'a> {
+    /// The name that rules match and the audit shows.
+    pub(crate) fn name(self) -> &'a str {
+        match self {
+            Self::BuiltIn(tool) => tool.name,
+            Self::Curated(tool) => &tool.row.name,
+        }
+    }
+}
+
+/// Runs `callee` and audits the call. The handler has checked that the caller may use the tool.
 /// `disconnected` fires when the client has gone.
 pub(crate) async fn run(
     request: &Request,
-    tool: &'static Tool,
+    callee: Callee<'_>,
     given: Map<String, Value>,
     disconnected: &CancellationToken,
 ) -> Reply {
@@ -73,12 +92,12 @@ pub(crate) async fn run(
         reservation,
         record: ai::Record {
             call_id: id.clone(),
-            tool: tool.name.into(),
+            tool: callee.name().into(),
             ..request.record.clone()
         },
         has_begun: false,
     };
-    let steps = AssertUnwindSafe(steps(request, tool, given, &mut audit)).catch_unwind();
+    let steps = AssertUnwindSafe(steps(request, callee, given, &mut audit)).catch_unwind();
     let outcome = tokio::select! {
         biased;
         outcome = steps => outcome.unwrap_or_else(|_| Err(ToolError::internal("the tool has panicked"))),
@@ -141,10 +160,14 @@ impl CallAudit<'_> {
 
 async fn steps(
     request: &Request,
-    tool: &'static Tool,
+    callee: Callee<'_>,
     given: Map<String, Value>,
     audit: &mut CallAudit<'_>,
 ) -> Result<Output, ToolError> {
+    let (tool, given) = match callee {
+        Callee::BuiltIn(tool) => (tool, given),
+        Callee::Curated(curated) => (&RUNNER, curated.bind(given, &request.caller.claims)?),
+    };
     let arguments = Arguments::check(&tool.all_parameters(), given)?;
     let target = match (tool.target, arguments.text(TARGET_ID.name)) {
         (TargetUse::None, _) => None,
@@ -161,6 +184,7 @@ async fn steps(
     };
     let verdict = apply_rules(
         request,
+        callee.name(),
         tool,
         target.as_deref(),
         &arguments,
@@ -190,6 +214,7 @@ async fn steps(
         services: request.server.services.clone(),
         config: request.config.clone(),
         user: request.caller.user.clone(),
+        subject: request.caller.claims.subject().into(),
         arguments,
         rewritten: verdict.rewritten.is_some(),
         limits,
@@ -230,6 +255,7 @@ fn find_target(request: &Request, id: Option<&str>) -> Result<Arc<ai::Target>, T
 /// Evaluates the rules, and notes the call and the verdict in `record`.
 fn apply_rules(
     request: &Request,
+    name: &str,
     tool: &Tool,
     target: Option<&ai::Target>,
     arguments: &Arguments,
@@ -238,7 +264,7 @@ fn apply_rules(
     let json;
     let input = RuleInput {
         user: request.caller.user.name(),
-        tool: tool.name,
+        tool: name,
         target,
         schema: arguments.text("schema"),
         subject: match arguments.text("sql") {
@@ -414,10 +440,9 @@ async fn cancelled(
             }
         }
     };
-    let (mut configs, token_id) = (request.server.config.subscribe(), &request.caller.token_id);
+    let mut configs = request.server.config.subscribe();
     let is_ended = |config: &Arc<Config>| {
-        config.node.killed_calls.iter().any(|id| id == call_id)
-            || !(token_id.is_empty() || config.tokens.contains_key(token_id))
+        config.node.killed_calls.iter().any(|id| id == call_id) || request.caller.is_revoked(config)
     };
     tokio::select! {
         () = disconnected.cancelled() => "the client has left",

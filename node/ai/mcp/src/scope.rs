@@ -7,6 +7,8 @@ pub(crate) enum Scope {
     QueryMeta,
     /// Read rows.
     QuerySql,
+    /// Call curated tools.
+    QueryNamed,
     /// Harvest, and write to the catalogue.
     CatalogWrite,
     /// Mark a summary as reviewed.
@@ -28,8 +30,8 @@ pub(crate) enum Scope {
 }
 
 impl Scope {
-    /// The scopes that make tools visible. `CatalogReview` is missing: it only widens what other
-    /// tools may do, and the shared token of a path must not have it.
+    /// The scopes that make built-in tools visible, which the shared token of a path has.
+    /// `CatalogReview` is missing: it only widens what other tools may do.
     pub(crate) const OF_TOOLS: [Self; 10] = [
         Self::QueryMeta,
         Self::QuerySql,
@@ -48,6 +50,7 @@ impl Scope {
         match self {
             Self::QueryMeta => "query:meta",
             Self::QuerySql => "query:sql",
+            Self::QueryNamed => "query:named",
             Self::CatalogWrite => "catalog:write",
             Self::CatalogReview => "catalog:review",
             Self::Stats => "stats",
@@ -63,7 +66,11 @@ impl Scope {
     /// The group whose path, `/mcp/GROUP`, lists the tools of this scope.
     pub(crate) fn group(self) -> &'static str {
         match self {
-            Self::QueryMeta | Self::QuerySql | Self::CatalogWrite | Self::CatalogReview => "query",
+            Self::QueryMeta
+            | Self::QuerySql
+            | Self::QueryNamed
+            | Self::CatalogWrite
+            | Self::CatalogReview => "query",
             Self::Stats => "stats",
             Self::ConfigRead | Self::ConfigPropose => "config",
             Self::AdminRead => "admin",

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorumsql_ai_retrieval::RagContext;
 use quorumsql_ai_sql::account::Accounts;
 use quorumsql_proto::ai::node_client::NodeClient;
@@ -12,6 +13,7 @@ use crate::admission::Admission;
 use crate::audit::Audit;
 use crate::catalog::Catalog;
 use crate::config::Config;
+use crate::oauth::{Oauth, Urls};
 use crate::services::Services;
 
 /// The configuration, counters and audit queue that all requests share.
@@ -21,6 +23,8 @@ pub struct Server {
     pub(crate) services: Arc<Services>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) audit: Audit,
+    /// Apart from `config`, because the issuer's keys outlive a change of other settings.
+    oauth: Mutex<Option<Arc<Oauth>>>,
 }
 
 impl Server {
@@ -36,7 +40,7 @@ impl Server {
         let (audit, records) = Audit::new();
         let catalog = Catalog::start(channel, &config.data_dir);
         let server = Arc::new(Self {
-            config: watch::Sender::new(config),
+            config: watch::Sender::new(config.clone()),
             services: Arc::new(Services {
                 node,
                 accounts,
@@ -45,23 +49,35 @@ impl Server {
             }),
             admission: Arc::default(),
             audit,
+            oauth: Mutex::default(),
         });
+        server.follow_issuer(&config);
         let reporting = server.clone();
-        tokio::spawn(async move {
-            let Self {
-                audit,
-                services,
-                admission,
-                ..
-            } = &*reporting;
-            audit.report(services, admission, records).await;
-        });
+        tokio::spawn(async move { reporting.audit.report(&reporting, records).await });
         server
     }
 
     /// Puts `config` in force for new requests. Calls end that it kills, or whose token it revokes.
     pub fn update(&self, config: Arc<Config>) {
         self.admission.forget_removed_users(&config);
+        self.follow_issuer(&config);
         self.config.send_replace(config);
+    }
+
+    /// The OAuth issuer, if one is configured.
+    pub(crate) fn oauth(&self) -> Option<Arc<Oauth>> {
+        self.oauth.lock().clone()
+    }
+
+    fn follow_issuer(&self, config: &Config) {
+        let settings = &config.settings;
+        let urls = Urls::parse(&settings.oauth_issuer, &settings.oauth_resource)
+            .inspect_err(|why| tracing::warn!("OAuth is off: {why}"))
+            .unwrap_or_default();
+        let mut oauth = self.oauth.lock();
+        if oauth.as_ref().map(|oauth| &oauth.urls) != urls.as_ref() {
+            *oauth = urls.map(|urls| Arc::new(Oauth::start(urls, self.audit.waker())));
+            self.audit.wake();
+        }
     }
 }

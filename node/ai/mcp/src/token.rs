@@ -1,4 +1,4 @@
-//! Bearer tokens. The worker knows only their hashes.
+//! Finds the caller of a bearer token. Of the node's own tokens, the worker knows only the hashes.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use crate::config::Config;
+use crate::oauth::claims::Claims;
 use crate::user::User;
 
 /// Why authentication has failed.
@@ -17,6 +18,20 @@ pub(crate) enum AuthError {
     Expired,
     /// The token is right, but its user may not call from this address.
     Address,
+    /// No key of the OAuth issuer has signed the token.
+    Signature,
+    /// The claim `iss` is not `mcp-oauth_issuer`.
+    Issuer,
+    /// The claim `aud` lacks `mcp-oauth_resource`.
+    Audience,
+    /// The time of the claim `nbf` has not come.
+    Early,
+    /// The token lacks one of the claims `iss`, `aud`, `exp` and `sub`.
+    Incomplete,
+    /// The issuer's token is right, but no user's `claims` match.
+    NoUser,
+    /// The node lacks the issuer's keys, and so cannot judge the token.
+    NoKeys,
 }
 
 impl AuthError {
@@ -27,6 +42,30 @@ impl AuthError {
             Self::Invalid => "invalid",
             Self::Expired => "expired",
             Self::Address => "address",
+            Self::Signature => "signature",
+            Self::Issuer => "issuer",
+            Self::Audience => "audience",
+            Self::Early => "early",
+            Self::Incomplete => "incomplete",
+            Self::NoUser => "no_user",
+            Self::NoKeys => "no_keys",
+        }
+    }
+
+    /// The reason in words for the client.
+    pub(crate) fn hint(self) -> &'static str {
+        match self {
+            Self::Missing => "send the header Authorization: Bearer TOKEN",
+            Self::Invalid => "the token is unknown or revoked, or its user is not active",
+            Self::Expired => "the token has expired",
+            Self::Address => "the address is not in the user's client_cidrs",
+            Self::Signature => "no key of the issuer has signed the token",
+            Self::Issuer => "the token's issuer is not mcp-oauth_issuer",
+            Self::Audience => "the token's audience is not mcp-oauth_resource",
+            Self::Early => "the token is not valid yet",
+            Self::Incomplete => "the token needs the claims iss, aud, exp and sub",
+            Self::NoUser => "the token matches the claims of no active MCP user",
+            Self::NoKeys => "the node cannot get the OAuth issuer's keys",
         }
     }
 }
@@ -35,8 +74,31 @@ impl AuthError {
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     pub(crate) user: Arc<User>,
-    /// Empty if the caller has used the shared token of a path `/mcp/GROUP`.
+    /// Empty for an OAuth token, and for the shared token of a path `/mcp/GROUP`.
     pub(crate) token_id: String,
+    pub(crate) claims: Claims,
+}
+
+impl Caller {
+    /// The holder of a verified OAuth token, as the first user by name whose `claims` match.
+    pub(crate) fn of_claims(config: &Config, claims: Claims) -> Result<Self, AuthError> {
+        let matching = config.users.values().filter(|user| user.matches(&claims));
+        let user = matching.min_by(|a, b| a.name().cmp(b.name()));
+        Ok(Self {
+            user: user.ok_or(AuthError::NoUser)?.clone(),
+            token_id: String::new(),
+            claims,
+        })
+    }
+
+    /// Whether `config` has taken away what admitted the caller, so that its calls must end.
+    pub(crate) fn is_revoked(&self, config: &Config) -> bool {
+        if self.claims.subject().is_empty() {
+            return !self.token_id.is_empty() && !config.tokens.contains_key(&self.token_id);
+        }
+        let user = config.users.get(self.user.name());
+        !user.is_some_and(|user| user.matches(&self.claims))
+    }
 }
 
 /// The row with the id in `token`. The token's secret is not checked here.
@@ -48,8 +110,8 @@ fn parts(token: &str) -> Option<(&str, &str)> {
     token.strip_prefix("qsql_")?.split_once('_')
 }
 
-/// Finds the owner of `token`. `group` is set if the path is `/mcp/GROUP`, and `now` is in seconds
-/// since 1970.
+/// Finds the owner of one of the node's own tokens. `group` is set if the path is `/mcp/GROUP`, and
+/// `now` is in seconds since 1970.
 pub(crate) fn authenticate(
     config: &Config,
     token: &str,
@@ -64,6 +126,7 @@ pub(crate) fn authenticate(
         return Ok(Caller {
             user: Arc::new(User::of_endpoint(group)),
             token_id: String::new(),
+            claims: Claims::default(),
         });
     }
     // An unknown id costs the same time as a wrong secret.
@@ -81,6 +144,7 @@ pub(crate) fn authenticate(
             .ok_or(AuthError::Invalid)?
             .clone(),
         token_id: row.id.clone(),
+        claims: Claims::default(),
     })
 }
 

@@ -6,6 +6,7 @@ use quorumsql_ai_tool::{glob, plain_name};
 use quorumsql_proto::ai;
 use quorumsql_wire::proxy_protocol::Networks;
 
+use crate::oauth::claims::{Claims, Condition};
 use crate::scope::Scope;
 
 /// A row of `mcp_users`.
@@ -13,12 +14,16 @@ use crate::scope::Scope;
 pub(crate) struct User {
     pub row: ai::User,
     networks: Addresses,
+    claims: Condition,
 }
 
 impl User {
     pub(crate) fn new(row: ai::User) -> Self {
-        let networks = Addresses::new(&row.client_cidrs);
-        Self { row, networks }
+        Self {
+            networks: Addresses::new(&row.client_cidrs),
+            claims: Condition::parse(&row.claims).unwrap_or_default(),
+            row,
+        }
     }
 
     /// The user for a caller with the shared token `mcp-GROUP_endpoint_auth`. This user has the
@@ -59,6 +64,11 @@ impl User {
         self.has(scope)
             && !listed(&self.row.tool_deny)
             && (self.row.tool_allow.is_empty() || listed(&self.row.tool_allow))
+    }
+
+    /// Whether the user's `claims` match those of an OAuth token.
+    pub(crate) fn matches(&self, claims: &Claims) -> bool {
+        self.claims.matches(claims)
     }
 
     /// Whether the user may call from `address`.

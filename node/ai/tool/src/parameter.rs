@@ -68,6 +68,8 @@ impl Kind {
     pub(crate) fn expected(&self) -> String {
         match *self {
             Self::Text(max) => format!("a string of at most {max} bytes"),
+            Self::Integer(i64::MIN, i64::MAX) => "an integer".into(),
+            Self::Number(f64::MIN, f64::MAX) => "a number".into(),
             Self::Integer(min, i64::MAX) => format!("an integer of {min} or more"),
             Self::Integer(min, max) => format!("an integer from {min} to {max}"),
             Self::Number(min, max) => format!("a number from {min} to {max}"),

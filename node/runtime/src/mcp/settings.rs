@@ -1,16 +1,19 @@
 //! The variables `mcp-*` and `genai-*`.
 
+use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
 use quorumsql_proto::ai;
 use quorumsql_store::mcp_tokens;
 use quorumsql_store::tables::Schema;
+use url::Url;
 
 use super::{list, networks};
 use crate::variable_map::VariableMap;
 
 const DEFAULT_PORT: u16 = 6071;
+const MAX_URL_BYTES: usize = 1024;
 const ENDPOINTS: [&str; 7] = ["query", "stats", "config", "admin", "cache", "ai", "rag"];
 
 /// The variables as they are in force on this node.
@@ -131,6 +134,15 @@ pub(crate) fn check<'a>(
 ) -> Result<(), (&'static str, String)> {
     networks(value("mcp-client_cidrs").unwrap_or_default())
         .map_err(|why| ("mcp-client_cidrs", why))?;
+    let (issuer, resource) = ("mcp-oauth_issuer", "mcp-oauth_resource");
+    let is_set = |name: &str| value(name).is_some_and(|text| !text.is_empty());
+    for name in [issuer, resource].into_iter().filter(|name| is_set(name)) {
+        check_oauth_url(value(name).unwrap_or_default()).map_err(|why| (name, why))?;
+    }
+    if is_set(issuer) && value(resource) == Some("") {
+        let why = format!("needs {resource}, the URL at which clients reach /mcp");
+        return Err((issuer, why));
+    }
     let is_address = |one: &str| {
         let parts = one.trim().rsplit_once(':');
         parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
@@ -143,4 +155,27 @@ pub(crate) fn check<'a>(
         "mcp-interfaces",
         "must be HOST:PORT, several separated by `;`".into(),
     ))
+}
+
+/// Checks the identifier of an OAuth issuer or resource. Without TLS, anybody on the way could
+/// replace the issuer's keys or read a token.
+fn check_oauth_url(text: &str) -> Result<(), String> {
+    // The parser would drop blanks and mend backslashes, and then no token would match.
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"\\?#".contains(&byte);
+    let url = Url::parse(text)
+        .ok()
+        .filter(|_| text.len() <= MAX_URL_BYTES && text.bytes().all(is_plain))
+        .filter(|url| url.username().is_empty() && url.password().is_none())
+        .ok_or_else(|| {
+            format!(
+                "must be a URL of at most {MAX_URL_BYTES} bytes, without user, query or fragment"
+            )
+        })?;
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    match url.scheme() {
+        "https" => Ok(()),
+        "http" if is_loopback => Ok(()),
+        _ => Err("needs HTTPS, except on loopback".into()),
+    }
 }

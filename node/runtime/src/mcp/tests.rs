@@ -89,3 +89,26 @@ fn every_variable_is_read_by_its_name() {
     assert!(settings.of_worker.use_ssl && settings.of_worker.legacy_enabled);
     assert!(!settings.is_enabled && settings.port.is_none());
 }
+
+#[test]
+fn only_an_issuer_on_loopback_goes_without_tls() {
+    let check = |issuer| check_variables(|name| (name == "mcp-oauth_issuer").then_some(issuer));
+    for issuer in [
+        "",
+        "https://id.test",
+        "http://localhost:1",
+        "http://[::1]/a",
+    ] {
+        assert_eq!(check(issuer), Ok(()), "{issuer}");
+    }
+    for issuer in [
+        "http://id.test",
+        "http://127.0.0.1.id.test",
+        "http://127.0.0.1@id.test",
+        "https://id.test?a",
+        " https://id.test",
+        "id.test",
+    ] {
+        assert!(check(issuer).is_err(), "{issuer}");
+    }
+}

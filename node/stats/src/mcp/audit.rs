@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 
 /// Bytes of a name or another short text.
 const MAX_NAME_BYTES: usize = 128;
+/// Bytes of the subject of an OAuth token. The worker admits no longer one.
+const MAX_SUBJECT_BYTES: usize = 255;
 /// Bytes of a statement or of arguments.
 const MAX_TEXT_BYTES: usize = 64 << 10;
 /// Lines that wait while the file cannot be written. No call runs meanwhile.
@@ -34,6 +36,7 @@ pub(super) fn clean(record: &mut Record) {
         error_code,
         digest_text,
         arguments,
+        subject,
         ..
     } = record;
     let names = [
@@ -51,7 +54,12 @@ pub(super) fn clean(record: &mut Record) {
         error_code,
     ];
     let names = names.into_iter().map(|name| (name, MAX_NAME_BYTES));
-    for (text, limit) in names.chain([digest_text, arguments].map(|text| (text, MAX_TEXT_BYTES))) {
+    let texts = [
+        (subject, MAX_SUBJECT_BYTES),
+        (digest_text, MAX_TEXT_BYTES),
+        (arguments, MAX_TEXT_BYTES),
+    ];
+    for (text, limit) in names.chain(texts) {
         cut(text, limit);
         mcp_tokens::mask(text);
     }
@@ -89,6 +97,7 @@ fn line(record: &Record, node: &str) -> Value {
         "phase": phase_name(record.phase()),
         "call_id": record.call_id,
         "user": record.user,
+        "subject": record.subject,
         "token_id": record.token_id,
         "address": record.address,
         "client_name": record.client_name,

@@ -47,6 +47,8 @@ pub struct McpState {
     pub worker_starts: u64,
     /// Open HTTP connections.
     pub connections: u32,
+    /// Why the last fetch of the OAuth issuer's keys has failed; empty if it has not.
+    pub(crate) issuer_error: String,
     /// The calls that run, by id.
     pub calls: BTreeMap<String, Record>,
     /// The ids of the calls that were killed last.
@@ -79,6 +81,7 @@ impl McpStats {
         records.iter_mut().for_each(audit::clean);
         let mut state = self.state();
         state.connections = report.connections;
+        state.issuer_error = report.issuer_error;
         state.counts.dropped_records += report.dropped_records;
         for requests in report.requests {
             state.counts.add_requests(requests);

@@ -14,13 +14,13 @@ pub(super) static TABLES: &[TableTemplate] = &[
         endpoint VARCHAR NOT NULL , tool VARCHAR NOT NULL , target_id VARCHAR NOT NULL , schema VARCHAR NOT NULL , \
         digest VARCHAR NOT NULL , digest_text VARCHAR NOT NULL , args VARCHAR NOT NULL , rules VARCHAR NOT NULL , \
         verdict VARCHAR NOT NULL , rows_sent INT NOT NULL , bytes_sent INT NOT NULL , truncated INT NOT NULL , \
-        duration_us INT NOT NULL , error_code VARCHAR NOT NULL",
+        duration_us INT NOT NULL , error_code VARCHAR NOT NULL , subject VARCHAR NOT NULL",
     ),
     TableTemplate::new(
         "stats_mcp_calls",
         calls,
         "call_id VARCHAR NOT NULL , username VARCHAR NOT NULL , tool VARCHAR NOT NULL , target_id VARCHAR NOT NULL , \
-        digest VARCHAR NOT NULL , digest_text VARCHAR NOT NULL , started_at VARCHAR NOT NULL",
+        digest VARCHAR NOT NULL , digest_text VARCHAR NOT NULL , started_at VARCHAR NOT NULL , subject VARCHAR NOT NULL",
     ),
     TableTemplate::new(
         "stats_mcp_global",
@@ -88,7 +88,8 @@ fn audit(read: &mut TableReading<'_>) -> RowsResult {
             one.bytes,
             one.truncated,
             one.duration_us,
-            one.error_code
+            one.error_code,
+            one.subject
         ]
     });
     Ok(rows.collect())
@@ -104,7 +105,8 @@ fn calls(read: &mut TableReading<'_>) -> RowsResult {
             call.target_id,
             hex(call.digest),
             call.digest_text,
-            time(call.time_us)
+            time(call.time_us),
+            call.subject
         ]
     });
     Ok(rows.collect())
@@ -136,6 +138,7 @@ fn global(read: &mut TableReading<'_>) -> RowsResult {
     let worker = Some(&*state.worker).filter(|text| !text.is_empty());
     let mut rows = vec![row!["mcp_state", worker.unwrap_or("off")]];
     rows.extend(numbers.map(|(name, number)| row![name, number.to_string()]));
+    rows.push(row!["mcp_oauth_error", state.issuer_error.as_str()]);
     Ok(rows)
 }
 

@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 use crate::lab::Lab;
 
 /// Runs a program to its end, and gives its output.
-fn output_of(command: &mut Command, input: &str) -> String {
+pub(crate) fn output_of(command: &mut Command, input: &str) -> String {
     let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = pipes
         .spawn()
@@ -32,7 +32,7 @@ fn output_of(command: &mut Command, input: &str) -> String {
     text
 }
 
-fn variable(name: &str) -> String {
+pub(crate) fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; deploy/test sets it"))
 }
 

@@ -10,6 +10,11 @@ import { figure, Table, total } from "../table.js";
 /** @typedef {Views["mcp-calls"]} Call */
 
 /** @param {Call} call */
+function caller({ username, subject }) {
+  return subject ? `${username} (${subject})` : username;
+}
+
+/** @param {Call} call */
 function outcome({ phase, verdict, error_code }) {
   if (phase === "begin") return badge("quiet", "running");
   const hasFailed = phase !== "end" || error_code !== "";
@@ -45,11 +50,11 @@ export function agentsPage(context) {
     hint: "The newest of each node",
     empty: "No agent has called a tool.",
     key: (call) => [call.node, call.call_id, call.ts],
-    search: (call) =>
-      [call.username, call.tool, call.target_id, call.digest_text, call.verdict].join(" "),
+    search: ({ username, subject, tool, target_id, digest_text, verdict }) =>
+      [username, subject, tool, target_id, digest_text, verdict].join(" "),
     columns: [
       { title: "Time, UTC", cell: (call) => dateAndTime(Date.parse(call.ts)) },
-      { title: "User", cell: (call) => [call.username, quiet(` · ${call.node}`)] },
+      { title: "User", cell: (call) => [caller(call), quiet(` · ${call.node}`)] },
       {
         title: "Tool",
         cell: (call) => [call.tool, call.target_id && quiet(` · ${call.target_id}`)],

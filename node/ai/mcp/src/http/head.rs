@@ -29,21 +29,7 @@ pub(super) fn check_route(
     if head.method != Method::POST && !(head.method == Method::OPTIONS && has_origin) {
         return Err(Refusal::Method);
     }
-    if !is_allowed_host(&config.settings.allowed_hosts, head) {
-        return Err(Refusal::Forbidden(
-            "the Host header is not in mcp-allowed_hosts",
-        ));
-    }
-    if has_origin && allowed_origin(config, head).is_none() {
-        return Err(Refusal::Forbidden(
-            "the Origin header is not in mcp-allowed_origins",
-        ));
-    }
-    if !config.clients.admit(client) {
-        return Err(Refusal::Forbidden(
-            "the client's address is not in mcp-client_cidrs",
-        ));
-    }
+    check_sender(config, head, client)?;
     let mut query = head.uri.query().unwrap_or_default().split('&');
     if query.any(|pair| pair.starts_with("token=") || pair.starts_with("access_token=")) {
         return Err(Refusal::TokenInUrl);
@@ -54,7 +40,28 @@ pub(super) fn check_route(
     }
 }
 
-fn group(path: &str) -> Result<Option<&'static str>, Refusal> {
+/// Checks Host, Origin and the client's address.
+pub(super) fn check_sender(config: &Config, head: &Parts, client: IpAddr) -> Result<(), Refusal> {
+    if !is_allowed_host(&config.settings.allowed_hosts, head) {
+        return Err(Refusal::Forbidden(
+            "the Host header is not in mcp-allowed_hosts",
+        ));
+    }
+    if head.headers.contains_key(header::ORIGIN) && allowed_origin(config, head).is_none() {
+        return Err(Refusal::Forbidden(
+            "the Origin header is not in mcp-allowed_origins",
+        ));
+    }
+    if !config.clients.admit(client) {
+        return Err(Refusal::Forbidden(
+            "the client's address is not in mcp-client_cidrs",
+        ));
+    }
+    Ok(())
+}
+
+/// The group of the path `/mcp/GROUP`; `None` for `/mcp`.
+pub(super) fn group(path: &str) -> Result<Option<&'static str>, Refusal> {
     match path.trim_end_matches('/').strip_prefix("/mcp") {
         Some("") => Ok(None),
         rest => {
@@ -97,13 +104,13 @@ pub(super) fn allowed_origin<'a>(config: &Config, head: &'a Parts) -> Option<&'a
         .then_some(origin)
 }
 
-/// Answers the CORS preflight of an allowed origin: the browser may POST.
-pub(super) fn preflight(head: &Parts) -> Response {
+/// Answers the CORS preflight of an allowed origin: the browser may use `method`.
+pub(super) fn preflight(head: &Parts, method: &'static str) -> Response {
     let mut response = empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
     headers.insert(
         header::ACCESS_CONTROL_ALLOW_METHODS,
-        HeaderValue::from_static("POST"),
+        HeaderValue::from_static(method),
     );
     if let Some(asked) = head.headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, asked.clone());

@@ -4,9 +4,9 @@
 mod head;
 pub(crate) mod listener;
 mod message;
+mod metadata;
 mod refusal;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,7 +61,8 @@ async fn answer(
             if !expects_continue {
                 discard(body).await;
             }
-            let mut response = refusal.response(&message.id);
+            let oauth = server.oauth();
+            let mut response = refusal.response(&message.id, oauth.as_ref().map(|it| &it.urls));
             if version < Version::HTTP_2 && refusal.ends_connection() {
                 response
                     .headers_mut()
@@ -74,6 +75,10 @@ async fn answer(
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if let Some(origin) = origin {
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        headers.insert(
+            header::ACCESS_CONTROL_EXPOSE_HEADERS,
+            HeaderValue::from_static("WWW-Authenticate"),
+        );
     }
     server
         .audit
@@ -90,19 +95,24 @@ async fn serve(
     body: &mut Incoming,
     message: &mut Message,
 ) -> Result<Response, Refusal> {
+    if let Some(oauth) = server.oauth()
+        && metadata::is_asked_for(&oauth.urls, &head)
+    {
+        return metadata::answer(&config, &oauth.urls, &head, client.address.ip());
+    }
     let group = head::check_route(&config, &head, client.address.ip())?;
     if head.method == Method::OPTIONS {
-        return Ok(head::preflight(&head));
+        return Ok(head::preflight(&head, "POST"));
     }
     let mut record = ai::Record {
         address: client.address.ip().to_canonical().to_string(),
         endpoint: group.map_or_else(|| "/mcp".into(), |group| format!("/mcp/{group}")),
         ..ai::Record::default()
     };
-    let caller = identify(&config, &head, group, client.address, &mut record).map_err(|error| {
+    let caller = identify(server, &config, &head, group, client, &mut record).await;
+    let caller = caller.inspect_err(|error| {
         record.error_code = error.word().into();
         server.audit.refusal(ai::Phase::AuthFailed, record.clone());
-        Refusal::Unauthorized(error)
     })?;
     let call_time = Duration::from_millis(config.settings.timeout_ms.into());
     client.keep_for(BODY_TIME + call_time + IDLE_TIME);
@@ -116,10 +126,11 @@ async fn serve(
     if message.era == message::LEGACY && !config.settings.legacy_enabled {
         return Err(Refusal::Legacy(message.version.clone()));
     }
+    // People who act as one user through a hosted agent also share its address and its request ids.
     let key = |id| {
         format!(
-            "{} {} {} {id}",
-            record.user, record.token_id, record.address
+            "{} {} {:?} {} {id}",
+            record.user, record.token_id, record.subject, record.address
         )
     };
     if let Some(id) = &message.cancels {
@@ -141,21 +152,30 @@ async fn serve(
     Ok(dispatch(request, head, body).await)
 }
 
-/// Authenticates the caller, and notes the token id and the user in `record`.
-fn identify(
+/// Authenticates the caller, and notes the token's id or subject and the user in `record`.
+async fn identify(
+    server: &Server,
     config: &Config,
     head: &Parts,
     group: Option<&str>,
-    address: SocketAddr,
+    client: &Client,
     record: &mut ai::Record,
 ) -> Result<Caller, AuthError> {
     let token = head::bearer(head).ok_or(AuthError::Missing)?;
     record.token_id = token::row_of(config, token)
         .map(|row| row.id.clone())
         .unwrap_or_default();
-    let caller = token::authenticate(config, token, group, now_us() / 1_000_000)?;
+    let own = token::authenticate(config, token, group, now_us() / 1_000_000);
+    let caller = match (own, server.oauth()) {
+        (Err(AuthError::Invalid), Some(oauth)) => {
+            let claims = oauth.verify(token).await?;
+            record.subject = claims.subject().into();
+            Caller::of_claims(config, claims)?
+        }
+        (own, _) => own?,
+    };
     record.user = caller.user.name().into();
-    match caller.user.may_call_from(address.ip()) {
+    match caller.user.may_call_from(client.address.ip()) {
         true => Ok(caller),
         false => Err(AuthError::Address),
     }

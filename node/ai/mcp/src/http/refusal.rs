@@ -6,6 +6,7 @@ use rmcp::model::ProtocolVersion;
 use serde_json::{Value, json};
 
 use super::{Response, empty};
+use crate::oauth::Urls;
 use crate::token::AuthError;
 
 const PARSE_ERROR: i32 = -32700;
@@ -50,12 +51,22 @@ pub(super) enum Refusal {
     Legacy(String),
 }
 
+impl From<AuthError> for Refusal {
+    fn from(error: AuthError) -> Self {
+        match error {
+            // The token may be right, and a 401 would make its user log in again.
+            AuthError::NoKeys => Self::Unavailable(error.hint().into()),
+            _ => Self::Unauthorized(error),
+        }
+    }
+}
+
 impl Refusal {
     fn codes(&self) -> (StatusCode, i32) {
         match self {
             Self::Path => (StatusCode::NOT_FOUND, INVALID_REQUEST),
             Self::Method => (StatusCode::METHOD_NOT_ALLOWED, INVALID_REQUEST),
-            Self::Forbidden(_) | Self::Unauthorized(AuthError::Address) => {
+            Self::Forbidden(_) | Self::Unauthorized(AuthError::Address | AuthError::NoUser) => {
                 (StatusCode::FORBIDDEN, INVALID_REQUEST)
             }
             Self::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, INTERNAL_ERROR),
@@ -86,43 +97,33 @@ impl Refusal {
         )
     }
 
-    fn header(&self) -> Option<(HeaderName, &'static str)> {
+    fn header(&self, oauth: Option<&Urls>) -> Option<(HeaderName, HeaderValue)> {
+        let fixed = HeaderValue::from_static;
         Some(match self {
-            Self::Method => (header::ALLOW, "POST"),
-            Self::Unauthorized(AuthError::Missing) => {
-                (header::WWW_AUTHENTICATE, r#"Bearer realm="quorumsql""#)
-            }
-            Self::Unauthorized(AuthError::Invalid | AuthError::Expired) => (
+            Self::Method => (header::ALLOW, fixed("POST")),
+            Self::Unauthorized(error) if self.codes().0 == StatusCode::UNAUTHORIZED => (
                 header::WWW_AUTHENTICATE,
-                r#"Bearer realm="quorumsql", error="invalid_token""#,
+                challenge(*error, oauth).try_into().ok()?,
             ),
-            Self::Unavailable(_) | Self::Rate(_) | Self::Concurrency => (header::RETRY_AFTER, "1"),
+            Self::Unavailable(_) | Self::Rate(_) | Self::Concurrency => {
+                (header::RETRY_AFTER, fixed("1"))
+            }
             _ => return None,
         })
     }
 
     fn data(&self) -> Option<Value> {
-        let hint = |text: &str| json!({ "hint": text });
         Some(match self {
             Self::Legacy(requested) => {
                 json!({"supported": [ProtocolVersion::V_2026_07_28], "requested": requested})
             }
-            Self::Unauthorized(AuthError::Missing) => {
-                hint("send the header Authorization: Bearer TOKEN")
-            }
-            Self::Unauthorized(AuthError::Invalid) => {
-                hint("the token is unknown or revoked, or its user is not active")
-            }
-            Self::Unauthorized(AuthError::Expired) => hint("the token has expired"),
-            Self::Unauthorized(AuthError::Address) => {
-                hint("the address is not in the user's client_cidrs")
-            }
+            Self::Unauthorized(error) => json!({"hint": error.hint()}),
             _ => return None,
         })
     }
 
     /// The answer: an HTTP status, and a JSON-RPC error for the request `id`.
-    pub(super) fn response(&self, id: &Value) -> Response {
+    pub(super) fn response(&self, id: &Value, oauth: Option<&Urls>) -> Response {
         let (status, code) = self.codes();
         let mut body = json!({"jsonrpc": "2.0", "id": id, "error": {"code": code, "message": self.to_string()}});
         if let Some(data) = self.data() {
@@ -130,15 +131,24 @@ impl Refusal {
         }
         let mut response = empty(status);
         *response.body_mut() = body.to_string().into();
-        for (name, value) in self
-            .header()
-            .into_iter()
-            .chain([(header::CONTENT_TYPE, "application/json")])
-        {
-            response
-                .headers_mut()
-                .insert(name, HeaderValue::from_static(value));
-        }
+        let headers = response.headers_mut();
+        headers.extend(self.header(oauth));
+        headers.insert(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/json"),
+        );
         response
     }
+}
+
+/// The value of `WWW-Authenticate`. With OAuth, it leads the client to the issuer (RFC 9728).
+fn challenge(error: AuthError, oauth: Option<&Urls>) -> String {
+    let mut challenge = String::from(r#"Bearer realm="quorumsql""#);
+    if error != AuthError::Missing {
+        challenge += r#", error="invalid_token""#;
+    }
+    if let Some(urls) = oauth {
+        challenge += &format!(r#", resource_metadata="{}""#, urls.metadata);
+    }
+    challenge
 }

@@ -17,6 +17,8 @@ use crate::output::Output;
 const KIND: &str = "agent_run";
 /// The most runs that a target keeps. A new run removes the oldest, finished runs first.
 const KEPT_RUNS: usize = 64;
+/// The fact that names the person who has started a run with an OAuth token.
+const SUBJECT: &str = "subject";
 const BUDGETS: [&str; 3] = ["max_calls", "max_seconds", "max_objects"];
 
 /// An agent run, as its curated row stores it.
@@ -42,7 +44,11 @@ impl AgentRun {
         let replica = &call.services.catalog.replica;
         replica.refresh().await?;
         let is_own = |(target, row): &(String, StoredEntry)| {
-            row.kind == KIND && row.author == call.user.name() && call.user.has_target(target)
+            let subject = row.entry.content.get(SUBJECT).and_then(Value::as_str);
+            row.kind == KIND
+                && row.author == call.user.name()
+                && subject.unwrap_or_default() == call.subject
+                && call.user.has_target(target)
         };
         let found = replica.with(move |store| store.entry(id)).await?;
         let (target, row) = found.filter(is_own).ok_or_else(no_such_run)?;
@@ -114,6 +120,9 @@ pub(super) async fn start(call: &Call) -> Result<Output, ToolError> {
         ("run_id".into(), run_id.into()),
         ("started_at".into(), started_at.into()),
     ]);
+    if !call.subject.is_empty() {
+        facts.insert(SUBJECT.into(), call.subject.as_str().into());
+    }
     facts.extend(call.arguments.pick(&["model_name", "prompt_hash"]));
     let run = AgentRun {
         target: target.clone(),

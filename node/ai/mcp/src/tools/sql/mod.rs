@@ -2,6 +2,7 @@
 //! a model tokens in every conversation.
 
 mod by_key;
+pub(crate) mod curated;
 mod describe;
 mod profile;
 mod result;

@@ -1,0 +1,48 @@
+//! Two people who act as the same MCP user have nothing of each other's.
+
+use quorumsql_harness::process::wait_for;
+use serde_json::json;
+
+use super::issuer::Issuer;
+use super::{insert_tool, load_users};
+use crate::lab::{Lab, PATIENCE, answer};
+
+pub(super) fn check(lab: &Lab, issuer: &Issuer) {
+    let [one, other] = ["one", "other"].map(|subject| issuer.token(json!({"sub": subject})));
+    let endless =
+        "SELECT sum(a.id + b.id + c.id + d.id) FROM orders a, orders b, orders c, orders d";
+    let insert = insert_tool("endless", "my", endless, &json!([]));
+    lab.admin(1, &format!("{insert}; LOAD MCP PROFILES TO RUNTIME"));
+    let change = |assignment: &str| {
+        load_users(
+            lab,
+            &format!("UPDATE mcp_users SET {assignment} WHERE name = 'o-support'"),
+        )
+    };
+    change("scopes = 'query:named catalog:write'");
+
+    let harvest = json!({"target_id": "my"});
+    lab.call(1, &one, "discovery_run_static", harvest).unwrap();
+    let start = json!({"target_id": "my", "model_name": "test"});
+    let run = wait_for("the harvest", PATIENCE, || {
+        lab.call(1, &one, "agent_run_start", start.clone()).ok()
+    });
+    let finish = json!({"agent_run_id": run["agent_run_id"], "status": "success"});
+    let refusal = lab.call(1, &other, "agent_run_finish", finish.clone());
+    assert!(refusal.unwrap_err().starts_with("NOT_FOUND"));
+    lab.call(1, &one, "agent_run_finish", finish).unwrap();
+
+    // Both calls have the same request id and address.
+    let calls = [&one, &other].map(|it| lab.send(1, it, "tools/call", &json!({"name": "endless"})));
+    let running = "SELECT subject FROM stats_mcp_calls WHERE tool = 'endless' ORDER BY 1";
+    lab.await_rows(1, running, &[&["one"], &["other"]]);
+    let cancel =
+        json!({"jsonrpc": "2.0", "method": "notifications/cancelled", "params": {"requestId": 1}});
+    assert_eq!(answer(lab.post(1, &one, &cancel)).status, 202);
+    lab.await_rows(1, running, &[&["other"]]);
+    change("claims = ''");
+    let [_, of_other] = calls.map(answer);
+    let why = &of_other.body["result"]["structuredContent"]["error"]["message"];
+    assert!(why.to_string().contains("revoked"), "{of_other:?}");
+    change(r#"claims = '{"groups": "support"}'"#);
+}

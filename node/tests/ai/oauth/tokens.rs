@@ -1,0 +1,194 @@
+//! Which tokens a node takes, as which user, and how it follows the issuer's keys.
+
+use std::io::{Read as _, Write as _};
+use std::time::Instant;
+
+use quorumsql_harness::process::wait_for;
+use serde_json::{Value, json};
+
+use super::issuer::{Issuer, Key, RESOURCE, now};
+use super::{load_users, set_issuer};
+use crate::lab::{Answer, Lab, NODES, PATIENCE};
+
+const ERROR: &str =
+    "SELECT Variable_Value FROM stats_mcp_global WHERE Variable_Name = 'mcp_oauth_error'";
+
+pub(super) fn check(lab: &Lab, issuer: &Issuer) {
+    let token = issuer.token(json!({}));
+    for node in NODES {
+        wait_for("the issuer's keys", PATIENCE, || {
+            let answer = lab.request(node, &token, "tools/list", &json!({}));
+            (answer.status == 200).then_some(())
+        });
+    }
+    assert_eq!(list(lab, &lab.bob).status, 200, "own tokens keep working");
+    a_client_is_led_to_the_issuer(lab, issuer);
+    every_flaw_is_refused(lab, issuer);
+    the_first_matching_user_is_taken(lab, issuer);
+}
+
+pub(super) fn check_keys(lab: &Lab, issuer: &mut Issuer) {
+    for id in ["second", "second"] {
+        let old = issuer.token(json!({}));
+        issuer.rotate(id);
+        let new = issuer.token(json!({}));
+        wait_for("the new key", PATIENCE, || {
+            let answer = lab.request(2, &new, "tools/list", &json!({}));
+            (answer.status == 200).then_some(())
+        });
+        assert_eq!(lab.request(2, &old, "tools/list", &json!({})).status, 401);
+    }
+    unknown_keys_cause_few_fetches(lab, issuer);
+    metadata_of_another_issuer_is_not_used(lab, issuer);
+}
+
+pub(super) fn an_issuer_needs_https(lab: &Lab, issuer: &Issuer) {
+    // The same listener, under an address that is not of loopback.
+    let remote = issuer.url.replace("127.0.0.1", "0.0.0.0");
+    let load = |issuer: &str| {
+        let sql = format!("SET mcp-oauth_issuer = '{issuer}'; LOAD MCP VARIABLES TO RUNTIME");
+        lab.try_admin(1, &sql).unwrap_err()
+    };
+    let of_node = lab.try_admin(1, &format!("SET NODE 1 mcp-oauth_issuer = '{remote}'"));
+    for (refusal, expected) in [
+        (load(&remote), "needs HTTPS"),
+        (of_node.unwrap_err(), "needs HTTPS"),
+        (load(&issuer.url), "needs mcp-oauth_resource"),
+    ] {
+        assert!(refusal.contains(expected), "{refusal}");
+    }
+    let answer = without_token(lab, "GET /.well-known/oauth-protected-resource/mcp");
+    assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
+}
+
+fn list(lab: &Lab, token: &str) -> Answer {
+    lab.request(1, token, "tools/list", &json!({}))
+}
+
+/// The head and the body of the answer to a method and a path.
+fn without_token(lab: &Lab, request: &str) -> String {
+    let (mut stream, mut answer) = (lab.tls(1), Vec::new());
+    let request = format!("{request} HTTP/1.1\r\nHost: mcp.test\r\nContent-Length: 0\r\n\r\n");
+    stream.write_all(request.as_bytes()).unwrap();
+    let _cut = stream.read_to_end(&mut answer);
+    String::from_utf8(answer).unwrap()
+}
+
+fn a_client_is_led_to_the_issuer(lab: &Lab, issuer: &Issuer) {
+    let refusal = without_token(lab, "POST /mcp");
+    let challenge = "www-authenticate: Bearer realm=\"quorumsql\", \
+        resource_metadata=\"https://mcp.test/.well-known/oauth-protected-resource/db/mcp\"\r\n";
+    assert!(refusal.contains(challenge), "{refusal}");
+    for path in ["/db/mcp", "/mcp", ""] {
+        let answer = without_token(
+            lab,
+            &format!("GET /.well-known/oauth-protected-resource{path}"),
+        );
+        let metadata: Value = serde_json::from_str(answer.lines().last().unwrap()).unwrap();
+        assert_eq!(metadata["resource"], RESOURCE, "{answer}");
+        assert_eq!(metadata["authorization_servers"], json!([issuer.url]));
+    }
+}
+
+fn every_flaw_is_refused(lab: &Lab, issuer: &Issuer) {
+    let with = |changes| issuer.token(changes);
+    let with_header = |header| issuer.key.sign(&header, &issuer.claims(json!({})));
+    let unsigned = with_header(json!({"alg": "none"}));
+    for (token, hint) in [
+        (with(json!({"aud": "https://other.test"})), "audience"),
+        (with(json!({"iss": "https://other.test"})), "issuer is not"),
+        (with(json!({"exp": now() - 2})), "expired"),
+        (with(json!({"nbf": now() + 3600})), "not valid yet"),
+        (with(json!({"aud": null})), "needs the claims"),
+        (with(json!({"aud": 1})), "needs the claims"),
+        (with(json!({"iss": null})), "needs the claims"),
+        (with(json!({"exp": null})), "needs the claims"),
+        (with(json!({"sub": null})), "needs the claims"),
+        (
+            issuer.token_by(&Key::new(issuer.key.id), json!({})),
+            "no key",
+        ),
+        (with_header(json!({"alg": "HS256"})), "no key"),
+        (
+            with_header(json!({"alg": "EdDSA", "crit": ["x"]})),
+            "unknown",
+        ),
+        (
+            format!("{}.", unsigned.rsplit_once('.').unwrap().0),
+            "unknown",
+        ),
+    ] {
+        let Answer { status, body } = list(lab, &token);
+        let found = body["error"]["data"]["hint"].as_str().unwrap_or_default();
+        assert!(status == 401 && found.contains(hint), "{hint}: {body}");
+    }
+    for token in [
+        with(json!({"aud": ["https://other.test", RESOURCE]})),
+        with(json!({"nbf": now() + 30})),
+        with_header(json!({"alg": "EdDSA"})),
+    ] {
+        assert_eq!(list(lab, &token).status, 200, "{token}");
+    }
+}
+
+fn the_first_matching_user_is_taken(lab: &Lab, issuer: &Issuer) {
+    load_users(
+        lab,
+        r#"INSERT INTO mcp_users (name, targets, scopes, claims, active) VALUES
+           ('o-2', 'my', 'query:meta', '{"groups": "sales"}', 1),
+           ('o-1', 'pg', 'query:meta', '{"groups": "sales", "level": 3}', 1),
+           ('o-0', '*', 'query:meta', '{"groups": "sales"}', 0),
+           ('o-', '*', 'query:meta', '{}', 1)"#,
+    );
+    for (claims, target) in [
+        (json!({"groups": ["sales"], "level": 3}), "pg"),
+        (json!({"groups": ["sales"], "level": 2}), "my"),
+        (json!({"groups": "sales"}), "my"),
+    ] {
+        let listed = lab.call(1, &issuer.token(claims), "list_targets", json!({}));
+        let targets = listed.unwrap()["targets"].take();
+        assert!(
+            targets[0]["target_id"] == target && targets[1].is_null(),
+            "{targets}"
+        );
+    }
+    for groups in [json!(["Sales"]), json!([]), json!(null)] {
+        let token = issuer.token(json!({"groups": groups}));
+        assert_eq!(list(lab, &token).status, 403, "{groups}");
+    }
+    let broken =
+        "UPDATE mcp_users SET claims = 'sales' WHERE name = 'o-2'; LOAD MCP USERS TO RUNTIME";
+    let refusal = lab.try_admin(1, broken).unwrap_err();
+    assert!(refusal.contains("(o-2): claims must be"), "{refusal}");
+    load_users(
+        lab,
+        "DELETE FROM mcp_users WHERE name IN ('o-', 'o-0', 'o-1', 'o-2')",
+    );
+}
+
+fn unknown_keys_cause_few_fetches(lab: &Lab, issuer: &Issuer) {
+    let token = issuer.token_by(&Key::new("unknown"), json!({}));
+    let (started, before) = (Instant::now(), issuer.fetches());
+    for _ in 0..30 {
+        assert_eq!(list(lab, &token).status, 401);
+    }
+    let (fetches, seconds) = (issuer.fetches() - before, started.elapsed().as_secs());
+    // The burst, what the budget has earned, and the scheduled fetches of three nodes.
+    let allowed = 3 + (1 + seconds / 10) + 3 * (1 + seconds / 60);
+    assert!(fetches <= allowed, "{fetches} fetches in {seconds} s");
+}
+
+fn metadata_of_another_issuer_is_not_used(lab: &Lab, issuer: &Issuer) {
+    let other = format!("{}/", issuer.url);
+    set_issuer(lab, &other, RESOURCE);
+    wait_for("the error", PATIENCE, || {
+        let error = lab.admin(1, ERROR).remove(0).remove(0);
+        error.contains("is not mcp-oauth_issuer").then_some(())
+    });
+    let token = issuer.token(json!({"iss": other}));
+    assert_eq!(list(lab, &token).status, 503);
+    assert_eq!(list(lab, &lab.bob).status, 200);
+    set_issuer(lab, "", "");
+    assert_eq!(list(lab, &token).status, 401);
+    lab.await_rows(1, ERROR, &[&[""]]);
+}
