@@ -2,6 +2,7 @@
 //! without that protection, and would take a user without a password for one who needs none.
 
 use quorumsql_store::command::TableRows;
+use quorumsql_store::tables::needs_upgrade;
 
 use crate::row::attributes_of;
 use crate::row::each;
@@ -16,6 +17,8 @@ const ATTRIBUTES: [(&str, u32); 5] = [
     ("hba", 6),
     (crate::passwords::ATTRIBUTE, 7),
 ];
+/// The scope of curated tools, with its level. An older member would refuse all MCP users for it.
+const NAMED_SCOPE: (&str, u32) = ("query:named", 7);
 
 /// Refuses such rows while the cluster may have older members.
 pub(super) fn check(level: u32, tables: &[TableRows]) -> Result<(), String> {
@@ -28,6 +31,13 @@ pub(super) fn check(level: u32, tables: &[TableRows]) -> Result<(), String> {
     for table in tables {
         if level < LEVEL && table.table.ends_with("_servers_ssl_params") && !table.rows.is_empty() {
             return Err(needs(&table.table, LEVEL));
+        }
+        let (scope, since) = NAMED_SCOPE;
+        if level < since && table.table == "mcp_users" {
+            each(table, |row| match row.text("scopes")?.contains(scope) {
+                true => Err(row.error("scopes", &needs_upgrade(scope))),
+                false => Ok(()),
+            })?;
         }
         if matches!(table.table.as_str(), "mysql_users" | "pgsql_users") {
             each(table, |row| {
@@ -62,6 +72,18 @@ mod tests {
             rows: vec![row.map(|text| Value::Text(text.into())).into()],
         }];
         assert!(check(6, &users).unwrap_err().contains("feature level 7"));
+        assert_eq!(check(7, &users), Ok(()));
+    }
+
+    #[test]
+    fn no_scope_is_loaded_that_a_member_may_not_know() {
+        let row = ["ann", "query:meta query:named"];
+        let users = [TableRows {
+            table: "mcp_users".into(),
+            columns: vec!["name".into(), "scopes".into()],
+            rows: vec![row.map(|text| Value::Text(text.into())).into()],
+        }];
+        assert!(check(6, &users).unwrap_err().contains("upgrade finalize"));
         assert_eq!(check(7, &users), Ok(()));
     }
 }
