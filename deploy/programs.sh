@@ -234,6 +234,15 @@ install_mcp_conformance() {
         --loglevel=error --no-audit --no-fund --ignore-scripts @modelcontextprotocol/conformance@0.1.16
 }
 
+# For --long: libraries with which hosts convert the schemas of tools. They need an older MCP SDK.
+install_mcp_hosts() {
+    local python=$QUORUMSQL_MCP/hosts/bin/python
+    "$python" -c 'import importlib.metadata as m; m.version("langchain-mcp-adapters")' 2>/dev/null && return
+    say "installing OpenAI's Agents SDK and LangChain"
+    pip_install "$python" --no-compile \
+        openai-agents==0.30.0 langchain-google-genai==4.6.0 langchain-mcp-adapters==0.3.2 mcp==1.30.0
+}
+
 # The applications of node/tests/corpus/applications/long.rs.
 install_long_applications() {
     packages --no-install-recommends mediawiki php-cli php-intl php-mysql php-pgsql

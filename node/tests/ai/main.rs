@@ -20,7 +20,7 @@ use quorumsql_harness::cluster::PATIENT;
 
 type Part = (&'static str, fn(&mut Lab));
 
-/// These need no server but MariaDB and PostgreSQL, and no SDK.
+/// These need no server but MariaDB and PostgreSQL, and without `--long` no SDK.
 const BASIC_PARTS: &[Part] = &[
     ("targets", node::targets::check),
     ("tokens", node::tokens::check),
@@ -30,6 +30,7 @@ const BASIC_PARTS: &[Part] = &[
     ("input", server::input::check),
     ("calls", server::calls::check),
     ("proxy_tools", server::proxy_tools::check),
+    ("hosts", server::hosts::check),
     // After the parts that look for refusals in the audit, which takes only so many a minute.
     ("oauth", oauth::check),
 ];

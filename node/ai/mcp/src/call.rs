@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::rules::{RuleInput, Subject};
+use crate::rules::{Action, RuleInput, Subject, Verdict};
 use crate::services::Services;
 use crate::user::User;
 
@@ -80,10 +80,31 @@ impl Call {
         schema: Option<&str>,
         table: &str,
     ) -> Result<(), ToolError> {
+        if self.verdict_with(schema, Some(table))?.matched == self.matched_rules {
+            return Ok(());
+        }
+        let expected = "a plain name, with its schema in the argument schema: rules depend on them";
+        Err(ToolError::argument("table", expected))
+    }
+
+    /// Whether the rules would run this call unchanged if it named `schema`. A result must not name
+    /// the tables of a schema that the rules close.
+    pub(crate) fn rules_admit(&self, schema: &str) -> bool {
+        let verdict = self.verdict_with(Some(schema), None);
+        verdict.is_ok_and(|it| it.action == Action::Run && it.rewritten.is_none())
+    }
+
+    /// The rules' verdict on this call with other values for `schema` and `table`.
+    fn verdict_with(
+        &self,
+        schema: Option<&str>,
+        table: Option<&str>,
+    ) -> Result<Verdict, ToolError> {
         let mut arguments = json!(self.arguments.all());
-        arguments["table"] = table.into();
-        if let Some(schema) = schema {
-            arguments["schema"] = schema.into();
+        for (name, value) in [("schema", schema), ("table", table)] {
+            if let Some(value) = value {
+                arguments[name] = value.into();
+            }
         }
         let input = RuleInput {
             user: self.user.name(),
@@ -93,12 +114,7 @@ impl Call {
             subject: Subject::Arguments(&arguments.to_string()),
         };
         let rules = self.config.rules.as_ref().map_err(ToolError::internal)?;
-        let verdict = rules.evaluate(&input, self.config.settings.block_by_default);
-        if verdict.matched == self.matched_rules {
-            return Ok(());
-        }
-        let expected = "a plain name, with its schema in the argument schema: rules depend on them";
-        Err(ToolError::argument("table", expected))
+        Ok(rules.evaluate(&input, self.config.settings.block_by_default))
     }
 
     /// Writes a security record: the statement has left the server session in a state that no read

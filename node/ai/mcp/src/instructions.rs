@@ -8,7 +8,7 @@ It cannot write to them.";
 const ADVICE: [(&[&str], &str); 9] = [
     (&["list_targets"], "gives each target's dialect and time zone. With one target, leave target_id out."),
     (&["llm.search"], "may find a stored query that answers a question."),
-    (&["describe_table"], "without a table gives the whole schema as DDL."),
+    (&["describe_table"], "without a table gives the default schema as DDL, and names the tables of the others."),
     (&["run_sql_readonly"], "runs one SELECT: aggregate and filter in SQL. Times are in the result's \
         time_zone. Decimals and large integers are exact strings."),
     (&["rag.search_hybrid", "rag.search_fts", "rag.search_vector"], "searches the indexed texts."),

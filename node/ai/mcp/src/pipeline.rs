@@ -460,10 +460,12 @@ fn reply(call_id: String, outcome: Result<Output, ToolError>) -> Reply {
                 error.message = format!("the node's log has the reason, under call {call_id}");
             }
             let mut output = Output::own(error.to_json());
-            output.untrusted = matches!(error.code, ErrorCode::BackendError | ErrorCode::NotFound);
+            output.untrusted = matches!(error.code, ErrorCode::BackendError | ErrorCode::NotFound)
+                || error.details.contains_key("candidates");
             (output, Some(error))
         }
     };
+    let output = output.with_notice();
     Reply {
         call_id,
         text: output.text.unwrap_or_else(|| output.value.to_string()),

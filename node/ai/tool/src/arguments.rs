@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use crate::error::{ErrorCode, ToolError};
-use crate::parameter::{Parameter, integer};
+use crate::parameter::{Parameter, integer, normalize_members};
 use crate::sizes::first_chars;
 
 /// How much of an unknown name an error message repeats.
@@ -15,12 +15,12 @@ pub struct Arguments(Map<String, Value>);
 
 impl Arguments {
     /// Checks `given` against `parameters`. A null counts as omitted, because many clients send
-    /// null for an omitted argument.
+    /// null for an omitted argument, also inside an object.
     pub fn check(
         parameters: &[Parameter<&str>],
         mut given: Map<String, Value>,
     ) -> Result<Self, ToolError> {
-        given.retain(|_, value| !value.is_null());
+        normalize_members(parameters, &mut given);
         let is_known = |name: &str| parameters.iter().any(|parameter| parameter.name == name);
         if let Some(name) = given.keys().find(|name| !is_known(name)) {
             let name = first_chars(name, MAX_QUOTED_CHARS);
@@ -137,6 +137,11 @@ mod tests {
         Parameter::required("sql", Kind::Text(8)),
         Parameter::optional("limit", Kind::Integer(1, 10)),
         Parameter::optional("params", Kind::List(&Kind::Scalar, 2)),
+        Parameter::optional("filters", Kind::Object(FILTERS, 1000)),
+    ];
+    const FILTERS: &[Parameter] = &[
+        Parameter::optional("after", Kind::NAME),
+        Parameter::optional("metadata", Kind::Json(1000)),
     ];
 
     fn check(given: Value) -> Result<Arguments, String> {
@@ -172,5 +177,26 @@ mod tests {
         let arguments = check(json!({"sql": "x", "limit": 5.0, "params": null})).unwrap();
         assert_eq!(arguments.count("limit"), Some(5));
         assert_eq!(arguments.value("params"), None);
+    }
+
+    #[test]
+    fn an_object_loses_its_nulls_and_may_come_as_text() {
+        let filters = |given: Value| {
+            let arguments = check(json!({"sql": "x", "filters": given}));
+            arguments.map(|it| it.value("filters").cloned())
+        };
+        assert_eq!(filters(json!({"after": null, "metadata": null})), Ok(None));
+        let expected = json!({"metadata": {"team": null}});
+        for given in [
+            json!({"after": null, "metadata": {"team": null}}),
+            json!({"metadata": r#"{"team": null}"#}),
+            json!(expected.to_string()),
+        ] {
+            assert_eq!(filters(given), Ok(Some(expected.clone())));
+        }
+        let deep = format!(r#"{{"a": {}{}}}"#, "[".repeat(32), "]".repeat(32));
+        for text in ["[]", "team", &deep] {
+            assert!(filters(text.into()).is_err(), "{text}");
+        }
     }
 }

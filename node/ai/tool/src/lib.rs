@@ -9,11 +9,13 @@ mod clock;
 mod error;
 mod names;
 mod parameter;
+mod schema;
 mod sizes;
 
 pub use self::arguments::Arguments;
 pub use self::clock::{now_ms, now_us};
 pub use self::error::{ErrorCode, ToolError};
 pub use self::names::{glob, plain_name};
-pub use self::parameter::{Kind, Parameter, input_schema};
+pub use self::parameter::{Kind, Parameter};
+pub use self::schema::input_schema;
 pub use self::sizes::{count_within, cut, first_chars};

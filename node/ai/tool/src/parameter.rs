@@ -1,6 +1,11 @@
 //! A tool's parameters. One description gives both the input schema and the check of arguments.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+
+/// The longest JSON text that may stand for an object, and its deepest nesting. The caps on a
+/// request's JSON do not see inside a string.
+const MAX_JSON_TEXT_BYTES: usize = 16 << 10;
+const MAX_JSON_TEXT_DEPTH: usize = 32;
 
 /// The values that a parameter takes.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -17,11 +22,15 @@ pub enum Kind {
     Choice(&'static [&'static str]),
     /// A string, a number, a boolean or null.
     Scalar,
-    /// Any object whose JSON text has at most this many bytes.
-    Object(usize),
+    /// An object of at most this many bytes. The schema declares these members; a tool that
+    /// allows no others checks them with [`Arguments::members`](crate::Arguments::members).
+    Object(&'static [Parameter], usize),
+    /// An object with any keys, of at most this many bytes. Hosts cannot declare such an object to
+    /// a model, so the schema asks for its JSON text.
+    Json(usize),
     /// A list of at most so many values of one kind.
     List(&'static Kind, usize),
-    /// A value of either kind.
+    /// A value of either kind. Some hosts offer a model only the second.
     Either(&'static Kind, &'static Kind),
 }
 
@@ -31,19 +40,24 @@ impl Kind {
     /// An id or a count that has no bound of its own.
     pub const ID: Self = Self::Integer(0, i64::MAX);
 
-    /// The JSON Schema of the kind. Every byte costs a model tokens, so the schema leaves out the
-    /// bounds; a call that exceeds a bound gets an error that names it.
-    fn schema(&self) -> Value {
-        match *self {
-            Self::Text(_) => json!({"type": "string"}),
-            Self::Integer(..) => json!({"type": "integer"}),
-            Self::Number(..) => json!({"type": "number"}),
-            Self::Flag => json!({"type": "boolean"}),
-            Self::Choice(words) => json!({"type": "string", "enum": words}),
-            Self::Scalar => json!({"type": ["string", "number", "boolean", "null"]}),
-            Self::Object(_) => json!({"type": "object"}),
-            Self::List(item, _) => json!({"type": "array", "items": item.schema()}),
-            Self::Either(first, second) => json!({"anyOf": [first.schema(), second.schema()]}),
+    /// Brings `value` into the form that rules and tools see: an object that came as JSON text is
+    /// parsed, and an `Object` loses its null members.
+    pub(crate) fn normalize(&self, value: &mut Value) {
+        if matches!(self, Self::Object(..) | Self::Json(_))
+            && let Some(object) = value.as_str().and_then(parse_object)
+        {
+            *value = object;
+        }
+        match (*self, value) {
+            (Self::Object(members, _), Value::Object(given)) => normalize_members(members, given),
+            (Self::List(item, _), Value::Array(items)) => {
+                items.iter_mut().for_each(|value| item.normalize(value));
+            }
+            (Self::Either(first, second), value) => {
+                first.normalize(value);
+                second.normalize(value);
+            }
+            _ => {}
         }
     }
 
@@ -56,7 +70,9 @@ impl Kind {
             Self::Flag => value.is_boolean(),
             Self::Choice(words) => value.as_str().is_some_and(|word| words.contains(&word)),
             Self::Scalar => !value.is_array() && !value.is_object(),
-            Self::Object(max) => value.is_object() && value.to_string().len() <= max,
+            Self::Object(_, max) | Self::Json(max) => {
+                value.is_object() && value.to_string().len() <= max
+            }
             Self::List(item, max) => value
                 .as_array()
                 .is_some_and(|items| items.len() <= max && items.iter().all(|v| item.admits(v))),
@@ -76,12 +92,44 @@ impl Kind {
             Self::Flag => "true or false".into(),
             Self::Choice(words) => format!("one of {}", words.join(", ")),
             Self::Scalar => "a string, a number, a boolean or null".into(),
-            Self::Object(max) => format!("an object of at most {max} bytes"),
+            Self::Object(_, max) => format!("an object of at most {max} bytes"),
+            Self::Json(max) => format!("an object, or its JSON text, of at most {max} bytes"),
             Self::List(item, max) => {
                 format!("a list of at most {max} values, each {}", item.expected())
             }
             Self::Either(first, second) => format!("{} or {}", first.expected(), second.expected()),
         }
+    }
+}
+
+/// Normalizes the members of `given`, and removes those that count as absent: null, and an
+/// optional `Object` without members. Hosts in strict mode send every member that a schema has.
+pub(crate) fn normalize_members(parameters: &[Parameter<&str>], given: &mut Map<String, Value>) {
+    given.retain(|name, value| {
+        if let Some(parameter) = parameters.iter().find(|it| it.name == name) {
+            parameter.kind.normalize(value);
+            let is_optional = !parameter.required && matches!(parameter.kind, Kind::Object(..));
+            if is_optional && value.as_object().is_some_and(Map::is_empty) {
+                return false;
+            }
+        }
+        !value.is_null()
+    });
+}
+
+fn parse_object(text: &str) -> Option<Value> {
+    if text.len() > MAX_JSON_TEXT_BYTES {
+        return None;
+    }
+    let value: Value = serde_json::from_str(text).ok()?;
+    (value.is_object() && depth(&value) <= MAX_JSON_TEXT_DEPTH).then_some(value)
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
     }
 }
 
@@ -96,7 +144,7 @@ pub(crate) fn integer(value: &Value) -> Option<i64> {
 
 /// One parameter of a tool or a prompt. A curated tool's parameter borrows its texts from the
 /// configuration.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Parameter<Text = &'static str> {
     /// The name in a call's arguments.
     pub name: Text,
@@ -132,30 +180,4 @@ impl Parameter {
         self.about = about;
         self
     }
-}
-
-/// The input schema of a tool with these parameters.
-pub fn input_schema(parameters: &[Parameter<&str>]) -> Map<String, Value> {
-    let property = |parameter: &Parameter<&str>| {
-        let mut schema = parameter.kind.schema();
-        if !parameter.about.is_empty() {
-            schema["description"] = parameter.about.into();
-        }
-        (parameter.name.to_owned(), schema)
-    };
-    let required: Vec<_> = parameters
-        .iter()
-        .filter(|p| p.required)
-        .map(|p| p.name)
-        .collect();
-    let mut schema = Map::new();
-    schema.insert("type".into(), "object".into());
-    schema.insert(
-        "properties".into(),
-        Value::Object(parameters.iter().map(property).collect()),
-    );
-    if !required.is_empty() {
-        schema.insert("required".into(), required.into());
-    }
-    schema
 }

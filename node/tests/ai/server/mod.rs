@@ -2,6 +2,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod conformance;
+pub(crate) mod hosts;
 pub(crate) mod input;
 pub(crate) mod proxy_tools;
 pub(crate) mod sdks;

@@ -4,6 +4,7 @@
 
 mod accounts;
 mod connections;
+mod descriptions;
 mod embedded;
 mod limits;
 mod read_only;
@@ -78,6 +79,7 @@ impl Servers<'_> {
         println!("target {target}");
         self.create_shop(target);
         schemas::check(self, target);
+        descriptions::check(self, target);
         values::check(self, target);
         read_only::check(self, target);
         limits::check(self, target);

@@ -38,14 +38,10 @@ const QUERY: Parameter = Parameter::required("query", TEXT);
 const K: Parameter = Parameter::optional("k", COUNT).about("hits; default 10");
 /// The ids of the documents to fetch.
 pub const DOC_IDS: Parameter = Parameter::required("doc_ids", IDS);
-const FILTERS: Parameter = Parameter::optional("filters", Kind::Object(1 << 20)).about(
-    "lists source_names, source_ids, doc_ids, tags_any, tags_all, post_type_ids; created_after, created_before (RFC 3339); min_score; metadata {key: value}",
-);
-const RETURN: Parameter = Parameter::optional("return", Kind::Object(256)).about(
-    "include_title, include_metadata (default true); include_body, include_snippets (default false)",
-);
-const RETURN_WHOLE: Parameter =
-    RETURN.about("include_title, include_metadata, include_body (default true)");
+const FILTERS: Parameter = Parameter::optional("filters", Kind::Object(request::FILTERS, 1 << 20));
+const RETURN: Parameter = Parameter::optional("return", Kind::Object(request::RETURN, 256))
+    .about("default: title and metadata");
+const RETURN_WHOLE: Parameter = RETURN.about("default: title, metadata and body");
 
 /// One way to read the stores. MCP offers each as a tool.
 #[derive(Clone, Copy, Debug)]
@@ -65,10 +61,10 @@ pub const SEARCH_HYBRID: Operation = Operation {
         FILTERS,
         RETURN,
         Parameter::optional("mode", Kind::Choice(&["fuse", "fts_then_vec"])),
-        Parameter::optional("fuse", Kind::Object(256))
-            .about("fts_k, vec_k (50), rrf_k0 (60), w_fts, w_vec (1)"),
-        Parameter::optional("fts_then_vec", Kind::Object(256))
-            .about("candidates_k (200), rerank_k (50), vec_metric (cosine, euclidean)"),
+        Parameter::optional("fuse", Kind::Object(request::FUSE, 256))
+            .about("defaults: fts_k, vec_k 50; rrf_k0 60; weights 1"),
+        Parameter::optional("fts_then_vec", Kind::Object(request::FTS_THEN_VEC, 256))
+            .about("defaults: candidates_k 200, rerank_k as k, cosine"),
     ],
 };
 
@@ -89,8 +85,7 @@ pub const SEARCH_VECTOR: Operation = Operation {
     name: "rag.search_vector",
     parameters: &[
         Parameter::optional("query_text", TEXT),
-        Parameter::optional("query_embedding", Kind::Object(1 << 20))
-            .about("{dim, values_b64}: little-endian 32-bit floats"),
+        Parameter::optional("query_embedding", Kind::Object(request::EMBEDDING, 1 << 20)),
         K,
         FILTERS,
         RETURN,

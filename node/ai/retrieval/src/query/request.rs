@@ -25,39 +25,39 @@ const MAX_OFFSET: usize = 1000;
 
 const NUMBERS: Kind = Kind::List(&Kind::Integer(i64::MIN, i64::MAX), 1000);
 const WEIGHT: Kind = Kind::Number(0.0, 1e6);
-const FILTERS: &[Parameter] = &[
+pub(super) const FILTERS: &[Parameter] = &[
     Parameter::optional("source_ids", NUMBERS),
     Parameter::optional("source_names", IDS),
     Parameter::optional("doc_ids", IDS),
     Parameter::optional("tags_any", IDS),
     Parameter::optional("tags_all", IDS),
     Parameter::optional("post_type_ids", NUMBERS),
-    Parameter::optional("created_after", Kind::NAME),
+    Parameter::optional("created_after", Kind::NAME).about("RFC 3339"),
     Parameter::optional("created_before", Kind::NAME),
     Parameter::optional("min_score", Kind::Number(-1e9, 1e9)),
-    Parameter::optional("metadata", Kind::Object(8192)),
+    Parameter::optional("metadata", Kind::Json(8192)).about(r#"JSON text: {"field": value}"#),
 ];
-const RETURN: &[Parameter] = &[
+pub(super) const RETURN: &[Parameter] = &[
     Parameter::optional("include_title", Kind::Flag),
     Parameter::optional("include_metadata", Kind::Flag),
     Parameter::optional("include_body", Kind::Flag),
     Parameter::optional("include_snippets", Kind::Flag),
 ];
-const FUSE: &[Parameter] = &[
+pub(super) const FUSE: &[Parameter] = &[
     Parameter::optional("fts_k", COUNT),
     Parameter::optional("vec_k", COUNT),
     Parameter::optional("rrf_k0", WEIGHT),
     Parameter::optional("w_fts", WEIGHT),
     Parameter::optional("w_vec", WEIGHT),
 ];
-const FTS_THEN_VEC: &[Parameter] = &[
+pub(super) const FTS_THEN_VEC: &[Parameter] = &[
     Parameter::optional("candidates_k", COUNT),
     Parameter::optional("rerank_k", COUNT),
     Parameter::optional("vec_metric", Kind::Choice(&["cosine", "euclidean"])),
 ];
-const EMBEDDING: &[Parameter] = &[
+pub(super) const EMBEDDING: &[Parameter] = &[
     Parameter::required("dim", COUNT),
-    Parameter::required("values_b64", TEXT),
+    Parameter::required("values_b64", TEXT).about("little-endian 32-bit floats"),
 ];
 
 /// A search or a fetch on the stores. The caller's rights have been applied already.

@@ -104,6 +104,12 @@ impl ServerError {
         let mut error = ToolError::new(code, shortened(&self.message));
         // A deadlock, a conflict with recovery, or a transaction that a failover has ended.
         error.retryable |= self.sqlstate.starts_with("40");
+        // The server says that a table does not exist when it is merely in another schema.
+        if matches!(self.sqlstate.as_str(), "42P01" | "42S02" | "3D000") {
+            error = error.hint(
+                "a table in another schema is written schema.table; describe_table finds it by name",
+            );
+        }
         if let Some(errno) = self.errno {
             error = error.detail("errno", errno);
         }

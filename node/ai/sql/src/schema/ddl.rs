@@ -4,8 +4,7 @@
 use quorumsql_ai_tool::first_chars;
 use quorumsql_wire::sql::Dialect;
 
-use super::{Column, ForeignKey, Index, Table, TableKind};
-use crate::dialect::quote;
+use super::{Column, ForeignKey, Index, Table, TableKind, sql_name, sql_names};
 
 /// Most characters of a comment.
 const MAX_COMMENT_CHARS: usize = 200;
@@ -18,15 +17,6 @@ const SHORT_TYPES: [(&str, &str); 3] = [
     ("character varying", "varchar"),
     ("double precision", "float8"),
     (" without time zone", ""),
-];
-
-/// Reserved words that are common as names. They are printed quoted, because a model copies the
-/// quotes that it sees.
-#[rustfmt::skip]
-const RESERVED: [&str; 22] = [
-    "all", "case", "check", "column", "condition", "default", "desc", "end", "from", "group",
-    "groups", "index", "key", "limit", "order", "range", "rank", "references", "select", "table",
-    "to", "user",
 ];
 
 /// The DDL of `table`, which is in `schema`. Line breaks in names and comments are replaced, so the
@@ -48,16 +38,30 @@ pub fn table_ddl(dialect: Dialect, schema: &str, table: &Table) -> String {
         parts.push(format!("FOREIGN KEY({columns}) {}", writer.reference(key)));
     }
     let kind = match table.kind {
-        TableKind::View | TableKind::MaterializedView => "VIEW ",
+        TableKind::View => "VIEW ",
+        TableKind::MaterializedView => "MATERIALIZED VIEW ",
         _ => "",
     };
     let mut line = format!("{kind}{}({})", writer.name(&table.name), parts.join(", "));
     line += &comment(table.comment.as_deref());
-    if let Some(rows) = table.rows_est {
-        line += &format!(" -- {rows} rows");
+    let estimate: Option<String> = table.rows_est.map(|rows| match rows {
+        // The statistics of a new table say 0 until the server analyzes it.
+        0 => "estimated empty, which may be outdated".into(),
+        _ => format!("~{rows} rows (estimate)"),
+    });
+    let remarks = estimate.as_deref().into_iter().chain(table.caveat());
+    let remarks: Vec<_> = remarks.collect();
+    if !remarks.is_empty() {
+        line += &format!(" -- {}", remarks.join("; "));
     }
+    one_line(&line)
+}
+
+/// `text` with a blank for each line break, so that a name cannot forge a line of DDL.
+#[must_use]
+pub fn one_line(text: &str) -> String {
     let ends_line = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
-    line.replace(ends_line, " ")
+    text.replace(ends_line, " ")
 }
 
 struct Writer<'a> {
@@ -68,7 +72,14 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn column(&self, column: &Column) -> String {
-        let mut text = format!("{} {}", self.name(&column.name), self.short_type(column));
+        let mut text = format!(
+            "{} {}",
+            self.name(&column.name),
+            self.short_type(&column.column_type)
+        );
+        if let Some(base) = &column.domain_of {
+            text += &format!(" DOMAIN OF {}", self.short_type(base));
+        }
         text += &labels(&column.enum_labels);
         if self.table.primary_key() == [&column.name] {
             text += " PRIMARY KEY";
@@ -88,8 +99,8 @@ impl Writer<'_> {
         text + &comment(column.comment.as_deref())
     }
 
-    fn short_type(&self, column: &Column) -> String {
-        let long = column.column_type.clone();
+    fn short_type(&self, long: &str) -> String {
+        let long = long.to_owned();
         match self.dialect {
             Dialect::Mysql => long,
             Dialect::Pgsql if long == "integer" => "int".into(),
@@ -129,23 +140,11 @@ impl Writer<'_> {
     }
 
     fn names(&self, names: &[String]) -> String {
-        let names: Vec<_> = names.iter().map(|name| self.name(name)).collect();
-        names.join(", ")
+        sql_names(self.dialect, names, ", ")
     }
 
-    /// The name as a statement must write it.
     fn name(&self, name: &str) -> String {
-        let keeps_case = self.dialect == Dialect::Mysql;
-        let is_letter =
-            |c: char| c == '_' || c.is_ascii_lowercase() || keeps_case && c.is_ascii_uppercase();
-        let is_plain = name.starts_with(is_letter)
-            && name.chars().all(|c| is_letter(c) || c.is_ascii_digit())
-            && !RESERVED.iter().any(|word| word.eq_ignore_ascii_case(name));
-        if is_plain {
-            name.to_owned()
-        } else {
-            quote(self.dialect, name)
-        }
+        sql_name(self.dialect, name)
     }
 }
 

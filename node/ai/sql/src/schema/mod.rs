@@ -1,7 +1,9 @@
 //! Reads descriptions of schemas from a target, with one statement for each kind of fact.
 
 mod ddl;
+mod names;
 mod queries;
+mod quoting;
 mod relationships;
 mod types;
 
@@ -11,9 +13,11 @@ use quorumsql_ai_tool::ToolError;
 use quorumsql_wire::sql::Dialect;
 use serde_json::Value;
 
-pub use self::ddl::table_ddl;
+pub use self::ddl::{one_line, table_ddl};
+pub use self::names::{TableName, find_names, list_names};
 pub use self::queries::Part;
 use self::queries::Query;
+pub use self::quoting::{quoted_if_needed, sql_name, sql_names};
 pub use self::relationships::declared_relationships;
 pub use self::relationships::{Relationship, infer_relationships};
 pub use self::types::{
@@ -90,16 +94,16 @@ pub async fn read_tables(
     Ok(schema)
 }
 
-/// The foreign keys whose parent is `table`.
+/// The foreign keys whose parent is `table`, or any table of `schema`.
 pub async fn read_referrers(
     connection: &mut Connection,
     schema: &str,
-    table: &str,
+    table: Option<&str>,
 ) -> Result<Vec<Relationship>, ToolError> {
     let query = queries::referrers(connection.family());
     let mut children: BTreeMap<_, Table> = BTreeMap::new();
-    for row in run(connection, query, &[schema.into()], Some(table)).await? {
-        let is_parent = row.text(4) == schema && row.text(5) == table;
+    for row in run(connection, query, &[schema.into()], table).await? {
+        let is_parent = row.text(4) == schema && table.is_none_or(|name| row.text(5) == name);
         if is_parent && is_schema_allowed(connection.target(), &row.text(0)) {
             let child = children.entry((row.text(0), row.text(1))).or_default();
             child.name = row.text(1);
@@ -131,6 +135,9 @@ async fn fill(
         tables.insert((row.text(0), row.text(1)), table(&row));
     }
     for part in parts {
+        if tables.is_empty() && *part != Part::Routines {
+            continue;
+        }
         for row in run(connection, queries::query(family, *part), &names, only).await? {
             let key = (row.text(0), row.text(1));
             if *part == Part::Routines {
@@ -162,10 +169,7 @@ async fn run(
     let Some(query) = query else {
         return Ok(Vec::new());
     };
-    let mark = |number: usize| match connection.dialect() {
-        Dialect::Mysql => "?".to_owned(),
-        Dialect::Pgsql => format!("${number}"),
-    };
+    let mark = |number| placeholder(connection.dialect(), number);
     let marks: Vec<_> = (1..=schemas.len()).map(mark).collect();
     let mut filter = match &marks[..] {
         // Only this form keeps MariaDB from opening the tables of all schemas.
@@ -177,10 +181,21 @@ async fn run(
         parameters.push(table.into());
         filter += &format!(" AND {} = {}", query.table, mark(parameters.len()));
     }
+    if table.is_none() || query.is_by_parent {
+        filter += query.listed;
+    }
     let sql = query.text.replace("{filter}", &filter);
     match connection.texts(&sql, &parameters).await {
         Err(error) if error.errno() == Some(UNKNOWN_TABLE) => Ok(Vec::new()),
         rows => rows,
+    }
+}
+
+/// The mark for a statement's parameter, counted from 1.
+fn placeholder(dialect: Dialect, number: usize) -> String {
+    match dialect {
+        Dialect::Mysql => "?".to_owned(),
+        Dialect::Pgsql => format!("${number}"),
     }
 }
 
@@ -203,6 +218,7 @@ fn table(row: &Texts) -> Table {
         created: row.optional(7),
         updated: row.optional(8),
         comment: row.optional(9),
+        has_row_security: row.flag(10),
         ..Table::default()
     }
 }
@@ -239,6 +255,7 @@ fn column(row: &Texts, family: Family) -> Column {
         name: row.text(2),
         column_type: row.text(3),
         base_type: row.text(4).to_lowercase(),
+        domain_of: row.optional(12),
         nullable: row.flag(5),
         default: row.nullable(6).filter(|default| !is_absent(default)),
         extra: row.optional(7),

@@ -6,10 +6,11 @@ use crate::connection::Family;
 /// lists the columns that follow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
-    /// Kind, engine, rows, data bytes, index bytes, created, updated, comment.
+    /// Kind, engine, rows, data bytes, index bytes, created, updated, comment, and on PostgreSQL
+    /// whether row-level security applies.
     Tables,
     /// Name, type, base type, nullable, default, extra, character set, collation, comment, and
-    /// on PostgreSQL the labels of an enum as JSON.
+    /// on PostgreSQL the labels of an enum as JSON and the type behind a domain.
     Columns,
     /// A row for each column: name, unique, primary, method, cardinality, predicate, column,
     /// prefix, descending.
@@ -33,7 +34,15 @@ pub(super) struct Query {
     pub(super) text: &'static str,
     pub(super) schema: &'static str,
     pub(super) table: &'static str,
+    /// A further condition, which keeps the tables that lists show.
+    pub(super) listed: &'static str,
+    /// Whether `schema` and `table` name the parent of the tables that the statement finds.
+    pub(super) is_by_parent: bool,
 }
+
+/// Lists leave out a partition, unless the account cannot read the table that it is part of.
+const PGSQL_LISTED: &str = "
+  AND NOT (c.relispartition AND has_any_column_privilege(pg_partition_root(c.oid), 'SELECT'))";
 
 /// Name, character set, collation and comment of every schema that the account may use.
 pub(super) fn schemas(family: Family) -> &'static str {
@@ -62,11 +71,53 @@ pub(super) fn query(family: Family, part: Part) -> Option<Query> {
         (_, Part::Dependencies) => (mysql(part), "VIEW_SCHEMA", "VIEW_NAME"),
         _ => (mysql(part), "t.TABLE_SCHEMA", "t.TABLE_NAME"),
     };
+    let listed = match family {
+        Family::Pgsql if part != Part::Routines => PGSQL_LISTED,
+        Family::Mariadb if part == Part::Tables => " AND TABLE_TYPE <> 'SEQUENCE'",
+        _ => "",
+    };
     Some(Query {
         text,
         schema,
         table,
+        listed,
+        is_by_parent: false,
     })
+}
+
+/// The statement for the schema and name of each table. It opens no table on MariaDB.
+pub(super) fn names(family: Family) -> Query {
+    let (text, schema, table, listed) = match family {
+        Family::Mysql | Family::Mariadb => (
+            "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE {filter}",
+            "TABLE_SCHEMA",
+            "TABLE_NAME",
+            "",
+        ),
+        Family::Pgsql => (
+            "SELECT n.nspname, c.relname
+             FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+             WHERE c.relkind IN ('r', 'v', 'm', 'f', 'p') AND has_schema_privilege(n.oid, 'USAGE')
+               AND has_any_column_privilege(c.oid, 'SELECT') AND {filter}",
+            "n.nspname",
+            "c.relname",
+            PGSQL_LISTED,
+        ),
+        Family::Sqlite => (
+            "SELECT current_schema(), t.name FROM sqlite_schema t
+             WHERE t.type IN ('table', 'view') AND t.name NOT GLOB 'sqlite_*' AND {filter}",
+            "current_schema()",
+            "t.name",
+            "",
+        ),
+    };
+    Query {
+        text,
+        schema,
+        table,
+        listed,
+        is_by_parent: false,
+    }
 }
 
 /// The statement for foreign keys, filtered by their parent.
@@ -81,6 +132,7 @@ pub(super) fn referrers(family: Family) -> Option<Query> {
     query(family, Part::ForeignKeys).map(|query| Query {
         schema,
         table,
+        is_by_parent: true,
         ..query
     })
 }
@@ -104,7 +156,7 @@ fn mysql(part: Part) -> &'static str {
                  WHEN CREATE_OPTIONS LIKE '%partitioned%' THEN 'p' ELSE 'r' END,
                ENGINE, TABLE_ROWS, DATA_LENGTH, INDEX_LENGTH, CREATE_TIME, UPDATE_TIME,
                CASE WHEN TABLE_TYPE NOT LIKE '%VIEW' THEN TABLE_COMMENT END
-             FROM information_schema.TABLES t WHERE TABLE_TYPE <> 'SEQUENCE' AND {filter}"
+             FROM information_schema.TABLES t WHERE {filter}"
         }
         Part::Columns => {
             "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, DATA_TYPE,
@@ -162,35 +214,68 @@ fn mysql(part: Part) -> &'static str {
 /// reads.
 fn pgsql(part: Part) -> &'static str {
     match part {
+        // Row-level security applies to a view's tables as it does to the view's owner, or with
+        // `security_invoker` to the account.
         Part::Tables => {
-            "SELECT n.nspname, c.relname, c.relkind, NULL,
+            "WITH RECURSIVE limited(id, is_view) AS (
+               SELECT oid, false FROM pg_class WHERE relrowsecurity
+               UNION
+               SELECT v.oid, true FROM limited l JOIN pg_class t ON t.oid = l.id
+               JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = l.id
+                 AND d.classid = 'pg_rewrite'::regclass
+               JOIN pg_rewrite r ON r.oid = d.objid AND r.ev_type = '1'
+               JOIN pg_class v ON v.oid = r.ev_class AND v.relkind = 'v'
+               JOIN pg_roles o ON o.oid = v.relowner
+               WHERE l.is_view OR CASE
+                 WHEN (SELECT option_value::boolean FROM pg_options_to_table(v.reloptions)
+                   WHERE option_name = 'security_invoker') THEN row_security_active(t.oid)
+                 ELSE NOT (o.rolsuper OR o.rolbypassrls)
+                   AND (t.relforcerowsecurity OR NOT pg_has_role(o.oid, t.relowner, 'USAGE')) END)
+             SELECT n.nspname, c.relname, c.relkind, NULL,
                CASE WHEN c.relkind <> 'v' AND c.reltuples >= 0 THEN c.reltuples::bigint END,
                CASE WHEN c.relkind IN ('r', 'm')
                  THEN c.relpages * current_setting('block_size')::bigint END,
                (SELECT sum(x.relpages) * current_setting('block_size')::bigint
                 FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid WHERE i.indrelid = c.oid),
-               NULL, NULL, obj_description(c.oid, 'pg_class')
+               NULL, NULL, obj_description(c.oid, 'pg_class'),
+               row_security_active(c.oid) OR c.oid IN (SELECT id FROM limited WHERE is_view)
              FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-             WHERE c.relkind IN ('r', 'v', 'm', 'f', 'p') AND NOT c.relispartition
+             WHERE c.relkind IN ('r', 'v', 'm', 'f', 'p')
                AND has_any_column_privilege(c.oid, 'SELECT') AND {filter}"
         }
-        // Domains and arrays have the labels of the enum that they are made of.
+        // Domains and arrays have the labels of the enum that they are made of. A domain may
+        // be made of other domains, and of arrays of them. `behind` keeps the deepest type of each
+        // in one row: a second join with a recursive query would cost seconds of JIT compilation.
         Part::Columns => {
             "WITH RECURSIVE enums(id, labels) AS (
                SELECT enumtypid, array_to_json((array_agg(enumlabel ORDER BY enumsortorder))[1:500])
                FROM pg_enum GROUP BY enumtypid
                UNION ALL
-               SELECT t.oid, labels FROM enums JOIN pg_type t ON greatest(typbasetype, typelem) = id)
+               SELECT t.oid, labels FROM enums JOIN pg_type t ON greatest(typbasetype, typelem) = id
+             ), domains(id, base, typmod, brackets, depth) AS (
+               SELECT oid, typbasetype, typtypmod, ''::text, 0 FROM pg_type WHERE typtype = 'd'
+               UNION ALL
+               SELECT typarray, oid, -1, '[]', 0 FROM pg_type WHERE typtype = 'd'
+               UNION ALL
+               SELECT id, greatest(t.typbasetype, t.typelem), t.typtypmod,
+                 CASE t.typtype WHEN 'd' THEN brackets ELSE '[]' END, depth + 1
+               FROM domains JOIN pg_type t ON t.oid = base
+               WHERE t.typtype = 'd' OR t.typelem IN (SELECT oid FROM pg_type WHERE typtype = 'd')
+             ), behind(types) AS (
+               SELECT jsonb_object_agg(id, ARRAY[format_type(base, NULL) || brackets,
+                 format_type(base, typmod) || brackets] ORDER BY depth) FROM domains)
              SELECT n.nspname, c.relname, a.attname, format_type(a.atttypid, a.atttypmod),
-               format_type(a.atttypid, NULL), NOT a.attnotnull, pg_get_expr(d.adbin, d.adrelid),
+               coalesce((TABLE behind) -> a.atttypid::text ->> 0, format_type(a.atttypid, NULL)),
+               NOT a.attnotnull, pg_get_expr(d.adbin, d.adrelid),
                CASE WHEN a.attidentity <> '' THEN 'identity'
                  WHEN a.attgenerated <> '' THEN 'generated' END,
-               NULL, NULL, col_description(c.oid, a.attnum), e.labels
+               NULL, NULL, col_description(c.oid, a.attnum), e.labels,
+               (TABLE behind) -> a.atttypid::text ->> 1
              FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
              JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
              LEFT JOIN pg_attrdef d ON d.adrelid = c.oid AND d.adnum = a.attnum
              LEFT JOIN enums e ON e.id = a.atttypid
-             WHERE c.relkind IN ('r', 'v', 'm', 'f', 'p') AND NOT c.relispartition
+             WHERE c.relkind IN ('r', 'v', 'm', 'f', 'p')
                AND has_column_privilege(c.oid, a.attnum, 'SELECT') AND {filter}
              ORDER BY a.attnum"
         }
@@ -203,11 +288,11 @@ fn pgsql(part: Part) -> &'static str {
              JOIN pg_index i ON i.indrelid = c.oid JOIN pg_class x ON x.oid = i.indexrelid
              JOIN pg_am m ON m.oid = x.relam CROSS JOIN generate_series(0, i.indnkeyatts - 1) k
              LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[k]
-             WHERE i.indisvalid AND NOT c.relispartition AND {filter} ORDER BY x.relname, k"
+             WHERE i.indisvalid AND {filter} ORDER BY x.relname, k"
         }
         // Partitions are not listed, so their foreign keys count for the partitioned table, each
         // distinct key once. Columns are compared by name, because a partition may have them in
-        // another order.
+        // another order. A partition that is asked for by name has its own and its inherited keys.
         Part::ForeignKeys => {
             "SELECT nspname, relname, name, k.child, parent_schema, parent_table, k.parent,
                confupdtype, confdeltype
@@ -218,7 +303,8 @@ fn pgsql(part: Part) -> &'static str {
                  row_number() OVER (PARTITION BY c.oid, p.oid, x.children, x.parents
                    ORDER BY h.relispartition, h.relname, o.conname) AS nth
                FROM pg_constraint o JOIN pg_class h ON h.oid = o.conrelid
-               JOIN pg_class c ON c.oid = coalesce(pg_partition_root(h.oid)::oid, h.oid)
+               CROSS JOIN LATERAL (SELECT h.oid UNION SELECT pg_partition_root(h.oid)::oid) r(id)
+               JOIN pg_class c ON c.oid = r.id
                JOIN pg_namespace n ON n.oid = c.relnamespace
                JOIN pg_class p ON p.oid = o.confrelid JOIN pg_namespace pn ON pn.oid = p.relnamespace
                CROSS JOIN LATERAL (
@@ -227,7 +313,8 @@ fn pgsql(part: Part) -> &'static str {
                  JOIN pg_attribute a ON a.attrelid = h.oid AND a.attnum = k.child
                  JOIN pg_attribute pa ON pa.attrelid = p.oid AND pa.attnum = k.parent
                ) x(children, parents)
-               WHERE o.contype = 'f' AND o.conparentid = 0
+               WHERE o.contype = 'f'
+                 AND (o.conparentid = 0 OR c.relispartition AND NOT p.relispartition)
                  AND has_any_column_privilege(c.oid, 'SELECT') AND {filter}
              ) o CROSS JOIN unnest(children, parents) WITH ORDINALITY k(child, parent, place)
              WHERE nth = 1 OR NOT relispartition ORDER BY name, k.place"
@@ -236,7 +323,7 @@ fn pgsql(part: Part) -> &'static str {
             "SELECT n.nspname, c.relname, o.conname, pg_get_expr(o.conbin, c.oid, true)
              FROM pg_constraint o JOIN pg_class c ON c.oid = o.conrelid
              JOIN pg_namespace n ON n.oid = c.relnamespace
-             WHERE o.contype = 'c' AND NOT c.relispartition AND {filter} ORDER BY o.conname"
+             WHERE o.contype = 'c' AND {filter} ORDER BY o.conname"
         }
         Part::Definitions => {
             "SELECT n.nspname, c.relname, pg_get_viewdef(c.oid, true)

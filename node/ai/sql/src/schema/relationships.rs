@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 
+use quorumsql_wire::sql::Dialect;
 use serde_json::{Value, json};
 
-use super::{Column, Schema, Table};
+use super::{Column, Schema, Table, quoted_if_needed};
 
 /// The most parents that are proposed for one column. With a schema for each tenant, every schema
 /// may have a candidate.
@@ -34,8 +35,16 @@ pub struct Relationship {
 impl Relationship {
     /// The relationship as tools return it.
     #[must_use]
-    pub fn to_json(&self) -> Value {
-        let end = |schema: &str, table: &str, columns: &[String]| json!({"schema": schema, "object": table, "columns": columns});
+    pub fn to_json(&self, dialect: Dialect) -> Value {
+        let end = |schema: &str, table: &str, columns: &[String]| {
+            let mut end = json!({"schema": schema, "object": table, "columns": columns});
+            let quoted = |column: &String| quoted_if_needed(dialect, &[schema, table, column]);
+            let quoted: Vec<_> = columns.iter().filter_map(quoted).collect();
+            if !quoted.is_empty() {
+                end["sql_names"] = quoted.into();
+            }
+            end
+        };
         let is_declared = self.evidence.is_empty();
         let mut value = json!({
             "child": end(&self.child_schema, &self.child_table, &self.child_columns),

@@ -83,9 +83,25 @@ pub struct Table {
     pub checks: Vec<Check>,
     /// The schema and name of each table that a view reads. MariaDB does not expose them.
     pub depends_on: Vec<(String, String)>,
+    /// Whether row-level security applies to the account's reads of this table, or of a table
+    /// behind this view (PostgreSQL).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_row_security: bool,
 }
 
 impl Table {
+    /// Why a query on this table may not give the whole, present truth, in words for a model.
+    #[must_use]
+    pub fn caveat(&self) -> Option<&'static str> {
+        if self.has_row_security {
+            Some("row-level security limits this account: results may lack rows")
+        } else if self.kind == TableKind::MaterializedView {
+            Some("materialized: as old as its last refresh")
+        } else {
+            None
+        }
+    }
+
     /// The columns of the primary key; empty if there is none.
     #[must_use]
     pub fn primary_key(&self) -> Vec<&str> {
@@ -119,8 +135,12 @@ pub struct Column {
     pub name: String,
     /// The type as the server prints it: `varchar(40)`, `int unsigned`.
     pub column_type: String,
-    /// The type without length or attributes, in lower case: `varchar`, `int`.
+    /// The type without length or attributes, in lower case: `varchar`, `int`. For a domain, the
+    /// type behind it.
     pub base_type: String,
+    /// The whole type behind a PostgreSQL domain: `numeric(10,2)`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain_of: Option<String>,
     /// Whether the column may be NULL.
     pub nullable: bool,
     /// Default, as the server prints it.

@@ -16,7 +16,7 @@ use crate::catalog::store::{Error, Listed, Order};
 use crate::catalog::words::strings;
 
 /// The roles of a domain's members.
-const ROLES: &[&str] = &["core", "lookup", "event", "bridge", "other"];
+pub(super) const ROLES: &[&str] = &["core", "lookup", "event", "bridge", "other"];
 /// The most objects that are looked up for one SQL text.
 const MAX_OBJECTS_IN_SQL: usize = 64;
 
@@ -135,8 +135,7 @@ pub(super) fn members(view: &View<'_>) -> Result<Draft, Error> {
     draft.entry.mentions.clear();
     let mut members = Vec::new();
     for member in view.arguments.list("members") {
-        let role = member.get("role").filter(|it| !it.is_null());
-        let confidence = member.get("confidence").filter(|it| !it.is_null());
+        let (role, confidence) = (member.get("role"), member.get("confidence"));
         let is_role = role.is_none_or(|it| it.as_str().is_some_and(|it| ROLES.contains(&it)));
         let is_share =
             confidence.is_none_or(|it| it.as_f64().is_some_and(|it| (0.0..=1.0).contains(&it)));

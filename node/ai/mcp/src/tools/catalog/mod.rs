@@ -45,6 +45,43 @@ const OBJECT_TYPES: &[&str] = &[
     "trigger",
 ];
 
+const LINES: Kind = Kind::List(&LINE, 64);
+/// The usual members of a summary. Others are stored too.
+const SUMMARY: &[Parameter] = &[
+    optional("hypothesis", PROSE).about("what the object holds"),
+    optional("grain", LINE).about("what one row stands for"),
+    optional("primary_key", LINES),
+    optional("time_columns", LINES),
+    optional("dimensions", LINES),
+    optional("measures", LINES),
+    optional("joins", LINES),
+    optional("example_questions", LINES),
+    optional("warnings", LINES),
+];
+const MEMBER: &[Parameter] = &[
+    required("object_id", OBJECT).about("or schema.name"),
+    optional("role", Kind::Choice(drafts::ROLES)),
+    CONFIDENCE,
+];
+const TEMPLATE: &[Parameter] = &[
+    required("sql", PROSE).about("with ? (MySQL) or $1 (PostgreSQL) for the parameters"),
+    optional(
+        "parameters",
+        Kind::List(&Kind::Object(PLACEHOLDER, 4 << 10), 256),
+    ),
+];
+const PLACEHOLDER: &[Parameter] = &[
+    required("name", KEY),
+    optional("type", KEY),
+    optional("description", LINE),
+    optional("example", Kind::Scalar),
+];
+const BUDGET: &[Parameter] = &[
+    optional("max_calls", Kind::ID).about("writes"),
+    optional("max_seconds", Kind::ID),
+    optional("max_objects", Kind::ID).about("entries"),
+];
+
 const RUN_ID: Parameter = optional("run_id", Kind::Either(&Kind::ID, &Kind::NAME));
 const OBJECT_ID: Parameter = optional("object_id", Kind::ID);
 const OBJECT_KEY: Parameter = optional("object_key", OBJECT_NAME).about("schema.name");
@@ -99,7 +136,11 @@ pub(crate) const TOOLS: &[Tool] = &[
             "discovery.run_static",
             "Harvest the target's tables, columns, indexes, keys and routines into the catalog of all nodes. Reads no rows. Returns run_id, status and counts. If the status is running, call again with that run_id.",
             &[
-                optional("schema_filter", Kind::Either(&Kind::NAME, &Kind::List(&Kind::NAME, 64))).about("globs"),
+                optional(
+                    "schema_filter",
+                    Kind::Either(&Kind::NAME, &Kind::List(&Kind::NAME, 64)),
+                )
+                .about("globs"),
                 optional("notes", Kind::Text(2000)),
                 optional("wait_sec", Kind::Number(0.0, 300.0)),
                 optional("run_id", Kind::ID).about("wait for this run, and start none"),
@@ -137,7 +178,10 @@ pub(crate) const TOOLS: &[Tool] = &[
         &[
             SCHEMA_NAME,
             OBJECT_TYPE,
-            optional("order_by", Kind::Choice(&["name", "rows_desc", "size_desc"])),
+            optional(
+                "order_by",
+                Kind::Choice(&["name", "rows_desc", "size_desc"]),
+            ),
             optional("page_size", Kind::Integer(1, 500)),
             optional("page_token", KEY),
             RUN_ID,
@@ -187,9 +231,7 @@ pub(crate) const TOOLS: &[Tool] = &[
         storing![
             OBJECT_ID,
             OBJECT_KEY,
-            required("summary", Kind::Object(64 << 10)).about(
-                "hypothesis, grain, primary_key, time_columns, dimensions, measures, joins, example_questions, warnings"
-            ),
+            required("summary", Kind::Object(SUMMARY, 64 << 10)),
             optional("sources", Kind::List(&LINE, 32)),
             CONFIDENCE,
         ],
@@ -205,7 +247,10 @@ pub(crate) const TOOLS: &[Tool] = &[
             required("parent_column", Kind::NAME),
             required("confidence", SHARE),
             optional("rel_type", KEY).about("default fk_like"),
-            optional("evidence", Kind::Object(4 << 10)),
+            optional(
+                "evidence",
+                Kind::Either(&Kind::Json(4 << 10), &Kind::Text(4 << 10))
+            ),
         ],
         |call| Box::pin(writes::store(call, drafts::relationship)),
     ),
@@ -225,8 +270,7 @@ pub(crate) const TOOLS: &[Tool] = &[
         "Replace the objects of a domain.",
         storing![
             required("domain_key", KEY),
-            required("members", Kind::List(&Kind::Object(1 << 10), 200))
-                .about("each {object_id, role: core|lookup|event|bridge|other, confidence}"),
+            required("members", Kind::List(&Kind::Object(MEMBER, 1 << 10), 200)),
         ],
         |call| Box::pin(writes::store(call, drafts::members)),
     ),
@@ -252,9 +296,7 @@ pub(crate) const TOOLS: &[Tool] = &[
         storing![
             required("title", LINE),
             required("question_nl", Kind::Text(2000)),
-            required("template", Kind::Object(24 << 10)).about(
-                "{sql, parameters: [{name, type, description, example}]}; sql has ? (MySQL) or $1 (PostgreSQL) for them"
-            ),
+            required("template", Kind::Object(TEMPLATE, 24 << 10)),
             optional("example_sql", PROSE),
             optional("related_objects", Kind::List(&OBJECT, 64)),
             CONFIDENCE,
@@ -265,7 +307,10 @@ pub(crate) const TOOLS: &[Tool] = &[
         "llm.note_add",
         "Store a remark, such as a pitfall, about the target, a schema (schema_name), an object or a domain.",
         storing![
-            required("scope", Kind::Choice(&["global", "schema", "object", "domain"])),
+            required(
+                "scope",
+                Kind::Choice(&["global", "schema", "object", "domain"])
+            ),
             required("body", PROSE),
             SCHEMA_NAME,
             OBJECT_ID,
@@ -293,8 +338,7 @@ pub(crate) const TOOLS: &[Tool] = &[
             &[
                 required("model_name", KEY),
                 optional("prompt_hash", KEY),
-                optional("budget", Kind::Object(256))
-                    .about("max_calls (writes), max_seconds, max_objects (entries)"),
+                optional("budget", Kind::Object(BUDGET, 256)),
                 RUN_ID,
             ],
             |call| Box::pin(agents::start(call)),
@@ -309,7 +353,7 @@ pub(crate) const TOOLS: &[Tool] = &[
             &[
                 required("agent_run_id", Kind::ID),
                 required("event_type", KEY),
-                optional("payload", Kind::Object(16 << 10)),
+                optional("payload", Kind::Either(&Kind::Json(16 << 10), &PROSE)),
             ],
             |call| Box::pin(agents::append_event(call)),
         )

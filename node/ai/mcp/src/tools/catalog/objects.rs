@@ -2,8 +2,10 @@
 
 use std::collections::HashSet;
 
-use quorumsql_ai_sql::schema::{Index, Table};
+use quorumsql_ai_sql::dialect::dialect;
+use quorumsql_ai_sql::schema::{Index, Table, quoted_if_needed};
 use quorumsql_ai_tool::ToolError;
+use quorumsql_wire::sql::Dialect;
 use serde_json::{Value, json};
 
 use super::view::{View, compact};
@@ -104,10 +106,12 @@ pub(super) fn list(view: &View<'_>) -> Result<Output, Error> {
         .objects(run_id, order, |object| view.lists(object))?;
     let size = view.arguments.count("page_size").unwrap_or(50);
     let mut page = all.iter().skip(skipped).take(size).map(|object| {
+        let details = view.store.object(run_id, object.id)?;
         Ok(compact(json!({
             "object_id": object.id,
             "object_key": object.name.key(),
             "type": object.kind,
+            "caveat": details.as_ref().and_then(Object::table).and_then(Table::caveat),
             "rows_est": object.rows_est,
             "data_bytes": object.data_bytes,
             "has_summary": view.summary_of(&object.name)?.map(|_| true),
@@ -142,11 +146,14 @@ pub(super) fn get_by_name(view: &View<'_>) -> Result<Output, Error> {
 
 fn describe(view: &View<'_>, object: &Object) -> Result<Output, Error> {
     let (table, name, mut budget) = (object.table(), &object.name, view.budget());
+    let dialect = dialect(view.target);
     let mut result = budget.whole(compact(json!({
         "run_id": view.run_id()?,
         "object_id": object.id,
         "object_key": name.key(),
+        "sql_name": quoted_if_needed(dialect, &[&name.schema, &name.object]),
         "type": object.kind(),
+        "caveat": table.and_then(Table::caveat),
         "rows_est": table.and_then(|table| table.rows_est),
         "primary_key": table.map(Table::primary_key).filter(|key| !key.is_empty()),
     })))?;
@@ -162,7 +169,11 @@ fn describe(view: &View<'_>, object: &Object) -> Result<Output, Error> {
     let lists: [(&str, Vec<Result<Value, Error>>); 5] = [
         (
             "columns",
-            table.into_iter().flat_map(columns).map(Ok).collect(),
+            table
+                .into_iter()
+                .flat_map(|it| columns(dialect, it))
+                .map(Ok)
+                .collect(),
         ),
         (
             "relationships",
@@ -232,13 +243,15 @@ fn optional_parts(view: &View<'_>, object: &Object) -> Result<[(&'static str, Va
     ])
 }
 
-fn columns(table: &Table) -> impl Iterator<Item = Value> {
+fn columns(dialect: Dialect, table: &Table) -> impl Iterator<Item = Value> {
     let key = table.primary_key();
     table.columns.iter().map(move |column| {
         let name = column.name.as_str();
         compact(json!({
             "name": name,
+            "sql_name": quoted_if_needed(dialect, &[name]),
             "type": column.column_type,
+            "domain_of": column.domain_of,
             "enum_labels": (!column.enum_labels.is_empty()).then_some(&column.enum_labels),
             "nullable": column.nullable,
             "default": column.default,

@@ -9,7 +9,8 @@ use crate::call::Call;
 use crate::catalog::entry::{Mention, Status, StoredEntry};
 use crate::catalog::harvest::{Name, Object, Run};
 use crate::catalog::replica::{Committed, Replica};
-use crate::catalog::store::{Error, Store};
+use crate::catalog::store::{Error, Listed, Order, Store};
+use crate::tools::sql::parse_name;
 
 pub(super) struct View<'a> {
     pub(super) store: &'a Store,
@@ -151,10 +152,31 @@ impl View<'_> {
         Ok(object.filter(|object| self.allows(&object.name)))
     }
 
+    /// The object that `text` names in another way than by its key: by its id in digits, or as the
+    /// only object with that name in any case, quoted or without a schema.
+    fn find_loosely(&self, text: &str) -> Result<Option<Object>, Error> {
+        let (schema, name) = parse_name(text).unwrap_or_else(|| (None, text.into()));
+        let id = text.parse::<u64>().ok();
+        let is_meant = |it: &Listed| {
+            let is_in_schema = schema
+                .as_ref()
+                .is_none_or(|schema| schema.eq_ignore_ascii_case(&it.name.schema));
+            let is_named = is_in_schema && name.eq_ignore_ascii_case(&it.name.object);
+            (is_named || id == Some(it.id)) && self.allows(&it.name)
+        };
+        match &self.store.objects(self.run_id()?, Order::Name, is_meant)?[..] {
+            [only] => self.store.object(self.run_id()?, only.id),
+            _ => Ok(None),
+        }
+    }
+
     /// The object with this id or key.
     pub(super) fn object(&self, reference: &Value) -> Result<Object, Error> {
         let object = match reference {
-            Value::String(key) => self.find(key)?,
+            Value::String(key) => match self.find(key)? {
+                None => self.find_loosely(key)?,
+                found => found,
+            },
             id => {
                 let id = id.as_f64().map_or(u64::MAX, |id| id as u64);
                 let object = self.store.object(self.run_id()?, id)?;
@@ -164,9 +186,9 @@ impl View<'_> {
         object.ok_or_else(|| {
             ToolError::new(
                 ErrorCode::NotFound,
-                format!("the run has no object {reference}"),
+                format!("this harvest has no key {reference}, though the database may have the table"),
             )
-            .hint("find it with catalog.search; a key reads SCHEMA.NAME")
+            .hint("a key reads SCHEMA.NAME: see catalog.search, or describe_table for the live schema")
             .into()
         })
     }

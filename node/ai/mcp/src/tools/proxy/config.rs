@@ -47,8 +47,8 @@ pub(crate) const TOOLS: &[Tool] = &[
         "How the edited configuration (MEMORY) differs from the one in force, from the saved one, or from an earlier revision.",
         &[
             MODULE,
-            Parameter::optional("against", Kind::Either(&Kind::Choice(&["runtime", "disk"]), &Kind::ID))
-                .about("default runtime; a number is a revision"),
+            Parameter::optional("against", Kind::Either(&Kind::ID, &Kind::NAME))
+                .about("runtime (default), disk, or the number of a revision"),
         ],
         |call| Box::pin(diff(call)),
     ),
@@ -134,9 +134,17 @@ async fn table(call: &Call) -> Result<Output, ToolError> {
 }
 
 async fn diff(call: &Call) -> Result<Output, ToolError> {
-    let against = match call.arguments.integer("against") {
-        Some(revision) => format!("REVISION {revision}"),
-        None => call.arguments.text("against").unwrap_or("runtime").into(),
+    let text = call.arguments.text("against").unwrap_or("runtime");
+    let revision = call.arguments.count("against").or(text.parse().ok());
+    let against = match (revision, text) {
+        (Some(revision), _) => format!("REVISION {revision}"),
+        (None, "runtime" | "disk") => text.into(),
+        (None, _) => {
+            return Err(ToolError::argument(
+                "against",
+                "runtime, disk or a revision",
+            ));
+        }
     };
     let sql = format!("SHOW CONFIG DIFF{} AGAINST {against}", for_module(call)?);
     Ok(read(call, sql).await?.output(call, "diff"))

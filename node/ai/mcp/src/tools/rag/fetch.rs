@@ -13,8 +13,8 @@ use crate::output::Output;
 use crate::tools::sql::{KeyedTable, RowReader};
 use crate::user::User;
 
-const LIMITS: &[Parameter] = &[
-    Parameter::optional("max_rows", Kind::Integer(1, MAX_IDS as i64)),
+pub(super) const LIMITS: &[Parameter] = &[
+    Parameter::optional("max_rows", Kind::Integer(1, MAX_IDS as i64)).about("default 10"),
     Parameter::optional("max_bytes", COUNT),
 ];
 const DEFAULT_ROWS: usize = 10;

@@ -69,7 +69,7 @@ pub(crate) const TOOLS: &[Tool] = &[
             &[
                 DOC_IDS,
                 Parameter::optional("columns", Kind::List(&Kind::NAME, 512)),
-                Parameter::optional("limits", Kind::Object(256)).about("max_rows (10), max_bytes"),
+                Parameter::optional("limits", Kind::Object(fetch::LIMITS, 256)),
             ],
             |call| Box::pin(fetch::rows(call)),
         )

@@ -48,6 +48,7 @@ fn without_server_text(mut error: ToolError) -> ToolError {
     if error.code == ErrorCode::BackendError {
         let sqlstate = error.sqlstate().unwrap_or_default();
         error.message = format!("the database has refused the statement with SQLSTATE {sqlstate}");
+        error.hint = None;
     }
     error
 }

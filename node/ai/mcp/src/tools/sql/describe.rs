@@ -3,20 +3,21 @@
 use quorumsql_ai_sql::dialect::any_glob;
 use quorumsql_ai_sql::rows::json_bytes;
 use quorumsql_ai_sql::schema::{
-    self, Index, Part, Relationship, TABLE_PARTS, Table, declared_relationships,
-    infer_relationships, read_referrers, table_ddl,
+    self, Index, Part, Relationship, TABLE_PARTS, Table, declared_relationships, quoted_if_needed,
+    read_referrers, sql_names, table_ddl,
 };
 use quorumsql_ai_tool::{ToolError, count_within, cut};
+use quorumsql_wire::sql::Dialect;
 use serde_json::{Value, json};
 
-use super::connect;
 use super::result::{compact, page};
-use super::subject::{NamedTable, find_table, open_schema};
+use super::subject::{NamedTable, open_schema};
+use super::{connect, other_schemas};
 use crate::call::Call;
 use crate::output::Output;
 
 /// The parts of a description that DDL and relationships need.
-const KEY_PARTS: &[Part] = &[Part::Columns, Part::Indexes, Part::ForeignKeys];
+pub(super) const KEY_PARTS: &[Part] = &[Part::Columns, Part::Indexes, Part::ForeignKeys];
 
 /// Comments in lists are cut to this size, so that one item always fits into a page.
 const MAX_LISTED_COMMENT_BYTES: usize = 120;
@@ -27,6 +28,7 @@ pub(super) async fn list_schemas(call: &Call) -> Result<Output, ToolError> {
     let items = schemas.iter().map(|schema| {
         compact(json!({
             "name": schema.name,
+            "sql_name": quoted_if_needed(connection.dialect(), &[&schema.name]),
             "default": (connection.current_schema() == Some(&schema.name)).then_some(true),
             "charset": schema.charset,
             "collation": schema.collation,
@@ -37,7 +39,8 @@ pub(super) async fn list_schemas(call: &Call) -> Result<Output, ToolError> {
 }
 
 pub(super) async fn list_tables(call: &Call) -> Result<Output, ToolError> {
-    let (_, schema) = open_schema(call, &[]).await?;
+    let (mut connection, schema) = open_schema(call, &[]).await?;
+    let dialect = connection.dialect();
     let filter = call.arguments.text("name_filter").filter(|f| !f.is_empty());
     let pattern = [filter.unwrap_or("*").replace('%', "*")];
     let types = call.arguments.texts("types");
@@ -47,7 +50,9 @@ pub(super) async fn list_tables(call: &Call) -> Result<Output, ToolError> {
     let items = tables.map(|table| {
         compact(json!({
             "name": table.name,
+            "sql_name": quoted_if_needed(dialect, &[&table.name]),
             "type": table.kind.name(),
+            "caveat": table.caveat(),
             "engine": table.engine,
             "rows_est": table.rows_est,
             "data_bytes": table.data_bytes,
@@ -57,12 +62,16 @@ pub(super) async fn list_tables(call: &Call) -> Result<Output, ToolError> {
             "updated": table.updated,
         }))
     });
-    Ok(page(call, "tables", items.collect()))
+    let output = page(call, "tables", items.collect());
+    other_schemas::add_to_list(call, &mut connection, &schema.name, output).await
 }
 
 pub(super) async fn list_columns(call: &Call) -> Result<Output, ToolError> {
     let subject = NamedTable::open(call, &[Part::Columns, Part::Indexes]).await?;
-    Ok(Output::list(call, "columns", columns(&subject.table)))
+    let columns = columns(subject.connection.dialect(), &subject.table);
+    let mut output = Output::list(call, "columns", columns);
+    output.value["schema"] = subject.schema.as_str().into();
+    Ok(subject.with_caveat(output))
 }
 
 pub(super) async fn describe_table(call: &Call) -> Result<Output, ToolError> {
@@ -74,19 +83,23 @@ pub(super) async fn describe_table(call: &Call) -> Result<Output, ToolError> {
         schema,
         table,
     } = NamedTable::open(call, TABLE_PARTS).await?;
-    let referrers = read_referrers(&mut connection, &schema, &table.name).await?;
-    let related = |all: &[Relationship]| all.iter().map(Relationship::to_json).collect::<Value>();
+    let referrers = read_referrers(&mut connection, &schema, Some(&table.name)).await?;
+    let dialect = connection.dialect();
+    let related =
+        |all: &[Relationship]| all.iter().map(|it| it.to_json(dialect)).collect::<Value>();
     let checks = table.checks.iter().map(|check| &*check.condition);
     let mut value = compact(json!({
         "schema": schema,
         "table": table.name,
+        "sql_name": quoted_if_needed(dialect, &[&schema, &table.name]),
         "type": table.kind.name(),
+        "caveat": table.caveat(),
         "comment": table.comment,
         "rows_est": table.rows_est,
         "definition": table.definition,
         "checks": checks.collect::<Value>(),
     }));
-    value["columns"] = columns(&table).into();
+    value["columns"] = columns(dialect, &table).into();
     value["primary_key"] = table.primary_key().into();
     value["indexes"] = table.indexes.iter().map(index).collect();
     value["foreign_keys"] = related(&declared_relationships(&schema, &table));
@@ -98,21 +111,27 @@ pub(super) async fn describe_table(call: &Call) -> Result<Output, ToolError> {
     Ok(Output::data(value))
 }
 
-/// The schema as DDL, in pages that end between tables.
+/// The schema as DDL, in pages that end between tables. The first page of the default schema also
+/// names the tables of the others.
 async fn describe_schema(call: &Call) -> Result<Output, ToolError> {
-    let (connection, mut schema) = open_schema(call, KEY_PARTS).await?;
+    let (mut connection, mut schema) = open_schema(call, KEY_PARTS).await?;
+    // The others may take a quarter of the page, or all of a page without tables.
+    let share = call.limits.bytes / if schema.tables.is_empty() { 1 } else { 4 };
+    let others = other_schemas::comments(call, &mut connection, &schema.name, share).await?;
+    let taken: usize = others.iter().map(|line| line.len() + 2).sum();
+    let room = call.limits.bytes.saturating_sub(taken);
     let after = call.arguments.text("page_token");
     schema.tables.retain(|table| Some(&*table.name) > after);
     let line = |table| table_ddl(connection.dialect(), &schema.name, table);
     let mut lines: Vec<_> = schema.tables.iter().map(line).collect();
-    let count = count_within(lines.iter().map(|line| line.len() + 2), call.limits.bytes).max(1);
+    let count = count_within(lines.iter().map(|line| line.len() + 2), room).max(1);
     if let Some(first) = lines
         .first_mut()
         .filter(|line| line.len() > call.limits.bytes)
     {
         *first = format!("{} -- cut", cut(first, call.limits.bytes));
     }
-    let mut value = json!({"schema": schema.name});
+    let mut value = compact(json!({"schema": Some(&schema.name).filter(|name| !name.is_empty())}));
     let is_cut = count < lines.len();
     if is_cut {
         let (token, more) = (json!(schema.tables[count - 1].name), lines.len() - count);
@@ -122,6 +141,7 @@ async fn describe_schema(call: &Call) -> Result<Output, ToolError> {
         ));
         value["next_page_token"] = token;
     }
+    lines.extend(others);
     let ddl = lines.join("\n");
     value["ddl"] = ddl.as_str().into();
     let tables = count.min(schema.tables.len());
@@ -130,38 +150,17 @@ async fn describe_schema(call: &Call) -> Result<Output, ToolError> {
 
 pub(super) async fn get_constraints(call: &Call) -> Result<Output, ToolError> {
     let parts = [Part::Indexes, Part::ForeignKeys, Part::Checks];
-    let tables = match call.arguments.text("table") {
-        None | Some("") => open_schema(call, &parts).await?.1.tables,
-        Some(_) => vec![NamedTable::open(call, &parts).await?.table],
+    let list = |dialect, tables: &[Table]| {
+        let all = tables.iter().flat_map(|table| constraints(dialect, table));
+        Output::list(call, "constraints", all.collect())
     };
-    let all = tables.iter().flat_map(constraints).collect();
-    Ok(Output::list(call, "constraints", all))
-}
-
-/// `suggest_joins` and `find_reference_candidates`: the relationships of some tables, or of a
-/// column.
-pub(super) async fn relationships(call: &Call) -> Result<Output, ToolError> {
-    let (_, schema) = open_schema(call, KEY_PARTS).await?;
-    let named = call.arguments.texts("tables").into_iter();
-    let tables = named
-        .chain(call.arguments.text("table"))
-        .map(|name| find_table(&schema, name))
-        .collect::<Result<Vec<_>, _>>()?;
-    let is_named = |name: &str| tables.is_empty() || tables.iter().any(|table| table.name == name);
-    let is_wanted = |one: &Relationship| match call.arguments.text("column") {
-        Some(column) => {
-            let mut columns = one.child_columns.iter();
-            is_named(&one.child_table) && columns.any(|name| name.eq_ignore_ascii_case(column))
-        }
-        None => is_named(&one.child_table) || is_named(&one.parent_table),
-    };
-    let declared = schema.tables.iter();
-    let found = declared
-        .flat_map(|table| declared_relationships(&schema.name, table))
-        .chain(infer_relationships(std::slice::from_ref(&schema)))
-        .filter(is_wanted)
-        .map(|one| one.to_json());
-    Ok(Output::list(call, "relationships", found.collect()))
+    if call.arguments.text("table").is_none_or(str::is_empty) {
+        let (mut connection, schema) = open_schema(call, &parts).await?;
+        let output = list(connection.dialect(), &schema.tables);
+        return other_schemas::add_to_list(call, &mut connection, &schema.name, output).await;
+    }
+    let subject = NamedTable::open(call, &parts).await?;
+    Ok(list(subject.connection.dialect(), &[subject.table]))
 }
 
 /// The beginning of a comment, for a list.
@@ -170,15 +169,17 @@ fn brief(comment: Option<&str>) -> Option<&str> {
 }
 
 /// The columns of `table`. A flag that begins with `is_` is left out where it is false.
-fn columns(table: &Table) -> Vec<Value> {
+fn columns(dialect: Dialect, table: &Table) -> Vec<Value> {
     let key = table.primary_key();
     let flag = |is_set: bool| is_set.then_some(true);
     let columns = (1..).zip(&table.columns).map(|(ordinal, column)| {
         compact(json!({
             "name": column.name,
+            "sql_name": quoted_if_needed(dialect, &[&column.name]),
             "ordinal": ordinal,
             "type": column.column_type,
             "base_type": column.base_type,
+            "domain_of": column.domain_of,
             "enum_labels": column.enum_labels,
             "nullable": column.nullable,
             "default": column.default,
@@ -210,7 +211,7 @@ fn index(index: &Index) -> Value {
     }))
 }
 
-fn constraints(table: &Table) -> Vec<Value> {
+fn constraints(dialect: Dialect, table: &Table) -> Vec<Value> {
     let entry = |name: &str, kind: &str, columns: Value, definition: Option<String>| {
         compact(json!({
             "table": table.name,
@@ -226,11 +227,9 @@ fn constraints(table: &Table) -> Vec<Value> {
         entry(&one.name, kind, one.column_names().into(), predicate)
     });
     let foreign = table.foreign_keys.iter().map(|key| {
-        let (schema, parent) = (&key.parent_schema, &key.parent_table);
-        let mut text = format!(
-            "REFERENCES {schema}.{parent}({})",
-            key.parent_columns.join(", ")
-        );
+        let parent = sql_names(dialect, &[&key.parent_schema, &key.parent_table], ".");
+        let columns = sql_names(dialect, &key.parent_columns, ", ");
+        let mut text = format!("REFERENCES {parent}({columns})");
         for (event, action) in [("UPDATE", &key.on_update), ("DELETE", &key.on_delete)] {
             if let Some(action) = action.as_ref().filter(|action| *action != "NO ACTION") {
                 text += &format!(" ON {event} {action}");

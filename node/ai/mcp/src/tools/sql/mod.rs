@@ -4,6 +4,9 @@
 mod by_key;
 pub(crate) mod curated;
 mod describe;
+mod joins;
+mod lookup;
+mod other_schemas;
 mod profile;
 mod result;
 mod run;
@@ -15,6 +18,7 @@ use quorumsql_ai_sql::read_only::MAX_STATEMENT_BYTES;
 use quorumsql_ai_tool::{Kind, Parameter, ToolError};
 
 pub(crate) use self::by_key::{KeyedTable, RowReader};
+pub(crate) use self::lookup::parse_name;
 use crate::call::Call;
 use crate::output::OFFSET;
 use crate::scope::Scope;
@@ -79,7 +83,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     tool(
         "describe_table",
         Scope::QueryMeta,
-        "A table's columns, indexes and keys. Without table, the whole schema as DDL: start here.",
+        "A table's columns, indexes and keys. Without table, the schema as DDL: start here.",
         &[SCHEMA, ANY_TABLE, PAGE_TOKEN],
         |call| Box::pin(describe::describe_table(call)),
     ),
@@ -95,14 +99,14 @@ pub(crate) const TOOLS: &[Tool] = &[
         Scope::QueryMeta,
         "Join columns of tables.",
         &[SCHEMA, Parameter::optional("tables", NAMES), OFFSET],
-        |call| Box::pin(describe::relationships(call)),
+        |call| Box::pin(joins::relationships(call)),
     ),
     tool(
         "find_reference_candidates",
         Scope::QueryMeta,
         "Tables that a column may refer to.",
         &[SCHEMA, ANY_TABLE, COLUMN],
-        |call| Box::pin(describe::relationships(call)),
+        |call| Box::pin(joins::relationships(call)),
     ),
     tool(
         "run_sql_readonly",

@@ -49,7 +49,7 @@ pub(super) async fn table_profile(call: &Call) -> Result<Output, ToolError> {
     output.value["rows_exact"] = rows_exact.into();
     output.value["time_span"] = time_span.into();
     output.value = compact(output.value);
-    Ok(output)
+    Ok(subject.with_caveat(output))
 }
 
 pub(super) async fn column_profile(call: &Call) -> Result<Output, ToolError> {
@@ -62,7 +62,8 @@ pub(super) async fn column_profile(call: &Call) -> Result<Output, ToolError> {
         subject.quoted(&column),
         subject.quoted_table()
     );
-    let mut profiles = [json!({"name": column.name, "type": column.column_type})];
+    let mut profiles =
+        [json!({"name": column.name, "type": column.column_type, "domain_of": column.domain_of})];
     let scanned_rows = scan(call, &mut subject, &source, &[column], &mut profiles).await?;
     let limit = call.arguments.count("max_top_values");
     let top = frequent_values(call, &mut subject, limit.unwrap_or(DEFAULT_TOP_VALUES)).await?;
@@ -72,7 +73,7 @@ pub(super) async fn column_profile(call: &Call) -> Result<Output, ToolError> {
     let mut profile = compact(profile);
     let count = top.values.len();
     profile["top_values"] = top.values.into();
-    Ok(Output::data(profile).rows(count, false))
+    Ok(subject.with_caveat(Output::data(profile).rows(count, false)))
 }
 
 /// A profile for each column from the server's statistics, without reading the table.

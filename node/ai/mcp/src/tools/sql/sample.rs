@@ -63,7 +63,8 @@ pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
     let limit = arguments.count("limit").unwrap_or(DEFAULT_ROWS);
     let sql = format!("{query} LIMIT {limit}");
     let result = select(call, &mut subject.connection, &sql, limit).await?;
-    row_set(call, &subject.connection, result, "rows")
+    let output = row_set(call, &subject.connection, result, "rows")?;
+    Ok(subject.with_caveat(output))
 }
 
 pub(super) async fn sample_distinct(call: &Call) -> Result<Output, ToolError> {
@@ -76,7 +77,7 @@ pub(super) async fn sample_distinct(call: &Call) -> Result<Output, ToolError> {
         "truncated": frequent.truncated,
         "scanned_rows": frequent.scanned_rows,
     });
-    Ok(Output::data(value).rows(count, frequent.truncated))
+    Ok(subject.with_caveat(Output::data(value).rows(count, frequent.truncated)))
 }
 
 /// The `limit` most frequent values of the call's column.
