@@ -222,6 +222,15 @@ impl node_server::Node for Service {
         Ok(Response::new(ai::ReportResponse {}))
     }
 
+    async fn report_endpoints(
+        &self,
+        request: Request<ai::EndpointFailures>,
+    ) -> Result<Response<ai::ReportResponse>, Status> {
+        let errors = request.into_inner().errors;
+        self.0.statistics.mcp.state().failing_endpoints = errors.into_iter().collect();
+        Ok(Response::new(ai::ReportResponse {}))
+    }
+
     async fn ask(&self, request: Request<ai::AskRequest>) -> Result<Response<ai::Answer>, Status> {
         let request = request.into_inner();
         let limit = Duration::from_millis(request.timeout_ms.into());

@@ -439,6 +439,7 @@ impl Supervisor {
         process.stop().await;
         self.owed_since = None;
         self.shared.checks.lock().clear();
+        self.shared.statistics.mcp.state().failing_endpoints.clear();
         let records = self.shared.statistics.mcp.end_calls(now_ms() * 1000);
         self.shared.write_audit(records).await;
     }

@@ -7,7 +7,7 @@ use quorumsql_dataplane::private::Target;
 use quorumsql_host::secrets::SecretReader;
 use quorumsql_proto::ai;
 use quorumsql_runtime::mcp::McpTarget;
-use quorumsql_stats::mcp::TargetState;
+use quorumsql_stats::mcp::{LoginFault, TargetState};
 
 use super::child::socket_path;
 
@@ -21,8 +21,8 @@ pub(super) const fn socket_name(protocol: Protocol) -> &'static str {
     }
 }
 
-fn protocol(target: &McpTarget) -> Protocol {
-    match target.public.protocol() {
+fn protocol(target: &ai::Target) -> Protocol {
+    match target.protocol() {
         ai::Protocol::Mysql => Protocol::Mysql,
         ai::Protocol::Pgsql => Protocol::Pgsql,
     }
@@ -87,7 +87,7 @@ impl Resolved {
             login(target, config, placement, secrets),
             target.public.clone(),
         );
-        public.socket = socket_path(socket_name(protocol(target)));
+        public.socket = socket_path(socket_name(protocol(&target.public)));
         if let Err(state) = &login {
             public.skip_reason.clone_from(&state.skip_reason);
         }
@@ -96,13 +96,24 @@ impl Resolved {
 
     /// What `runtime_mcp_target_profiles` shows. `checks` are the worker's, if it runs.
     pub(super) fn state(&self, checks: Option<&HashMap<String, ai::TargetCheck>>) -> TargetState {
-        match (&self.login, checks.map(|all| all.get(&self.public.id))) {
+        let state = match (&self.login, checks.map(|all| all.get(&self.public.id))) {
             (Err(state), _) => state.clone(),
             (Ok(_), None) => TargetState::default(),
-            (Ok(_), Some(Some(check))) if check.version == self.public.version => {
-                skip(&check.skip_reason, check.detail.clone())
-            }
+            (Ok(_), Some(Some(check))) if check.version == self.public.version => TargetState {
+                fault: match check.login() {
+                    ai::Login::Works => None,
+                    ai::Login::Refused => Some(LoginFault::Refused),
+                    ai::Login::Failed => Some(LoginFault::NoConnection),
+                },
+                ..skip(&check.skip_reason, check.detail.clone())
+            },
             (Ok(_), Some(_)) => skip(NOT_CHECKED, String::new()),
+        };
+        TargetState {
+            // Without a worker, nobody logs in.
+            fault: checks.and(state.fault),
+            hostgroup: Some((protocol(&self.public), HostgroupId(self.public.hostgroup))),
+            ..state
         }
     }
 }
@@ -111,6 +122,7 @@ fn skip(reason: &str, detail: String) -> TargetState {
     TargetState {
         skip_reason: reason.into(),
         detail,
+        ..TargetState::default()
     }
 }
 
@@ -127,12 +139,15 @@ fn login(
     check_servers(target, config, placement)?;
     Ok(Target {
         id: public.id.clone(),
-        protocol: protocol(target),
+        protocol: protocol(&target.public),
         hostgroup: HostgroupId(public.hostgroup),
         username: public.db_username.clone(),
         password: secrets
             .read_if_reference(&target.password)
-            .map_err(|why| skip("password not readable", why.to_string()))?,
+            .map_err(|why| TargetState {
+                fault: Some(LoginFault::NoPassword),
+                ..skip("password not readable", why.to_string())
+            })?,
         default_schema: public.default_schema.clone(),
     })
 }
@@ -142,7 +157,10 @@ fn check_servers(
     config: &RuntimeConfig,
     placement: &Placement,
 ) -> Result<(), TargetState> {
-    let (protocol, hostgroup) = (protocol(target), HostgroupId(target.public.hostgroup));
+    let (protocol, hostgroup) = (
+        protocol(&target.public),
+        HostgroupId(target.public.hostgroup),
+    );
     let all = placement.servers(protocol);
     let mut own = all
         .iter()
@@ -187,7 +205,7 @@ pub(super) fn warning(
     states: &BTreeMap<String, TargetState>,
 ) -> Option<String> {
     let (id, hostgroup) = (&target.public.id, target.public.hostgroup);
-    let mut pairs = config.side(protocol(target)).pairs.iter();
+    let mut pairs = config.side(protocol(&target.public)).pairs.iter();
     let text = match states.get(id)?.skip_reason.as_str() {
         "inactive" => return None,
         "" | NOT_CHECKED => {

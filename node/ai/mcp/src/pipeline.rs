@@ -226,6 +226,12 @@ async fn steps(
     };
     audit.write(ai::Phase::Begin);
     let outcome = timeout_at(call.deadline + GRACE, (tool.run)(&call)).await;
+    if let (Some(target), TargetUse::Connection, Ok(result)) = (&call.target, tool.target, &outcome)
+    {
+        call.services
+            .accounts
+            .note_call(&target.id, result.as_ref().err());
+    }
     audit.add(call.notes.into_inner());
     let output = outcome.map_err(|_| ToolError::timeout(limits.time))??;
     Ok(output.with_hint(tool.parameters, &call.arguments))

@@ -117,6 +117,18 @@ impl Filter {
     }
 }
 
+impl Field {
+    /// The names that the field may have in a document's metadata.
+    pub(crate) fn names(&self) -> Vec<&str> {
+        match self {
+            Self::Tags => TAGS.into(),
+            Self::PostType => POST_TYPE.into(),
+            Self::Created => CREATED.into(),
+            Self::Named(name) => vec![name.as_str()],
+        }
+    }
+}
+
 /// Whether a document with this metadata meets all `conditions`.
 pub(crate) fn meets(conditions: &[Condition], metadata: &str, types: &FieldTypes) -> bool {
     let fields = terms(metadata, types);

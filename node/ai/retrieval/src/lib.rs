@@ -11,8 +11,8 @@
 //!    a scan of all rows (`ingest::passes`) or the binary log (`binlog`) tells the task which keys
 //!    may have changed.
 //! 2. **Read.** `ingest::table` reads those rows through the data plane, in the workload class
-//!    `rag_ingest`. `ingest::document` maps and chunks them. A row whose hash is in the index
-//!    already goes no further.
+//!    `rag_ingest`, and all from one database server (`machine`). `ingest::document` maps and
+//!    chunks them. A row whose hash is in the index already goes no further.
 //! 3. **Embed.** `ingest::vectors` asks [`embed`] for the texts that have no vector. If the model
 //!    is down, the vectors follow in a later batch.
 //! 4. **Ship.** Documents, vectors and the cursor after them are one [`batch`]. The node
@@ -47,6 +47,7 @@ pub mod embed;
 mod filter;
 mod hash;
 mod ingest;
+mod machine;
 pub mod nearest;
 pub mod peers;
 pub mod query;

@@ -13,7 +13,7 @@ use crate::config::RagConfig;
 use crate::context::RagContext;
 use crate::control::{self, Runs};
 use crate::copy::Copies;
-use crate::embed::Embedder;
+use crate::embed::{Embedder, watch_endpoints};
 use crate::ingest::Ingest;
 use crate::peers::{decode, encode};
 use crate::replica::Replica;
@@ -49,6 +49,7 @@ impl Retrieval {
         let ingest = Arc::new(Ingest::new(rag.clone()));
         tokio::spawn(copies.clone().sweep());
         tokio::spawn(ingest.clone().supervise());
+        tokio::spawn(watch_endpoints(rag.clone()));
         Self {
             rag,
             configs,

@@ -34,6 +34,9 @@ const SILENCE: Duration = Duration::from_secs(30);
 const TICK: Duration = Duration::from_millis(500);
 /// After so many of them the server's settings are read again.
 const TICKS_PER_CHECK: u32 = 20;
+/// How often each address is tried in search of the preferred server, since an address may be a
+/// load balancer.
+const ROUNDS: usize = 4;
 /// `ER_MASTER_FATAL_ERROR_READING_BINLOG`.
 const CANNOT_READ_LOG: u16 = 1236;
 
@@ -89,8 +92,9 @@ impl Binlog for Service {
 
     async fn locate(&self, request: Request<LocateRequest>) -> Result<Response<Server>, Status> {
         let (answer, answered) = oneshot::channel();
+        let preferred = request.get_ref().preferred_server_id;
         self.spawn(&request.get_ref().target_id, async move |reader| {
-            let found = reader.choose(None).await;
+            let found = reader.choose(None, preferred).await;
             let _gone = answer.send(found.map(|found| found.description));
         })?;
         let server = answered.await;
@@ -143,20 +147,31 @@ impl Reader {
             .collect()
     }
 
-    /// The first of them that will do, so that every node and every call takes the same.
-    async fn choose(&self, schema: Option<&str>) -> Result<Found, Status> {
-        let mut failure: Option<Status> = None;
-        for server in self.servers() {
-            match self.examine(server, schema).await {
-                Ok(found) => return Ok(found),
-                // What a server lacks says more than that another is down.
-                Err(status) if status.code() == Code::FailedPrecondition => failure = Some(status),
-                Err(status) => drop(failure.get_or_insert(status)),
+    /// The server with the `preferred` id if its log is suitable, or else the first with a suitable
+    /// log.
+    async fn choose(&self, schema: Option<&str>, preferred: u32) -> Result<Found, Status> {
+        let (mut servers, mut first, mut failure) = (self.servers(), None, None);
+        for _ in 0..ROUNDS {
+            for server in std::mem::take(&mut servers) {
+                match self.examine(server.clone(), schema).await {
+                    Ok(found) if [0, found.description.server_id].contains(&preferred) => {
+                        return Ok(found);
+                    }
+                    Ok(found) => {
+                        first.get_or_insert(found);
+                        servers.push(server);
+                    }
+                    // What a server lacks says more than that another is down.
+                    Err(status) if status.code() == Code::FailedPrecondition => {
+                        failure = Some(status);
+                    }
+                    Err(status) => drop(failure.get_or_insert(status)),
+                }
             }
         }
         let hostgroup = self.target.hostgroup.0;
         let none = || Status::unavailable(format!("no server of hostgroup {hostgroup} is online"));
-        Err(failure.unwrap_or_else(none))
+        first.ok_or_else(|| failure.unwrap_or_else(none))
     }
 
     async fn examine(&self, server: ProbedServer, schema: Option<&str>) -> Result<Found, Status> {
@@ -182,7 +197,7 @@ impl Reader {
     /// Ends only with an error.
     async fn forward(&self, request: &DumpRequest, sender: &Sender) -> Result<(), Status> {
         let schema = Some(request.schema.as_str());
-        let found = self.choose(schema).await?;
+        let found = self.choose(schema, request.preferred_server_id).await?;
         let server = found.server;
         let mut dump = in_time(&server, CONNECT_TIME, start(found.connection, request)).await?;
         let relay = async {

@@ -9,6 +9,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::{Mutex, MutexGuard};
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_proto::ai::{Phase, Record, ReportRequest};
 use tokio::sync::Notify;
 
@@ -55,6 +56,8 @@ pub struct McpState {
     pub killed: VecDeque<String>,
     /// By id.
     pub targets: BTreeMap<String, TargetState>,
+    /// The last error of each embedding endpoint that fails on this node, by id.
+    pub failing_endpoints: BTreeMap<String, String>,
     pub(crate) audit: VecDeque<Record>,
     /// The minute, and the failed logins in it.
     failures: (u64, u32),
@@ -67,6 +70,21 @@ pub struct TargetState {
     pub skip_reason: String,
     /// The privilege, the server or its error.
     pub detail: String,
+    /// Why the target's logins fail, if they do.
+    pub fault: Option<LoginFault>,
+    /// Where the target's statements run.
+    pub hostgroup: Option<(Protocol, HostgroupId)>,
+}
+
+/// Why the logins of a target fail.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LoginFault {
+    /// A server refuses the account.
+    Refused,
+    /// No server gives a connection that works.
+    NoConnection,
+    /// The reference to the password gives none.
+    NoPassword,
 }
 
 impl McpStats {

@@ -41,6 +41,8 @@ words! {
         PasswordUnreadable = "password_unreadable",
         StatementsFailing = "statements_failing",
         BreakerOpen = "breaker_open",
+        TargetFailing = "target_failing",
+        EndpointFailing = "endpoint_failing",
         NoQuorum = "no_quorum",
         NodeLost = "node_lost",
         NodeCutOff = "node_cut_off",
@@ -71,6 +73,8 @@ impl Kind {
             | Self::ServerShunned
             | Self::NoQuorum
             | Self::PoolFull
+            | Self::TargetFailing
+            | Self::EndpointFailing
             | Self::ClockSkew => 2500,
             Self::NoWriter
             | Self::NoServer
@@ -111,12 +115,18 @@ pub(super) enum Subject {
     /// A limit of `pgsql_pools`.
     Limit(Option<HostgroupId>, String),
     Breaker(Protocol, String),
+    /// An MCP target.
+    Target(String),
+    /// An embedding endpoint.
+    Endpoint(String),
 }
 
 impl Subject {
     pub(super) fn protocol(&self) -> Option<Protocol> {
         match self {
-            Self::Cluster | Self::Names | Self::Node(_) => None,
+            Self::Cluster | Self::Names | Self::Node(_) | Self::Target(_) | Self::Endpoint(_) => {
+                None
+            }
             Self::Limit(..) => Some(Protocol::Pgsql),
             Self::Clients(protocol)
             | Self::Hostgroup(protocol, _)
@@ -155,6 +165,8 @@ impl fmt::Display for Subject {
             Self::Limit(Some(id), name) => write!(f, "{name} in hostgroup {}", id.0),
             Self::Limit(None, name) => f.write_str(name),
             Self::Breaker(_, id) => write!(f, "Breaker {id}"),
+            Self::Target(id) => write!(f, "Target {id}"),
+            Self::Endpoint(id) => write!(f, "Endpoint {id}"),
         }
     }
 }

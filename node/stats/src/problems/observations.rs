@@ -14,6 +14,7 @@ use quorumsql_topology::discovery::Source;
 use quorumsql_topology::{DomainId, DomainKind};
 
 use super::dns::Failures;
+use crate::mcp::TargetState;
 use crate::resources::Resources;
 use crate::resources::certificates::Expiry;
 use crate::servers::ServerState;
@@ -45,6 +46,10 @@ pub(super) struct Observations {
     pub(super) expiries: Vec<Expiry>,
     pub(super) unreadable_passwords: Vec<UnreadablePassword>,
     pub(super) dns_failures: Failures,
+    /// The MCP targets, by id.
+    pub(super) targets: BTreeMap<String, TargetState>,
+    /// The last error of each embedding endpoint that fails, by id.
+    pub(super) failing_endpoints: BTreeMap<String, String>,
 }
 
 /// What the other nodes that answer have said of themselves.

@@ -129,6 +129,8 @@ impl Observer {
         let peers = board.peers.lock().views.clone();
         let expiries = board.expiries.lock().clone();
         let dns_failures = board.dns_failures.lock().clone();
+        let targets = self.statistics.mcp.state().targets.clone();
+        let failing_endpoints = self.statistics.mcp.state().failing_endpoints.clone();
         let mut seen = Observations {
             now_ms: now_ms(),
             node: self.node(&effective),
@@ -146,6 +148,8 @@ impl Observer {
             expiries,
             unreadable_passwords: self.statistics.dataplane.passwords().unreadable(),
             dns_failures,
+            targets,
+            failing_endpoints,
         };
         judge_unmonitored(&mut seen, window);
         let empty = |protocol| self.empty_hostgroups(protocol, &effective, &seen, window);

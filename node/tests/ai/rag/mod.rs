@@ -16,6 +16,7 @@ mod tools;
 mod watch;
 
 use quorumsql_harness::cluster::PATIENT;
+use quorumsql_harness::depth;
 
 use crate::{Part, run_parts};
 
@@ -42,6 +43,17 @@ const FURTHER_PARTS: &[Part] = &[
     // Last: it leaves another cluster.
     ("rag_members", faults::members),
 ];
+
+const CLUSTER_PARTS: &[Part] = &[
+    ("rag_status", ingest::status::check),
+    ("rag_convergence", ingest::convergence::check),
+];
+
+#[test]
+fn indexes_converge_and_failures_are_shown() {
+    // Only the long form has elections.
+    run_parts(CLUSTER_PARTS, || lab::start(depth(&PATIENT[..], &[])));
+}
 
 #[test]
 fn rows_are_found_through_three_nodes() {

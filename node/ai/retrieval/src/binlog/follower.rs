@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-use quorumsql_ai_sql::connection::Connection;
-use quorumsql_proto::ai::Target;
 use quorumsql_proto::binlog::{DumpRequest, Events, Server};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::transport::Channel;
@@ -14,13 +12,12 @@ use super::decoder::{Decoder, Urgency};
 use super::gtids::Gtids;
 use super::layout::Layout;
 use super::{BinlogError, Item, PassReason, Position, Table, client, locate, wait_for};
+use crate::machine::Reader;
 
 /// How long a server may take to reach the stored position. After that, the transactions that the
 /// server lacks count as lost.
 const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
-/// Time for the statements that describe the table.
-const DESCRIBE_TIME: Duration = Duration::from_secs(30);
 /// The longest time between two items.
 const TICK: Duration = Duration::from_secs(1);
 /// How long changed keys are held back to collect further events.
@@ -51,25 +48,26 @@ impl Follower {
     /// If the servers, the account or the table do not support this mode, or no server answers.
     pub(crate) async fn open(
         channel: &Channel,
-        target: &Target,
+        reader: &Reader,
         table: &Table,
         from: Position,
         rest: Duration,
     ) -> Result<Self, BinlogError> {
         let patience = Instant::now() + CATCH_UP_TIME;
         loop {
-            match gap(&locate(channel, target).await?, &from) {
+            match gap(&locate(channel, reader).await?, &from) {
                 None => break,
                 Some(gap) if Instant::now() >= patience => return Ok(Self(Err(gap))),
                 Some(_) => sleep(CATCH_UP_PAUSE).await,
             }
         }
-        let layout = describe(target, table, &from).await?;
+        let (layout, target) = (describe(reader, table, &from).await?, reader.target());
         let request = DumpRequest {
             target_id: target.id.clone(),
             schema: layout.name.schema.clone(),
             mariadb_gtids: from.gtids.for_mariadb(),
             mysql_gtids: from.gtids.for_mysql(),
+            preferred_server_id: reader.server_id(),
         };
         let mut events = client(channel, target)?.dump(request).await?.into_inner();
         let first = match events.message().await {
@@ -164,8 +162,8 @@ impl Stream {
 
 /// Describes the table as it is at `from` or later. If later, the log still has the DDL, which
 /// causes a scan.
-async fn describe(target: &Target, table: &Table, from: &Position) -> Result<Layout, BinlogError> {
-    let mut connection = Connection::open(target, None, DESCRIBE_TIME).await?;
+async fn describe(reader: &Reader, table: &Table, from: &Position) -> Result<Layout, BinlogError> {
+    let mut connection = reader.open().await?;
     wait_for(&mut connection, from).await?;
     Layout::read(&mut connection, table).await
 }

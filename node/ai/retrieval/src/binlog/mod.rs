@@ -30,6 +30,7 @@ use tonic::{Code, Status};
 pub(crate) use self::follower::Follower;
 pub(crate) use self::position::Position;
 pub(crate) use self::visibility::wait_for;
+use crate::machine::{ReadError, Reader};
 
 /// The largest message from the node: an event of 8 MiB and the events that arrived with it.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
@@ -110,6 +111,9 @@ pub(crate) enum BinlogError {
     /// A statement of the worker has failed.
     #[error(transparent)]
     Sql(#[from] ToolError),
+    /// The server that rows are read from gives no connection.
+    #[error(transparent)]
+    Read(#[from] ReadError),
 }
 
 impl BinlogError {
@@ -129,17 +133,19 @@ impl From<Status> for BinlogError {
     }
 }
 
-/// The current end of the binary log of `target`.
+/// The current end of the binary log, if possible on the machine of `reader`.
 ///
 /// # Errors
 /// No server of the target's hostgroup has a suitable log, or none answers.
-pub(crate) async fn position(channel: &Channel, target: &Target) -> Result<Position, BinlogError> {
-    Position::at_end_of(&locate(channel, target).await?)
+pub(crate) async fn position(channel: &Channel, reader: &Reader) -> Result<Position, BinlogError> {
+    Position::at_end_of(&locate(channel, reader).await?)
 }
 
-async fn locate(channel: &Channel, target: &Target) -> Result<Server, BinlogError> {
+async fn locate(channel: &Channel, reader: &Reader) -> Result<Server, BinlogError> {
+    let target = reader.target();
     let request = LocateRequest {
         target_id: target.id.clone(),
+        preferred_server_id: reader.server_id(),
     };
     Ok(client(channel, target)?.locate(request).await?.into_inner())
 }

@@ -1,7 +1,7 @@
 //! Waits until a connection can see the transactions that the binary log has shown.
 //!
-//! The data plane may route a connection to a replica that lags behind the server whose log is
-//! read. That server may lag too, because it sends a transaction before it commits it.
+//! Rows may be read from a replica that has no suitable log, and lags behind the server whose log
+//! is read. That server may lag too, because it sends a transaction before it commits it.
 
 use std::time::Duration;
 

@@ -129,7 +129,7 @@ struct Index {
 async fn source_status(
     rag: &RagContext,
     source: &Source,
-    indexing: Result<Indexing, String>,
+    mut indexing: Result<Indexing, String>,
     is_rag_enabled: bool,
 ) -> Result<SourceStatus, Status> {
     let configured = configured(source, is_rag_enabled);
@@ -143,6 +143,14 @@ async fn source_status(
     index.cursor = batch.map_or_else(Cursor::default, |it| Cursor::decode(&it.cursor));
     if !index.counts.refused_chunks.is_empty() && listing(rag).await?.is_hidden(source.id) {
         index.counts.refused_chunks.clear();
+    }
+    // Without new rows, only this node's searches show that the endpoint fails.
+    let model = index.layout.active.as_ref();
+    if let (Ok(Indexing { status, .. }), Some(error)) =
+        (&mut indexing, model.and_then(|it| rag.embedder.failure(it)))
+        && status.last_error.is_empty()
+    {
+        (status.state, status.last_error) = (ingest::State::Failed, error);
     }
     Ok(describe(configured, index, indexing))
 }

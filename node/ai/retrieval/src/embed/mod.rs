@@ -3,10 +3,12 @@
 mod answer;
 mod cache;
 mod client;
+mod health;
 #[cfg(feature = "local-model")]
 mod local;
 #[cfg(not(feature = "local-model"))]
 mod no_local;
+mod repeats;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -22,6 +24,8 @@ use parking_lot::Mutex;
 use quorumsql_ai_sql::raw::hex;
 
 use self::cache::Cache;
+use self::health::Health;
+pub(crate) use self::health::watch_endpoints;
 #[cfg(feature = "local-model")]
 use self::local::Folders;
 #[cfg(not(feature = "local-model"))]
@@ -43,6 +47,8 @@ const MAX_REQUEST: (usize, usize) = (2048, 256 << 10);
 const BYTES_OF_NUMBER: usize = 32;
 /// A text that no model refuses.
 const PROBE: &str = "test";
+/// The cause for a vector that has no cosine with others.
+const NO_DIRECTION: &str = "it answers with a vector of zeros, NaN or infinite numbers";
 
 /// The prefix of a local model's name. The name is the folder, so the old index can still be
 /// searched while an endpoint's new folder fills the next index.
@@ -121,6 +127,7 @@ pub struct Embedder {
     services: Mutex<HashMap<String, Arc<Service>>>,
     folders: Folders,
     queries: Mutex<Cache>,
+    health: Health,
 }
 
 impl Embedder {
@@ -156,7 +163,8 @@ impl Embedder {
                     patience: Duration::ZERO,
                     counters: &Counters::default(),
                 };
-                let (recipe, counter) = self.folders.describe(call, folder).await?;
+                let described = self.folders.describe(call, folder).await;
+                let (recipe, counter) = described.inspect_err(|_| self.health.doubt(call))?;
                 (
                     model.with_recipe(recipe, &Recipe::of_plain_folder()),
                     Some(counter),
@@ -196,12 +204,14 @@ impl Embedder {
             counters: &Counters::default(),
         };
         let texts = [text.to_owned()];
+        self.health.doubt(call);
         let answer = tokio::time::timeout(call.timeout, self.embed(call, &texts, Purpose::Query));
         let answer = answer.await.map_err(|_| call.timed_out())?;
         let vector = answer?.pop().flatten();
         let vector: Arc<[f32]> = vector
             .ok_or_else(|| call.unusable("the model refuses this query"))?
             .into();
+        self.health.note_success(call);
         self.queries.lock().insert(key, vector.clone());
         Ok(vector)
     }
@@ -238,7 +248,18 @@ impl Embedder {
     /// # Errors
     /// Why there are none.
     pub async fn request(&self, call: Call<'_>, texts: &[String]) -> Result<Vectors, EmbedError> {
-        self.embed(call, texts, Purpose::Ingest).await
+        let outcome = self.embed(call, texts, Purpose::Ingest).await;
+        match &outcome {
+            Ok(vectors) if vectors.iter().all(Option::is_none) => {}
+            Ok(_) => self.health.note_success(call),
+            Err(error) => self.health.note_ingest_failure(call, error),
+        }
+        outcome
+    }
+
+    /// The last error of the endpoint of `model`, if that endpoint fails on this node.
+    pub(crate) fn failure(&self, model: &Model) -> Option<String> {
+        self.health.failure(model)
     }
 
     /// Drops the clients of endpoints that `config` no longer has. Begins to load its local models,
@@ -262,10 +283,10 @@ impl Embedder {
         let texts = texts.iter().map(|text| call.model.prefixed(text, purpose));
         let texts = &texts.collect::<Vec<_>>();
         let folder = call.model.name.strip_prefix(FOLDER_PREFIX).map(Path::new);
-        let mut vectors = match (folder, &call.endpoint.location) {
-            (Some(folder), _) => self.folders.embed(call, folder, texts, purpose).await?,
+        let vectors = match (folder, &call.endpoint.location) {
+            (Some(folder), _) => self.embed_locally(call, folder, texts, purpose).await?,
             (None, Location::Folder(folder)) if call.model.dim == 0 => {
-                self.folders.embed(call, folder, texts, purpose).await?
+                self.embed_locally(call, folder, texts, purpose).await?
             }
             (None, Location::Folder(_)) => {
                 let name = &call.model.name;
@@ -276,11 +297,33 @@ impl Embedder {
                 service.embed(call, texts, purpose).await?
             }
         };
-        for vector in &mut vectors {
+        for vector in &vectors {
             check_dimension(call.model, vector.as_deref())?;
-            vector.take_if(|values| !has_direction(values));
         }
         Ok(vectors)
+    }
+
+    /// A text whose vector has no direction counts as refused, unless a harmless text gets such a
+    /// vector too.
+    async fn embed_locally(
+        &self,
+        call: Call<'_>,
+        folder: &Path,
+        texts: &[String],
+        purpose: Purpose,
+    ) -> Result<Vectors, EmbedError> {
+        let is_void =
+            |vector: &Option<Vec<f32>>| vector.as_ref().is_some_and(|it| !has_direction(it));
+        let vectors = self.folders.embed(call, folder, texts, purpose).await?;
+        if vectors.iter().any(is_void) {
+            let probe = [PROBE.to_owned()];
+            let probed = self.folders.embed(call, folder, &probe, purpose).await?;
+            if probed.iter().any(is_void) {
+                return Err(call.unusable(NO_DIRECTION));
+            }
+        }
+        let kept = |vector: Option<Vec<f32>>| vector.filter(|it| has_direction(it));
+        Ok(vectors.into_iter().map(kept).collect())
     }
 
     fn service(&self, call: Call<'_>, url: &str) -> Result<Arc<Service>, EmbedError> {

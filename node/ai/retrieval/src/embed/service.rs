@@ -12,8 +12,10 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::answer::{self, Fault};
-use super::{Call, EmbedError, PROBE, Vectors, back_off, client};
+use super::repeats::Repeats;
+use super::{Call, EmbedError, NO_DIRECTION, PROBE, Vectors, back_off, client};
 use crate::config::Endpoint;
+use crate::vector::has_direction;
 
 /// How often a request is sent at most.
 const MAX_TRIES: u32 = 6;
@@ -21,6 +23,8 @@ const MAX_TRIES: u32 = 6;
 const FAILURES_ALONE: u32 = 3;
 /// The longest probe: about as long as a default chunk.
 const MAX_PROBE_WORDS: usize = 1000;
+/// A text that no model takes for another.
+const CONTROL: &str = "Seven quiet ferries carry a second opinion north.";
 /// The largest error answer.
 const MAX_ERROR_BYTES: usize = 1 << 20;
 
@@ -39,6 +43,7 @@ pub(super) struct Service {
     client: Client,
     in_flight: [Semaphore; 2],
     pace: Mutex<Pace>,
+    repeats: Mutex<Repeats>,
 }
 
 struct Pace {
@@ -60,6 +65,7 @@ impl Service {
                 next_turn: now,
                 held_until: now,
             }),
+            repeats: Mutex::default(),
             endpoint: endpoint.clone(),
             url,
         })
@@ -153,7 +159,7 @@ impl Service {
         let (mut patience, mut tries) = (call.patience, 1);
         loop {
             sleep(self.held_for()).await;
-            let outcome = self.send(call, inputs, purpose).await;
+            let outcome = self.send_and_check(call, inputs, purpose).await;
             let pause = back_off(tries).max(self.held_for());
             let is_retryable = outcome.as_ref().is_err_and(is_repeated);
             if !is_retryable || tries == MAX_TRIES || pause > patience {
@@ -164,6 +170,29 @@ impl Service {
             tries += 1;
             call.counters.retries.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Sends a request, and refuses vectors that say nothing about their texts.
+    async fn send_and_check(
+        &self,
+        call: Call<'_>,
+        inputs: &[&str],
+        purpose: Purpose,
+    ) -> Result<Vec<Vec<f32>>, Fault> {
+        let vectors = self.send(call, inputs, purpose).await?;
+        if !vectors.iter().all(|vector| has_direction(vector)) {
+            return Err(Fault::Unclear(NO_DIRECTION.into()));
+        }
+        let repeated = self.repeats.lock().find(inputs, &vectors);
+        // Texts also share a vector if they differ only in case, or beyond the model's window.
+        if let Some(at) = repeated
+            && self.send(call, &[CONTROL], purpose).await?.first() == vectors.get(at)
+        {
+            self.repeats.lock().note(CONTROL, &vectors[at]);
+            let cause = "it answers different texts with the same vector";
+            return Err(Fault::Transient(cause.into()));
+        }
+        Ok(vectors)
     }
 
     fn held_for(&self) -> Duration {

@@ -331,14 +331,50 @@ async fn a_wrong_dimension_is_refused_with_both_numbers() {
     assert_eq!(mock.error().await, expected);
 }
 
+/// An answer with the vector that `embed` gives each text.
+fn answer_with(texts: &[String], embed: impl Fn(&str) -> Value) -> Reply {
+    let data: Vec<_> = texts
+        .iter()
+        .map(|it| json!({"embedding": embed(it)}))
+        .collect();
+    reply(200, &json!({"data": data}))
+}
+
 #[tokio::test]
-async fn a_vector_without_a_direction_counts_as_refused() {
-    // The last is [1, 2] in base64.
-    let vectors = [json!([0, 0]), json!([null, 1]), json!("AACAPwAAAEA=")];
-    let data = vectors.map(|numbers| json!({"embedding": numbers}));
-    let mock = Mock::start(move |_, _| reply(200, &json!({"data": data}))).await;
-    let vectors = mock.embed(&["a", "b", "c"], LONG).await;
+async fn a_vector_without_a_direction_is_the_fault_of_its_text_or_of_the_service() {
+    let embed = |text: &str| match text {
+        "zeros" => json!([0, 0]),
+        "nan" => json!([null, 1]),
+        // [1, 2] in base64.
+        "c" => json!("AACAPwAAAEA="),
+        other => json!([other.len(), 1]),
+    };
+    let mock = Mock::start(move |_, texts| answer_with(texts, embed)).await;
+    let vectors = mock.embed(&["zeros", "nan", "c"], LONG).await;
     assert_eq!(vectors.unwrap(), [None, None, Some(vec![1.0, 2.0])]);
+    assert_eq!(mock.embedder.failure(&mock.model), None);
+    for word in ["zeros", "nan"] {
+        let mock = Mock::start(move |_, texts| answer_with(texts, |_| embed(word))).await;
+        let error = mock.error().await;
+        assert!(error.ends_with(NO_DIRECTION), "{error}");
+        assert_eq!(mock.embedder.failure(&mock.model), Some(error));
+    }
+}
+
+#[tokio::test]
+async fn texts_may_share_a_vector_but_not_all_texts() {
+    let mock = Mock::start(|number, texts| match number {
+        0..2 | 6.. => success(texts),
+        _ => answer_with(texts, |_| json!([7, 7])),
+    })
+    .await;
+    let twins = async || mock.embed(&["a", "A"], Duration::ZERO).await;
+    let vectors = mock.embed(&["bb", "a", "A"], Duration::ZERO).await;
+    assert_eq!(vectors.unwrap(), [vector(2.0), vector(1.0), vector(1.0)]);
+    assert!(twins().await.is_err());
+    assert!(mock.error().await.ends_with("with the same vector"));
+    assert_eq!(twins().await.unwrap(), [vector(1.0), vector(1.0)]);
+    assert_eq!(mock.embedder.failure(&mock.model), None);
 }
 
 #[tokio::test]

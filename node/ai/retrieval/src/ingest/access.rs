@@ -191,6 +191,9 @@ impl Access {
                 true
             }
         };
+        if stops_reading {
+            self.rag.accounts.suspect(&source.target_id);
+        }
         let mut written = Ok(());
         if record != stored {
             written = replica.set_access(source.id, &record).await;

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::binlog::Position;
+use crate::machine::Machine;
 
 /// The largest cursor that a feed accepts.
 const MAX_BYTES: usize = 4 << 10;
@@ -22,7 +23,9 @@ pub(crate) struct Cursor {
     pub mark: Option<String>,
     /// The position up to which the binary log was read.
     pub position: Option<Position>,
-    /// A hash of the settings that decide which documents there are.
+    /// The machine that the rows were read from. `mark` and `pass` count only there.
+    pub(super) machine: Option<Machine>,
+    /// A hash of the settings that decide which documents there are; empty while a scan must begin.
     pub(super) shape: String,
     /// A hash of the settings that decide which rows count: `where_sql` and the tombstone column.
     pub(super) filter: String,
@@ -33,6 +36,9 @@ pub(crate) struct Cursor {
     pub(super) reconciled_ms: u64,
     /// Whether the next comparison may delete any number of documents, because the cause is known.
     pub(super) expects_deletions: bool,
+    /// Whether the machine has changed since the last comparison, so that a failover may have lost
+    /// any number of rows.
+    pub(super) expects_losses: bool,
     /// Why the last comparison refused to delete; empty if it did not refuse.
     pub(super) refusal: String,
 }
@@ -69,15 +75,16 @@ impl Cursor {
 
     /// Whether the table was ever read, so that the index may have documents.
     pub(super) fn has_begun(&self) -> bool {
-        self.synced_ms > 0 || !self.shape.is_empty()
+        self.synced_ms > 0 || !self.shape.is_empty() || self.pass.is_some()
     }
 
     /// Encodes the cursor. Parts that do not fit are left out, so that a new leader reads more rows
     /// again.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let omissions: [fn(&mut Self); 4] = [
+        let omissions: [fn(&mut Self); 5] = [
             |_| {},
             |cursor| cursor.error.clear(),
+            |cursor| cursor.machine.iter_mut().for_each(Machine::forget_history),
             |cursor| {
                 if let Some(pass) = &mut cursor.pass {
                     (pass.after, pass.rows) = (None, 0);
@@ -102,6 +109,8 @@ impl Cursor {
             || self.error != committed.error
             || self.mark != committed.mark
             || self.pass != committed.pass
+            || self.machine.as_ref().map(Machine::id) != committed.machine.as_ref().map(Machine::id)
+            || self.expects_losses != committed.expects_losses
             || self.expects_deletions != committed.expects_deletions
     }
 }

@@ -72,10 +72,15 @@ impl Task {
         let refusal = if is_whole {
             None
         } else {
-            self.compare(table).await?
+            // A failover explains missing rows, but not an empty table.
+            let cursor = &self.index.cursor;
+            let is_expected =
+                cursor.expects_deletions || cursor.expects_losses && scanned != Some(0);
+            self.compare(table, is_expected).await?
         };
         let cursor = &mut self.index.cursor;
-        (cursor.reconciled_ms, cursor.expects_deletions) = (now_ms(), false);
+        cursor.reconciled_ms = now_ms();
+        (cursor.expects_deletions, cursor.expects_losses) = (false, false);
         cursor.refusal = refusal.unwrap_or_default();
         self.reading.has_compared = true;
         Ok(())
@@ -97,8 +102,12 @@ impl Task {
 
     /// Compares all keys with the table, and returns the reason if it refuses to delete. Documents
     /// whose rows exist but no longer count are deleted at once. Rows that are gone are counted
-    /// first; their pages are then read again to delete them.
-    async fn compare(&mut self, table: &Table) -> Result<Option<String>, IngestError> {
+    /// first; their pages are then read again to delete them. With `is_expected`, nothing is refused.
+    async fn compare(
+        &mut self,
+        table: &Table,
+        is_expected: bool,
+    ) -> Result<Option<String>, IngestError> {
         let (mut total, mut missing) = (0, 0);
         let (mut after, mut pages) = (None, Vec::new());
         loop {
@@ -119,10 +128,7 @@ impl Task {
         }
         let max_fraction = self.definition.source.watermark.max_delete_fraction;
         let refusal = refusal(missing, total, max_fraction);
-        if refusal.is_some()
-            && !self.index.cursor.expects_deletions
-            && !table.may_hide_rows().await?
-        {
+        if refusal.is_some() && !is_expected && !table.may_hide_rows().await? {
             return Ok(refusal);
         }
         let mut left = missing;

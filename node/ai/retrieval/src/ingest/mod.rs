@@ -11,6 +11,7 @@
 
 mod access;
 mod chunks;
+mod continuity;
 mod cursor;
 mod deletions;
 mod document;
@@ -42,6 +43,7 @@ use crate::binlog::BinlogError;
 use crate::config::{Endpoint, RagConfig, Source};
 use crate::context::RagContext;
 use crate::embed::EmbedError;
+use crate::machine::ReadError;
 use crate::sink::Sink;
 use crate::{batch, replica};
 
@@ -85,6 +87,9 @@ pub(crate) enum IngestError {
     /// The server has denied the account access.
     #[error("the documents are hidden, because the account cannot read them: {0}")]
     Denied(String),
+    /// The server that the table was read from is gone, and no other is read yet.
+    #[error(transparent)]
+    Machine(ReadError),
     /// The binary log cannot be followed.
     #[error(transparent)]
     Binlog(BinlogError),
@@ -108,10 +113,20 @@ impl From<ToolError> for IngestError {
     }
 }
 
+impl From<ReadError> for IngestError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Sql(error) => error.into(),
+            other => Self::Machine(other),
+        }
+    }
+}
+
 impl From<BinlogError> for IngestError {
     fn from(error: BinlogError) -> Self {
         match error {
             BinlogError::Sql(error) => error.into(),
+            BinlogError::Read(error) => error.into(),
             other => Self::Binlog(other),
         }
     }

@@ -19,11 +19,12 @@ use crate::batch::Hash;
 use crate::binlog::{self, Follower, Item, PassReason, Position};
 use crate::config::Mode;
 use crate::hash::digest;
+use crate::machine::Reader;
 use crate::replica;
 
 /// The rows of a pass's first page. Later pages grow while they fit.
 const FIRST_PAGE_ROWS: usize = 125;
-/// In mode `binlog`, a scan that is not urgent waits this many times as long as the last scan took.
+/// A scan that is not urgent waits this many times as long as the last scan took.
 const REST_FACTOR: u32 = 10;
 /// Added to the overlap: one second for the second in progress, and one for the time of a
 /// statement.
@@ -32,13 +33,15 @@ const SETTLING_MARGIN: Duration = Duration::from_secs(2);
 /// The state of reading that a task keeps between passes.
 #[derive(Default)]
 pub(super) struct ReadState {
+    pub(super) reader: Option<Arc<Reader>>,
     table: Option<Arc<Table>>,
-    follower: Option<Follower>,
+    pub(super) follower: Option<Follower>,
     /// Why a source in mode `binlog` is scanned at every refresh instead.
     pub(super) notice: String,
     idle: Option<IdleTable>,
     page_rows: usize,
     scan_time: Duration,
+    scanned_at: Option<Instant>,
     /// Whether a pass has ended since the task began.
     has_synced: bool,
     /// Whether all keys have been compared since the task began.
@@ -58,7 +61,14 @@ impl ReadState {
         cursor.position.is_some() && self.notice.is_empty()
     }
 
-    /// Drops everything that was known about the table, as after a failure. Only the cursor stays.
+    /// Whether a scan that is not urgent may begin.
+    pub(super) fn has_rested(&self) -> bool {
+        let rest = self.scan_time * REST_FACTOR;
+        self.scanned_at.is_none_or(|at| at.elapsed() >= rest)
+    }
+
+    /// Drops everything that was known about the table, as after a failure. The cursor and the
+    /// machine stay.
     pub(super) fn interrupt(&mut self) {
         (self.table, self.follower, self.idle) = (None, None, None);
     }
@@ -137,7 +147,8 @@ impl Task {
         }
         self.access.admit()?;
         self.describe_model().await;
-        let table = self.table().await?;
+        let reader = self.choose_machine(is_full).await?;
+        let table = self.table(&reader).await?;
         self.adopt_layout().await?;
         self.embedding.plan_retry(is_full);
         let layout = &mut self.index.layout;
@@ -187,21 +198,13 @@ impl Task {
 
     /// Describes the table. The description is reused only while the binary log is followed,
     /// because the log shows DDL.
-    async fn table(&mut self) -> Result<Arc<Table>, IngestError> {
+    async fn table(&mut self, reader: &Arc<Reader>) -> Result<Arc<Table>, IngestError> {
         if let (Some(table), Some(_)) = (&self.reading.table, &self.reading.follower) {
             return Ok(table.clone());
         }
         let definition = &self.definition;
-        let target = definition.reader.clone().map_err(IngestError::Source)?;
-        let own = self
-            .rag
-            .current()
-            .target(&definition.source.target_id)
-            .cloned();
-        let own = own.map_err(IngestError::Source)?;
-        self.rag.accounts.admit(&own).await?;
         let table =
-            Table::describe(&definition.source, &target, definition.salt(self.fit())).await?;
+            Table::describe(&definition.source, reader, definition.salt(self.fit())).await?;
         Ok(self.reading.table.insert(Arc::new(table)).clone())
     }
 
@@ -218,12 +221,13 @@ impl Task {
         self.begin_counting();
         let began_ms = now_ms();
         (self.reading.follower, self.reading.idle) = (None, None);
-        let position = self.present_position().await?;
+        let position = self.present_position(&table.reader).await?;
         let window = table.window(None).await?;
         let (filter, shape) = self.definition.fingerprints(self.fit());
         let cursor = &mut self.index.cursor;
         cursor.expects_deletions |= !cursor.filter.is_empty() && cursor.filter != filter;
         (cursor.filter, cursor.shape, cursor.position) = (filter, shape, position);
+        cursor.machine = table.reader.machine();
         cursor.definition = Some(self.definition.fingerprints(None).1);
         cursor.pass = Some(Pass {
             is_scan: true,
@@ -236,19 +240,17 @@ impl Task {
 
     /// The current end of the binary log; `None` unless the source is in mode `binlog` and the log
     /// can be followed.
-    async fn present_position(&mut self) -> Result<Option<Position>, IngestError> {
-        let definition = self.definition.clone();
-        let (Mode::Binlog, Ok(target)) = (&definition.source.watermark.mode, &definition.reader)
-        else {
+    async fn present_position(&mut self, reader: &Reader) -> Result<Option<Position>, IngestError> {
+        if self.definition.source.watermark.mode != Mode::Binlog {
             return Ok(None);
-        };
-        let position = match binlog::position(&self.rag.channel, target).await {
+        }
+        let position = match binlog::position(&self.rag.channel, reader).await {
             Ok(position) => position,
             Err(error) => return self.fall_back(error).map(|()| None),
         };
         // If the log was unsuitable before, only an attempt to follow it shows whether that is
         // fixed.
-        if !self.reading.notice.is_empty() && !self.open_follower(position.clone()).await? {
+        if !self.reading.notice.is_empty() && !self.open_follower(reader, position.clone()).await? {
             return Ok(None);
         }
         self.reading.follower = None;
@@ -291,6 +293,7 @@ impl Task {
         }
         self.delete_missing(table, Some(pass.rows)).await?;
         self.reading.scan_time = began.elapsed();
+        self.reading.scanned_at = Some(Instant::now());
         self.end_pass(pass);
         Ok(true)
     }
@@ -363,20 +366,19 @@ impl Task {
     }
 
     /// Returns whether the log can be followed.
-    async fn open_follower(&mut self, from: Position) -> Result<bool, IngestError> {
+    async fn open_follower(
+        &mut self,
+        reader: &Reader,
+        from: Position,
+    ) -> Result<bool, IngestError> {
         let (source, channel) = (&self.definition.source, &self.rag.channel);
-        let target = self
-            .definition
-            .reader
-            .clone()
-            .map_err(IngestError::Source)?;
         let table = binlog::Table {
             schema: source.schema.clone(),
             name: source.table.clone(),
             key_columns: source.key_columns.clone(),
         };
         let rest = self.reading.scan_time * REST_FACTOR;
-        match Follower::open(channel, &target, &table, from, rest).await {
+        match Follower::open(channel, reader, &table, from, rest).await {
             Ok(follower) => {
                 self.reading.notice.clear();
                 self.reading.follower = Some(follower);
@@ -389,7 +391,7 @@ impl Task {
     /// Takes one item of the binary log. Returns false if a scan must follow.
     async fn follow(&mut self, table: &Table) -> Result<bool, IngestError> {
         if let (None, Some(from)) = (&self.reading.follower, self.index.cursor.position.clone()) {
-            self.open_follower(from).await?;
+            self.open_follower(&table.reader, from).await?;
         }
         let Some(follower) = &mut self.reading.follower else {
             return Ok(false);

@@ -1,11 +1,10 @@
 //! The statements that read a source's table. Each statement has a connection and a transaction of
-//! its own, so that no snapshot is held while a batch is embedded or committed.
+//! its own, so that no snapshot is held while a batch is embedded or committed. The [`Reader`] takes
+//! all those connections to one machine.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use quorumsql_ai_sql::connection::Connection;
 use quorumsql_ai_sql::dialect::Syntax;
 use quorumsql_ai_sql::key::{Column, Key};
 use quorumsql_ai_sql::raw::{Cell, Page, ValueKind};
@@ -18,11 +17,10 @@ use super::{IngestError, watermark};
 use crate::batch::Hash;
 use crate::binlog::{self, Position};
 use crate::config::{Mode, Source};
+use crate::machine::Reader;
 
 /// The most rows of a page.
 pub(super) const PAGE_ROWS: usize = 2000;
-/// The longest time of a page.
-const PAGE_TIME: Duration = Duration::from_secs(120);
 
 /// Rows in the order of their keys.
 pub(super) struct Rows {
@@ -57,7 +55,7 @@ pub(super) struct Window {
 /// A source's table, with the types of its columns as the server has described them.
 pub(super) struct Table {
     source: Arc<Source>,
-    target: Target,
+    pub(super) reader: Arc<Reader>,
     syntax: Syntax,
     name: String,
     key: Key,
@@ -133,10 +131,10 @@ impl Table {
     /// Checks the table, its columns and `where_sql`. The server names what is missing.
     pub(super) async fn describe(
         source: &Arc<Source>,
-        target: &Target,
+        reader: &Arc<Reader>,
         salt: Hash,
     ) -> Result<Self, IngestError> {
-        let mut connection = Connection::open(target, None, PAGE_TIME).await?;
+        let (mut connection, target) = (reader.open().await?, reader.target());
         let syntax = connection.syntax();
         let name = syntax.table(source.schema.as_deref(), &source.table);
         let kinds = connection.page(&description(source, target)?).await?.kinds;
@@ -169,7 +167,7 @@ impl Table {
             mark: mark.transpose()?,
             mapper: Arc::new(Mapper::new(source.clone(), kinds, salt)),
             source: source.clone(),
-            target: target.clone(),
+            reader: reader.clone(),
             syntax,
             name,
             key_list,
@@ -400,7 +398,7 @@ impl Table {
     }
 
     async fn page(&self, sql: &str, position: Option<&Position>) -> Result<Page, IngestError> {
-        let mut connection = Connection::open(&self.target, None, PAGE_TIME).await?;
+        let mut connection = self.reader.open().await?;
         if let Some(position) = position {
             binlog::wait_for(&mut connection, position).await?;
         }

@@ -16,10 +16,13 @@ use super::{Definition, IngestError, Progress, Run, State, Status};
 use crate::binlog::BinlogError;
 use crate::context::RagContext;
 use crate::embed::back_off;
+use crate::machine::ReadError;
 use crate::sink::Sink;
 
 /// The pause between two tries while the workload class is shed or the account is denied.
 const SHED_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between two looks at servers that are catching up with the index.
+const CATCH_UP_PAUSE: Duration = Duration::from_secs(2);
 /// After this many failures, a position that no server reaches counts as lost in a failover.
 const MAX_FAILURES_BEHIND: u32 = 3;
 /// The longest error that the status shows.
@@ -61,8 +64,8 @@ impl Schedule {
     }
 }
 
-/// The task that indexes one source. More of its methods are in `passes`, `deletions`, `layout` and
-/// `vectors`.
+/// The task that indexes one source. More of its methods are in `continuity`, `passes`, `deletions`,
+/// `layout` and `vectors`.
 pub(super) struct Task {
     pub(super) rag: Arc<RagContext>,
     pub(super) definition: Arc<Definition>,
@@ -283,6 +286,10 @@ impl Task {
                 self.restart_from_commit();
                 self.syncing.fail(error);
             }
+            IngestError::Machine(ReadError::Behind) => {
+                self.syncing.fail(error);
+                self.syncing.due = Some(Instant::now() + CATCH_UP_PAUSE);
+            }
             _ => self.syncing.fail(error),
         }
         self.is_shed = matches!(error, IngestError::Shed(_));
@@ -322,6 +329,7 @@ impl Task {
     /// Embeds as many staged documents as time allows, and commits the batch.
     pub(super) async fn commit(&mut self) -> Result<(), IngestError> {
         self.embed_staged().await?;
+        self.note_history();
         self.index.cursor.error = self.errors();
         let sink = self.sink.clone().filter(|_| !self.index.is_dry);
         let keys = sink.as_ref().map(|_| self.index.staged_keys().cloned());

@@ -15,6 +15,7 @@ use super::{
     COUNT, GET_CHUNKS, GET_DOCS, IDS, MAX_IDS, Operation, SEARCH_FTS, SEARCH_VECTOR, TEXT,
 };
 use crate::config::{Limits, Source};
+use crate::filter::Field;
 use crate::search::{Filter, Fusion, Method, Search};
 use crate::store::Metric;
 use crate::vector::floats;
@@ -252,21 +253,35 @@ fn select<'a>(sources: &[&'a Source], filters: &Arguments) -> Result<Vec<&'a Sou
     Ok(selected)
 }
 
-/// Refuses a field of `metadata` that none of the searched sources has.
+/// Refuses a condition on a field that none of the searched sources has.
 fn check_fields(filter: &Filter, sources: &[&Source]) -> Result<(), ToolError> {
     let fields = sources.iter().flat_map(|source| &source.doc_map.metadata);
     let known: BTreeSet<_> = fields.map(|(_, name)| name.as_str()).collect();
-    let Some(name) = filter
-        .metadata
-        .keys()
-        .find(|name| !known.contains(name.as_str()))
-    else {
+    let is_lacking = |field: &Field| !field.names().iter().any(|name| known.contains(name));
+    let conditions = filter.conditions().into_iter();
+    let Some(field) = conditions.map(|it| it.field).find(is_lacking) else {
         return Ok(());
     };
-    let message = format!("filters: no searched source has the metadata field {name}");
+    let key = match field {
+        Field::Tags if filter.tags_any.is_some() => "tags_any",
+        Field::Tags => "tags_all",
+        Field::PostType => "post_type_ids",
+        Field::Created if filter.created_after.is_some() => "created_after",
+        Field::Created => "created_before",
+        Field::Named(_) => "metadata",
+    };
+    let known = Vec::from_iter(known);
+    let others = match known.is_empty() {
+        true => "they have no fields".into(),
+        false => format!("their fields are {}", known.join(", ")),
+    };
+    let message = format!(
+        "filters: no searched source has the metadata field {}, which {key} tests; {others}",
+        field.names().join(" or ")
+    );
     Err(ToolError::new(ErrorCode::InvalidArgument, message)
-        .detail("pointer", "/filters/metadata")
-        .detail("known", Vec::from_iter(known)))
+        .detail("pointer", format!("/filters/{key}"))
+        .detail("known", known))
 }
 
 fn search(

@@ -261,6 +261,7 @@ fn what_does_not_fit_is_refused_by_name() {
         (SEARCH_FTS, filtered(json!({"created_after": "May"})), "INVALID_ARGUMENT: created_after"),
         (SEARCH_FTS, filtered(json!({"source_ids": [9]})), "NOT_FOUND: there is no source 9"),
         (SEARCH_FTS, filtered(json!({"metadata": {"taem": null}})), "INVALID_ARGUMENT: filters: no searched source has the metadata field taem"),
+        (SEARCH_FTS, filtered(json!({"tags_all": ["db"]})), "INVALID_ARGUMENT: filters: no searched source has the metadata field tags or Tags, which tags_all tests; they have no fields"),
         (SEARCH_VECTOR, json!({}), "INVALID_ARGUMENT: query_text"),
         (SEARCH_VECTOR, json!({"query_embedding": one(2)}), "INVALID_ARGUMENT: query_embedding"),
         (SEARCH_VECTOR, json!({"query_embedding": one(1), "filters": {"source_ids": [1]}}),

@@ -1,5 +1,8 @@
 //! Checks that each target's account can only read. No call reaches a target before its account has
 //! passed the check.
+//!
+//! Calls also report whether they could connect. A failure shows in the target's status, and is
+//! checked until it has ended; it keeps no call from trying.
 
 mod grants;
 
@@ -9,11 +12,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorumsql_ai_tool::{ErrorCode, ToolError};
-use quorumsql_proto::ai::{Target, TargetCheck};
+use quorumsql_proto::ai::{Login, Target, TargetCheck};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-use crate::connection::Connection;
+use crate::connection::{Connection, WHILE_CONNECTING};
 
 /// Longest time of one check.
 const CHECK_TIME: Duration = Duration::from_secs(30);
@@ -34,17 +37,19 @@ pub struct Server {
 }
 
 /// The result of a check.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 enum Verdict {
     Usable(Server),
     /// The text names one privilege that writes.
     CanWrite(String),
-    /// The text is the connection's error.
-    CannotConnect(String),
+    CannotConnect(ToolError),
 }
 
 /// The latest verdict on one target; `None` until the first check ends.
 type Verdicts = watch::Receiver<Option<Verdict>>;
+
+/// The error of the latest attempt to connect to one target, if that attempt has failed.
+type Outage = Arc<Mutex<Option<ToolError>>>;
 
 /// The verdicts on all targets' accounts. One task for each target repeats the check.
 #[derive(Default)]
@@ -56,6 +61,7 @@ pub struct Accounts {
 struct Entry {
     version: u64,
     verdict: Verdicts,
+    outage: Outage,
     check_now: Arc<Notify>,
     task: JoinHandle<()>,
 }
@@ -102,20 +108,63 @@ impl Accounts {
         }
     }
 
+    /// Notes how a call that needed a connection to a target has ended.
+    pub fn note_call(&self, target_id: &str, error: Option<&ToolError>) {
+        let entries = self.entries.lock();
+        let Some(entry) = entries.get(target_id) else {
+            return;
+        };
+        let mut outage = entry.outage.lock();
+        match (error, outage.is_some()) {
+            (None, true) => {
+                *outage = None;
+                self.changed.notify_one();
+            }
+            (Some(error), false) if error.details.contains_key(WHILE_CONNECTING) => {
+                // Other errors may be the call's own, such as an unknown schema. The check decides.
+                if is_refusal(error) {
+                    *outage = Some(error.clone());
+                    self.changed.notify_one();
+                }
+                if error.code != ErrorCode::Busy {
+                    entry.check_now.notify_one();
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Has a target checked now, unless it is known to fail.
+    pub fn suspect(&self, target_id: &str) {
+        if let Some(entry) = self.entries.lock().get(target_id)
+            && entry.outage.lock().is_none()
+        {
+            entry.check_now.notify_one();
+        }
+    }
+
     /// The verdicts so far, for the node's `runtime_mcp_target_profiles`.
     #[must_use]
     pub fn checks(&self) -> Vec<TargetCheck> {
         let check = |(id, entry): (&String, &Entry)| {
-            let (skip_reason, detail) = match entry.verdict.borrow().clone()? {
-                Verdict::Usable(_) => ("", String::new()),
-                Verdict::CanWrite(privilege) => ("account can write", privilege),
-                Verdict::CannotConnect(error) => ("cannot connect", error),
+            let (verdict, outage) = (entry.verdict.borrow().clone()?, entry.outage.lock().clone());
+            let (skip_reason, login, detail) = match (verdict, outage) {
+                (Verdict::CanWrite(privilege), _) => ("account can write", Login::Works, privilege),
+                (Verdict::Usable(_), None) => ("", Login::Works, String::new()),
+                (Verdict::CannotConnect(error), _) | (_, Some(error)) => {
+                    let login = match is_refusal(&error) {
+                        true => Login::Refused,
+                        false => Login::Failed,
+                    };
+                    ("cannot connect", login, error.message)
+                }
             };
             Some(TargetCheck {
                 target_id: id.clone(),
                 version: entry.version,
                 skip_reason: skip_reason.into(),
                 detail,
+                login: login.into(),
             })
         };
         self.entries.lock().iter().filter_map(check).collect()
@@ -130,7 +179,7 @@ impl Accounts {
         }
     }
 
-    /// Waits until a verdict has changed since the previous call returned. Only one task may wait.
+    /// Waits until a check may have changed since the previous call returned. Only one task may wait.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
@@ -148,14 +197,16 @@ impl Accounts {
 
     fn start(&self, target: Arc<Target>) -> Entry {
         let (sender, verdict) = watch::channel(None);
-        let check_now = Arc::new(Notify::new());
+        let (check_now, outage) = (Arc::new(Notify::new()), Outage::default());
         Entry {
             version: target.version,
             verdict,
+            outage: outage.clone(),
             check_now: check_now.clone(),
             task: tokio::spawn(watch_account(
                 target,
                 sender,
+                outage,
                 check_now,
                 self.changed.clone(),
             )),
@@ -175,27 +226,48 @@ impl Verdict {
             }
             Self::CannotConnect(error) => Err(ToolError::new(
                 ErrorCode::BackendUnavailable,
-                format!("target {}: cannot connect: {error}", target.id),
+                format!("target {}: cannot connect: {}", target.id, error.message),
             )),
         }
+    }
+}
+
+/// Whether a server has refused the account: its password, its host, or because it is locked or
+/// expired.
+fn is_refusal(error: &ToolError) -> bool {
+    match error.errno() {
+        Some(errno) => matches!(
+            errno,
+            1045 | 1130 | 1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151
+        ),
+        None => error
+            .sqlstate()
+            .is_some_and(|state| state.starts_with("28")),
     }
 }
 
 async fn watch_account(
     target: Arc<Target>,
     verdicts: watch::Sender<Option<Verdict>>,
+    outage: Outage,
     check_now: Arc<Notify>,
     changed: Arc<Notify>,
 ) {
-    let [mut retry, longest] = RETRY;
+    let [first, longest] = RETRY;
+    let mut retry = first;
     loop {
         let found = check(&target).await;
-        let pause = if matches!(found, Verdict::Usable(_)) {
-            AFTER_PASS
-        } else {
-            retry
+        let pause;
+        (pause, retry) = match found {
+            Verdict::Usable(_) => (AFTER_PASS, first),
+            _ => (retry, (retry * 2).min(longest)),
         };
-        retry = (retry * 2).min(longest);
+        match &found {
+            // A workload limit says nothing about the target.
+            Verdict::CannotConnect(error) if error.code == ErrorCode::Busy => {}
+            Verdict::CannotConnect(error) => *outage.lock() = Some(error.clone()),
+            Verdict::Usable(_) | Verdict::CanWrite(_) => *outage.lock() = None,
+        }
         // An outage says nothing about the account, so the earlier verdict stays.
         let known = verdicts.borrow().clone();
         let verdict = match (known, found) {
@@ -205,12 +277,12 @@ async fn watch_account(
             ) => known,
             (_, found) => found,
         };
-        if verdicts.send_replace(Some(verdict.clone())).as_ref() != Some(&verdict) {
-            if let Err(error) = verdict.admit(&target) {
-                tracing::warn!("MCP {}", error.message);
-            }
-            changed.notify_one();
+        if verdicts.send_replace(Some(verdict.clone())).as_ref() != Some(&verdict)
+            && let Err(error) = verdict.admit(&target)
+        {
+            tracing::warn!("MCP {}", error.message);
         }
+        changed.notify_one();
         let _ = tokio::time::timeout(pause, check_now.notified()).await;
     }
 }
@@ -229,5 +301,5 @@ async fn check(target: &Target) -> Verdict {
         }))
     };
     let verdict = verdict.await;
-    verdict.unwrap_or_else(|error| Verdict::CannotConnect(error.message))
+    verdict.unwrap_or_else(Verdict::CannotConnect)
 }

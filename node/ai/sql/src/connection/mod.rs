@@ -31,6 +31,9 @@ use crate::rows::{Collector, MAX_WARNINGS, ResultOptions, RowSet};
 /// The longest wait for a server. The data plane's own wait is longer than most calls may take.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 
+/// The detail that marks the errors of [`Connection::open`].
+pub(crate) const WHILE_CONNECTING: &str = "while_connecting";
+
 /// Longest time for rolling back, or for ending a statement.
 const CLOSE_TIME: Duration = Duration::from_secs(2);
 
@@ -155,19 +158,20 @@ impl Connection {
             deadline: Instant::now() + limit,
             mysql_session: None,
         };
-        match timeout(limit.min(CONNECT_TIME), connection.begin(schema)).await {
-            Ok(begun) => begun.map_err(|failure| failure.into_error(limit))?,
-            Err(_) if limit < CONNECT_TIME => return Err(ToolError::timeout(limit)),
+        let error = match timeout(limit.min(CONNECT_TIME), connection.begin(schema)).await {
+            Ok(Ok(())) => return Ok(connection),
+            Ok(Err(failure)) => failure.into_error(limit),
+            Err(_) if limit < CONNECT_TIME => ToolError::timeout(limit),
             Err(_) => {
                 let message = format!(
                     "no server of hostgroup {} has answered within {} s",
                     target.hostgroup,
                     CONNECT_TIME.as_secs()
                 );
-                return Err(ToolError::new(ErrorCode::BackendUnavailable, message));
+                ToolError::new(ErrorCode::BackendUnavailable, message)
             }
-        }
-        Ok(connection)
+        };
+        Err(error.detail(WHILE_CONNECTING, true))
     }
 
     /// The result of the server's `version()`.

@@ -6,7 +6,7 @@ use quorumsql_config::{HostgroupId, Protocol};
 
 use super::decay::{expired, lack_of_descriptors};
 use super::failover::{STALLS, alert_of};
-use super::passwords;
+use super::{agents, passwords};
 use crate::PROTOCOLS;
 use crate::problems::finding::Severity::{Critical, Warning};
 use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject, prefix, product};
@@ -165,6 +165,7 @@ fn causes_of_server_refusals(seen: &Observations, pool: &PoolState) -> Vec<Cause
     expired(seen, certificate)
         .into_iter()
         .chain(passwords::causes(seen, pool.protocol, &pool.last_error))
+        .chain(agents::refused_targets(seen, pool))
         .chain(first)
         .collect()
 }

@@ -1,5 +1,6 @@
 //! Decides what is a problem and how bad it is. Pure.
 
+mod agents;
 mod clients;
 mod decay;
 mod discovery;
@@ -28,6 +29,7 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
         all.extend(discovery::findings(seen));
         all.extend(servers::findings(seen));
         all.extend(clients::findings(seen, &all));
+        all.extend(agents::findings(seen, &all));
     }
     all
 }

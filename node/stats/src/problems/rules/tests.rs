@@ -9,6 +9,7 @@ use quorumsql_servers::passwords::UnreadablePassword;
 use quorumsql_topology::{CheckType, DomainId, DomainKind};
 
 use super::findings;
+use crate::mcp::{LoginFault, TargetState};
 use crate::problems::merge::merge;
 use crate::problems::observations::{
     DomainState, EmptyHostgroup, LimitState, NodeState, Observations, PoolState, Purpose,
@@ -29,6 +30,16 @@ fn address(host: &str) -> ServerAddress {
         host: host.into(),
         port: 5432,
     }
+}
+
+fn fail_target(seen: &mut Observations, fault: LoginFault) {
+    let state = TargetState {
+        detail: "wrong password".into(),
+        fault: Some(fault),
+        hostgroup: Some((Protocol::Pgsql, DOMAIN.writer)),
+        ..TargetState::default()
+    };
+    seen.targets.insert("db".into(), state);
 }
 
 /// The primary `a` and its replica `b`, with 100 recent statements.
@@ -251,6 +262,11 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { kill_primary(it); refuse(it, "from x: the account cannot be checked now"); }, "critical no_writer: logins_refused server_down"),
         (|it| { lose_password(it); refuse(it, "user shop from x: no"); }, "critical password_unreadable: logins_refused"),
         (|it| { lose_password(it); (it.pools[0].refused, it.pools[0].last_error, it.clients[1].outages) = (9, "the password_ref of 'shop'".into(), 9); }, "critical password_unreadable: statements_failing"),
+        // Agents.
+        (|it| fail_target(it, LoginFault::NoPassword), "warning target_failing"),
+        (|it| { fail_target(it, LoginFault::Refused); (it.pools[0].refused, it.pools[0].last_error) = (1, "wrong password".into()); }, "warning target_failing: server_logins_refused"),
+        (|it| { fail_target(it, LoginFault::NoConnection); kill_primary(it); }, "critical no_writer: server_down target_failing"),
+        (|it| it.failing_endpoints = [("m".into(), "zeros".into())].into(), "warning endpoint_failing"),
         // A node's own trouble.
         (|it| { it.node.consensus_stopped = Some("Full.".into()); it.node.has_leader = false; it.domains[0].is_fenced = true; set_disk(it, 0, 100); }, "critical node_trouble: disk_low node_fenced"),
         (|it| (it.node.has_leader, it.peers.quorum_on) = (false, Some("x".into())), "critical node_cut_off"),

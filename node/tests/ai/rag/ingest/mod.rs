@@ -2,10 +2,12 @@
 
 pub(super) mod access;
 pub(super) mod changes;
+pub(super) mod convergence;
 pub(super) mod endpoints;
 #[cfg(feature = "local-model")]
 pub(super) mod models;
 pub(super) mod refusals;
+pub(super) mod status;
 pub(super) mod types;
 
 use std::collections::BTreeMap;
