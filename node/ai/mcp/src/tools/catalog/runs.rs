@@ -55,6 +55,8 @@ async fn start(call: &Call, until: Instant) -> Result<u64, ToolError> {
         return Err(target_unavailable(target));
     }
     call.services.accounts.admit(target).await?;
+    // The harvest connects apart from the call, so only a check shows whether logins fail.
+    call.services.accounts.suspect(&target.id);
     let arguments = &call.arguments;
     let mut filter = arguments.texts("schema_filter");
     filter.extend(
