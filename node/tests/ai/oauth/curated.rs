@@ -11,7 +11,8 @@ const TARGETS: [(&str, &str); 2] = [
     (
         "my",
         "SELECT o.id FROM orders o JOIN customers c ON c.id = o.customer_id \
-         WHERE c.name = CAST(? AS BINARY) AND o.id <= ? AND o.note = coalesce(?, o.note) ORDER BY 1",
+         WHERE CONVERT(c.name USING utf8mb4) = CAST(? AS BINARY) \
+         AND o.id <= ? AND o.note = coalesce(?, o.note) ORDER BY 1",
     ),
     (
         "pg",

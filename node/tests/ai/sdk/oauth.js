@@ -21,7 +21,7 @@ async function startIssuer() {
   const curves = ["P-256", "P-384"].map((namedCurve) => key("ec", { namedCurve }));
   const provider = new Provider(plan.issuer, {
     jwks: { keys: [key("rsa", { modulusLength: 2048 }), ...curves] },
-    scopes: ["openid", "mcp"],
+    scopes: ["openid", "offline_access", "mcp"],
     findAccount: (_, accountId) => ({ accountId, claims: () => ({ sub: accountId }) }),
     extraTokenClaims: () => ({ groups: ["staff"] }),
     features: {
