@@ -43,6 +43,7 @@ words! {
         BreakerOpen = "breaker_open",
         TargetFailing = "target_failing",
         EndpointFailing = "endpoint_failing",
+        IssuerFailing = "issuer_failing",
         NoQuorum = "no_quorum",
         NodeLost = "node_lost",
         NodeCutOff = "node_cut_off",
@@ -75,6 +76,7 @@ impl Kind {
             | Self::PoolFull
             | Self::TargetFailing
             | Self::EndpointFailing
+            | Self::IssuerFailing
             | Self::ClockSkew => 2500,
             Self::NoWriter
             | Self::NoServer
@@ -119,14 +121,19 @@ pub(super) enum Subject {
     Target(String),
     /// An embedding endpoint.
     Endpoint(String),
+    /// The OAuth issuer of the MCP server.
+    Issuer,
 }
 
 impl Subject {
     pub(super) fn protocol(&self) -> Option<Protocol> {
         match self {
-            Self::Cluster | Self::Names | Self::Node(_) | Self::Target(_) | Self::Endpoint(_) => {
-                None
-            }
+            Self::Cluster
+            | Self::Names
+            | Self::Node(_)
+            | Self::Target(_)
+            | Self::Endpoint(_)
+            | Self::Issuer => None,
             Self::Limit(..) => Some(Protocol::Pgsql),
             Self::Clients(protocol)
             | Self::Hostgroup(protocol, _)
@@ -167,6 +174,7 @@ impl fmt::Display for Subject {
             Self::Breaker(_, id) => write!(f, "Breaker {id}"),
             Self::Target(id) => write!(f, "Target {id}"),
             Self::Endpoint(id) => write!(f, "Endpoint {id}"),
+            Self::Issuer => f.write_str("OAuth issuer"),
         }
     }
 }

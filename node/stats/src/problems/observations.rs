@@ -50,6 +50,8 @@ pub(super) struct Observations {
     pub(super) targets: BTreeMap<String, TargetState>,
     /// The last error of each embedding endpoint that fails, by id.
     pub(super) failing_endpoints: BTreeMap<String, String>,
+    /// Why the last fetch of the OAuth issuer's keys has failed; empty if it has not.
+    pub(super) issuer_error: String,
 }
 
 /// What the other nodes that answer have said of themselves.

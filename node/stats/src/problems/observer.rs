@@ -131,6 +131,7 @@ impl Observer {
         let dns_failures = board.dns_failures.lock().clone();
         let targets = self.statistics.mcp.state().targets.clone();
         let failing_endpoints = self.statistics.mcp.state().failing_endpoints.clone();
+        let issuer_error = self.statistics.mcp.state().issuer_error.clone();
         let mut seen = Observations {
             now_ms: now_ms(),
             node: self.node(&effective),
@@ -150,6 +151,7 @@ impl Observer {
             dns_failures,
             targets,
             failing_endpoints,
+            issuer_error,
         };
         judge_unmonitored(&mut seen, window);
         let empty = |protocol| self.empty_hostgroups(protocol, &effective, &seen, window);

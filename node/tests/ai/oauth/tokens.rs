@@ -188,6 +188,8 @@ fn metadata_of_another_issuer_is_not_used(lab: &Lab, issuer: &Issuer) {
     let token = issuer.token(json!({"iss": other}));
     assert_eq!(list(lab, &token).status, 503);
     assert_eq!(list(lab, &lab.bob).status, 200);
+    let problem = "SELECT DISTINCT subject FROM stats_problems WHERE kind = 'issuer_failing'";
+    lab.await_rows(1, problem, &[&["OAuth issuer"]]);
     set_issuer(lab, "", "");
     assert_eq!(list(lab, &token).status, 401);
     lab.await_rows(1, ERROR, &[&[""]]);

@@ -1,4 +1,4 @@
-//! MCP targets whose logins fail, and embedding endpoints that fail.
+//! MCP targets whose logins fail, and embedding endpoints and OAuth issuers that fail.
 
 use crate::mcp::{LoginFault, TargetState};
 use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject};
@@ -14,7 +14,12 @@ pub(super) fn findings(seen: &Observations, others: &[Finding]) -> Vec<Finding> 
     let targets = targets.filter_map(|(id, state)| target(id, state, node, others));
     let endpoints = seen.failing_endpoints.iter().take(MAX_LISTED);
     let endpoints = endpoints.map(|(id, error)| endpoint(id, error, node));
-    targets.take(MAX_LISTED).chain(endpoints).collect()
+    let issuer = (!seen.issuer_error.is_empty()).then(|| issuer(&seen.issuer_error, node));
+    targets
+        .take(MAX_LISTED)
+        .chain(endpoints)
+        .chain(issuer)
+        .collect()
 }
 
 fn target(id: &str, state: &TargetState, node: &str, others: &[Finding]) -> Option<Finding> {
@@ -94,6 +99,19 @@ fn endpoint(id: &str, error: &str, node: &str) -> Finding {
                  vectors then follow by themselves."
             .into(),
         ..Finding::new(Kind::EndpointFailing, Severity::Warning, subject)
+    }
+}
+
+fn issuer(error: &str, node: &str) -> Finding {
+    Finding {
+        summary: "The OAuth issuer's keys cannot be fetched: its tokens are refused once the last \
+                  keys are an hour old, or if there are none."
+            .into(),
+        cause: format!("On {node}, the last error was: {}.", sentence(error)),
+        action: "Let the node reach and trust the issuer at the exact URL that mcp-oauth_issuer \
+                 names."
+            .into(),
+        ..Finding::new(Kind::IssuerFailing, Severity::Warning, Subject::Issuer)
     }
 }
 

@@ -267,6 +267,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { fail_target(it, LoginFault::Refused); (it.pools[0].refused, it.pools[0].last_error) = (1, "wrong password".into()); }, "warning target_failing: server_logins_refused"),
         (|it| { fail_target(it, LoginFault::NoConnection); kill_primary(it); }, "critical no_writer: server_down target_failing"),
         (|it| it.failing_endpoints = [("m".into(), "zeros".into())].into(), "warning endpoint_failing"),
+        (|it| it.issuer_error = "status 500".into(), "warning issuer_failing"),
         // A node's own trouble.
         (|it| { it.node.consensus_stopped = Some("Full.".into()); it.node.has_leader = false; it.domains[0].is_fenced = true; set_disk(it, 0, 100); }, "critical node_trouble: disk_low node_fenced"),
         (|it| (it.node.has_leader, it.peers.quorum_on) = (false, Some("x".into())), "critical node_cut_off"),
