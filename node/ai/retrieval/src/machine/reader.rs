@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quorumsql_ai_sql::connection::Connection;
 use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::ai::Target;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::question::Question;
@@ -20,12 +20,16 @@ const STATEMENT_TIME: Duration = Duration::from_secs(120);
 /// A machine counts as gone after this many connections for each other machine that has answered.
 const TRIES_FOR_EACH: usize = 16;
 /// The longest search for a machine.
-const SEARCH_TIME: Duration = Duration::from_secs(10);
-/// The most connections that a search or survey holds. A pool offers its newest idle connection
-/// again and again, so behind a load balancer only holding that one leads to another machine.
-const MAX_HELD: usize = 8;
-/// The longest wait for a connection while others are held, which may be all that the pool has.
-const HOLDING_TIME: Duration = Duration::from_secs(1);
+const SEARCH_TIME: Duration = Duration::from_secs(30);
+/// The most connections of a survey.
+const SURVEY_TRIES: usize = 8;
+/// The most connections that a search holds, and that a survey holds.
+const HELD_BY_SEARCH: usize = 8;
+const HELD_BY_SURVEY: usize = 4;
+/// The held connections may be all that a pool has. So the next one is awaited only this many times
+/// as long as the last one took, or for [`MIN_HOLDING_TIME`].
+const HOLDING_FACTOR: u32 = 4;
+const MIN_HOLDING_TIME: Duration = Duration::from_millis(250);
 /// The shortest pause between two surveys, which look for a machine with newer data.
 const SURVEY_PAUSE: Duration = Duration::from_secs(5);
 /// How long the machine may take to reach the state that a survey has found on another.
@@ -34,8 +38,8 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
 /// A replica that lacks indexed data, and applies nothing for this long, is read as it is.
 const STANDSTILL_TIME: Duration = Duration::from_secs(60);
 
-/// One search or survey runs at a time, so that many sources do not fill a pool.
-static SEARCHES: Semaphore = Semaphore::const_new(1);
+/// Permits for the connections that all sources together hold.
+static HELD: Semaphore = Semaphore::const_new(32);
 
 /// Why there is no connection to read from.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
@@ -81,6 +85,25 @@ enum Search {
     Found(Box<Connection>, Machine),
     /// The machine is gone. Of those that have answered, this one has the newest data.
     Other(Machine),
+}
+
+/// Connections to unwanted machines. A pool offers its newest idle connection again and again, so
+/// behind a load balancer only holding that one leads to another machine.
+#[derive(Default)]
+struct Held {
+    /// The newest first.
+    connections: Vec<(Connection, SemaphorePermit<'static>)>,
+    /// How long the last attempt to connect took.
+    last_try: Duration,
+}
+
+impl Held {
+    fn add(&mut self, connection: Connection, most: usize) {
+        self.connections.truncate(most - 1);
+        if let Ok(permit) = HELD.try_acquire() {
+            self.connections.insert(0, (connection, permit));
+        }
+    }
 }
 
 impl Reader {
@@ -156,47 +179,48 @@ impl Reader {
 
     /// Returns `own`, or a machine whose present state `own` does not reach within `patience`.
     async fn survey(&self, mut own: Machine, patience: Duration) -> Result<Machine, ToolError> {
-        let (turn, mut held, mut best) = (SEARCHES.acquire().await, Vec::new(), own.clone());
-        while held.len() < MAX_HELD
-            && let Ok(Ok((connection, machine))) = timeout(HOLDING_TIME, self.connect()).await
-        {
-            held.push(connection);
-            if machine.id() != own.id() && best.is_overtaken_by(&machine) {
-                best = machine;
-            }
-        }
-        drop((held, turn));
+        let Some(rival) = self.other_than(&own).await else {
+            return Ok(own);
+        };
         let (deadline, mut pause) = (Instant::now() + patience, Duration::ZERO);
-        while own.is_overtaken_by(&best) {
+        while own.is_overtaken_by(&rival) {
             if Instant::now() >= deadline {
-                return Ok(best);
+                return Ok(rival);
             }
             sleep(std::mem::replace(&mut pause, CATCH_UP_PAUSE)).await;
             match self.search(&own).await? {
                 Search::Found(_, later) => own = later,
-                Search::Other(_) => return Ok(best),
+                Search::Other(_) => return Ok(rival),
             }
         }
         Ok(own)
     }
 
+    /// The first machine other than `own` that answers.
+    async fn other_than(&self, own: &Machine) -> Option<Machine> {
+        let mut held = Held::default();
+        for _ in 0..SURVEY_TRIES {
+            let (connection, machine) = self.connect_beside(&mut held).await.ok().flatten()?;
+            if machine.id() != own.id() {
+                return Some(machine);
+            }
+            held.add(connection, HELD_BY_SURVEY);
+        }
+        None
+    }
+
     async fn search(&self, wanted: &Machine) -> Result<Search, ToolError> {
+        let (began, mut held) = (Instant::now(), Held::default());
         let (connection, mut best) = self.connect().await?;
         if best.id() == wanted.id() {
             return Ok(Search::Found(Box::new(connection), best));
         }
-        drop(connection);
         self.state.lock().has_met_others = true;
-        let _turn = SEARCHES.acquire().await;
-        let deadline = Instant::now() + SEARCH_TIME;
-        let (mut met, mut held, mut tries) = (vec![best.id()], Vec::new(), 1);
-        while tries < TRIES_FOR_EACH * met.len() && Instant::now() < deadline {
-            let (connection, machine) = if held.is_empty() {
-                self.connect().await?
-            } else if let Ok(Ok(opened)) = timeout(HOLDING_TIME, self.connect()).await {
-                opened
-            } else {
-                held.clear();
+        held.last_try = began.elapsed();
+        held.add(connection, HELD_BY_SEARCH);
+        let (mut met, mut tries) = (vec![best.id()], 1);
+        while tries < TRIES_FOR_EACH * met.len() && began.elapsed() < SEARCH_TIME {
+            let Some((connection, machine)) = self.connect_beside(&mut held).await? else {
                 continue;
             };
             if machine.id() == wanted.id() {
@@ -208,11 +232,31 @@ impl Reader {
             if best.is_overtaken_by(&machine) {
                 best = machine;
             }
-            held.insert(0, connection);
-            held.truncate(MAX_HELD);
+            held.add(connection, HELD_BY_SEARCH);
             tries += 1;
         }
         Ok(Search::Other(best))
+    }
+
+    /// A further connection. Returns `None`, and releases the `held` ones, if those may be why there
+    /// is no other.
+    async fn connect_beside(
+        &self,
+        held: &mut Held,
+    ) -> Result<Option<(Connection, Machine)>, ToolError> {
+        let began = Instant::now();
+        let opened = if held.connections.is_empty() {
+            Some(self.connect().await?)
+        } else {
+            let limit = MIN_HOLDING_TIME.max(held.last_try * HOLDING_FACTOR);
+            let opened = timeout(limit, self.connect()).await;
+            opened.ok().and_then(Result::ok)
+        };
+        held.last_try = began.elapsed();
+        if opened.is_none() {
+            held.connections.clear();
+        }
+        Ok(opened)
     }
 
     /// A connection to whichever machine the data plane picks.

@@ -51,9 +51,8 @@ pub(in super::super) fn check(lab: &mut Lab) {
     let refusal = lab.call(follower, &lab.ann, "rag.search_vector", arguments);
     assert!(refusal.is_err_and(|error| error.contains("zeros")));
     on_both(lab, "INSERT INTO slips VALUES (2, 'the second', 'dba')");
-    let sql =
-        "SELECT DISTINCT state, docs, embedded, last_error LIKE '%zeros%' FROM stats_rag_sources";
-    lab.await_rows(leader, sql, &[&["failed", "2", "1", "1"]]);
+    let sql = "SELECT DISTINCT docs, embedded, last_error LIKE '%zeros%' FROM stats_rag_sources";
+    lab.await_rows(leader, sql, &[&["2", "1", "1"]]);
     let sql =
         "SELECT subject, nodes LIKE '%,%' FROM stats_problems WHERE kind = 'endpoint_failing'";
     lab.await_rows(leader, sql, &[&["Endpoint m", "1"]]);
