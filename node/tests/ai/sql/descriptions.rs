@@ -54,7 +54,7 @@ fn line<'a>(ddl: &'a str, start: &str) -> &'a str {
 
 fn the_first_call_leads_to_every_schema(servers: &Servers<'_>, target: &str, quote: &str) {
     // The target `far` may not use its account's default schema.
-    servers.add_target("far", target, "agent", "schemas_allow = 'shop stock'");
+    servers.add_target("far", target, "agent", "schemas_allow = 'shop, stock'");
     for target in [target, "far"] {
         let ddl = ddl(servers, target, None);
         let stock = line(&ddl, "-- schema \"stock\": ");
