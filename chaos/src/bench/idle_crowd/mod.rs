@@ -2,6 +2,7 @@
 //! promotion and two restarts. Unlike the other parts, this one judges: no idle client of another
 //! node may be dropped, and health checks, Raft, `ctl` and the console must keep answering.
 
+mod admin;
 pub(crate) mod clients;
 mod connection;
 mod probes;
@@ -40,7 +41,7 @@ pub(crate) struct CrowdArgs {
     /// For the part idle-crowd: 3 or 5 nodes.
     #[arg(long, default_value_t = 5, value_parser = node_count)]
     nodes: usize,
-    /// For the part idle-crowd: the time that a node has for an answer, and a server for a health check.
+    /// For the part idle-crowd: the time that a node has for an answer, and a server for a health check. With more, nodes are asked less often.
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=600))]
     patience: u64,
 }
@@ -102,19 +103,21 @@ pub(crate) async fn run(args: &CrowdArgs, seconds: f64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Repeats `attempt` until it succeeds, or `limit` has passed.
+/// Repeats `attempt` until it succeeds, or `limit` has passed. An attempt that has failed slowly may
+/// still occupy the node, so the next one waits as long.
 async fn retry<T, F: Future<Output = anyhow::Result<T>>>(
     limit: Duration,
     attempt: impl Fn() -> F,
 ) -> anyhow::Result<T> {
     let (end, mut last) = (Instant::now() + limit, anyhow!("no answer"));
     while Instant::now() < end {
+        let began = Instant::now();
         match timeout_at(end.into(), attempt()).await {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(error)) => last = error,
             Err(_) => break,
         }
-        sleep(POLL).await;
+        sleep(began.elapsed().max(POLL)).await;
     }
     Err(last.context(format!("after {} s", limit.as_secs())))
 }
@@ -221,7 +224,7 @@ impl Run {
                 first,
                 count: PROCESS_CLIENTS.min(count - first),
                 // Half a second in a crowd of 90,000. The few active clients of a small one hurry.
-                pause_ms: (count as u64 / 90).clamp(50, 500),
+                pause_ms: (count as u64 / 90).clamp(100, 500),
             })?);
         }
         let all = self.clients_before + count;

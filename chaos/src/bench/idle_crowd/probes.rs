@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use mysql_async::prelude::Queryable as _;
 use parking_lot::Mutex;
 use quorumsql_harness::cluster::binary;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -14,8 +13,8 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::admin::AdminPort;
 use super::retry;
-use crate::bench::clients::admin;
 
 #[derive(Clone, Copy)]
 pub(super) enum Probe {
@@ -45,16 +44,18 @@ impl Probe {
         }
     }
 
-    fn pause(self) -> Duration {
-        Duration::from_millis(match self {
-            Self::Readiness => 250,
-            Self::Commit => 1_000,
-            Self::Metrics | Self::Ctl | Self::Console => 2_000,
-        })
+    /// The pause between two questions to a node that has `patience` for an answer.
+    fn pause(self, patience: Duration) -> Duration {
+        match self {
+            Self::Readiness => patience / 20,
+            Self::Commit => patience / 5,
+            Self::Metrics | Self::Ctl | Self::Console => patience * 2 / 5,
+        }
     }
 
-    async fn ask(self, host: &str) -> anyhow::Result<()> {
+    async fn ask(self, admin: &AdminPort) -> anyhow::Result<()> {
         static COMMITS: AtomicU64 = AtomicU64::new(0);
+        let host = &admin.host;
         match self {
             Self::Readiness => get(host, 6070, "/readyz").await,
             Self::Metrics => get(host, 6070, "/metrics").await,
@@ -63,9 +64,7 @@ impl Probe {
                     "REPLACE INTO mysql_query_rules (rule_id, comment) VALUES (1000, '{}')",
                     COMMITS.fetch_add(1, SeqCst)
                 );
-                let mut connection = admin(host).await?;
-                connection.query_drop(sql).await?;
-                Ok(connection.disconnect().await?)
+                admin.ask::<mysql_async::Row>(&sql).await.map(drop)
             }
             Self::Ctl => {
                 let ended = Command::new(binary())
@@ -115,7 +114,7 @@ pub(super) struct Probes {
 }
 
 struct Target {
-    host: String,
+    admin: AdminPort,
     patience: Duration,
     /// Counts the node's departures and returns, so it is odd during a restart.
     epoch: AtomicU64,
@@ -128,12 +127,12 @@ impl Target {
         if epoch % 2 == 1 {
             return;
         }
-        let outcome = retry(self.patience, || probe.ask(&self.host)).await;
+        let outcome = retry(self.patience, || probe.ask(&self.admin)).await;
         if self.epoch.load(SeqCst) == epoch {
             let answers = &mut *self.answers.lock();
             let longest = &mut answers.longest[probe as usize];
             *longest = began.elapsed().max(*longest);
-            let describe = |error| format!("{} of {}: {error:#}", probe.name(), self.host);
+            let describe = |error| format!("{} of {}: {error:#}", probe.name(), self.admin.host);
             answers.missing.extend(outcome.err().map(describe));
         }
     }
@@ -145,7 +144,7 @@ impl Probes {
         let answers = Arc::<Mutex<Answers>>::default();
         let target = |host| {
             Arc::new(Target {
-                host,
+                admin: AdminPort::new(host),
                 patience,
                 epoch: AtomicU64::new(0),
                 answers: Arc::clone(&answers),
@@ -155,7 +154,7 @@ impl Probes {
         for (target, probe) in pairs(&targets) {
             tasks.spawn(async move {
                 loop {
-                    sleep(probe.pause()).await;
+                    sleep(probe.pause(patience)).await;
                     Arc::clone(&target).probe(probe).await;
                 }
             });
@@ -176,7 +175,7 @@ impl Probes {
     pub(super) async fn await_return(&self, node: usize, limit: Duration) -> anyhow::Result<()> {
         let target = &self.targets[node - 1];
         for probe in Probe::ALL {
-            retry(limit, || probe.ask(&target.host)).await?;
+            retry(limit, || probe.ask(&target.admin)).await?;
         }
         target.epoch.fetch_add(1, SeqCst);
         Ok(())

@@ -4,15 +4,15 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use mysql_async::prelude::{FromRow, Queryable as _};
+use mysql_async::prelude::FromRow;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{ManagedServer, Product};
 
+use super::admin::AdminPort;
 use super::clients::ROWS;
 use super::{HANG, retry};
-use crate::bench::clients::admin;
 use crate::bench::usage::{Cpu, anonymous_rss};
 
 const PRODUCTS: [Product; 2] = [Product::MariaDb, Product::Postgres];
@@ -21,6 +21,7 @@ const POOL: usize = 10;
 
 pub(super) struct Site {
     pub(super) demo: Demo,
+    admins: Vec<AdminPort>,
     pub(super) nodes: RangeInclusive<usize>,
     /// In the order of [`PRODUCTS`]. The first server of each is the primary at the start.
     domains: [Vec<ManagedServer>; 2],
@@ -39,8 +40,11 @@ impl Site {
             let addresses: Vec<_> = servers.iter().map(ManagedServer::address).collect();
             addresses.join(",")
         });
+        let demo = Demo::start(nodes, &["--mysql", &mysql, "--pgsql", &pgsql]);
+        let hosts = (1..=nodes).map(|node| demo.host(node));
         let site = Self {
-            demo: Demo::start(nodes, &["--mysql", &mysql, "--pgsql", &pgsql]),
+            admins: hosts.map(AdminPort::new).collect(),
+            demo,
             nodes: 1..=nodes,
             domains,
             dead: Vec::new(),
@@ -71,13 +75,7 @@ impl Site {
         node: usize,
         sql: &str,
     ) -> anyhow::Result<Option<T>> {
-        let host = &self.demo.host(node);
-        let ask = || async move {
-            let mut connection = admin(host).await?;
-            let row = connection.query_first(sql).await?;
-            connection.disconnect().await?;
-            Ok(row)
-        };
+        let ask = || self.admins[node - 1].ask(sql);
         retry(HANG, ask).await.with_context(|| sql.to_owned())
     }
 
