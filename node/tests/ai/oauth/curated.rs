@@ -139,7 +139,12 @@ fn rules_and_limits_hold(lab: &Lab, ann: &str, target: &str, tool: &str) {
     let cut = call().unwrap();
     assert!(cut["row_count"] == 200 && cut["truncated"] == true, "{cut}");
     assert!(!cut["hint"].as_str().unwrap().contains("OFFSET"), "{cut}");
-    let load = |change: &str| lab.admin(1, &format!("{change}; LOAD MCP QUERY RULES TO RUNTIME"));
+    let load = |change: &str| {
+        lab.admin(
+            1,
+            &format!("{change}; LOAD MCP QUERY RULES TO RUNTIME FORCE"),
+        )
+    };
     load(&format!(
         "INSERT INTO mcp_query_rules (rule_id, active, username, target_id, tool_name, match_pattern, error_msg) \
          VALUES (1, 1, 'o-support', '{target}', '{tool}', 'JOIN customers', 'closed')"

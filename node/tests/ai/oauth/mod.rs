@@ -63,6 +63,6 @@ fn clean_up(lab: &Lab) {
     load_users(lab, "DELETE FROM mcp_users WHERE name LIKE 'o-%'");
     lab.admin(
         1,
-        "DELETE FROM mcp_tools; LOAD MCP PROFILES TO RUNTIME WAIT ALL",
+        "DELETE FROM mcp_tools; LOAD MCP PROFILES TO RUNTIME FORCE",
     );
 }
