@@ -363,7 +363,7 @@ impl ProbeConnection {
         rows
     }
 
-    /// Runs the one statement that this connection repeats, and puts its rows into `rows`, which
+    /// Runs the one short statement that this connection repeats, and puts its rows into `rows`, which
     /// must be empty at the first call and unchanged afterwards. PostgreSQL plans the statement only
     /// once. After an error, the connection must not repeat the statement.
     pub(crate) async fn repeat(
@@ -373,7 +373,7 @@ impl ProbeConnection {
     ) -> Result<(), ConnectError> {
         let mut link = self.take_link()?;
         let answer = match self.protocol {
-            Protocol::Mysql => mysql::query(&mut link, sql, MAX_ANSWER).await,
+            Protocol::Mysql => mysql::repeat(&mut link, sql, MAX_ANSWER).await,
             Protocol::Pgsql => {
                 let columns = std::mem::take(&mut rows.columns);
                 pgsql::repeat(&mut link, sql, columns, MAX_ANSWER).await

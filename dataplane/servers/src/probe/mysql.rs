@@ -58,6 +58,19 @@ pub(super) async fn query(
     Ok(rows)
 }
 
+/// Like [`query`], for a short statement that may leave with the thread's other writes.
+pub(super) async fn repeat(
+    link: &mut Link,
+    sql: &str,
+    limit: usize,
+) -> Result<QueryRows, ConnectError> {
+    let mut packets = Packets::new(link, limit);
+    packets.queue(&[&[byte::QUERY], sql.as_bytes()].concat());
+    let rows = rows(&mut packets).await?;
+    packets.end()?;
+    Ok(rows)
+}
+
 /// Reads the response to a query or ping:
 ///
 /// ```text

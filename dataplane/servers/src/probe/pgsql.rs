@@ -87,7 +87,9 @@ pub(super) async fn repeat(
     frontend::bind(&mut request, b"", NAME, &[0; 6]);
     frontend::execute(&mut request, b"", 0);
     frontend::sync(&mut request);
-    link.send_bytes(&request).await?;
+    // Not awaited, so that the request leaves with the thread's other writes. The read reports a
+    // failure.
+    link.send_bytes(&request);
     let mut answer = rows(MessageReader::new(link, limit)).await?;
     if answer.columns.is_empty() {
         answer.columns = columns;

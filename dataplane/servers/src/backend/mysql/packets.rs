@@ -67,12 +67,19 @@ impl<'a> Packets<'a> {
 
     /// Sends a payload as the next packet of the exchange.
     pub(crate) async fn write(&mut self, payload: &[u8]) -> Result<(), ConnectError> {
+        self.queue(payload);
+        self.link.send_bytes(&[]).await?;
+        Ok(())
+    }
+
+    /// Like [`Self::write`], for a short payload that may leave with the thread's other writes. The
+    /// next read reports a failure.
+    pub(crate) fn queue(&mut self, payload: &[u8]) {
         let mut bytes = Vec::with_capacity(payload.len() + 4);
         let mut packets = PacketWriter::new(&mut bytes, self.sequence);
         packets.payload(payload);
         self.sequence = packets.sequence();
-        self.link.send_bytes(&bytes).await?;
-        Ok(())
+        self.link.send_bytes(&bytes);
     }
 
     /// Ends the exchange. Fails if the server has sent more than was read.
