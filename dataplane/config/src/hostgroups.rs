@@ -19,6 +19,7 @@ pub struct Hostgroups {
 impl Hostgroups {
     /// The effective attributes of `hostgroup`.
     #[must_use]
+    #[inline]
     pub fn of(&self, hostgroup: HostgroupId) -> &Arc<HostgroupAttributes> {
         self.rows.get(&hostgroup).unwrap_or(&self.others)
     }

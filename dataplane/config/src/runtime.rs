@@ -107,6 +107,7 @@ impl ProtocolConfig {
 
     /// The time limit of a statement: `rule` (the rules' `timeout` in milliseconds), else the
     /// hostgroup's `default_query_timeout`, else the global one. Zero means no limit.
+    #[inline]
     pub fn query_timeout(&self, rule: Option<u32>, hostgroup: HostgroupId) -> Duration {
         let default = self
             .hostgroups

@@ -41,6 +41,7 @@ impl ChunkPool {
 
     /// An empty chunk with room for 16 KiB, to write an answer or a command into.
     #[must_use]
+    #[inline]
     pub fn take(&self) -> Chunk {
         self.take_from(&self.shelves.small, SMALL)
     }
@@ -69,6 +70,7 @@ impl ChunkPool {
         self.shelves.lent.get()
     }
 
+    #[inline]
     fn take_from(&self, shelf: &RefCell<Vec<Box<[u8]>>>, size: usize) -> Chunk {
         let buffer = shelf
             .borrow_mut()
@@ -93,6 +95,7 @@ impl fmt::Debug for ChunkPool {
 }
 
 impl Shelves {
+    #[inline]
     fn put_back(&self, buffer: Box<[u8]>) {
         self.lent.set(self.lent.get().saturating_sub(1));
         let (shelf, keep) = match buffer.len() {
@@ -133,6 +136,7 @@ impl Chunk {
     ///
     /// # Panics
     /// If fewer bytes are filled.
+    #[inline]
     pub fn advance(&mut self, count: usize) {
         assert!(
             count <= self.end - self.start,
@@ -142,6 +146,7 @@ impl Chunk {
     }
 
     /// Keeps only the first `length` filled bytes; does nothing if there are fewer.
+    #[inline]
     pub fn truncate(&mut self, length: usize) {
         self.end = self.end.min(self.start.saturating_add(length));
     }
@@ -212,6 +217,7 @@ impl Chunk {
 }
 
 impl Drop for Chunk {
+    #[inline]
     fn drop(&mut self) {
         if let Some(home) = self.home.take() {
             home.put_back(std::mem::take(&mut self.buffer));

@@ -21,6 +21,7 @@ const TICKS_A_SECOND: u64 = 1000 / TICK_MILLIS as u64;
 const NEVER: u64 = u64::MAX;
 
 /// Microseconds of the monotonic clock, for durations of statements. Half the cost of `Instant`, which is read twice per query.
+#[inline]
 pub fn micros() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     now.tv_sec.unsigned_abs() * 1_000_000 + now.tv_nsec.unsigned_abs() / 1_000
@@ -52,6 +53,7 @@ struct Slot {
 }
 
 impl Slot {
+    #[inline]
     fn keep_waker(&mut self, cx: &Context<'_>) {
         match &mut self.waker {
             Some(waker) => waker.clone_from(cx.waker()),
@@ -165,6 +167,7 @@ impl Wheel {
         (due, earliest)
     }
 
+    #[inline]
     fn set(&self, number: usize, at: u64) {
         self.slots.borrow_mut()[number].at = at;
         if at < self.earliest.get() {
@@ -174,6 +177,7 @@ impl Wheel {
 }
 
 /// First tick at which `limit` from `now` has surely passed; zero means never.
+#[inline]
 fn due_at(now: u64, limit: Duration) -> u64 {
     if limit.is_zero() {
         return NEVER;
@@ -195,11 +199,13 @@ pub struct Timer {
 
 impl Timer {
     /// Sets the deadline to `limit` from now; zero means never.
+    #[inline]
     pub fn arm(&self, limit: Duration) {
         self.arm_at(due_at(self.wheel.now.get(), limit));
     }
 
     /// Sets the deadline to a tick of this worker's clock.
+    #[inline]
     pub fn arm_at(&self, tick: u64) {
         self.wheel.set(self.number, tick);
     }
@@ -227,6 +233,7 @@ impl Timer {
     }
 
     /// Registers the task, to be woken at the deadline and by [`Self::wake`].
+    #[inline]
     pub fn keep_waker(&self, cx: &Context<'_>) {
         self.wheel.slots.borrow_mut()[self.number].keep_waker(cx);
     }

@@ -100,6 +100,7 @@ impl Buffers {
     ///
     /// # Safety
     /// A completion of this ring has handed over the buffer `id`, and it is taken once for that.
+    #[inline]
     pub(crate) unsafe fn take(self: &Rc<Self>, id: u16, length: usize) -> Buffer {
         assert!(id < BUFFERS && length <= BUFFER_SIZE);
         self.free.set(self.free.get() - 1);
@@ -111,10 +112,12 @@ impl Buffers {
         }
     }
 
+    #[inline]
     fn address(&self, id: u16) -> *mut u8 {
         (self.bytes.0.as_ptr()).wrapping_add(usize::from(id) * STRIDE)
     }
 
+    #[inline]
     fn offer(&self, id: u16) {
         let (offers, tail) = (
             self.offers.0.as_ptr().cast::<BufRingEntry>(),
@@ -166,6 +169,7 @@ impl Deref for Buffer {
 }
 
 impl Drop for Buffer {
+    #[inline]
     fn drop(&mut self) {
         self.home.offer(self.id);
     }

@@ -23,6 +23,7 @@ impl Gauge {
     }
 
     /// The current count.
+    #[inline]
     pub fn get(&self) -> u32 {
         self.0.load(Ordering::SeqCst)
     }

@@ -65,7 +65,7 @@ impl NewClient {
     /// Starts the client's session on this worker.
     pub(super) fn start(self, ctx: &Rc<WorkerContext>, handlers: &[Handler; 2]) {
         if !self.is_private {
-            connect::tune(
+            connect::tune_accepted(
                 &self.socket,
                 ctx.config().variables(self.protocol).keepalive,
             );

@@ -177,6 +177,7 @@ impl Rule {
 
 impl RuleSet {
     /// The counters of worker number `worker`. The first call allocates those of all `workers`.
+    #[inline]
     pub fn cells(&self, worker: usize, workers: usize) -> &RuleCells {
         let of_worker = |_| self.rules.iter().map(|_| Default::default()).collect();
         &self

@@ -116,6 +116,7 @@ impl ServerTls {
     }
 
     /// A number that identifies these settings for as long as they are in use; 0 for plain text.
+    #[inline]
     pub fn tag(&self) -> u64 {
         self.0
             .as_ref()
@@ -124,6 +125,7 @@ impl ServerTls {
 }
 
 impl PartialEq for ServerTls {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         self.tag() == other.tag()
     }

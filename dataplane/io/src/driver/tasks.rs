@@ -86,16 +86,19 @@ impl Tasks {
     }
 
     /// Takes the next woken task from the queue.
+    #[inline]
     pub(super) fn next(&self) -> Option<usize> {
         self.queue.borrow_mut().pop_front()
     }
 
     /// Queues a woken task.
+    #[inline]
     pub(super) fn push(&self, number: usize) {
         self.queue.borrow_mut().push_back(number);
     }
 
     /// Whether no task is woken.
+    #[inline]
     pub(super) fn is_idle(&self) -> bool {
         self.queue.borrow().is_empty()
     }

@@ -261,8 +261,19 @@ impl Link {
         Sent(self)
     }
 
+    /// Sends a message whose answer the caller reads next. Waits only if the socket has no room, so
+    /// the send shares a system call with the driver's next wait. That read reports a late failure.
+    pub async fn send_before_read(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let sent = self.send_bytes(bytes);
+        if sent.0.unsent.is_some() {
+            sent.await?;
+        }
+        Ok(())
+    }
+
     /// Bytes that were sent and wait for [`Link::poll_sent`], because the socket had no room.
     #[must_use]
+    #[inline]
     pub fn unsent(&self) -> usize {
         if let Some(Ok(unsent)) = self.unsent.as_deref() {
             unsent.len()
@@ -308,12 +319,19 @@ impl Link {
     /// Checks, without waiting, whether an idle connection has closed or received bytes. Reads only
     /// if the driver has seen the socket become readable, so the check usually costs no system
     /// call.
+    #[inline]
     pub fn check_idle(&mut self) -> IdleCheck {
+        if self.early.is_none() && self.is_quiet(None) {
+            IdleCheck::Quiet
+        } else {
+            self.read_idle()
+        }
+    }
+
+    #[cold]
+    fn read_idle(&mut self) -> IdleCheck {
         if let Some(early) = self.early.take() {
             return IdleCheck::Bytes(*early);
-        }
-        if self.is_quiet(None) {
-            return IdleCheck::Quiet;
         }
         let mut chunk = self.chunks.take();
         match self.poll_read(None, &mut chunk) {

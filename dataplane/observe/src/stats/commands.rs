@@ -59,6 +59,7 @@ impl Default for CommandCells {
 
 impl CommandCells {
     /// Counts one execution. `class` comes from [`classify`]. Only the owning worker may call this.
+    #[inline]
     pub fn record(&self, class: u64, micros: u64) {
         let (time, buckets) = &self.0[class as usize];
         time.add(micros);

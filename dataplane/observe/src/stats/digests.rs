@@ -153,6 +153,7 @@ impl DigestEntry {
 
     /// Whether a cached pointer to this entry is still valid for a statement that ran on
     /// `hostgroup`. `by_client` is the current `query_digests_track_hostname`.
+    #[inline]
     pub fn may_count(&self, hostgroup: Option<HostgroupId>, by_client: bool) -> bool {
         self.hostgroup == hostgroup
             && self.client.is_empty() != by_client
@@ -168,6 +169,7 @@ impl DigestEntry {
     }
 
     /// Whether the entry has counted no execution yet.
+    #[inline]
     pub fn is_new(&self) -> bool {
         self.sums[0].get() == 0
     }
@@ -193,6 +195,7 @@ impl DigestEntry {
         self.histogram.merge(&other.histogram);
     }
 
+    #[inline]
     fn add(&self, tick: u64, sums: [u64; 4], shortest: u64, longest: u64) {
         self.min.set(if self.is_new() {
             shortest

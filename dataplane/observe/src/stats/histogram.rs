@@ -21,6 +21,7 @@ impl Default for Histogram {
 
 impl Histogram {
     /// Counts a duration in microseconds. Only the owning worker may call it.
+    #[inline]
     pub(crate) fn add(&self, micros: u64) {
         let bucket = &self.0[bucket_of(micros)];
         bucket.store(

@@ -204,6 +204,7 @@ impl StatementTraits {
     }
 
     /// The traits of a scanned statement, with the `multiplex` of its rule.
+    #[inline]
     pub fn new(facts: &StatementFacts, multiplex: Option<Multiplex>) -> Self {
         let StatementFacts {
             class, mut effects, ..
@@ -247,6 +248,7 @@ impl StatementTraits {
     }
 
     /// Whether the statement may change `LAST_INSERT_ID()` without the response reporting it.
+    #[inline]
     pub fn hides_insert_id(&self) -> bool {
         self.class == StatementClass::Call
             || self.class == StatementClass::Other

@@ -87,6 +87,7 @@ impl WorkerResources {
 
     /// The current configuration. Costs one atomic load unless the runtime state has changed; then
     /// only the changed part (configuration or placement) is derived again.
+    #[inline]
     pub fn config(&self) -> Rc<Snapshot> {
         let view = &mut *self.view.borrow_mut();
         if !Arc::ptr_eq(view.newest.load(), &view.state) {
@@ -111,6 +112,7 @@ impl WorkerResources {
 
     /// The servers of each hostgroup as of the last call to [`Self::config`], which happens with
     /// every statement and tick.
+    #[inline]
     pub fn candidates(&self) -> Rc<Candidates> {
         Rc::clone(&self.view.borrow().candidates)
     }

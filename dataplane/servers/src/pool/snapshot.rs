@@ -38,6 +38,7 @@ pub struct Candidates([Vec<Candidate>; 2]);
 impl Candidate {
     /// Whether new work may go to the server. Also checks the shared row, because this worker may
     /// not have seen the newest placement yet.
+    #[inline]
     pub fn is_open(&self) -> bool {
         self.open && self.row.is_online()
     }
@@ -54,6 +55,7 @@ impl Candidate {
     }
 
     /// Whether the server is not shunned. Ends the shunning first if it has expired.
+    #[inline]
     pub(super) fn is_healthy(&self, variables: &Variables) -> bool {
         !self.row.health.is_shunned() || self.row.health.try_recover(Instant::now(), variables)
     }
@@ -73,12 +75,14 @@ impl Candidates {
 
     /// All servers of a protocol.
     #[must_use]
+    #[inline]
     pub fn all(&self, protocol: Protocol) -> &[Candidate] {
         &self.0[protocol.index()]
     }
 
     /// The servers of a hostgroup; none if there is no such hostgroup.
     #[must_use]
+    #[inline]
     pub fn of(&self, protocol: Protocol, hostgroup: HostgroupId) -> &[Candidate] {
         let all = self.all(protocol);
         let start = all.partition_point(|candidate| candidate.server.hostgroup < hostgroup);

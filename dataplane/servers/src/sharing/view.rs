@@ -202,6 +202,7 @@ impl View {
     }
 
     /// The catalog as of the last [`Self::refresh`] or wait.
+    #[inline]
     pub fn catalog(&self) -> Ref<'_, Catalog> {
         Ref::map(self.catalog.borrow(), |catalog| &**catalog)
     }

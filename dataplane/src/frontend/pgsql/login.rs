@@ -270,7 +270,7 @@ async fn dialogue(
     backend::ready_for_query(&mut out, TransactionStatus::Idle);
     session.logged_in();
     session.set_origin(&core.origin);
-    link.send_bytes(&out).await?;
+    link.send_before_read(&out).await?;
     Ok(Some((core, identity)))
 }
 
@@ -426,7 +426,7 @@ async fn first_packets(
             }
             (FirstPacket::SslRequest, None) if !tls_asked => {
                 tls_asked = true;
-                link.send_bytes(&[startup::REFUSE_ENCRYPTION]).await?;
+                link.send_before_read(&[startup::REFUSE_ENCRYPTION]).await?;
             }
             (FirstPacket::GssEncRequest, _) if !gss_asked => {
                 gss_asked = true;

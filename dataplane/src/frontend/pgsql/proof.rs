@@ -149,7 +149,7 @@ async fn confirm_by_server(
 
 /// Sends `request`, and returns the body of the client's answer.
 async fn ask(messages: &mut MessageReader<'_>, request: &[u8]) -> Result<Vec<u8>, Refused> {
-    messages.link.send_bytes(request).await?;
+    messages.link.send_before_read(request).await?;
     let (tag, answer) = messages.next().await.map_err(|_| Refused::Quiet)?;
     if tag != b'p' {
         let text = format!("expected password response, got message type {tag}");

@@ -66,6 +66,7 @@ impl Scanner {
     ///
     /// # Errors
     /// A length below its minimum or above 2³¹−1: the stream is lost.
+    #[inline]
     pub fn next<'a>(&mut self, input: &'a [u8]) -> Result<MessagePart<'a>, WireError> {
         if self.pending > 0 && !input.is_empty() {
             let size = self.pending.min(input.len());
@@ -106,6 +107,7 @@ impl Scanner {
     }
 }
 
+#[inline]
 const fn is_bulk(tag: u8) -> bool {
     matches!(
         tag,

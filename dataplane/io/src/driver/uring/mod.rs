@@ -185,6 +185,7 @@ impl Reactor {
         });
     }
 
+    #[inline]
     fn recycle(&self, mut buffer: Vec<u8>) {
         let mut spare = self.spare_buffers.borrow_mut();
         if spare.len() < SPARE_BUFFERS && buffer.capacity() > 0 {

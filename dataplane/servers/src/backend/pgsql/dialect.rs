@@ -125,6 +125,7 @@ impl Dialect for Pgsql {
         Box::new(PgBackend::new(link, state))
     }
 
+    #[inline]
     fn evidence(backend: &mut Self::Backend) -> Evidence {
         backend.due.shrink();
         Evidence {
@@ -142,6 +143,7 @@ impl Dialect for Pgsql {
         }
     }
 
+    #[inline]
     fn fits(backend: &Self::Backend, login: &Login) -> bool {
         backend.state.born >= login.born
             && (backend.state.names.is_empty() || login.accepts_names_of(&backend.state))

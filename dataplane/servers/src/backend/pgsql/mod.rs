@@ -260,6 +260,7 @@ impl PgBackend {
     }
 
     /// Whether no cancel request is in flight.
+    #[inline]
     pub fn has_no_pending_cancel(&mut self) -> bool {
         if self
             .cancel

@@ -127,6 +127,7 @@ impl Settings {
     }
 
     /// The value of `name`; `None` if the server's default applies.
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
         if name == APPLICATION_NAME {
             Some(&self.application_name)
@@ -318,6 +319,7 @@ impl Parameters {
         }
     }
 
+    #[inline]
     fn get(&self, name: &str) -> Option<&str> {
         self.0
             .binary_search_by(|(known, _)| known.as_str().cmp(name))

@@ -92,7 +92,7 @@ impl<D: Dialect> Pool<D> {
                 return offer;
             }
             match self.take::<MAY_LAG>(&candidates[index], request) {
-                Offer::Full(..) => full.push(index),
+                Offer::Full(..) if candidates.len() > 1 => full.push(index),
                 offer => return offer,
             }
         }

@@ -158,10 +158,12 @@ impl Limit {
         }
     }
 
+    #[inline]
     pub(crate) fn max(&self) -> u32 {
         self.max.load(Ordering::Relaxed)
     }
 
+    #[inline]
     pub(crate) fn ceiling(&self) -> u32 {
         self.ceiling.load(Ordering::Relaxed)
     }
@@ -183,6 +185,7 @@ impl Limit {
     }
 
     /// The number of permits that are taken.
+    #[inline]
     pub(crate) fn held(&self) -> u32 {
         self.held.get()
     }
@@ -212,6 +215,7 @@ impl Limit {
     }
 
     /// Whether any session is queued. Costs one atomic load.
+    #[inline]
     pub(crate) fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::SeqCst) > 0
     }

@@ -352,6 +352,11 @@ impl<D: Dialect> Pool<D> {
     /// Offers a connection to the queue of each of its limits, widest first. Returns the connection
     /// if no queue wants it.
     fn pass_on(&self, mut connection: Connection<D>, state: SpareState) -> Option<Connection<D>> {
+        // Without `pgsql_pools` there is only the server's limit, and no list is needed.
+        if connection.slot.permits.is_empty() && connection.slot.slots.has_waiters() {
+            let limit = Arc::clone(&connection.slot.slots);
+            return self.pass_on_at(&limit, connection, state);
+        }
         let wanting = connection.slot.limits().filter(|limit| limit.has_waiters());
         let wanting: Vec<_> = wanting.cloned().collect();
         for (at, limit) in wanting.iter().enumerate() {
@@ -368,7 +373,7 @@ impl<D: Dialect> Pool<D> {
 
     /// Gives a connection, or its permit, to the waiter that the queue of `limit` chooses. Returns
     /// the connection if the queue chooses none.
-    #[cold]
+    #[inline(never)]
     fn pass_on_at(
         &self,
         limit: &Arc<Limit>,

@@ -75,6 +75,7 @@ struct State {
 }
 
 impl Gate {
+    #[inline]
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Relaxed)
     }

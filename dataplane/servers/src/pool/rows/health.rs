@@ -36,6 +36,7 @@ struct Failures {
 }
 
 impl Health {
+    #[inline]
     pub(crate) fn is_shunned(&self) -> bool {
         self.shunned.load(Ordering::Relaxed)
     }

@@ -93,21 +93,25 @@ impl ServerRow {
     }
 
     /// Whether the row is ONLINE in the newest placement.
+    #[inline]
     pub(crate) fn is_online(&self) -> bool {
         self.status.load(Ordering::Relaxed) == ServerStatus::Online as u8
     }
 
     /// Whether idle connections may be kept and used again.
+    #[inline]
     pub(crate) fn keeps_connections(&self) -> bool {
         self.is_online() && !self.health.is_shunned()
     }
 
     /// Whether running work must be aborted: the server is OFFLINE_HARD, unreachable, removed, or a
     /// former writer.
+    #[inline]
     pub fn is_cut(&self) -> bool {
         self.is_out_of_service() || self.is_closed.load(Ordering::Relaxed)
     }
 
+    #[inline]
     fn is_out_of_service(&self) -> bool {
         matches!(
             self.status(),
@@ -177,6 +181,7 @@ impl ServerRow {
 
     /// Whether the server refused the last login with the account of `key`. Usually one atomic
     /// load.
+    #[inline]
     pub(crate) fn refuses(&self, key: &PoolKey) -> bool {
         self.has_refused.load(Ordering::Relaxed) && self.has_refused_account(key)
     }

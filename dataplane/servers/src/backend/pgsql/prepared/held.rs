@@ -82,6 +82,7 @@ impl HeldStatements {
     }
 
     /// Removes and returns the numbers of the statements to close now.
+    #[inline]
     pub fn take_old(&mut self) -> Vec<u64> {
         if self.held.len() > LIMIT {
             self.retired
