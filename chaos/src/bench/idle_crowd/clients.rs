@@ -73,6 +73,8 @@ impl ClientProcess {
             .args(["clients", args.protocol.prefix(), &args.net])
             .args([args.nodes, args.first, args.count].map(|number| number.to_string()))
             .arg(args.pause_ms.to_string())
+            // A backtrace for each failed login would cost more than the login.
+            .env("RUST_LIB_BACKTRACE", "0")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -197,7 +199,7 @@ impl Crowd {
         }
     }
 
-    /// Logs in and runs one query, as a pool does.
+    /// Logs in and runs one query. The client stays even if the query gets an error.
     async fn log_in(&self, number: usize, node: usize) -> anyhow::Result<Connection> {
         let port = match self.args.protocol {
             Protocol::Mysql => 6033,
@@ -206,8 +208,9 @@ impl Crowd {
         let to: SocketAddr = format!("{}.{node}:{port}", self.args.net).parse()?;
         let from = FIRST_HOST.to_bits() + u32::try_from(number / CLIENTS_OF_A_HOST)?;
         let mut connection = Connection::open(self.args.protocol, from.into(), to).await?;
-        let answer = connection.query("SELECT 1").await?;
-        answer.map_err(|error| anyhow!(error))?;
+        if let Err(error) = connection.query("SELECT 1").await? {
+            self.tally.lock().fail(node, Count::Errors, &error);
+        }
         Ok(connection)
     }
 

@@ -195,5 +195,5 @@ fn scramble(greeting: &[u8]) -> Option<[u8; 20]> {
 
 /// The readable part of an error message.
 fn text(message: &[u8]) -> String {
-    String::from_utf8_lossy(message).replace(char::is_control, " ")
+    String::from_utf8_lossy(message).replace(|it: char| !it.is_ascii_graphic(), " ")
 }

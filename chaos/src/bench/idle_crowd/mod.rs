@@ -223,8 +223,8 @@ impl Run {
                 nodes,
                 first,
                 count: PROCESS_CLIENTS.min(count - first),
-                // Half a second in a crowd of 90,000. The few active clients of a small one hurry.
-                pause_ms: (count as u64 / 90).clamp(100, 500),
+                // A second in a crowd of 90,000. The few active clients of a small one hurry.
+                pause_ms: (count as u64 / 45).clamp(100, 1_000),
             })?);
         }
         let all = self.clients_before + count;

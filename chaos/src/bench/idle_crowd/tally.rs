@@ -16,7 +16,7 @@ pub(super) enum Count {
     ActiveDropped,
     Reads,
     Writes,
-    /// Statements of active clients that have failed.
+    /// Failed statements of active clients, and failed first queries.
     Errors,
     /// Clients that have had their turn in a roll call.
     Called,
