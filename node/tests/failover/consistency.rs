@@ -36,7 +36,13 @@ pub(crate) async fn reads_see_writes(cluster: &Cluster, writer: u16) {
     on_reader(&mut author, "SELECT @@port").await;
     on_reader(&mut other, "SELECT @@port AS strong").await;
     let counted = "SELECT Variable_Value > 0 FROM stats_mysql_global WHERE Variable_Name = 'Reads_on_writer_session'";
-    assert_eq!(cluster.ask_node(1, counted).await, "1");
+    // The readers may have a write before the next statement of its session arrives.
+    let is_counted = async || {
+        let statements = ["UPDATE seen SET n = -n", "SELECT MAX(n) FROM seen"];
+        execute(&mut author, &statements).await;
+        cluster.ask_node(1, counted).await == "1"
+    };
+    eventually("a session's read on the writer", LIMIT, is_counted).await;
     cluster
         .execute(&["DELETE FROM mysql_query_rules WHERE rule_id = 0", LOAD])
         .await;
