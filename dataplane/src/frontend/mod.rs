@@ -19,7 +19,7 @@ use std::task::Poll;
 
 use quorumsql_config::Protocol;
 use quorumsql_config::tls::{ClientTls, TlsError};
-use quorumsql_io::{Link, TlsRole};
+use quorumsql_io::{Endpoint, Link, TlsRole};
 use quorumsql_wire::proxy_protocol::ProxyHeader;
 
 use crate::worker::session::{SessionEntry, SessionGuard};
@@ -86,7 +86,7 @@ pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerCon
 async fn login_with_timeout<T>(
     ctx: &WorkerContext,
     session: &SessionEntry,
-    address: &str,
+    address: Endpoint,
     login: impl Future<Output = Option<T>>,
 ) -> Option<T> {
     let limit = ctx
@@ -107,7 +107,7 @@ async fn login_with_timeout<T>(
                 "Closing not established client connection after {}ms",
                 limit.as_millis()
             );
-            ctx.logins.refusals.log(address, &text);
+            ctx.logins.refusals.log(&address.host(), &text);
             None
         });
     if entrant.is_none() {

@@ -88,7 +88,7 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         ctx,
         worker,
     } = *pending;
-    let address = link.peer_addr().host();
+    let address = *link.peer_addr();
     let login = async {
         read_proxy_header(&mut link, &ctx, Protocol::Pgsql).await?;
         let mut names = <[String; 2]>::default();
@@ -112,7 +112,7 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         }
         None
     };
-    let (core, identity) = login_with_timeout(&ctx, &session, &address, login).await??;
+    let (core, identity) = login_with_timeout(&ctx, &session, address, login).await??;
     ctx.audit(&session, &link, AuditEvent::Connect, "");
     if let Some(kind) = identity.tunnel {
         Box::pin(super::tunnel::serve(link, session, core, identity, kind)).await;

@@ -78,10 +78,11 @@ pub(super) async fn authenticate(
         let answer = ask(&mut messages, out).await?;
         let heard = ctx.ticker().now();
         let is_dear = auth.is_dear();
+        let mut buffer = std::mem::take(out);
         let work = move || {
-            let mut out = Vec::new();
-            let step = auth.on_message(&answer, &mut out);
-            (auth, step, out)
+            buffer.clear();
+            let step = auth.on_message(&answer, &mut buffer);
+            (auth, step, buffer)
         };
         let done = if is_dear {
             logins

@@ -64,6 +64,10 @@ impl Secrets {
         std::iter::once(&self.password).chain(&self.additional)
     }
 
+    fn is_plain(&self) -> bool {
+        matches!(self.password, StoredPassword::Plain(_))
+    }
+
     fn challenge(&self) -> Challenge<'_> {
         match &self.password {
             StoredPassword::Scram(verifier) => verifier.challenge(),
@@ -189,8 +193,7 @@ impl ServerAuth {
     /// stored hash, in the form that [`ClientAuth::new`](super::ClientAuth::new) takes.
     #[must_use]
     pub fn into_proof(self) -> Option<String> {
-        let is_plain = matches!(self.secrets.password, StoredPassword::Plain(_));
-        self.revealed.filter(|_| !is_plain)
+        self.revealed.filter(|_| !self.secrets.is_plain())
     }
 
     /// Whether checking the next message takes milliseconds.
@@ -221,7 +224,7 @@ impl ServerAuth {
             ServerState::SaslFinal(exchange) => {
                 match exchange.finish_with_key(body, self.secrets.verifiers()) {
                     Ok((last, proven)) => {
-                        self.revealed = Some(proven.to_text());
+                        self.revealed = (!self.secrets.is_plain()).then(|| proven.to_text());
                         backend::authentication_sasl_final(out, &last);
                         ServerStep::Done
                     }

@@ -58,12 +58,10 @@ impl ServerExchange {
         if client_nonce.is_empty() || !client_nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(ScramError::Malformed);
         }
-        let nonce = format!("{client_nonce}{}", BASE64.encode(nonce));
-        let challenge = format!(
-            "r={nonce},s={},i={}",
-            BASE64.encode(secret.salt),
-            secret.iterations
-        );
+        // Unlike `format!`, `concat` allocates once.
+        let nonce = [client_nonce, &BASE64.encode(nonce)].concat();
+        let (salt, iterations) = (BASE64.encode(secret.salt), secret.iterations.to_string());
+        let challenge = ["r=", &nonce, ",s=", &salt, ",i=", &iterations].concat();
         let transcript = [bare.as_bytes(), b",", challenge.as_bytes()].concat();
         Ok((
             Self {
@@ -123,6 +121,6 @@ impl ServerExchange {
         let proven = verifiers.iter().find_map(proven);
         let proven = proven.ok_or(ScramError::WrongPassword)?;
         let signature = BASE64.encode(hmac(&proven.verifier.server_key, &auth_message));
-        Ok((format!("v={signature}").into_bytes(), proven))
+        Ok((["v=", &signature].concat().into_bytes(), proven))
     }
 }
