@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 
 use parking_lot::Mutex;
-use tokio::sync::{Mutex as Turn, oneshot};
+use tokio::sync::{Mutex as Turn, OwnedMutexGuard, oneshot};
 
 /// Unused per-caller queues are not dropped while there are fewer queues than this.
 const MIN_SWEPT_CALLERS: usize = 1000;
@@ -30,6 +30,13 @@ struct Callers {
     kept: usize,
 }
 
+/// The right to hash one password.
+#[derive(Debug)]
+pub struct HashingTurn {
+    _own: OwnedMutexGuard<()>,
+    turn: OwnedMutexGuard<()>,
+}
+
 impl Hashing {
     /// Runs `work` when it is the turn of `caller`, the address of a client or server. Returns
     /// `None` if `work` panicked or no thread could be started.
@@ -40,6 +47,11 @@ impl Hashing {
         caller: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
+        self.turn(caller).await.run(work).await
+    }
+
+    /// The waiting part of [`Self::run`], for a caller whose work may become unnecessary meanwhile.
+    pub async fn turn(&self, caller: &str) -> HashingTurn {
         let own = {
             let Callers { queues, kept } = &mut *self.callers.lock();
             if queues.len() >= MIN_SWEPT_CALLERS.max(2 * *kept) {
@@ -48,8 +60,19 @@ impl Hashing {
             }
             Arc::clone(queues.entry(caller.into()).or_default())
         };
-        let _own = own.lock().await;
+        let _own = own.lock_owned().await;
         let turn = Arc::clone(&self.turn).lock_owned().await;
+        HashingTurn { _own, turn }
+    }
+}
+
+impl HashingTurn {
+    /// Runs `work` on a thread. Returns `None` if `work` panicked or no thread could be started.
+    pub async fn run<T: Send + 'static>(
+        self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let Self { _own, turn } = self;
         let (sender, receiver) = oneshot::channel();
         let hashing = move || {
             // The send fails if the caller has stopped waiting.

@@ -10,6 +10,7 @@ use quorumsql_config::{AuthMethod, MAX_PASSWORD_BYTES, Password, Protocol, User}
 use quorumsql_io::Link;
 use quorumsql_servers::backend::pgsql::messages::MessageReader;
 use quorumsql_servers::backend::pgsql::nonce;
+use quorumsql_servers::hashing::HashingTurn;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::auth::{MESSAGE_CAP, ServerAuth, ServerStep, password_failed};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -77,20 +78,20 @@ pub(super) async fn authenticate(
     loop {
         let answer = ask(&mut messages, out).await?;
         let heard = ctx.ticker().now();
-        let is_dear = auth.is_dear();
+        let turn = if auth.is_dear() {
+            Box::pin(hashing_turn(ctx, &messages.link.peer_addr().host(), &auth)).await
+        } else {
+            None
+        };
         let mut buffer = std::mem::take(out);
         let work = move || {
             buffer.clear();
             let step = auth.on_message(&answer, &mut buffer);
             (auth, step, buffer)
         };
-        let done = if is_dear {
-            logins
-                .clients
-                .run(&messages.link.peer_addr().host(), work)
-                .await
-        } else {
-            Some(work())
+        let done = match turn {
+            Some(turn) => turn.run(work).await,
+            None => Some(work()),
         };
         let step;
         (auth, step, *out) = done.ok_or(Refused::Quiet)?;
@@ -117,6 +118,21 @@ pub(super) async fn authenticate(
                 return Err(fields.into());
             }
         }
+    }
+}
+
+/// Waits for the hashing thread, or with `None` until another login has derived the user's keys.
+/// After a restart, a whole storm of logins waits for one derivation.
+async fn hashing_turn(ctx: &WorkerContext, client: &str, auth: &ServerAuth) -> Option<HashingTurn> {
+    let derived = async {
+        while auth.is_dear() {
+            ctx.ticker().next_tick().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = derived => None,
+        turn = ctx.shared().logins.clients.turn(client) => auth.is_dear().then_some(turn),
     }
 }
 
