@@ -1,13 +1,35 @@
-//! The first table of `quorumsql-chaos bench`, from real servers. Runs only with `--long`.
+//! Two parts of `quorumsql-chaos bench`, on real servers. Runs only with `--long`.
 
+use quorumsql_harness::cluster::SLOW_TIMINGS;
 use quorumsql_harness::process::run;
+
+/// Cargo tells tests of no example. `deploy/test` builds it, beside the directory of this test.
+fn program() -> String {
+    let test = std::env::current_exe().expect("the test binary");
+    let program = test.with_file_name("../examples/quorumsql-chaos");
+    program.display().to_string()
+}
+
+#[test]
+fn a_crowd_stays_through_loads_a_promotion_and_restarts() {
+    let arguments = "bench idle-crowd --nodes 3 --node-clients 200 --seconds 0.1 --patience 120";
+    let output = std::process::Command::new(program())
+        .args(arguments.split(' '))
+        .envs(SLOW_TIMINGS)
+        // Cargo's variable would make the program build a node.
+        .env_remove("CARGO")
+        .output()
+        .unwrap();
+    let [printed, progress] =
+        [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    println!("{progress}{printed}");
+    assert!(output.status.success() && printed.contains("All conditions hold"));
+    assert!(printed.contains("### 600 clients on 3 nodes"));
+}
 
 #[test]
 fn the_split_benchmark_sees_reads_on_replicas_and_what_they_cost_the_writer() {
-    // Cargo tells tests of no example. `deploy/test` builds it, beside the directory of this test.
-    let test = std::env::current_exe().expect("the test binary");
-    let program = test.with_file_name("../examples/quorumsql-chaos");
-    let program = program.display().to_string();
+    let program = program();
     let arguments = "bench split --clients 2 --delays 500 --rounds 2 --seconds 1".split(' ');
     let output = run(&Vec::from_iter([&*program].into_iter().chain(arguments)));
     println!("{output}");

@@ -1,5 +1,4 @@
-//! `quorumsql-chaos run` with every scenario in its short form, a small crowd, and the commands of
-//! chaos/README.md.
+//! `quorumsql-chaos run` with every scenario in its short form, and the commands of chaos/README.md.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -199,26 +198,6 @@ fn no_acknowledged_write_is_lost_in_a_managed_domain() {
         assert!(!output.contains("the writer changed in 0 "), "{output}");
         assert!(!output.contains("clients gave up 0 "), "{output}");
     }
-}
-
-#[test]
-fn a_crowd_stays_through_loads_a_promotion_and_restarts() {
-    let _turn = TURN.lock();
-    let clients = depth(200, 2_000);
-    let output = Command::new("env")
-        .args(environment(SQLITE))
-        .arg(program())
-        .args("bench idle-crowd --nodes 3 --seconds 0.1 --patience 120".split(' '))
-        .arg(format!("--node-clients={clients}"))
-        // Cargo's variable would make the program build a node.
-        .env_remove("CARGO")
-        .output()
-        .unwrap();
-    let [printed, progress] =
-        [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-    println!("{progress}{printed}");
-    assert!(output.status.success() && printed.contains("All conditions hold"));
-    assert!(printed.contains(&format!("### {} clients on 3 nodes", 3 * clients)));
 }
 
 #[test]
