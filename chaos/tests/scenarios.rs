@@ -23,7 +23,15 @@ const ALONE: &str = "reset";
 const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer silence one-way flapping database-links client-links kill \
     restart pause pause-in-fsync clock-jump full-disk slow-fsync cpu transfers mixed";
 /// These repeat or combine the faults of other scenarios.
-const LONG_ONLY: [&str; 3] = ["jitter", "flapping", "mixed"];
+const LONG_ONLY: [&str; 7] = [
+    "jitter",
+    "flapping",
+    "mixed",
+    "bandwidth",
+    "slicer",
+    "slow-fsync",
+    "cpu",
+];
 const ON_FIVE_NODES: &str = "split bridge kill-majority";
 
 /// One run at a time: two clusters of debug builds would take the CPU from each other. This is for
