@@ -22,7 +22,7 @@ const SQLITE: &str = "LOG_STORE=sqlite HEARTBEAT=1s ELECTION_MIN=1500ms ELECTION
 const ALONE: &str = "reset";
 const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer silence one-way flapping database-links client-links kill \
     restart pause pause-in-fsync clock-jump full-disk slow-fsync cpu transfers mixed";
-/// These repeat or combine the faults of other scenarios.
+/// Left out to keep CI short. The first three repeat or combine the faults of other scenarios.
 const LONG_ONLY: [&str; 7] = [
     "jitter",
     "flapping",
