@@ -249,9 +249,10 @@ fn every_keyword_can_be_a_column(servers: &Servers<'_>, target: &str, quote: &st
     let words: Vec<_> = words.lines().chain(["_latin1"]).collect();
     assert!(words.len() > 400, "{words:?}");
     for (at, words) in words.chunks(200).enumerate() {
+        // In a view, MySQL 9.6 turns a plain number that is named `false` into 0.
         let columns: Vec<_> = words
             .iter()
-            .map(|word| format!("7 AS {quote}{word}{quote}"))
+            .map(|word| format!("3 + 4 AS {quote}{word}{quote}"))
             .collect();
         let view = format!(
             "CREATE VIEW stock.words_{at} AS SELECT {}",
