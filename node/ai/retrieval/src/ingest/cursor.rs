@@ -34,6 +34,8 @@ pub(crate) struct Cursor {
     pub(super) pass: Option<Pass>,
     /// When all keys were last compared.
     pub(super) reconciled_ms: u64,
+    /// When all rows were last read.
+    pub(super) scanned_ms: u64,
     /// Whether the next comparison may delete any number of documents, because the cause is known.
     pub(super) expects_deletions: bool,
     /// Whether the machine has changed since the last comparison, so that a failover may have lost

@@ -7,6 +7,7 @@ use super::IngestError;
 use super::document::Change;
 use super::table::{PAGE_ROWS, Table};
 use super::task::Task;
+use crate::machine::Machine;
 
 /// Up to this many keys, a comparison is cheap enough for every refresh.
 const SMALL_SOURCE_KEYS: usize = 10_000;
@@ -30,7 +31,20 @@ pub(super) fn refusal(missing: u64, total: u64, max_fraction: f64) -> Option<Str
 impl Task {
     /// Whether `reconcile_hours` have passed.
     pub(super) fn is_reconcile_due(&self) -> bool {
-        let age_ms = now_ms().saturating_sub(self.index.cursor.reconciled_ms);
+        self.is_overdue(self.index.cursor.reconciled_ms)
+    }
+
+    /// Whether `reconcile_hours` have passed since all rows were read from a replica. The replica's
+    /// clock runs ahead of its data, so a row that is dated in the future can move the watermark
+    /// past rows that have yet to arrive.
+    pub(super) fn is_replica_scan_due(&self) -> bool {
+        let cursor = &self.index.cursor;
+        cursor.machine.as_ref().is_some_and(Machine::is_replica)
+            && self.is_overdue(cursor.scanned_ms)
+    }
+
+    fn is_overdue(&self, last_ms: u64) -> bool {
+        let age_ms = now_ms().saturating_sub(last_ms);
         let interval = self.definition.source.watermark.reconcile;
         interval.is_some_and(|interval| u128::from(age_ms) >= interval.as_millis())
     }

@@ -161,7 +161,8 @@ impl Task {
         let is_scan = match (&cursor.pass, mode) {
             _ if is_new => true,
             (Some(pass), _) => pass.is_scan,
-            (None, Mode::Column(_) | Mode::Pk) => false,
+            (None, Mode::Column(_)) => self.is_replica_scan_due(),
+            (None, Mode::Pk) => false,
             (None, Mode::Hash) => true,
             (None, Mode::Binlog) => {
                 !self.reading.is_following(cursor)
@@ -294,6 +295,7 @@ impl Task {
         self.delete_missing(table, Some(pass.rows)).await?;
         self.reading.scan_time = began.elapsed();
         self.reading.scanned_at = Some(Instant::now());
+        self.index.cursor.scanned_ms = now_ms();
         self.end_pass(pass);
         Ok(true)
     }

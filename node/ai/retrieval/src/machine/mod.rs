@@ -71,6 +71,10 @@ impl Machine {
         (self.server, self.run)
     }
 
+    pub(crate) fn is_replica(&self) -> bool {
+        self.role != Role::Primary
+    }
+
     /// Makes the stored form small.
     pub(crate) fn forget_history(&mut self) {
         self.history = History::Unknown;
@@ -124,7 +128,8 @@ impl Machine {
             (Role::Detached, Role::Primary) => {
                 self.has_less_than(rival) || rival.has_less_than(self)
             }
-            (_, Role::Primary) => self.has_less_than(rival),
+            // A replica that has kept lost writes may have more transactions, but lacks the new ones.
+            (_, Role::Primary) => self.has_less_than(rival) || self.lacks_newest_of(rival),
             _ => {
                 rival.has_later_commit_than(self)
                     || self.has_less_than(rival) && !self.has_later_commit_than(rival)
@@ -152,6 +157,18 @@ impl Machine {
         let is_wal = matches!(self.history, History::Wal { .. });
         let both = self.progress().zip(other.progress());
         both.is_some_and(|(own, other)| own < other) && !(is_wal && self.is_unrelated_to(other))
+    }
+
+    /// Whether GTIDs prove that this machine lacks the newest transaction of one of `other`'s
+    /// domains. Older origins prove nothing: a MariaDB replica that began with a backup omits them.
+    fn lacks_newest_of(&self, other: &Self) -> bool {
+        let (History::Gtids(own), History::Gtids(other)) = (&self.history, &other.history) else {
+            return false;
+        };
+        other.iter().any(|(origin, last)| {
+            let is_later = |((domain, _), n): &(Origin, u64)| *domain == origin.0 && n > last;
+            *last > count(own, *origin) && !other.iter().any(is_later)
+        })
     }
 
     fn has_later_commit_than(&self, other: &Self) -> bool {

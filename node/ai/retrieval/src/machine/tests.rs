@@ -89,6 +89,14 @@ fn the_machine_with_newer_data_overtakes_and_is_not_overtaken() {
             mysql("b", "1", "1", "u:1-9,y:1"),
         ),
         (
+            mysql("a", "1", "1", "0-1-90"),
+            mysql("b", "1", "0", "0-1-5,0-2-6"),
+        ),
+        (
+            mysql("a", "1", "1", "u:1-90"),
+            mysql("b", "1", "0", "u:1-5,v:1"),
+        ),
+        (
             mysql("a", "1", "0", "0-1-5"),
             mysql("b", "1", "0", "0-1-5,0-2-6"),
         ),
@@ -98,4 +106,6 @@ fn the_machine_with_newer_data_overtakes_and_is_not_overtaken() {
     }
     let primary = pgsql("a", "primary", "50", "99");
     assert!(!pgsql("b", "t", "50", "10").is_overtaken_by(&primary));
+    let primary = mysql("a", "1", "0", "0-1-5,0-2-9");
+    assert!(!mysql("b", "1", "1", "0-2-9").is_overtaken_by(&primary));
 }

@@ -23,6 +23,7 @@ const TABLES: &str = "\
     CREATE TABLE journal (id INT PRIMARY KEY, body TEXT); INSERT INTO journal VALUES (0, 'first')";
 const LISTED: u32 = 60;
 const BALANCED: u32 = 61;
+const REPLICA_ONLY: u32 = 62;
 /// Hostgroup, table and mode. PostgreSQL lacks the last two.
 const SOURCES: [(u32, &str, &str); 6] = [
     (LISTED, "notes", "column"),
@@ -84,7 +85,38 @@ pub(in super::super) fn check(lab: &mut Lab) {
         }
         await_indexes(lab, &pairs);
     }
+    for pair in &pairs {
+        late_row_on_a_replica_is_found(lab, pair);
+    }
     lab.load_rag(CLEAR);
+}
+
+/// The row arrives below the watermark, as after a row that was dated in the future.
+fn late_row_on_a_replica_is_found(lab: &Lab, pair: &Pair) {
+    let (protocol, port, id) = (pair.protocol, pair.replica.port(), pair.first_id + 9);
+    let target_id = format!("{protocol}{REPLICA_ONLY}");
+    let target = json!({
+        "target_id": target_id, "protocol": protocol,
+        "hostgroup_id": REPLICA_ONLY, "auth_profile_id": "indexer",
+    });
+    lab.admin(
+        1,
+        &format!(
+            "INSERT INTO {protocol}_servers (hostgroup_id, hostname, port) \
+             VALUES ({REPLICA_ONLY}, '127.0.0.1', {port}); \
+             LOAD {protocol} SERVERS TO RUNTIME WAIT ALL; {}; LOAD MCP PROFILES TO RUNTIME WAIT ALL",
+            insert("mcp_target_profiles", &target)
+        ),
+    );
+    let watermark = json!({"column": "version", "overlap_sec": 0, "reconcile_hours": 0.0005});
+    let columns = json!({"watermark_json": watermark});
+    lab.load_rag(&source(id, &target_id, "notes", &columns));
+    for (key, version) in [("100", 1_000_000), ("101", 1)] {
+        (pair.primary).run(&format!(
+            "INSERT INTO notes VALUES ({key}, 'late', {version})"
+        ));
+        await_content(lab, (1, id), &true, |it| it.documents.contains_key(key));
+    }
 }
 
 fn cause(fault: Fault, lab: &mut Lab, pairs: &mut [Pair; 2], random: &mut SeededRandom) {
