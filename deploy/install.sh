@@ -151,21 +151,21 @@ toxiproxy() {
 # Go drivers of the corpus, and the tests that they bring along; Go itself sees what has changed.
 go_clients() {
     golang
-    fetch_from Go "go-sql-driver/mysql and pgx" go mod download -C node/tests/corpus/drivers/go
-    go build -C node/tests/corpus/drivers/go -o "$QUORUMSQL_CORPUS_GO" . || die "go build of the corpus drivers failed"
+    fetch_from Go "go-sql-driver/mysql and pgx" go mod download -C node/tests/compatibility/drivers/go
+    go build -C node/tests/compatibility/drivers/go -o "$QUORUMSQL_CORPUS_GO" . || die "go build of the corpus drivers failed"
     local pgx=github.com/jackc/pgx/v5
-    go test -C node/tests/corpus/drivers/go -c -o "${QUORUMSQL_CORPUS_GO%/*}/" \
+    go test -C node/tests/compatibility/drivers/go -c -o "${QUORUMSQL_CORPUS_GO%/*}/" \
         github.com/go-sql-driver/mysql $pgx $pgx/pgconn $pgx/pgxpool $pgx/stdlib || die "go test -c of the drivers' own tests failed"
 }
 
 # Node.js drivers of the corpus, in the versions of their lock file.
 node_clients() {
-    npm_install "mysql2, node-postgres and Sequelize" node/tests/corpus/drivers/node "${QUORUMSQL_NODE_MODULES%/*}"
+    npm_install "mysql2, node-postgres and Sequelize" node/tests/compatibility/drivers/node "${QUORUMSQL_NODE_MODULES%/*}"
 }
 
 # JDBC drivers of the corpus and its program.
 java_clients() {
-    local source=node/tests/corpus/drivers/java own=target/deploy/java
+    local source=node/tests/compatibility/drivers/java own=target/deploy/java
     cmp -s "$source/pom.xml" "$own/pom.xml" && cmp -s "$source/Corpus.java" "$own/Corpus.java" && return
     command -v javac >/dev/null || packages default-jdk-headless
     command -v mvn >/dev/null || packages maven

@@ -243,10 +243,10 @@ install_mcp_hosts() {
         openai-agents==0.30.0 langchain-google-genai==4.6.0 langchain-mcp-adapters==0.3.2 mcp==1.30.0
 }
 
-# The applications of node/tests/corpus/applications/long.rs.
+# The applications of node/tests/compatibility/applications/long.rs.
 install_long_applications() {
     packages --no-install-recommends mediawiki php-cli php-intl php-mysql php-pgsql
-    npm_install graphile-worker node/tests/corpus/applications/graphile "$programs/graphile"
+    npm_install graphile-worker node/tests/compatibility/applications/graphile "$programs/graphile"
 }
 
 # shellcheck source=deploy/programs/server-suites.sh

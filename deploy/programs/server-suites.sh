@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Sourced by deploy/programs.sh.
 
-# For --long: the servers' own tests, which node/tests/suites runs through a node.
+# For --long: the servers' own tests, which node/tests/server_suites runs through a node.
 install_server_suites() {
     # This package depends on the server of its own version.
     newest_packages --no-install-recommends mariadb-test

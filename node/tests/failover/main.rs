@@ -3,8 +3,8 @@
 //! Servers take long to start, so one test often runs several cases, each a function.
 
 mod addresses;
-#[path = "../line/support.rs"]
-#[allow(dead_code, reason = "shared with the tests in `line`")]
+#[path = "../cluster/support.rs"]
+#[allow(dead_code, reason = "shared with the tests in `cluster`")]
 mod clients;
 mod consistency;
 mod flapping;

@@ -5,16 +5,16 @@ mod cluster;
 mod compose;
 mod containers;
 mod debian;
-#[path = "../line/members/manuals/hosts.rs"]
+#[path = "../cluster/manual/hosts.rs"]
 mod hosts;
 mod ledger;
 mod machine;
-#[path = "../line/members/manuals/pages.rs"]
+#[path = "../cluster/manual/pages.rs"]
 #[allow(dead_code, reason = "the checks of the manual's text are elsewhere")]
 mod pages;
 mod release;
 mod runbooks;
-#[path = "../line/members/sandbox.rs"]
+#[path = "../cluster/sandbox.rs"]
 mod sandbox;
 mod seeds;
 mod systemd;

@@ -1,4 +1,4 @@
-//! The query cache. `dataplane/tests/marker` has random users, settings and a replica that lags.
+//! The query cache. `dataplane/tests/isolation` has random users, settings and a replica that lags.
 
 use tokio::task::JoinHandle;
 

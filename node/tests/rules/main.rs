@@ -10,6 +10,7 @@
 mod attempts;
 mod cache;
 mod client;
+mod combinations;
 mod firewall;
 mod flags;
 mod hints;
@@ -20,7 +21,6 @@ mod relay;
 mod replicas;
 mod rewrite;
 mod switches;
-mod together;
 mod traffic;
 
 use lab::{Lab, Server};

@@ -1,8 +1,8 @@
 //! What runs against the cluster during all faults. The workloads only record; `invariants` judges.
 
 mod admin;
-mod guests;
 mod loads;
+mod membership;
 mod observer;
 mod slowdown;
 mod traffic;
@@ -81,7 +81,7 @@ impl Workloads {
     }
 
     pub(super) fn start_guests(&mut self, template: Arc<NodeTemplate>) {
-        self.guests.spawn(guests::run(
+        self.guests.spawn(membership::run(
             self.context.clone(),
             template,
             SeededRandom(self.random.0),

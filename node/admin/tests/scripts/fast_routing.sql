@@ -1,4 +1,4 @@
-# The tables of fast routing; node/tests/line/config_tools shows them in force.
+# The tables of fast routing; node/tests/cluster/config_tools shows them in force.
 
 # mysql_query_rules_fast_routing
 INSERT INTO mysql_query_rules_fast_routing (username, schemaname, destination_hostgroup, comment) VALUES ('app', 'shop', 5, '')

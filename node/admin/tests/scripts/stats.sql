@@ -1,4 +1,4 @@
-# The schemas stats and monitor of an idle node. node/tests/line/statistics has them under traffic.
+# The schemas stats and monitor of an idle node. node/tests/cluster/statistics has them under traffic.
 
 SHOW TABLES FROM stats
 ----

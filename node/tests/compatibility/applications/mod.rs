@@ -82,7 +82,7 @@ fn program(argv: &[&str]) -> String {
 
 /// The path of a file beside this one.
 fn script(name: &str) -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/corpus/applications");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compatibility/applications");
     folder.join(name).display().to_string()
 }
 

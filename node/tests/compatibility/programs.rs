@@ -67,6 +67,6 @@ pub(crate) fn variable(name: &str) -> String {
 
 fn directory(language: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/corpus/drivers")
+        .join("tests/compatibility/drivers")
         .join(language)
 }

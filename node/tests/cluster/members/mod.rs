@@ -3,8 +3,6 @@
 mod certificates;
 mod disasters;
 mod growth;
-mod manuals;
-mod sandbox;
 mod traffic;
 
 use std::process::{Command, Output};

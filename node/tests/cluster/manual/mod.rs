@@ -14,7 +14,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use quorumsql_harness::cluster::binary;
+use quorumsql_harness::cluster::{SLOW_TIMINGS, binary};
 use quorumsql_harness::depth;
 use quorumsql_harness::process::Process;
 use quorumsql_harness::servers::{MariaDb, Postgres};
@@ -22,8 +22,7 @@ use tempfile::TempDir;
 
 use self::hosts::Hosts;
 use self::pages::{Page, RUNBOOKS, repository};
-use super::SLOW_TIMINGS;
-use super::sandbox::sandboxed;
+use crate::sandbox::sandboxed;
 
 const STEP_BY_STEP: &str = "docs/start/step-by-step.md";
 
@@ -77,7 +76,8 @@ impl Workspace {
     fn start(&self, enter: &[String], script: &str) -> Process {
         let mut text = format!("cd {}; PATH=$PWD/bin:$PATH\n", self.path().display());
         // No balancer here needs time to notice a drain.
-        for (name, value) in [SLOW_TIMINGS, &[("QUORUMSQL_DRAIN__INITIAL_WAIT", "0s")]].concat() {
+        let no_wait = ("QUORUMSQL_DRAIN__INITIAL_WAIT", "0s");
+        for (name, value) in SLOW_TIMINGS.into_iter().chain([no_wait]) {
             text += &format!("export {name}={value}\n");
         }
         text += &format!("set -x\n{script}");

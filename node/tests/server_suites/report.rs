@@ -27,7 +27,8 @@ pub(crate) struct Report {
 impl Report {
     /// `labels` mark the lines of `differences.txt` that hold for this run. The last one names it.
     pub(crate) fn new(labels: &[&str]) -> Self {
-        let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/suites/differences.txt");
+        let list =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/server_suites/differences.txt");
         let list = own_file::read_to_string(list).expect("the list of differences");
         let listed = list
             .lines()

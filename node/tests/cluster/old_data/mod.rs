@@ -61,7 +61,7 @@ fn layout(state: &Path) -> Vec<(String, String)> {
 
 fn archive(level: u32) -> String {
     let package = env!("CARGO_MANIFEST_DIR");
-    format!("{package}/tests/line/kept/level-{level}.tar.xz")
+    format!("{package}/tests/cluster/old_data/level-{level}.tar.xz")
 }
 
 /// Unpacks a directory of `kept`. They were made by the builds of commits abe981f (level 1), 58d1bab

@@ -5,12 +5,12 @@ use std::fs;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::{depth, own_file};
 
-use super::sandbox::sandboxed;
 use super::traffic::{Statements, Traffic};
 use super::{
     LIMIT, SLOW_TIMINGS, allow_for_a_busy_machine, config, ctl, grpc, logged, printed, ready,
     refused, voters,
 };
+use crate::sandbox::sandboxed;
 use crate::support::{admin, eventually, execute, fingerprint, mysql, one, pg_one, pgsql, run};
 
 #[test]
