@@ -1,8 +1,7 @@
 -- A first configuration for PostgreSQL: one primary, one standby, one user, the classic read/write split. Change addresses
 -- and passwords, then: psql -h 127.0.0.1 -p 6132 -U admin -d admin -v ON_ERROR_STOP=1 -f first-config-pgsql.sql
--- On the primary these roles must exist (standbys are told apart by pg_is_in_recovery()):
---   CREATE ROLE monitor LOGIN PASSWORD 'monitor' IN ROLE pg_monitor;
---   CREATE ROLE app LOGIN PASSWORD 'app-password';         -- with the privileges that the application has today
+-- Standbys are told apart by pg_is_in_recovery(). The primary needs the roles monitor and app: see
+-- /usr/share/doc/quorumsql/manual/configure/accounts.md
 INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (10, '127.0.0.1', 15432), (20, '127.0.0.1', 15433);
 INSERT INTO pgsql_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20);
 SET pgsql-monitor_username = 'monitor';

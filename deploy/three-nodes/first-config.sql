@@ -1,10 +1,7 @@
 -- A first configuration for MySQL or MariaDB: one writer, one reader, one user, the classic read/write split. Change
 -- addresses and passwords, then: mariadb -h 127.0.0.1 -P 6032 -u admin -p < first-config.sql
--- On the servers (replicas included) these accounts must exist, and the replicas must say read_only = 1:
---   SET SESSION sql_mode = 'TRADITIONAL';
---   CREATE USER monitor@'%' IDENTIFIED BY 'monitor';
---   GRANT REPLICATION CLIENT ON *.* TO monitor@'%';        -- MariaDB: REPLICA MONITOR
---   CREATE USER app@'%' IDENTIFIED BY 'app-password';      -- with the privileges that the application has today
+-- The replicas must have read_only = 1, and all servers need the accounts monitor and app: see
+-- /usr/share/doc/quorumsql/manual/configure/accounts.md
 INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '127.0.0.1', 13306), (20, '127.0.0.1', 13307);
 INSERT INTO mysql_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20);
 SET mysql-monitor_username = 'monitor';
