@@ -17,6 +17,8 @@ mod endpoints;
 mod findings;
 mod group;
 mod logins;
+#[cfg(test)]
+mod manual;
 mod plan;
 mod promotion;
 mod replication;

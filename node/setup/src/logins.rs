@@ -206,14 +206,12 @@ impl Subject<'_> {
     }
 
     fn creation(&self) -> Vec<String> {
-        let Account { name, database, .. } = self.account;
-        let mut statements = vec![self.product.create(name, self.credential())];
+        let (product, credential) = (self.product, self.credential());
         if self.is_monitor {
-            statements.extend(self.product.grant_monitor(name));
-        } else if self.product != Product::Postgresql && !database.is_empty() {
-            statements.push(self.grant_database(database, "%"));
+            product.create_monitor(&self.account.name, credential)
+        } else {
+            product.create_application(self.account, credential, self.has_partial_revokes)
         }
-        statements
     }
 
     fn grant_database(&self, database: &str, host: &str) -> String {

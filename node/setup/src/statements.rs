@@ -180,14 +180,32 @@ impl Product {
         format!("GRANT {privilege} ON *.* TO {account};")
     }
 
-    /// Everything that a new monitor needs.
-    pub(crate) fn grant_monitor(self, name: &str) -> Vec<String> {
+    /// Creates the monitor's account with all its grants.
+    pub(crate) fn create_monitor(self, name: &str, credential: &str) -> Vec<String> {
         let account = self.account(name, "%");
-        let mut statements = vec![self.grant_replica_status(&account)];
+        let mut statements = vec![
+            self.create(name, credential),
+            self.grant_replica_status(&account),
+        ];
         if self != Self::Postgresql {
             statements.push(format!(
                 "GRANT PROCESS, {CATALOG_PRIVILEGES} ON *.* TO {account};"
             ));
+        }
+        statements
+    }
+
+    /// Creates an application's account. A MySQL account also gets its database, if that is known.
+    pub(crate) fn create_application(
+        self,
+        account: &Account,
+        credential: &str,
+        has_partial_revokes: bool,
+    ) -> Vec<String> {
+        let mut statements = vec![self.create(&account.name, credential)];
+        if self != Self::Postgresql && !account.database.is_empty() {
+            let grantee = self.account(&account.name, "%");
+            statements.push(self.grant_database(&account.database, &grantee, has_partial_revokes));
         }
         statements
     }
