@@ -24,6 +24,7 @@ mod mysql;
 mod names;
 mod output;
 mod pgsql;
+pub mod quote;
 mod skeleton;
 mod spooky;
 mod strict;

@@ -3,6 +3,7 @@
 use super::lexer::Lexer;
 use super::set_config::{self, ConfigCall};
 use crate::sql::keyword::Keyword;
+use crate::sql::quote;
 use crate::sql::token::Token;
 
 /// The most values of one parameter.
@@ -526,7 +527,7 @@ fn quoted(name: &str) -> String {
     if is_plain {
         name.to_owned()
     } else {
-        format!("\"{}\"", name.replace('"', "\"\""))
+        quote::pgsql_identifier(name)
     }
 }
 
