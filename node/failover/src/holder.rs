@@ -43,7 +43,7 @@ pub(super) struct HeldDomain {
     /// There is something new to decide on.
     pub(super) wake: Notify,
     /// The same, for the executor.
-    pub(super) stir: Notify,
+    pub(super) wake_executor: Notify,
     pub(super) findings: Mutex<Findings>,
     pub(super) memory: Mutex<RoundMemory>,
     /// The alert that holds its writes, by the last judgement.
@@ -75,7 +75,7 @@ impl HeldDomain {
     /// Tells both tasks of the domain that there is something new.
     pub(super) fn wake_all(&self) {
         self.wake.notify_one();
-        self.stir.notify_one();
+        self.wake_executor.notify_one();
     }
 
     /// When the present incident began, if there is one.

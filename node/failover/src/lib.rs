@@ -58,10 +58,10 @@ use quorumsql_monitor::Monitor;
 use quorumsql_proto::admin::Alert;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::Runtime;
-use quorumsql_store::command::Rejection;
 use quorumsql_topology::DomainId;
 use tokio::task::JoinSet;
 
+use self::command::CommandError;
 use self::exchange::Exchange;
 pub use self::executor::{grants, lacks};
 use self::holder::Holder;
@@ -110,7 +110,7 @@ impl Failover {
         &self,
         request: command::HolderRequest,
         timeout: Duration,
-    ) -> Result<command::Reply, Rejection> {
+    ) -> Result<command::Reply, CommandError> {
         let (node, started, mut sent) = (&self.exchange.node, Instant::now(), false);
         let reason = loop {
             if let Some(reason) = node.consensus.status().read_only_reason {
@@ -137,9 +137,9 @@ impl Failover {
             tokio::time::sleep(RETRY).await;
         };
         Err(if sent {
-            Rejection::unknown(format!("{reason}; the command may have been carried out"))
+            CommandError::Unknown(format!("{reason}; the command may have been carried out"))
         } else {
-            Rejection::read_only(reason)
+            CommandError::Unavailable(reason)
         })
     }
 

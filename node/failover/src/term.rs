@@ -121,7 +121,7 @@ async fn keep_locks(holder: &Arc<Holder>) {
                 if configured != now.committed.index {
                     held.wake.notify_one();
                 }
-                held.stir.notify_one();
+                held.wake_executor.notify_one();
                 domains.insert(id, held);
             }
             // Their tasks end.

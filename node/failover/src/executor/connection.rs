@@ -9,6 +9,8 @@ use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, QueryRows};
 use quorumsql_topology::promotion::{Lack, LackKind, Purpose};
 
+use super::error::{ExecutorError, error_code};
+
 /// The pause between two looks at something that a server is about to do.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -16,8 +18,6 @@ pub(super) struct Connection {
     probe: ProbeConnection,
     /// The statement that overrides the account's and the server's defaults, until it has run.
     setup: Option<&'static str>,
-    /// MySQL's number of the last error that the server has sent, until a caller takes it.
-    pub(super) error_code: Option<u16>,
 }
 
 /// Values by their names in lower case. NULL is absent.
@@ -28,11 +28,7 @@ impl Connection {
     /// `setup` runs before the first statement.
     pub(super) fn new(probe: ProbeConnection, setup: &'static str) -> Self {
         let setup = Some(setup);
-        Self {
-            probe,
-            setup,
-            error_code: None,
-        }
+        Self { probe, setup }
     }
 
     pub(super) async fn try_rows(&mut self, sql: &str) -> Result<Vec<Row>, ConnectError> {
@@ -40,11 +36,7 @@ impl Connection {
             self.probe.query(setup).await?;
             self.setup = None;
         }
-        let answer = self.probe.query(sql).await;
-        if let Err(ConnectError::Server { error, .. }) = &answer {
-            self.error_code = Some(error.code);
-        }
-        let QueryRows { columns, rows } = answer?;
+        let QueryRows { columns, rows } = self.probe.query(sql).await?;
         let named = |values: Vec<Option<String>>| {
             let pairs = columns.iter().zip(values);
             (pairs.filter_map(|(name, value)| Some((name, value?)))).collect()
@@ -52,27 +44,30 @@ impl Connection {
         Ok(rows.into_iter().map(named).collect())
     }
 
-    pub(super) async fn rows(&mut self, sql: &str) -> Result<Vec<Row>, String> {
-        self.try_rows(sql).await.map_err(|error| error.to_string())
+    pub(super) async fn rows(&mut self, sql: &str) -> Result<Vec<Row>, ExecutorError> {
+        Ok(self.try_rows(sql).await?)
     }
 
     /// The rows, or none if the server answers with an error, as for a missing privilege.
-    pub(super) async fn rows_if_allowed(&mut self, sql: &str) -> Result<Vec<Row>, String> {
+    pub(super) async fn rows_if_allowed(&mut self, sql: &str) -> Result<Vec<Row>, ExecutorError> {
         match self.try_rows(sql).await {
             Err(ConnectError::Server { .. }) => Ok(Vec::new()),
-            rows => rows.map_err(|error| error.to_string()),
+            rows => Ok(rows?),
         }
     }
 
-    pub(super) async fn row(&mut self, sql: &str) -> Result<Row, String> {
-        let row = self.rows(sql).await?.pop();
-        row.ok_or_else(|| "the server answered with no row".into())
+    pub(super) async fn row(&mut self, sql: &str) -> Result<Row, ExecutorError> {
+        self.rows(sql).await?.pop().ok_or(ExecutorError::NoRow)
     }
 
     /// Runs a statement that holds no secret, and names the statement in its error.
-    pub(super) async fn execute(&mut self, sql: &str) -> Result<(), String> {
-        let rows = self.rows(sql).await;
-        rows.map(drop).map_err(|error| format!("{sql}: {error}"))
+    pub(super) async fn execute(&mut self, sql: &str) -> Result<(), ExecutorError> {
+        let rows = self.try_rows(sql).await;
+        rows.map(drop).map_err(|error| ExecutorError::Statement {
+            statement: sql.into(),
+            message: error.to_string(),
+            code: error_code(&error),
+        })
     }
 
     /// Runs a statement that may hold `password`. An error calls the statement `title`.
@@ -81,9 +76,13 @@ impl Connection {
         title: &str,
         sql: &str,
         password: &str,
-    ) -> Result<(), String> {
-        let rows = self.rows(sql).await;
-        (rows.map(drop)).map_err(|error| format!("{title}: {}", redact(&error, password)))
+    ) -> Result<(), ExecutorError> {
+        let rows = self.try_rows(sql).await;
+        rows.map(drop).map_err(|error| ExecutorError::Statement {
+            statement: title.into(),
+            message: redact(&error.to_string(), password),
+            code: error_code(&error),
+        })
     }
 }
 
@@ -97,13 +96,16 @@ impl Row {
         self.get(name).unwrap_or_default()
     }
 
-    pub(super) fn required(&self, name: &str) -> Result<&str, String> {
-        (self.get(name)).ok_or_else(|| format!("the server does not show {name}"))
+    pub(super) fn required(&self, name: &str) -> Result<&str, ExecutorError> {
+        (self.get(name)).ok_or_else(|| ExecutorError::MissingValue(name.into()))
     }
 
-    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<T, String> {
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<T, ExecutorError> {
         let text = self.required(name)?;
-        (text.parse()).map_err(|_| format!("the server shows {name} as {text}, not as a number"))
+        text.parse().map_err(|_| {
+            let reason = format!("the server shows {name} as {text}, not as a number");
+            ExecutorError::Precondition(reason)
+        })
     }
 
     /// Whether the value is true, in any of the servers' spellings.

@@ -8,6 +8,7 @@
 //! upkeep. The domain's turn is held only to commit.
 
 mod connection;
+mod error;
 mod grants;
 mod mysql;
 mod pgsql;
@@ -238,7 +239,8 @@ impl<S: Server> Executor<'_, S> {
         let running = stage
             .iter()
             .map(|(server, operation)| self.sessions.run(server, operation, timeout));
-        let results = join_all(running).await;
+        let results = join_all(running).await.into_iter();
+        let results = Vec::from_iter(results.map(|one| one.map_err(|error| error.to_string())));
         for ((server, operation), result) in stage.iter().zip(&results) {
             let is_news = self
                 .memory
@@ -283,7 +285,7 @@ async fn outdated(holder: &Holder, held: &HeldDomain, seen: &DomainView) {
     let before = (&seen.state, &seen.domain, down(seen));
     let is_same = |view: DomainView| (&view.state, &view.domain, down(&view)) == before;
     loop {
-        held.stir.notified().await;
+        held.wake_executor.notified().await;
         if !holder.view(seen.domain.id).is_some_and(is_same) {
             return;
         }

@@ -12,6 +12,7 @@ use quorumsql_topology::promotion::{Lack, LackKind};
 use quorumsql_topology::{Domain, DomainId};
 use tokio::sync::oneshot;
 
+use super::error::ExecutorError;
 use super::mysql::Mysql;
 use super::pgsql::Pgsql;
 use super::server::{Login, Server as _};
@@ -58,12 +59,13 @@ pub async fn lacks(
         account,
         replication_options: replication_options.into(),
     };
-    let mut lacks = read_lacks(connection, login).await?;
+    let lacks = read_lacks(connection, login).await;
+    let mut lacks = lacks.map_err(|error| error.to_string())?;
     lacks.retain(Lack::is_unmet);
     Ok(lacks)
 }
 
-async fn read_lacks(connection: ProbeConnection, login: Login) -> Result<Vec<Lack>, String> {
+async fn read_lacks(connection: ProbeConnection, login: Login) -> Result<Vec<Lack>, ExecutorError> {
     let mut lacks = match login.server.protocol {
         Protocol::Mysql => Mysql::new(connection, login).lacks().await?,
         Protocol::Pgsql => Pgsql::new(connection, login).lacks().await?,
@@ -135,7 +137,7 @@ pub(crate) async fn problems(
 async fn of_server(
     connector: &ProbeConnector,
     login: &Login,
-) -> Result<Vec<(String, String)>, String> {
+) -> Result<Vec<(String, String)>, ExecutorError> {
     let attempt = async || match connector.connect(&login.server, &login.account).await {
         Ok(connection) => {
             let lacks = read_lacks(connection, login.clone()).await?.into_iter();
@@ -156,7 +158,7 @@ async fn of_server(
                 remedy.into(),
             )])
         }
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(ExecutorError::from(error)),
     };
     match attempt().await {
         Err(_) => attempt().await,

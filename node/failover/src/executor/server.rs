@@ -6,6 +6,8 @@ use quorumsql_config::{ProbeAccount, ServerAddress};
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use quorumsql_topology::promotion::{Inspection, Lack, Operation};
 
+use super::error::ExecutorError;
+
 /// How the executor reaches a server, and how the server reaches its source.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Login {
@@ -23,25 +25,22 @@ pub(crate) trait Server {
 
     /// Ends the account's other sessions, except those of replication, `pg_rewind` and barriers,
     /// and returns when they are gone. Whatever a former holder has sent is then over.
-    async fn end_other_sessions(&mut self) -> Result<(), String>;
+    async fn end_other_sessions(&mut self) -> Result<(), ExecutorError>;
 
     /// The grants and settings that the server lacks. Changes nothing, and needs no privilege.
-    async fn lacks(&mut self) -> Result<Vec<Lack>, String>;
+    async fn lacks(&mut self) -> Result<Vec<Lack>, ExecutorError>;
 
     /// Reads the state of replication, with `lacks` left empty. The names of standbys are looked up
     /// among `known`.
-    async fn inspect(&mut self, known: &BTreeSet<ServerAddress>) -> Result<Inspection, String>;
-
-    /// Whether the last operation has failed only because of another session's lock. This session is
-    /// then kept, and its next inspection lists the suspects.
-    fn is_locked_out(&self) -> bool {
-        false
-    }
+    async fn inspect(
+        &mut self,
+        known: &BTreeSet<ServerAddress>,
+    ) -> Result<Inspection, ExecutorError>;
 
     /// Carries out one operation. `connector` opens the connection of a barrier.
     async fn run(
         &mut self,
         operation: &Operation,
         connector: &ProbeConnector,
-    ) -> Result<(), String>;
+    ) -> Result<(), ExecutorError>;
 }

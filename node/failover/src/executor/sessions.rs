@@ -16,6 +16,7 @@ use quorumsql_topology::promotion::{
 };
 use quorumsql_topology::{DomainId, Role};
 
+use super::error::ExecutorError;
 use super::prepare::login;
 use super::server::{Login, Server};
 use crate::holder::Holder;
@@ -46,9 +47,9 @@ struct Session<S> {
 /// `work`, or an error after `limit`.
 pub(super) async fn within<T>(
     limit: Duration,
-    work: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
-    let late = |_| format!("no answer within {} ms", limit.as_millis());
+    work: impl Future<Output = Result<T, ExecutorError>>,
+) -> Result<T, ExecutorError> {
+    let late = |_| ExecutorError::Timeout(limit);
     tokio::time::timeout(limit, work).await.map_err(late)?
 }
 
@@ -115,7 +116,8 @@ impl<'a, S: Server> Sessions<'a, S> {
                 timeout,
                 self.inspect_one(server, &known, promotion.step.is_some()),
             )
-            .await;
+            .await
+            .map_err(|error| error.to_string());
             if let Err(error) = &result {
                 // A silent server must not hold up every round.
                 let rest = began
@@ -143,7 +145,7 @@ impl<'a, S: Server> Sessions<'a, S> {
         server: &ServerAddress,
         known: &BTreeSet<ServerAddress>,
         is_urgent: bool,
-    ) -> Result<Inspection, String> {
+    ) -> Result<Inspection, ExecutorError> {
         let was_open = self.idle.borrow().contains_key(server);
         let attempt = async || {
             let mut session = self.take(server).await?;
@@ -155,7 +157,7 @@ impl<'a, S: Server> Sessions<'a, S> {
                     let lacks = session.server.lacks().await?;
                     // MySQL and MariaDB give a new global privilege only to new sessions.
                     if earlier.is_some_and(|(earlier, _)| !may_end(&earlier) && may_end(&lacks)) {
-                        return Err("its grants have changed".into());
+                        return Err(ExecutorError::precondition("its grants have changed"));
                     }
                     (lacks, Instant::now())
                 }
@@ -166,7 +168,7 @@ impl<'a, S: Server> Sessions<'a, S> {
                 lacks
                     .iter()
                     .find(|lack| lack.is_unmet())
-                    .map_or(error, |lack| lack.problem.clone())
+                    .map_or(error, |lack| ExecutorError::precondition(&lack.problem))
             })?;
             session.lacks = Some((lacks.clone(), read_at));
             self.idle.borrow_mut().insert(server.clone(), session);
@@ -188,30 +190,31 @@ impl<'a, S: Server> Sessions<'a, S> {
         server: &ServerAddress,
         operation: &Operation,
         timeout: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExecutorError> {
         let session = self.idle.borrow_mut().remove(server);
-        let mut session = session.ok_or("the connection has ended")?;
+        let mut session =
+            session.ok_or_else(|| ExecutorError::precondition("the connection has ended"))?;
         let run = async { Ok(session.server.run(operation, self.connector).await) };
         let result = within(timeout, run).await?;
-        if result.is_ok() || session.server.is_locked_out() {
+        if result.is_ok() || result.as_ref().is_err_and(ExecutorError::is_lock_conflict) {
             self.idle.borrow_mut().insert(server.clone(), session);
         }
         result
     }
 
-    async fn take(&self, server: &ServerAddress) -> Result<Session<S>, String> {
-        let login = login(&self.holder.effective(), self.id, server)?;
+    async fn take(&self, server: &ServerAddress) -> Result<Session<S>, ExecutorError> {
+        let login = login(&self.holder.effective(), self.id, server)
+            .map_err(ExecutorError::Precondition)?;
         let kept = self.idle.borrow_mut().remove(server);
         if let Some(session) = kept.filter(|session| session.login == login) {
             return Ok(session);
         }
         let connection = self.connector.connect(&login.server, &login.account).await;
-        let mut server = S::new(
-            connection.map_err(|error| error.to_string())?,
-            login.clone(),
-        );
+        let mut server = S::new(connection?, login.clone());
         if !self.holds_lock().await {
-            return Err("no quorum confirms this node's lock".into());
+            return Err(ExecutorError::precondition(
+                "no quorum confirms this node's lock",
+            ));
         }
         server.end_other_sessions().await?;
         Ok(Session {

@@ -25,6 +25,7 @@ use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_store::command::{Origin, Rejection, random_id};
 use quorumsql_store::tables::needs_upgrade;
 use quorumsql_topology::Domain;
+use quorumsql_wire::pgsql::sqlstate;
 use rusqlite::Connection;
 
 use self::command::Effect;
@@ -160,7 +161,7 @@ impl Operator {
             .failover
             .ask(request, CHANGE_TIME + domain.policy.route_lease)
             .await
-            .map_err(|rejection| self.with_way_out(rejected(rejection)))??
+            .map_err(|error| self.with_way_out(error))??
         {
             Outcome::Plans(mut plans) => plans.pop().ok_or_else(unexpected_answer),
             Outcome::Committed(id) => {
@@ -228,8 +229,8 @@ impl Operator {
 
 fn rejected(rejection: Rejection) -> CommandError {
     match rejection.pgsql_state.as_str() {
-        "08007" => CommandError::Unknown(rejection.message),
-        "25006" => CommandError::Unavailable(rejection.message),
+        sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => CommandError::Unknown(rejection.message),
+        sqlstate::READ_ONLY_SQL_TRANSACTION => CommandError::Unavailable(rejection.message),
         _ => CommandError::Refused {
             reason: "refused".into(),
             text: rejection.message,

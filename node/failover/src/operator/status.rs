@@ -190,10 +190,10 @@ fn risks(domain: &Domain, protected: bool) -> Vec<String> {
             false,
         ),
     };
-    let s37 = "a node that is cut off together with the old writer keeps writing to it (minority_policy=fence_writes prevents that)";
+    let split_brain = "a node that is cut off together with the old writer keeps writing to it (minority_policy=fence_writes prevents that)";
     [format!("acknowledged writes can be lost if {loss}")]
         .into_iter()
-        .chain(cut_off.then(|| s37.into()))
+        .chain(cut_off.then(|| split_brain.into()))
         .collect()
 }
 

@@ -58,7 +58,7 @@ pub(super) fn end(situation: &Situation<'_>, memory: &Memory, waited: Duration) 
         let batch = next_batch(own, memory.ended.get(server));
         let ids = batch.iter().map(|session| session.id).collect();
         let operation = (server.clone(), Operation::EndSessions(ids));
-        if !batch.is_empty() && !memory.rests(&operation) {
+        if !batch.is_empty() && !memory.is_cooling_down(&operation) {
             operations.push(operation);
             sentences.push(format!("{} on {server}", names(&batch)));
         }

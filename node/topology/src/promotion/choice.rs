@@ -70,7 +70,9 @@ pub(super) fn choose<'a>(situation: &Situation<'a>) -> Result<Choice<'a>, Hindra
         ));
     }
     let positions = || {
-        let each = ackers.iter().map(|(acker, _)| situation.whereabouts(acker));
+        let each = ackers
+            .iter()
+            .map(|(acker, _)| situation.describe_position(acker));
         each.collect::<Vec<_>>().join(", ")
     };
     let forked = || {
@@ -225,7 +227,7 @@ pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String 
     let positions = [target]
         .into_iter()
         .chain(others)
-        .map(|server| situation.whereabouts(server));
+        .map(|server| situation.describe_position(server));
     format!(
         "loses every acknowledged write that {target} lacks ({}){wait}",
         positions.collect::<Vec<_>>().join(", ")

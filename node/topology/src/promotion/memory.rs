@@ -13,7 +13,7 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The time that a replica gets to show whether the end of some sessions has freed it.
 const TIME_TO_RESUME: Duration = Duration::from_millis(250);
 /// Before an operation is repeated that disturbs a replica and has not helped.
-const LONG_REST: Duration = Duration::from_secs(30);
+const LONG_COOLDOWN: Duration = Duration::from_secs(30);
 
 /// The executor's counters of one domain.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +31,7 @@ pub struct Memory {
     current: BTreeMap<(ServerAddress, Topic), Instant>,
     previous: BTreeMap<(ServerAddress, Topic), Instant>,
     /// Operations that are not to be repeated yet.
-    rests: Vec<(ServerAddress, Operation, Instant)>,
+    cooldowns: Vec<(ServerAddress, Operation, Instant)>,
     /// Changes of slots have a pace of their own.
     pub(super) slot_attempts: super::slots::Attempts,
     /// Why the last operation on a server failed.
@@ -89,7 +89,7 @@ impl Memory {
         }
         self.previous = std::mem::take(&mut self.current);
         // A server that was away may have restarted, and one that receives has been helped.
-        self.rests.retain(|(server, operation, until)| {
+        self.cooldowns.retain(|(server, operation, until)| {
             let own = situation.answer(server);
             let is_over = match operation {
                 Operation::Attach {
@@ -125,7 +125,7 @@ impl Memory {
                     confirms: false, ..
                 },
                 Ok(()),
-            ) => LONG_REST,
+            ) => LONG_COOLDOWN,
             (_, Ok(())) => timeout,
         };
         if let (Operation::Barrier(_), Ok(())) = (operation, result) {
@@ -138,10 +138,10 @@ impl Memory {
         }
         // A later operation may undo an earlier one, which is then due again.
         let undoes = result.is_ok() && !rest.is_zero();
-        self.rests.retain(|(other, earlier, _)| {
+        self.cooldowns.retain(|(other, earlier, _)| {
             other != server || !undoes || *earlier == Operation::Disconnect
         });
-        self.rests
+        self.cooldowns
             .push((server.clone(), operation.clone(), now + rest));
         let before = match result {
             Ok(()) => self.failures.remove(server),
@@ -170,7 +170,7 @@ impl Memory {
         now.duration_since(*since)
     }
 
-    pub(super) fn rests(&self, (server, operation): &(ServerAddress, Operation)) -> bool {
+    pub(super) fn is_cooling_down(&self, (server, operation): &(ServerAddress, Operation)) -> bool {
         let is_alike = |earlier: &Operation| match (earlier, operation) {
             (
                 Operation::Attach {
@@ -186,7 +186,7 @@ impl Memory {
             | (Operation::EndSessions(_), Operation::EndSessions(_)) => true,
             _ => earlier == operation,
         };
-        (self.rests.iter()).any(|(other, earlier, _)| other == server && is_alike(earlier))
+        (self.cooldowns.iter()).any(|(other, earlier, _)| other == server && is_alike(earlier))
     }
 
     /// The operations one after the other and then the entry, unless one of them rests.
@@ -196,7 +196,7 @@ impl Memory {
         entry: Option<Entry>,
     ) -> Option<Work> {
         let stages: Vec<_> = operations.into_iter().map(|one| vec![one]).collect();
-        let is_due = !stages.iter().flatten().any(|one| self.rests(one));
+        let is_due = !stages.iter().flatten().any(|one| self.is_cooling_down(one));
         is_due.then_some(Work {
             stages,
             entry,
@@ -211,7 +211,7 @@ impl Memory {
     ) -> Option<Work> {
         let stage: Vec<_> = operations
             .into_iter()
-            .filter(|one| !self.rests(one))
+            .filter(|one| !self.is_cooling_down(one))
             .collect();
         (!stage.is_empty()).then(|| Work {
             stages: vec![stage],

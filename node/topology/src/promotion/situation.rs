@@ -179,7 +179,7 @@ impl<'a> Situation<'a> {
     }
 
     /// How far a server has come, for an operator.
-    pub(super) fn whereabouts(&self, server: &ServerAddress) -> String {
+    pub(super) fn describe_position(&self, server: &ServerAddress) -> String {
         let seen = self
             .sightings
             .get(server)

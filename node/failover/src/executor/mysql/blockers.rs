@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use quorumsql_servers::pool::ConnectError;
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::{Backlog, Blocker, Hold, Inspection};
 use quorumsql_wire::sql::MysqlCommand;
@@ -15,11 +16,9 @@ use super::Mysql;
 use super::dialect::Dialect;
 use super::inspection::Channel;
 use crate::executor::connection::{Connection, Row, pause};
+use crate::executor::error::{ER_LOCK_WAIT_TIMEOUT, ExecutorError};
 
-const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ER_XAER_RMERR: u16 = 1401;
-/// MySQL stops no applier during `LOCK INSTANCE FOR BACKUP`.
-const ER_LOCKED_FOR_BACKUP: u16 = 3857;
 
 /// InnoDB renews its list of transactions only after 100 ms without a reader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(150);
@@ -66,7 +65,7 @@ impl Mysql {
         &mut self,
         inspection: &Inspection,
         channel: Option<&Channel>,
-    ) -> Result<Option<Hold>, String> {
+    ) -> Result<Option<Hold>, ExecutorError> {
         let watch = &mut self.locks;
         let before = watch.applied.replace(inspection.applied.clone());
         let is_still =
@@ -96,7 +95,7 @@ impl Mysql {
         &mut self,
         channel: Option<&Channel>,
         transactions: &[Row],
-    ) -> Result<Option<Lock>, String> {
+    ) -> Result<Option<Lock>, ExecutorError> {
         let appliers = self.connection.rows(APPLIERS).await?;
         let of_applier = |applier: &Row| {
             let transaction = (transactions.iter()).find(|one| one.get("id") == applier.get("id"));
@@ -107,46 +106,41 @@ impl Mysql {
         Ok(appliers.iter().find_map(of_applier).or(of_channel))
     }
 
-    /// Notes whether the operation that has just failed has met a lock.
-    pub(super) fn note_lockout(&mut self) {
-        if let Some(ER_LOCK_WAIT_TIMEOUT | ER_LOCKED_FOR_BACKUP) = self.connection.error_code {
-            self.locks.locked_out_at = Some(Instant::now());
-        }
-    }
-
     /// Fails while `FLUSH TABLES WITH READ LOCK` holds up commits. MySQL would otherwise be promoted
     /// and pass its barrier under that lock. The rollback of an empty XA transaction waits for the
     /// lock, needs no privilege and is not logged. A failure leaves `spare` unusable.
     pub(super) async fn check_no_read_lock(
-        &mut self,
+        &self,
         spare: &mut Connection,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExecutorError> {
         if self.dialect == Dialect::Mariadb {
             return Ok(());
         }
+        let mut last_code = None;
         for verb in ["START", "END", "ROLLBACK"] {
-            let sql = format!("XA {verb} 'quorumsql'");
-            spare.rows_if_allowed(&sql).await?;
+            match spare.try_rows(&format!("XA {verb} 'quorumsql'")).await {
+                Ok(_) => {}
+                Err(ConnectError::Server { error, .. }) => last_code = Some(error.code),
+                Err(error) => return Err(error.into()),
+            }
         }
-        if let Some(ER_LOCK_WAIT_TIMEOUT | ER_XAER_RMERR) = spare.error_code {
-            self.locks.locked_out_at = Some(Instant::now());
-            return Err("a global read lock holds up its commits".into());
+        if let Some(ER_LOCK_WAIT_TIMEOUT | ER_XAER_RMERR) = last_code {
+            return Err(ExecutorError::GlobalReadLock);
         }
         Ok(())
     }
 
     /// Stops both threads. Behind a blocked applier the statement would hang, and ignore `KILL`.
-    pub(super) async fn stop_replica(&mut self) -> Result<(), String> {
+    pub(super) async fn stop_replica(&mut self) -> Result<(), ExecutorError> {
         let channel = self.channel().await?;
         if self.awaited_lock(channel.as_ref(), &[]).await?.is_some() {
-            self.locks.locked_out_at = Some(Instant::now());
-            return Err("its SQL thread waits for a lock".into());
+            return Err(ExecutorError::ApplierBlocked);
         }
         self.connection.execute(super::sessions::STOP).await
     }
 
     /// A session that the executor may not end stays in the next inspection, and the alert names it.
-    pub(super) async fn end_blockers(&mut self, ids: &[u64]) -> Result<(), String> {
+    pub(super) async fn end_blockers(&mut self, ids: &[u64]) -> Result<(), ExecutorError> {
         for &id in ids {
             let kill = MysqlCommand::kill_connection_sql(id);
             self.connection.rows_if_allowed(&kill).await?;
@@ -175,7 +169,11 @@ fn lock_in(state: &str) -> Option<Lock> {
 
 /// The clients that may hold `lock`, the likeliest first. A backup or a person has few sessions,
 /// and an application many.
-fn suspects(lock: Lock, clients: &[Row], transactions: &[Row]) -> Result<Vec<Blocker>, String> {
+fn suspects(
+    lock: Lock,
+    clients: &[Row],
+    transactions: &[Row],
+) -> Result<Vec<Blocker>, ExecutorError> {
     let transactions: HashMap<_, _> = transactions
         .iter()
         .map(|one| (one.text("id"), one))

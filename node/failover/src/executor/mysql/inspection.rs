@@ -9,6 +9,7 @@ use quorumsql_topology::promotion::{Backlog, Inspection, Source, Waiting};
 use super::dialect::{Dialect, common_name, literal};
 use super::{FOR_EVER, Mysql};
 use crate::executor::connection::Row;
+use crate::executor::error::ExecutorError;
 
 pub(super) const SOURCE_FLAG: &str = "rpl_semi_sync_source_enabled";
 pub(super) const REPLICA_FLAG: &str = "rpl_semi_sync_replica_enabled";
@@ -150,7 +151,7 @@ impl Channel {
 impl Mysql {
     /// Reads `read_only`, `server_id`, the variables of semi-sync and `others`. Needs no privilege, and on MySQL
     /// works with `performance_schema` off.
-    pub(super) async fn variables(&mut self, others: &[&str]) -> Result<Variables, String> {
+    pub(super) async fn variables(&mut self, others: &[&str]) -> Result<Variables, ExecutorError> {
         let always = ["read_only", "server_id", SOURCE_FLAG, REPLICA_FLAG];
         let names = (always.iter().chain(others)).chain(PROTECTING.iter().map(|(name, _)| name));
         let names: Vec<_> = (names.map(|name| literal(&self.dialect.variable(name)))).collect();
@@ -173,12 +174,12 @@ impl Mysql {
         Ok(Variables { values, origins })
     }
 
-    pub(super) async fn status(&mut self) -> Result<Status, String> {
+    pub(super) async fn status(&mut self) -> Result<Status, ExecutorError> {
         let sql = "SHOW GLOBAL STATUS LIKE 'Rpl%'";
         Ok(Status(by_name(&self.connection.rows(sql).await?, "value")))
     }
 
-    pub(super) async fn channels(&mut self) -> Result<Vec<Channel>, String> {
+    pub(super) async fn channels(&mut self) -> Result<Vec<Channel>, ExecutorError> {
         let sql = match self.dialect {
             Dialect::Mysql => "SHOW REPLICA STATUS",
             Dialect::Mariadb => "SHOW ALL REPLICAS STATUS",
@@ -191,10 +192,13 @@ impl Mysql {
     }
 
     /// The replica's only source. No operation is safe on a server that has further ones.
-    pub(super) async fn channel(&mut self) -> Result<Option<Channel>, String> {
+    pub(super) async fn channel(&mut self) -> Result<Option<Channel>, ExecutorError> {
         let mut channels = self.channels().await?;
         match channels.iter().find(|channel| !channel.name().is_empty()) {
-            Some(named) => Err(format!("it has the replication channel '{}'", named.name())),
+            Some(named) => Err(ExecutorError::Precondition(format!(
+                "it has the replication channel '{}'",
+                named.name()
+            ))),
             None => Ok(channels.pop()),
         }
     }
@@ -203,7 +207,7 @@ impl Mysql {
     pub(super) async fn positions(
         &mut self,
         channel: Option<&Channel>,
-    ) -> Result<Positions, String> {
+    ) -> Result<Positions, ExecutorError> {
         let column = |name| channel.map_or("", |channel| channel.0.text(name));
         if self.dialect == Dialect::Mariadb {
             let sql = "SELECT @@global.gtid_binlog_pos AS logged, \
@@ -233,7 +237,7 @@ impl Mysql {
         })
     }
 
-    pub(super) async fn inspection(&mut self) -> Result<Inspection, String> {
+    pub(super) async fn inspection(&mut self) -> Result<Inspection, ExecutorError> {
         // The positions are read last, so those of a read-only or revoked server are final.
         let variables = self.variables(&["server_uuid"]).await?;
         let status = self.status().await?;
@@ -294,7 +298,7 @@ fn by_name(rows: &[Row], column: &str) -> Row {
 
 /// A replica that was restored from a backup has its position only in `gtid_slave_pos`, and a
 /// former writer only in its binary log.
-fn mariadb_positions(row: &Row, fetched: &str) -> Result<Positions, String> {
+fn mariadb_positions(row: &Row, fetched: &str) -> Result<Positions, ExecutorError> {
     let (logged, replicated) = (row.required("logged")?, row.required("replicated")?);
     let by_domain = |domain, _| (domain, 0);
     let applied = latest(&[logged, replicated], by_domain)?;
@@ -321,13 +325,15 @@ fn mariadb_positions(row: &Row, fetched: &str) -> Result<Positions, String> {
 }
 
 /// The last GTID for each `key` of domain and server id. The earlier list wins a tie.
-fn latest(lists: &[&str], key: fn(u64, u64) -> (u64, u64)) -> Result<String, String> {
+fn latest(lists: &[&str], key: fn(u64, u64) -> (u64, u64)) -> Result<String, ExecutorError> {
     let mut latest = BTreeMap::new();
     let gtids = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
     for gtid in gtids.filter(|gtid| !gtid.is_empty()) {
         let numbers: Option<Vec<u64>> = gtid.split('-').map(|one| one.parse().ok()).collect();
         let Some(&[domain, server, sequence]) = numbers.as_deref() else {
-            return Err(format!("the server shows {gtid} as a GTID"));
+            return Err(ExecutorError::Precondition(format!(
+                "the server shows {gtid} as a GTID"
+            )));
         };
         let last = (latest.entry(key(domain, server))).or_insert((sequence, gtid));
         if sequence > last.0 {

@@ -12,6 +12,7 @@ mod requirements;
 mod sessions;
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use quorumsql_config::ServerAddress;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector};
@@ -20,6 +21,7 @@ use quorumsql_topology::promotion::{Inspection, Lack, Operation};
 use self::blockers::LockWatch;
 use self::dialect::Dialect;
 use super::connection::Connection;
+use super::error::ExecutorError;
 use super::server::{Login, Server};
 
 /// The semi-sync timeout in milliseconds: 49 days, the most that every platform takes.
@@ -51,15 +53,15 @@ impl Server for Mysql {
         }
     }
 
-    async fn end_other_sessions(&mut self) -> Result<(), String> {
+    async fn end_other_sessions(&mut self) -> Result<(), ExecutorError> {
         self.end_sessions().await
     }
 
-    async fn lacks(&mut self) -> Result<Vec<Lack>, String> {
+    async fn lacks(&mut self) -> Result<Vec<Lack>, ExecutorError> {
         self.requirements().await
     }
 
-    async fn inspect(&mut self, _: &BTreeSet<ServerAddress>) -> Result<Inspection, String> {
+    async fn inspect(&mut self, _: &BTreeSet<ServerAddress>) -> Result<Inspection, ExecutorError> {
         self.inspection().await
     }
 
@@ -67,12 +69,26 @@ impl Server for Mysql {
         &mut self,
         operation: &Operation,
         connector: &ProbeConnector,
-    ) -> Result<(), String> {
-        (self.locks.locked_out_at, self.connection.error_code) = (None, None);
+    ) -> Result<(), ExecutorError> {
+        self.locks.locked_out_at = None;
+        let result = self.carry_out(operation, connector).await;
+        if result.as_ref().is_err_and(ExecutorError::is_lock_conflict) {
+            self.locks.locked_out_at = Some(Instant::now());
+        }
+        result
+    }
+}
+
+impl Mysql {
+    async fn carry_out(
+        &mut self,
+        operation: &Operation,
+        connector: &ProbeConnector,
+    ) -> Result<(), ExecutorError> {
         if !matches!(operation, Operation::EndSessions(_)) {
             self.check_no_pending_stop().await?;
         }
-        let result = match operation {
+        match operation {
             Operation::EndSessions(ids) => self.end_blockers(ids).await,
             Operation::StopWrites => self.stop_writes().await,
             Operation::Revoke => self.revoke().await,
@@ -88,11 +104,6 @@ impl Server for Mysql {
             Operation::Disconnect => self.disconnect_replicas().await,
             Operation::Barrier(_) => self.barrier(connector).await,
             Operation::Slots(_) => Ok(()),
-        };
-        result.inspect_err(|_| self.note_lockout())
-    }
-
-    fn is_locked_out(&self) -> bool {
-        self.locks.locked_out_at.is_some()
+        }
     }
 }

@@ -11,13 +11,14 @@ use super::dialect::{Dialect, literal};
 use super::inspection::{Channel, PROTECTING, REPLICA_FLAG, SOURCE_FLAG, TIMEOUT};
 use super::{FOR_EVER, Mysql};
 use crate::executor::connection::pause;
+use crate::executor::error::ExecutorError;
 
 /// How long a promotion tries to get rid of a partial transaction with the help of one acker.
 const ROLLBACK_PATIENCE: Duration = Duration::from_millis(700);
 
 impl Mysql {
     /// Sets global variables in the given order.
-    async fn set(&mut self, variables: &[(&str, &str)]) -> Result<(), String> {
+    async fn set(&mut self, variables: &[(&str, &str)]) -> Result<(), ExecutorError> {
         let assignment = |&(name, value): &(&str, &str)| {
             format!("GLOBAL {} = {value}", self.dialect.variable(name))
         };
@@ -26,7 +27,7 @@ impl Mysql {
         self.connection.execute(&sql).await
     }
 
-    async fn stop_io_thread(&mut self) -> Result<(), String> {
+    async fn stop_io_thread(&mut self) -> Result<(), ExecutorError> {
         if self.dialect == Dialect::Mariadb {
             // The thread says goodbye on a new connection, which a silent source holds up.
             (self.set(&[("rpl_semi_sync_replica_kill_conn_timeout", "1")])).await?;
@@ -38,9 +39,10 @@ impl Mysql {
         &mut self,
         source: &ServerAddress,
         turns_on_gtids: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExecutorError> {
         let (account, options) = (&self.login.account, &self.login.replication_options);
-        let sql = (self.dialect).change_source(source, account, options, turns_on_gtids)?;
+        let sql = (self.dialect).change_source(source, account, options, turns_on_gtids);
+        let sql = sql.map_err(ExecutorError::Precondition)?;
         let title = self.dialect.change_source_title();
         (self
             .connection
@@ -49,7 +51,7 @@ impl Mysql {
     }
 
     /// Never ends semi-sync to get on: the clients of waiting commits would hear success.
-    pub(super) async fn stop_writes(&mut self) -> Result<(), String> {
+    pub(super) async fn stop_writes(&mut self) -> Result<(), ExecutorError> {
         let variable = match self.dialect {
             Dialect::Mysql => "super_read_only",
             Dialect::Mariadb => "read_only",
@@ -58,12 +60,13 @@ impl Mysql {
         // read-only already.
         let result = self.set(&[(variable, "1")]).await;
         if self.status().await?.commits_wait() {
-            return Err("a commit still waits for a replica".into());
+            let met_lock = result.is_err_and(|error| error.is_lock_conflict());
+            return Err(ExecutorError::CommitWaits { met_lock });
         }
         result
     }
 
-    pub(super) async fn revoke(&mut self) -> Result<(), String> {
+    pub(super) async fn revoke(&mut self) -> Result<(), ExecutorError> {
         let Some(channel) = self.channel().await? else {
             return Ok(());
         };
@@ -79,7 +82,10 @@ impl Mysql {
         Ok(())
     }
 
-    pub(super) async fn await_position(&mut self, position: &Position) -> Result<(), String> {
+    pub(super) async fn await_position(
+        &mut self,
+        position: &Position,
+    ) -> Result<(), ExecutorError> {
         loop {
             let channel = self.channel().await?;
             let applied = self.positions(channel.as_ref()).await?.applied;
@@ -87,14 +93,16 @@ impl Mysql {
                 return Ok(());
             }
             if !channel.as_ref().is_some_and(Channel::sql_runs) {
-                return Err(format!("its SQL thread is stopped at {applied}"));
+                return Err(ExecutorError::Precondition(format!(
+                    "its SQL thread is stopped at {applied}"
+                )));
             }
             pause().await;
         }
     }
 
     /// Sets the timeout in either case: an inspection knows a restart by its absence.
-    pub(super) async fn require(&mut self, waits: bool) -> Result<(), String> {
+    pub(super) async fn require(&mut self, waits: bool) -> Result<(), ExecutorError> {
         let mut variables = PROTECTING.to_vec();
         if self.dialect == Dialect::Mariadb {
             variables.retain(|(name, _)| !name.ends_with("_count"));
@@ -112,7 +120,7 @@ impl Mysql {
     pub(super) async fn promote(
         &mut self,
         ackers: Option<&BTreeSet<ServerAddress>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExecutorError> {
         // From here on, an inspection knows a restart.
         self.set(&[(TIMEOUT, FOR_EVER)]).await?;
         if let Some(channel) = self.channel().await? {
@@ -133,7 +141,10 @@ impl Mysql {
     /// MySQL's `STOP REPLICA` waits a minute for the rest of a transaction that was cut off (bug
     /// 96400). The applier rolls such a transaction back as soon as any source greets it. An acker
     /// can be that source, because it has nothing that this server lacks.
-    async fn roll_back_partial_transaction(&mut self, acker: &ServerAddress) -> Result<(), String> {
+    async fn roll_back_partial_transaction(
+        &mut self,
+        acker: &ServerAddress,
+    ) -> Result<(), ExecutorError> {
         if !self.owns_transaction().await? {
             return Ok(());
         }
@@ -147,7 +158,7 @@ impl Mysql {
         Ok(())
     }
 
-    async fn owns_transaction(&mut self) -> Result<bool, String> {
+    async fn owns_transaction(&mut self) -> Result<bool, ExecutorError> {
         let sql = "SELECT @@global.gtid_owned AS owned";
         Ok(!self.connection.row(sql).await?.text("owned").is_empty())
     }
@@ -157,7 +168,7 @@ impl Mysql {
         source: &ServerAddress,
         confirms: bool,
         within: Option<&Position>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExecutorError> {
         self.stop_writes().await?;
         let before = self.channel().await?.map(|channel| channel.source());
         let has_source = before.as_ref().is_some_and(|one| one.address == *source);
@@ -193,9 +204,9 @@ impl Mysql {
         }
         let applied = positions.applied;
         if let Some(within) = within.filter(|within| !within.includes(&applied)) {
-            return Err(format!(
+            return Err(ExecutorError::Precondition(format!(
                 "it has applied {applied}, and {source} has {within}"
-            ));
+            )));
         }
 
         self.set(&[(SOURCE_FLAG, "0")]).await?;
@@ -217,7 +228,7 @@ impl Mysql {
 
     /// Sets the position that MariaDB asks its source for. That rewrites a table, so it is spared
     /// where the position is right.
-    async fn resume_at(&mut self, applied: &Position) -> Result<(), String> {
+    async fn resume_at(&mut self, applied: &Position) -> Result<(), ExecutorError> {
         let sql = "SELECT @@global.gtid_slave_pos AS position";
         let present = Position::GtidList(self.connection.row(sql).await?.text("position").into());
         if present.includes(applied) {
@@ -227,7 +238,7 @@ impl Mysql {
         self.set(&[("gtid_replica_pos", &position)]).await
     }
 
-    pub(super) async fn dismiss(&mut self) -> Result<(), String> {
+    pub(super) async fn dismiss(&mut self) -> Result<(), ExecutorError> {
         self.set(&[(REPLICA_FLAG, "0")]).await?;
         if self.channel().await?.is_some_and(|one| one.io_runs()) {
             self.stop_io_thread().await?;

@@ -9,6 +9,7 @@ use super::dialect::{Dialect, literal};
 use super::inspection::{Channel, REPLICA_FLAG, SOURCE_FLAG, Variables};
 use super::{Mysql, connection_settings, events};
 use crate::executor::connection::{blocking, cannot_end_sessions, unreachable_socket};
+use crate::executor::error::ExecutorError;
 use crate::executor::grants::mysql_privileges;
 
 type Version = [u32; 3];
@@ -39,7 +40,7 @@ const FILTERS: [&str; 10] = [
 ];
 
 impl Mysql {
-    pub(super) async fn requirements(&mut self) -> Result<Vec<Lack>, String> {
+    pub(super) async fn requirements(&mut self) -> Result<Vec<Lack>, ExecutorError> {
         let dialect = self.dialect;
         let sql = "SELECT VERSION() AS version, CURRENT_USER() AS account";
         let identity = self.connection.row(sql).await?;

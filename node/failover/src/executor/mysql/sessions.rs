@@ -4,14 +4,12 @@
 //! kills a barrier's idle connection, and the server closes it after one idle second. A barrier
 //! that has begun keeps waiting for a replica, killed or not.
 
-use std::time::Instant;
-
-use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_wire::sql::MysqlCommand;
 
 use super::Mysql;
 use crate::executor::connection::{Connection, pause};
+use crate::executor::error::{ExecutorError, error_code};
 
 /// The most barriers that may wait on a server. An abandoned one stays until a replica confirms.
 const MAX_BARRIERS: usize = 8;
@@ -24,7 +22,7 @@ const IS_REPLICA: &str = "command LIKE 'Binlog Dump%'";
 
 impl Mysql {
     /// The ids of the account's other connections that meet `condition`.
-    async fn sessions(&mut self, condition: &str) -> Result<Vec<u64>, String> {
+    async fn sessions(&mut self, condition: &str) -> Result<Vec<u64>, ExecutorError> {
         let sql = format!(
             "SELECT id FROM information_schema.processlist WHERE id <> CONNECTION_ID() AND {condition} \
              AND user = (SELECT user FROM information_schema.processlist WHERE id = CONNECTION_ID())"
@@ -33,15 +31,21 @@ impl Mysql {
         rows.iter().map(|row| row.number("id")).collect()
     }
 
-    async fn kill(&mut self, id: u64) -> Result<(), String> {
+    async fn kill(&mut self, id: u64) -> Result<(), ExecutorError> {
         let sql = MysqlCommand::kill_connection_sql(id);
         match self.connection.try_rows(&sql).await {
-            Err(ConnectError::Server { error, .. }) if error.code == ER_NO_SUCH_THREAD => Ok(()),
-            result => (result.map(drop)).map_err(|error| format!("KILL {id}: {error}")),
+            Err(error) if error_code(&error) != Some(ER_NO_SUCH_THREAD) => {
+                Err(ExecutorError::Statement {
+                    statement: format!("KILL {id}"),
+                    message: error.to_string(),
+                    code: error_code(&error),
+                })
+            }
+            _ => Ok(()),
         }
     }
 
-    pub(super) async fn end_sessions(&mut self) -> Result<(), String> {
+    pub(super) async fn end_sessions(&mut self) -> Result<(), ExecutorError> {
         let barrier = self.dialect.barrier();
         let condition = format!("NOT ({IS_REPLICA}) AND NOT (info <=> '{barrier}')");
         // A session that begins after this list has yet to confirm the lock, so it is left alone.
@@ -62,16 +66,15 @@ impl Mysql {
     }
 
     /// Fails while an earlier session's `STOP REPLICA` runs, which could undo an operation.
-    pub(super) async fn check_no_pending_stop(&mut self) -> Result<(), String> {
+    pub(super) async fn check_no_pending_stop(&mut self) -> Result<(), ExecutorError> {
         if self.has_pending_stop && !self.sessions(&format!("info = '{STOP}'")).await?.is_empty() {
-            self.locks.locked_out_at = Some(Instant::now());
-            return Err(format!("an earlier {STOP} still waits for its SQL thread"));
+            return Err(ExecutorError::PendingStop);
         }
         self.has_pending_stop = false;
         Ok(())
     }
 
-    pub(super) async fn disconnect_replicas(&mut self) -> Result<(), String> {
+    pub(super) async fn disconnect_replicas(&mut self) -> Result<(), ExecutorError> {
         let ids = self.sessions(IS_REPLICA).await?;
         for &id in &ids {
             self.kill(id).await?;
@@ -82,36 +85,40 @@ impl Mysql {
         Ok(())
     }
 
-    pub(super) async fn barrier(&mut self, connector: &ProbeConnector) -> Result<(), String> {
+    pub(super) async fn barrier(
+        &mut self,
+        connector: &ProbeConnector,
+    ) -> Result<(), ExecutorError> {
         self.check_waiting().await?;
         let statement = self.dialect.barrier();
         if self.sessions(&format!("info = '{statement}'")).await?.len() >= MAX_BARRIERS {
-            return Err(format!(
+            return Err(ExecutorError::Precondition(format!(
                 "no replica has confirmed the last {MAX_BARRIERS} statements {statement}"
-            ));
+            )));
         }
         let connecting = connector.connect(&self.login.server, &self.login.account);
-        let probe = connecting.await.map_err(|error| error.to_string())?;
-        let mut own = Connection::new(probe, self.dialect.setup());
+        let mut own = Connection::new(connecting.await?, self.dialect.setup());
         own.execute("SET wait_timeout = 1").await?;
         let row = (own.row("SELECT @@sql_log_bin AND @@log_bin AS is_logged")).await?;
         if !row.is_on("is_logged") {
-            return Err("the executor's statements are not written to the binary log".into());
+            return Err(ExecutorError::precondition(
+                "the executor's statements are not written to the binary log",
+            ));
         }
         self.check_no_read_lock(&mut own).await?;
         // A former holder has lost its main session, so it fails here and logs nothing.
         self.check_waiting().await?;
-        let result = own.execute(statement).await;
-        self.connection.error_code = own.error_code;
-        result?;
+        own.execute(statement).await?;
         self.check_waiting().await
     }
 
     /// A barrier proves nothing on a server that does not wait.
-    async fn check_waiting(&mut self) -> Result<(), String> {
+    async fn check_waiting(&mut self) -> Result<(), ExecutorError> {
         if self.status().await?.is_waiting() {
             return Ok(());
         }
-        Err("its commits do not wait for a replica".into())
+        Err(ExecutorError::precondition(
+            "its commits do not wait for a replica",
+        ))
     }
 }

@@ -4,6 +4,7 @@ use quorumsql_topology::promotion::{Blocker, Hold};
 
 use super::Pgsql;
 use crate::executor::connection::Row;
+use crate::executor::error::ExecutorError;
 
 /// The most suspects that are read.
 const MAX_SUSPECTS: usize = 256;
@@ -29,7 +30,7 @@ const OLD_SNAPSHOTS: [&str; 2] = [
 
 impl Pgsql {
     /// What holds up the startup process, by its wait in `state`.
-    pub(super) async fn hold(&mut self, state: &Row) -> Result<Option<Hold>, String> {
+    pub(super) async fn hold(&mut self, state: &Row) -> Result<Option<Hold>, ExecutorError> {
         let wait = (state.text("startup_wait_type"), state.text("startup_wait"));
         let [rank, condition] = match wait {
             (_, "RecoveryPause") => return Ok(Some(Hold::Paused)),
@@ -50,7 +51,7 @@ impl Pgsql {
         Ok(Some(Hold::Blocked(suspects(&rows)?)))
     }
 
-    pub(super) async fn end_blockers(&mut self, pids: &[u64]) -> Result<(), String> {
+    pub(super) async fn end_blockers(&mut self, pids: &[u64]) -> Result<(), ExecutorError> {
         for pid in pids {
             let end = format!("SELECT pg_terminate_backend({pid}, {PATIENCE_MS})");
             self.connection.rows_if_allowed(&end).await?;
@@ -62,7 +63,7 @@ impl Pgsql {
 
 /// Leaves out the sessions that follow a superuser's in the same database: replay would still wait
 /// for the superuser after their end.
-fn suspects(rows: &[Row]) -> Result<Vec<Blocker>, String> {
+fn suspects(rows: &[Row]) -> Result<Vec<Blocker>, ExecutorError> {
     let (mut suspects, mut hopeless) = (Vec::new(), Vec::new());
     for row in rows {
         let (database, may_end) = (row.text("datid"), row.is_on("may_end"));

@@ -9,6 +9,7 @@ use quorumsql_topology::promotion::{
 
 use super::settings::{TIMEOUTS, pair};
 use crate::executor::connection::{blocking, unlisted_settings};
+use crate::executor::error::ExecutorError;
 
 /// The keywords that choose the source and the account, which are the executor's choice.
 const REPLACED: &str = "application_name dbname fallback_application_name host hostaddr \
@@ -46,8 +47,9 @@ fn text<'a>(settings: impl IntoIterator<Item = &'a ReplicationOption>) -> String
 }
 
 /// The domain's `options`, followed by the settings of `conninfo` that they do not name.
-pub(super) fn with_kept(options: &str, conninfo: &str) -> Result<String, String> {
-    let mut all = replication_options(Protocol::Pgsql, options)?;
+pub(super) fn with_kept(options: &str, conninfo: &str) -> Result<String, ExecutorError> {
+    let mut all =
+        replication_options(Protocol::Pgsql, options).map_err(ExecutorError::Precondition)?;
     let mut kept = own_settings(conninfo);
     kept.retain(|own| all.iter().all(|listed| listed.name != own.name));
     if kept.is_empty() {

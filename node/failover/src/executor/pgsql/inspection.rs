@@ -10,6 +10,7 @@ use super::revocation::{AWAITS_STREAM, NO_SOURCE};
 use super::settings::{self, NOBODY, standby_name};
 use super::{Pgsql, wal};
 use crate::executor::connection::Row;
+use crate::executor::error::ExecutorError;
 
 /// The WAL receiver's `conninfo` has its password masked.
 const STATE: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
@@ -40,7 +41,7 @@ pub(super) struct Progress {
 }
 
 impl Pgsql {
-    pub(super) async fn progress(&mut self) -> Result<Progress, String> {
+    pub(super) async fn progress(&mut self) -> Result<Progress, ExecutorError> {
         let row = self.connection.row(POSITIONS).await?;
         let (in_recovery, applied) = (row.is_on("in_recovery"), row.number("applied")?);
         let received = match row.get("received") {
@@ -57,7 +58,7 @@ impl Pgsql {
     pub(super) async fn inspection(
         &mut self,
         known: &BTreeSet<ServerAddress>,
-    ) -> Result<Inspection, String> {
+    ) -> Result<Inspection, ExecutorError> {
         // The positions are read after the state, so those of a revoked standby are final.
         let (state, mut progress) = loop {
             let state = self.connection.row(STATE).await?;
@@ -67,7 +68,9 @@ impl Pgsql {
             }
         };
         if !state.is_on("sees_all") {
-            return Err("the executor's account is no member of pg_monitor".into());
+            return Err(ExecutorError::precondition(
+                "the executor's account is no member of pg_monitor",
+            ));
         }
         let in_recovery = progress.in_recovery;
         let source = source(&state).filter(|_| in_recovery);
@@ -120,7 +123,7 @@ impl Pgsql {
         state: &Row,
         is_revoked: bool,
         progress: &mut Progress,
-    ) -> Result<Backlog, String> {
+    ) -> Result<Backlog, ExecutorError> {
         let wait = state.text("startup_wait");
         let (applied, received) = (progress.applied, progress.received);
         if received == applied && [NO_SOURCE, AWAITS_STREAM].contains(&wait) {

@@ -17,6 +17,7 @@ use quorumsql_servers::probe::{ProbeConnection, ProbeConnector};
 use quorumsql_topology::promotion::{Inspection, Lack, Operation};
 
 use super::connection::{Connection, pause};
+use super::error::ExecutorError;
 use super::server::{Login, Server};
 
 /// Overrides the defaults of the server, the database and the role. `transaction_timeout` exists
@@ -52,7 +53,7 @@ impl Server for Pgsql {
         }
     }
 
-    async fn end_other_sessions(&mut self) -> Result<(), String> {
+    async fn end_other_sessions(&mut self) -> Result<(), ExecutorError> {
         // A session that begins after this list has yet to confirm the lock, so it is left alone.
         let list = format!("SELECT string_agg(pid::text, ',') AS pids {OTHER_SESSIONS}");
         if let Some(pids) = self.connection.row(&list).await?.get("pids") {
@@ -66,16 +67,23 @@ impl Server for Pgsql {
         Ok(())
     }
 
-    async fn lacks(&mut self) -> Result<Vec<Lack>, String> {
+    async fn lacks(&mut self) -> Result<Vec<Lack>, ExecutorError> {
         requirements::lacks(&mut self.connection, &self.login).await
     }
 
-    async fn inspect(&mut self, known: &BTreeSet<ServerAddress>) -> Result<Inspection, String> {
+    async fn inspect(
+        &mut self,
+        known: &BTreeSet<ServerAddress>,
+    ) -> Result<Inspection, ExecutorError> {
         self.reload_if_due().await?;
         self.inspection(known).await
     }
 
-    async fn run(&mut self, operation: &Operation, _: &ProbeConnector) -> Result<(), String> {
+    async fn run(
+        &mut self,
+        operation: &Operation,
+        _: &ProbeConnector,
+    ) -> Result<(), ExecutorError> {
         self.reload_if_due().await?;
         match operation {
             Operation::StopWrites | Operation::Dismiss | Operation::Disconnect => Ok(()),

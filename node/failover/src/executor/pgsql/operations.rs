@@ -8,6 +8,7 @@ use quorumsql_topology::Position;
 use super::settings::{self, NOBODY, PENDING, any_of, literal, standby_name};
 use super::{Pgsql, connection_settings};
 use crate::executor::connection::pause;
+use crate::executor::error::ExecutorError;
 
 pub(super) const CONNINFO: &str = "primary_conninfo";
 const STANDBY_NAMES: &str = "synchronous_standby_names";
@@ -29,7 +30,7 @@ type Ackers = BTreeSet<ServerAddress>;
 
 impl Pgsql {
     /// Returns when every process of the server has been told to read the configuration files.
-    pub(super) async fn reload_if_due(&mut self) -> Result<(), String> {
+    pub(super) async fn reload_if_due(&mut self) -> Result<(), ExecutorError> {
         if self.is_reloaded {
             return Ok(());
         }
@@ -49,13 +50,13 @@ impl Pgsql {
         Ok(())
     }
 
-    pub(super) async fn setting(&mut self, name: &str) -> Result<String, String> {
+    pub(super) async fn setting(&mut self, name: &str) -> Result<String, ExecutorError> {
         let row = self.connection.row(&format!("SHOW {name}")).await?;
         Ok(row.required(name)?.into())
     }
 
     /// Changes the settings that differ, and puts them in force.
-    pub(super) async fn set(&mut self, settings: &[(&str, &str)]) -> Result<(), String> {
+    pub(super) async fn set(&mut self, settings: &[(&str, &str)]) -> Result<(), ExecutorError> {
         let mut changed = Vec::new();
         for &(name, value) in settings {
             if self.setting(name).await? != value {
@@ -70,20 +71,23 @@ impl Pgsql {
         for (name, value) in changed {
             self.reload_if_due().await?;
             if self.setting(name).await? != value {
-                return Err(format!("ALTER SYSTEM has no effect on {name}"));
+                return Err(ExecutorError::IneffectiveSetting(name.into()));
             }
         }
         Ok(())
     }
 
-    async fn await_row(&mut self, sql: &str) -> Result<(), String> {
+    async fn await_row(&mut self, sql: &str) -> Result<(), ExecutorError> {
         while self.connection.rows(sql).await?.is_empty() {
             pause().await;
         }
         Ok(())
     }
 
-    pub(super) async fn await_position(&mut self, position: &Position) -> Result<(), String> {
+    pub(super) async fn await_position(
+        &mut self,
+        position: &Position,
+    ) -> Result<(), ExecutorError> {
         let wanted = lsn(position)?;
         while self.progress().await?.applied < wanted {
             pause().await;
@@ -91,7 +95,7 @@ impl Pgsql {
         Ok(())
     }
 
-    pub(super) async fn require(&mut self, ackers: Option<&Ackers>) -> Result<(), String> {
+    pub(super) async fn require(&mut self, ackers: Option<&Ackers>) -> Result<(), ExecutorError> {
         self.require_with(ackers, &[]).await
     }
 
@@ -100,7 +104,7 @@ impl Pgsql {
         &mut self,
         ackers: Option<&Ackers>,
         others: &[(&str, &str)],
-    ) -> Result<(), String> {
+    ) -> Result<(), ExecutorError> {
         let Some(ackers) = ackers else {
             return self.set(&[others, &[(STANDBY_NAMES, "")]].concat()).await;
         };
@@ -128,7 +132,7 @@ impl Pgsql {
         .await
     }
 
-    pub(super) async fn promote(&mut self, ackers: Option<&Ackers>) -> Result<(), String> {
+    pub(super) async fn promote(&mut self, ackers: Option<&Ackers>) -> Result<(), ExecutorError> {
         let conninfo = self.setting(CONNINFO).await?;
         // A change of the source would cost a further call of the slow archive.
         let kept = if self.is_own(&conninfo) {
@@ -146,13 +150,15 @@ impl Pgsql {
         &mut self,
         source: &ServerAddress,
         within: Option<&Position>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExecutorError> {
         let before = self.setting(CONNINFO).await?;
         let login = &self.login;
         let options = &connection_settings::with_kept(&login.replication_options, &before)?;
         let conninfo = settings::conninfo(&login.server.address, source, &login.account, options)?;
         if !self.progress().await?.in_recovery {
-            return Err("it is a primary, which only quorumsql rejoin makes a standby".into());
+            return Err(ExecutorError::precondition(
+                "it is a primary, which only quorumsql rejoin makes a standby",
+            ));
         }
         let present = settings::source_address(&before);
         // A standby that follows the source already may rightly have passed `within`.
@@ -160,9 +166,9 @@ impl Pgsql {
             self.set(&[(CONNINFO, "")]).await?;
             let applied = Position::Lsn(self.progress().await?.applied);
             if !within.includes(&applied) {
-                return Err(format!(
+                return Err(ExecutorError::Precondition(format!(
                     "it has replayed {applied}, and {source} has {within}"
-                ));
+                )));
             }
         }
         (self.set(&[(STANDBY_NAMES, NOBODY), (CONNINFO, &conninfo)])).await?;
@@ -170,13 +176,17 @@ impl Pgsql {
         self.connection.execute("SELECT pg_reload_conf()").await
     }
 
-    pub(super) async fn barrier(&mut self, ackers: &Ackers) -> Result<(), String> {
+    pub(super) async fn barrier(&mut self, ackers: &Ackers) -> Result<(), ExecutorError> {
         let progress = self.progress().await?;
         if progress.in_recovery || self.setting(STANDBY_NAMES).await?.is_empty() {
-            return Err("its commits do not wait for a standby".into());
+            return Err(ExecutorError::precondition(
+                "its commits do not wait for a standby",
+            ));
         }
         if ackers.is_empty() {
-            return Err("it has no standby that could confirm".into());
+            return Err(ExecutorError::precondition(
+                "it has no standby that could confirm",
+            ));
         }
         self.connection.execute(NUDGE).await?;
         let names: Vec<_> = ackers.iter().map(standby_name).collect();
@@ -190,10 +200,12 @@ impl Pgsql {
     }
 }
 
-fn lsn(position: &Position) -> Result<u64, String> {
+fn lsn(position: &Position) -> Result<u64, ExecutorError> {
     match position {
         Position::Lsn(lsn) => Ok(*lsn),
-        other => Err(format!("{other} is no position of PostgreSQL")),
+        other => Err(ExecutorError::Precondition(format!(
+            "{other} is no position of PostgreSQL"
+        ))),
     }
 }
 

@@ -7,6 +7,7 @@ use super::{connection_settings, settings, slots};
 use crate::executor::connection::{
     Connection, Row, advisory, blocking, cannot_end_sessions, unreachable_socket,
 };
+use crate::executor::error::ExecutorError;
 use crate::executor::grants::{
     PGSQL_FUNCTIONS, PGSQL_PARAMETERS, PGSQL_REWIND_FUNCTIONS, PGSQL_ROLES,
 };
@@ -34,7 +35,10 @@ struct Settings {
     sources: Row,
 }
 
-pub(super) async fn lacks(connection: &mut Connection, login: &Login) -> Result<Vec<Lack>, String> {
+pub(super) async fn lacks(
+    connection: &mut Connection,
+    login: &Login,
+) -> Result<Vec<Lack>, ExecutorError> {
     let rows = connection.rows(SETTINGS).await?;
     let column = |column| (rows.iter().map(|row| (row.text("name"), row.text(column)))).collect();
     let (values, sources): (Row, Row) = (column("setting"), column("source"));
@@ -59,7 +63,7 @@ pub(super) async fn lacks(connection: &mut Connection, login: &Login) -> Result<
     let options = &login.replication_options;
     if let Err(problem) = settings::conninfo(address, address, &login.account, options) {
         let remedy = "change pgsql-executor_password or replication_options";
-        lacks.push(blocking(problem, remedy));
+        lacks.push(blocking(problem.to_string(), remedy));
     }
     Ok(lacks)
 }

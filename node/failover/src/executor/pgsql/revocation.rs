@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use super::operations::CONNINFO;
 use super::{Pgsql, connection_settings, settings};
 use crate::executor::connection::{Row, pause};
+use crate::executor::error::ExecutorError;
 
 /// The startup process sleeps here when no source has WAL. It has ended the WAL receiver before.
 pub(super) const NO_SOURCE: &str = "RecoveryRetrieveRetryInterval";
@@ -31,7 +32,7 @@ const STARTUP_WAIT: &str = "SELECT wait_event FROM pg_stat_activity \
     WHERE backend_type = 'startup' AND current_setting('restore_command') <> ''";
 
 impl Pgsql {
-    pub(super) async fn revoke(&mut self) -> Result<(), String> {
+    pub(super) async fn revoke(&mut self) -> Result<(), ExecutorError> {
         let conninfo = self.setting(CONNINFO).await?;
         if self.is_own(&conninfo) {
             return Ok(());
@@ -47,7 +48,7 @@ impl Pgsql {
         (self.set(&[("primary_slot_name", ""), (CONNINFO, &conninfo)])).await
     }
 
-    async fn has_slow_archive(&mut self) -> Result<bool, String> {
+    async fn has_slow_archive(&mut self) -> Result<bool, ExecutorError> {
         let began = Instant::now();
         while let Some(row) = self.connection.rows(STARTUP_WAIT).await?.pop() {
             let wait = row.text("wait_event");

@@ -6,6 +6,8 @@ use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
 use quorumsql_topology::promotion::{Waiting, parse_conninfo, replication_options};
 use sha2::{Digest, Sha256};
 
+use crate::executor::error::ExecutorError;
+
 /// The name that no standby has: commits wait, and nobody can confirm them.
 pub(super) const NOBODY: &str = "quorumsql_none";
 
@@ -72,8 +74,9 @@ pub(super) fn conninfo(
     source: &ServerAddress,
     account: &ProbeAccount,
     options: &str,
-) -> Result<String, String> {
-    let options = replication_options(Protocol::Pgsql, options)?;
+) -> Result<String, ExecutorError> {
+    let options =
+        replication_options(Protocol::Pgsql, options).map_err(ExecutorError::Precondition)?;
     let (port, name) = (source.port.to_string(), standby_name(standby));
     let mut pairs = vec![
         ("host", &*source.host),
@@ -102,7 +105,10 @@ pub(super) fn lacks_database(conninfo: &str) -> bool {
 }
 
 /// `conninfo` with the settings for the copying of slots that it does not name.
-pub(super) fn with_defaults(conninfo: &str, account: &ProbeAccount) -> Result<String, String> {
+pub(super) fn with_defaults(
+    conninfo: &str,
+    account: &ProbeAccount,
+) -> Result<String, ExecutorError> {
     let options = parse_conninfo(conninfo).unwrap_or_default();
     let mut text = conninfo.to_owned();
     for default in [("dbname", &*account.database)].into_iter().chain(TIMEOUTS) {
@@ -111,12 +117,14 @@ pub(super) fn with_defaults(conninfo: &str, account: &ProbeAccount) -> Result<St
         }
     }
     if text.contains(['\0', '\n']) {
-        return Err("primary_conninfo cannot hold a line break or a zero byte".into());
+        return Err(ExecutorError::precondition(
+            "primary_conninfo cannot hold a line break or a zero byte",
+        ));
     }
     if text.len() > MAX_CONNINFO {
-        return Err(format!(
+        return Err(ExecutorError::Precondition(format!(
             "primary_conninfo would exceed {MAX_CONNINFO} bytes"
-        ));
+        )));
     }
     Ok(text)
 }
@@ -182,7 +190,7 @@ mod tests {
                 "postgres"
             ]
         );
-        assert_eq!(with_defaults(&text, &account), Ok(text));
+        assert_eq!(with_defaults(&text, &account).unwrap(), text);
         let text = conninfo(&address(1), &address(2), &account, "passfile=/p").unwrap();
         assert!(!text.contains("password"), "{text}");
         assert_eq!(literal(r"a'\"), r"E'a''\\'");

@@ -6,6 +6,7 @@
 //! length in the record's header tells these apart.
 
 use crate::executor::connection::Connection;
+use crate::executor::error::ExecutorError;
 
 const SHORT_PAGE_HEADER: u64 = 24;
 /// The header of a segment's first page.
@@ -30,14 +31,16 @@ pub(super) async fn is_torn(
     connection: &mut Connection,
     replayed: u64,
     received: u64,
-) -> Result<bool, String> {
+) -> Result<bool, ExecutorError> {
     let sizes = connection.row(SIZES).await?;
     let layout = Layout {
         page: sizes.number("page")?,
         segment: sizes.number("segment")?,
     };
     if layout.page <= LONG_PAGE_HEADER || !(layout.page..=1 << 32).contains(&layout.segment) {
-        return Err("the server shows impossible sizes of its WAL".into());
+        return Err(ExecutorError::precondition(
+            "the server shows impossible sizes of its WAL",
+        ));
     }
     let start = layout.skip_page_header(replayed);
     if layout.end(start, RECORD_HEADER) > received {

@@ -234,13 +234,13 @@ impl<'a> Upkeep<'a> {
             }
             Waiting::ForAny => format!(
                 "{} confirms commits, but the cluster has not registered it as a synchronous replica",
-                self.strangers().next()?
+                self.unregistered_confirmers().next()?
             ),
         })
     }
 
     /// The semi-synchronous replicas that are no ackers.
-    fn strangers(&self) -> impl Iterator<Item = &'a ServerAddress> {
+    fn unregistered_confirmers(&self) -> impl Iterator<Item = &'a ServerAddress> {
         let confirms =
             |replica: &Inspection| replica.confirms && replica.receives_from(self.writer);
         let others = self

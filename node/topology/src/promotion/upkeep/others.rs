@@ -10,7 +10,7 @@ impl Upkeep<'_> {
     /// Brings the other members to the writer, without letting them confirm.
     pub(in crate::promotion) fn attach_others(&self) -> Option<Work> {
         let situation = self.situation;
-        let strangers: Vec<_> = self.strangers().collect();
+        let unregistered: Vec<_> = self.unregistered_confirmers().collect();
         self.memory
             .at_once(self.others().filter_map(|(server, replica)| {
                 let gap = replica
@@ -18,7 +18,7 @@ impl Upkeep<'_> {
                     .filter(|_| !replica.is_writable && !replica.is_revoked);
                 let operation = if gap.is_some() && !situation.is_given_up(server) {
                     Operation::Revoke
-                } else if strangers.contains(&server) {
+                } else if unregistered.contains(&server) {
                     Operation::Dismiss
                 } else if !replica.is_writable && situation.exemption(server).is_none() {
                     self.attachment(replica, false)?

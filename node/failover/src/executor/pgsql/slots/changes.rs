@@ -4,6 +4,7 @@ use quorumsql_topology::Position;
 use quorumsql_topology::promotion::SlotChange;
 
 use super::{AWAITED, FEEDBACK, ON, SLOT_NAME, SYNC};
+use crate::executor::error::ExecutorError;
 use crate::executor::pgsql::Pgsql;
 use crate::executor::pgsql::settings::{self, literal, standby_name};
 
@@ -11,7 +12,7 @@ impl Pgsql {
     pub(in crate::executor::pgsql) async fn change_slots(
         &mut self,
         change: &SlotChange,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExecutorError> {
         let statements: Vec<_> = match change {
             SlotChange::Drop(names) => names.iter().map(|name| drop_slot(name)).collect(),
             SlotChange::Create(members) => (members.iter())
@@ -38,7 +39,7 @@ impl Pgsql {
         Ok(())
     }
 
-    async fn start_copying(&mut self) -> Result<(), String> {
+    async fn start_copying(&mut self) -> Result<(), ExecutorError> {
         // A standby that an earlier build has attached names no database.
         let conninfo = self.setting("primary_conninfo").await?;
         let conninfo = settings::with_defaults(&conninfo, &self.login.account)?;
@@ -48,21 +49,21 @@ impl Pgsql {
             if self.setting(name).await? != "on" {
                 self.alter_system(&format!("SET {name} = '{ON}'")).await?;
                 if self.setting(name).await? != "on" {
-                    return Err(format!("ALTER SYSTEM has no effect on {name}"));
+                    return Err(ExecutorError::IneffectiveSetting(name.into()));
                 }
             }
         }
         Ok(())
     }
 
-    async fn stop_copying(&mut self) -> Result<(), String> {
+    async fn stop_copying(&mut self) -> Result<(), ExecutorError> {
         for name in self.own_copy_settings().await? {
             self.alter_system(&format!("RESET {name}")).await?;
         }
         Ok(())
     }
 
-    async fn alter_system(&mut self, action: &str) -> Result<(), String> {
+    async fn alter_system(&mut self, action: &str) -> Result<(), ExecutorError> {
         self.is_reloaded = false;
         let statement = format!("ALTER SYSTEM {action}");
         self.connection.execute(&statement).await?;

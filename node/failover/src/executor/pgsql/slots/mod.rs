@@ -12,6 +12,7 @@ pub(super) use self::requirements::lacks;
 use super::Pgsql;
 use super::settings::{self, is_standby_name, standby_name};
 use crate::executor::connection::{Connection, Row};
+use crate::executor::error::ExecutorError;
 use crate::executor::server::Login;
 
 const SLOT_NAME: &str = "primary_slot_name";
@@ -64,7 +65,10 @@ impl Settings {
 
 impl Pgsql {
     /// Members' slots are looked up among `known`.
-    pub(super) async fn slots(&mut self, known: &BTreeSet<ServerAddress>) -> Result<Slots, String> {
+    pub(super) async fn slots(
+        &mut self,
+        known: &BTreeSet<ServerAddress>,
+    ) -> Result<Slots, ExecutorError> {
         let (mut slots, settings) = read(&mut self.connection, &self.login, known).await?;
         if slots.may_keep {
             slots.redo = self.connection.row(REDO).await?.number("redo")?;
@@ -76,7 +80,7 @@ impl Pgsql {
     }
 
     /// The parameters that the executor has turned on for the copying of slots.
-    async fn own_copy_settings(&mut self) -> Result<Vec<String>, String> {
+    async fn own_copy_settings(&mut self) -> Result<Vec<String>, ExecutorError> {
         let sql = format!(
             "SELECT name FROM unnest('{{{SYNC},{FEEDBACK}}}'::text[]) AS name, \
              pg_read_binary_file('postgresql.auto.conf', 0, 1048576, true) AS file \
@@ -92,7 +96,7 @@ async fn read(
     connection: &mut Connection,
     login: &Login,
     known: &BTreeSet<ServerAddress>,
-) -> Result<(Slots, Settings), String> {
+) -> Result<(Slots, Settings), ExecutorError> {
     let settings = Settings(connection.rows(SETTINGS).await?);
     let rows = connection.rows(SLOTS).await?;
     let capacity: usize = settings.value("max_replication_slots").parse().unwrap_or(0);

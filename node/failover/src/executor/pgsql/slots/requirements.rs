@@ -8,6 +8,7 @@ use quorumsql_topology::promotion::{Lack, Slot, SlotKind, Slots, UsedSlot};
 
 use super::{PARAMETERS, SLOT_NAME, SYNC, Settings, read};
 use crate::executor::connection::{Connection, advisory, blocking};
+use crate::executor::error::ExecutorError;
 use crate::executor::server::Login;
 
 const STATE: &str = "SELECT pg_is_in_recovery() AS in_recovery, session_user AS role";
@@ -16,7 +17,7 @@ const STATE: &str = "SELECT pg_is_in_recovery() AS in_recovery, session_user AS 
 pub(in crate::executor::pgsql) async fn lacks(
     connection: &mut Connection,
     login: &Login,
-) -> Result<Vec<Lack>, String> {
+) -> Result<Vec<Lack>, ExecutorError> {
     let (slots, settings) = read(connection, login, &BTreeSet::new()).await?;
     let state = connection.row(STATE).await?;
     let role = pgsql_identifier(state.text("role"));

@@ -1,0 +1,71 @@
+//! The failures of the executor's work on a server.
+
+use std::time::Duration;
+
+use quorumsql_servers::pool::ConnectError;
+
+pub(super) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
+/// MySQL stops no applier during `LOCK INSTANCE FOR BACKUP`.
+const ER_LOCKED_FOR_BACKUP: u16 = 3857;
+
+/// A failed inspection or operation. The text is a clause about the server for the operator, and
+/// never shows the password.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExecutorError {
+    #[error(transparent)]
+    Connection(#[from] ConnectError),
+    /// A statement has failed. `message` is a text because it may have been redacted.
+    #[error("{statement}: {message}")]
+    Statement {
+        statement: String,
+        message: String,
+        code: Option<u16>,
+    },
+    #[error("no answer within {} ms", .0.as_millis())]
+    Timeout(Duration),
+    #[error("the server answered with no row")]
+    NoRow,
+    #[error("the server does not show {0}")]
+    MissingValue(String),
+    #[error("ALTER SYSTEM has no effect on {0}")]
+    IneffectiveSetting(String),
+    #[error("a global read lock holds up its commits")]
+    GlobalReadLock,
+    #[error("its SQL thread waits for a lock")]
+    ApplierBlocked,
+    #[error("an earlier STOP REPLICA still waits for its SQL thread")]
+    PendingStop,
+    /// `met_lock`: setting the server read-only has also failed on a lock.
+    #[error("a commit still waits for a replica")]
+    CommitWaits { met_lock: bool },
+    /// The server's state or the configuration rules the step out, for the given reason.
+    #[error("{0}")]
+    Precondition(String),
+}
+
+impl ExecutorError {
+    pub(super) fn precondition(reason: impl Into<String>) -> Self {
+        Self::Precondition(reason.into())
+    }
+
+    /// Whether another session's lock has caused the failure (MySQL and MariaDB only). The
+    /// executor then keeps its session, and the next inspection lists the possible blockers.
+    pub(super) fn is_lock_conflict(&self) -> bool {
+        let is_lock = |code| matches!(code, Some(ER_LOCK_WAIT_TIMEOUT | ER_LOCKED_FOR_BACKUP));
+        match self {
+            Self::Connection(error) => is_lock(error_code(error)),
+            Self::Statement { code, .. } => is_lock(*code),
+            Self::CommitWaits { met_lock } => *met_lock,
+            Self::GlobalReadLock | Self::ApplierBlocked | Self::PendingStop => true,
+            _ => false,
+        }
+    }
+}
+
+/// MySQL's error number, if the server has answered with an error; 0 on PostgreSQL.
+pub(super) fn error_code(error: &ConnectError) -> Option<u16> {
+    match error {
+        ConnectError::Server { error, .. } => Some(error.code),
+        _ => None,
+    }
+}
