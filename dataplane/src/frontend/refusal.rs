@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use quorumsql_config::Protocol;
 use quorumsql_io::Link;
+use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_wire::mysql::{PacketWriter, error_code};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
@@ -23,7 +24,7 @@ const REASON: &str =
 pub(crate) fn note(ctx: &WorkerContext, protocol: Protocol, client: &str) -> Vec<u8> {
     ctx.stats(protocol).denied_limit.add(1);
     ctx.logins.refusals.log(client, REASON);
-    ctx.note_refused_login(protocol, "", client, REASON);
+    ctx.note_refused_login(protocol, "", client, REASON, RefusalCause::Denied);
     match protocol {
         Protocol::Mysql => {
             let mut bytes = Vec::new();

@@ -23,8 +23,6 @@ use crate::problems::DoubtedServer;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A KILL has no partial result to show instead.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Why a member does not answer a request that is newer than its build.
-const OLDER_BUILD: &str = "it runs an older build";
 /// Of a list: a message between nodes may have 8 MiB.
 pub const MAX_BYTES: usize = 7 << 20;
 /// Begins the requests of PgBouncer's console, which the admin interface answers.
@@ -99,14 +97,19 @@ pub(super) struct NodeTotals {
 #[error("member {name} does not answer ({cause})")]
 pub struct SilentMember {
     name: String,
-    cause: String,
+    pub(super) cause: Silence,
 }
 
-impl SilentMember {
-    /// Whether the member's build does not know the request.
-    pub(super) fn has_older_build(&self) -> bool {
-        self.cause == OLDER_BUILD
-    }
+/// The reason why a member gave no usable answer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Silence {
+    /// The member's build does not know the request.
+    #[error("it runs an older build")]
+    OlderBuild,
+    #[error("{0}")]
+    Unreadable(serde_json::Error),
+    #[error("{0}")]
+    CallFailed(String),
 }
 
 /// A member, its answer, and how long that took.
@@ -272,9 +275,9 @@ impl Statistics {
         };
         let cause = match answer.map(|text| serde_json::from_str(&text)) {
             Ok(Ok(answer)) => return Ok((member, answer, started.elapsed())),
-            Ok(Err(error)) => error.to_string(),
-            Err(status) if status.code() == Code::Unimplemented => OLDER_BUILD.into(),
-            Err(status) => status.message().into(),
+            Ok(Err(error)) => Silence::Unreadable(error),
+            Err(status) if status.code() == Code::Unimplemented => Silence::OlderBuild,
+            Err(status) => Silence::CallFailed(status.message().into()),
         };
         Err(SilentMember {
             name: member.name,

@@ -57,6 +57,16 @@ pub struct StatementError {
     pub message: String,
 }
 
+/// The reason why the node has refused a login.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum RefusalCause {
+    /// The node does not admit the client: a wrong password, a limit, an access rule.
+    #[default]
+    Denied,
+    /// The node could not check the account, for example because no server answers.
+    Unchecked,
+}
+
 /// A login that the node has refused.
 #[derive(Clone, Debug, Default)]
 pub struct RefusedLogin {
@@ -66,6 +76,8 @@ pub struct RefusedLogin {
     pub client: String,
     /// The text that the client has received.
     pub message: String,
+    /// The reason for the refusal.
+    pub cause: RefusalCause,
 }
 
 /// The errors of one protocol's clients, on one worker or summed over all.
@@ -117,11 +129,12 @@ impl ClientErrors {
     }
 
     /// Counts a login that the node refuses.
-    pub fn note_login(&mut self, user: &str, client: &str, message: &str) {
+    pub fn note_login(&mut self, user: &str, client: &str, message: &str, cause: RefusalCause) {
         self.logins.note(RefusedLogin {
             user: cut(user),
             client: client.into(),
             message: cut(message),
+            cause,
         });
     }
 

@@ -95,8 +95,33 @@ pub struct PoolRow {
     pub queued: u64,
     /// The part of `err` in which the server has refused the login.
     pub refused: u64,
-    /// Why the last failed attempt to open a connection has failed.
-    pub last_error: String,
+    /// The last failed attempt to open a connection.
+    pub last_failure: LoginFailure,
+}
+
+/// A pool's failed attempt to open a connection. The default stands for no failure.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct LoginFailure {
+    /// The kind of the error.
+    pub kind: LoginFailureKind,
+    /// The text of the error.
+    pub message: String,
+    /// The user name on the server.
+    pub user: String,
+    /// The id of the MCP target that wanted the connection; empty for a client.
+    pub target: String,
+}
+
+/// The kinds of [`LoginFailure`] that point to a password.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum LoginFailureKind {
+    /// The account's `password_ref` gives no password.
+    UnreadablePassword,
+    /// The server has denied the account access.
+    AccessDenied,
+    /// Any other failure, such as a timeout or a full server.
+    #[default]
+    Other,
 }
 
 /// A snapshot of the data plane's counters. It is not atomic: workers keep counting while their

@@ -6,6 +6,7 @@ use std::{fmt, io};
 
 use quorumsql_config::tls::TlsError;
 use quorumsql_config::{HostgroupId, Server};
+use quorumsql_observe::stats::LoginFailureKind;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 
 use super::limits::scopes::Scope;
@@ -140,6 +141,19 @@ impl ConnectError {
             Self::UnreadablePassword(_) => true,
             Self::AwaitedPassword(cause) => cause.is_refusal(),
             Self::Io(_) | Self::Timeout | Self::Protocol(_) => false,
+        }
+    }
+
+    /// The kind under which the pool's statistics record the error.
+    pub(super) fn failure_kind(&self) -> LoginFailureKind {
+        match self {
+            Self::UnreadablePassword(_) => LoginFailureKind::UnreadablePassword,
+            Self::AwaitedPassword(cause) => match **cause {
+                Self::UnreadablePassword(_) => LoginFailureKind::UnreadablePassword,
+                _ => LoginFailureKind::AccessDenied,
+            },
+            _ if self.is_refusal() => LoginFailureKind::AccessDenied,
+            _ => LoginFailureKind::Other,
         }
     }
 

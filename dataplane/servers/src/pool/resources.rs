@@ -10,7 +10,7 @@ use quorumsql_config::origin::Origin;
 use quorumsql_config::{HostgroupId, Protocol, RuntimeState};
 use quorumsql_io::random::Random;
 use quorumsql_io::{ChunkPool, Ticker};
-use quorumsql_observe::stats::client_errors::Sender;
+use quorumsql_observe::stats::client_errors::{RefusalCause, Sender};
 use quorumsql_observe::stats::{ErrorSource, ProtocolCells, RowCells, WorkerCells, errors};
 use tokio::sync::Notify;
 
@@ -219,9 +219,16 @@ impl WorkerResources {
 
     /// Counts a login that this node refuses.
     #[cold]
-    pub fn note_refused_login(&self, protocol: Protocol, user: &str, client: &str, message: &str) {
+    pub fn note_refused_login(
+        &self,
+        protocol: Protocol,
+        user: &str,
+        client: &str,
+        message: &str,
+        cause: RefusalCause,
+    ) {
         let mut errors = self.cells.client_errors[protocol.index()].lock();
-        errors.note_login(user, client, message);
+        errors.note_login(user, client, message, cause);
     }
 
     /// Counts a connection to the server of `row` that failed without an error from the server.

@@ -45,7 +45,7 @@ impl LoginWire<'_> {
                 which: 0,
             }),
             Ok(false) => denied,
-            Err(error) => self.refuse(error_code::CONNECT_FAILURE, &error.to_string()),
+            Err(error) => self.refuse_unchecked(error),
         }
     }
 
@@ -66,7 +66,7 @@ impl LoginWire<'_> {
             Err(error) => return self.refuse(error_code::ACCESS_DENIED, &error.to_string()),
         };
         if let Err(error) = self.ctx.logins.check_backend(self.link, &mapping) {
-            return self.refuse(error_code::CONNECT_FAILURE, &error.to_string());
+            return self.refuse_unchecked(error);
         }
         let (proof, password_ref) = match mapping.backend {
             // A reference to a hash cannot log in to a server.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorumsql_config::{MAX_PASSWORD_BYTES, Protocol, User};
 use quorumsql_io::{Chunk, Link};
 use quorumsql_observe::logs::AuditEvent;
+use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::auth::StoredPassword;
@@ -17,7 +18,7 @@ use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, Proof, Se
 use super::reply::send_packets;
 use crate::client_limits::Permit;
 use crate::logins::lookup::pass_through;
-use crate::logins::{Account, REFUSAL_TICKS, access};
+use crate::logins::{Account, REFUSAL_TICKS, Unavailable, access};
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionEntry;
 
@@ -102,6 +103,16 @@ impl LoginWire<'_> {
     }
 
     pub(super) fn refuse<T>(&mut self, code: ErrorCode, text: &str) -> Option<T> {
+        self.refuse_for(RefusalCause::Denied, code, text)
+    }
+
+    /// Refuses a login that the node cannot check.
+    pub(super) fn refuse_unchecked<T>(&mut self, error: Unavailable) -> Option<T> {
+        let code = error_code::CONNECT_FAILURE;
+        self.refuse_for(RefusalCause::Unchecked, code, &error.to_string())
+    }
+
+    fn refuse_for<T>(&mut self, cause: RefusalCause, code: ErrorCode, text: &str) -> Option<T> {
         self.ctx
             .shared()
             .logins
@@ -113,7 +124,7 @@ impl LoginWire<'_> {
             names: [user, schema],
         } = &self.attempt;
         let client = self.link.peer_addr().host();
-        (self.ctx).note_refused_login(Protocol::Mysql, user, &client, text);
+        (self.ctx).note_refused_login(Protocol::Mysql, user, &client, text, cause);
         self.ctx
             .audit_as(session, self.link, *refused, [user, schema], text);
         self.write(|out| ErrPacket::new(code, text).encode(out));
@@ -134,7 +145,7 @@ impl LoginWire<'_> {
         let ctx = self.ctx;
         let mut account = match pass_through::account(&ctx.logins, config, self.link, name).await {
             Ok(account) => account,
-            Err(error) => return self.refuse(error_code::CONNECT_FAILURE, &error.to_string()),
+            Err(error) => return self.refuse_unchecked(error),
         };
         // A Unix socket has no TLS, but allows cleartext passwords.
         if first.secure

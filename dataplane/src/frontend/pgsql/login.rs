@@ -12,6 +12,7 @@ use quorumsql_config::tls::{ALPN_POSTGRESQL, ClientTls};
 use quorumsql_config::{Protocol, User, UserSharing};
 use quorumsql_io::{Chunk, Link};
 use quorumsql_observe::logs::AuditEvent;
+use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_servers::backend::pgsql::Login;
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
 use quorumsql_servers::pool::KeyParts;
@@ -44,6 +45,8 @@ pub(super) enum Refused {
     Quiet,
     /// The client gets this error.
     Told(ErrorFields),
+    /// The node cannot check the account, and the client is told so.
+    Unchecked,
 }
 
 impl From<io::Error> for Refused {
@@ -69,8 +72,8 @@ impl From<MappingError> for Refused {
 }
 
 impl From<Unavailable> for Refused {
-    fn from(error: Unavailable) -> Self {
-        ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, error.to_string()).into()
+    fn from(_: Unavailable) -> Self {
+        Self::Unchecked
     }
 }
 
@@ -92,24 +95,27 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
     let login = async {
         read_proxy_header(&mut link, &ctx, Protocol::Pgsql).await?;
         let mut names = <[String; 2]>::default();
-        match dialogue(&mut link, &session, &ctx, worker, &mut names).await {
+        let (fields, cause) = match dialogue(&mut link, &session, &ctx, worker, &mut names).await {
             Ok(identity) => return Some(identity),
-            Err(Refused::Quiet) => {}
-            Err(Refused::Told(fields)) => {
-                let client = link.peer_addr().host();
-                ctx.logins.refusals.log(&client, &fields.message);
-                ctx.note_refused_login(Protocol::Pgsql, &names[0], &client, &fields.message);
-                ctx.stats(Protocol::Pgsql)
-                    .denied_password
-                    .add(u64::from(fields.code == sqlstate::INVALID_PASSWORD));
-                let (event, names) = (
-                    AuditEvent::ConnectRefused,
-                    names.each_ref().map(String::as_str),
-                );
-                ctx.audit_as(&session, &link, event, names, &fields.message);
-                link.send_bytes(&fields.to_bytes());
-            }
-        }
+            Err(Refused::Quiet) => return None,
+            Err(Refused::Told(fields)) => (fields, RefusalCause::Denied),
+            Err(Refused::Unchecked) => (
+                ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, Unavailable.to_string()),
+                RefusalCause::Unchecked,
+            ),
+        };
+        let client = link.peer_addr().host();
+        ctx.logins.refusals.log(&client, &fields.message);
+        ctx.note_refused_login(Protocol::Pgsql, &names[0], &client, &fields.message, cause);
+        ctx.stats(Protocol::Pgsql)
+            .denied_password
+            .add(u64::from(fields.code == sqlstate::INVALID_PASSWORD));
+        let (event, names) = (
+            AuditEvent::ConnectRefused,
+            names.each_ref().map(String::as_str),
+        );
+        ctx.audit_as(&session, &link, event, names, &fields.message);
+        link.send_bytes(&fields.to_bytes());
         None
     };
     let (core, identity) = login_with_timeout(&ctx, &session, address, login).await??;

@@ -170,7 +170,7 @@ mod tests {
                     free: 0,
                     queued: 0,
                     refused: 0,
-                    last_error: String::new(),
+                    last_failure: Default::default(),
                     ok: 0,
                     err: 0,
                     max_used: 0,

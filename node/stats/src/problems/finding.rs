@@ -247,7 +247,7 @@ pub(super) struct Finding {
     /// The problems that would explain this one. It is listed beneath the first that any node has.
     pub(super) causes: Vec<Cause>,
     /// The remedy is more exact than that of the direct cause, and replaces it.
-    pub(super) mends_cause: bool,
+    pub(super) fixes_cause: bool,
     /// For a finding that outlasts its last error: the number of such errors since the start.
     pub(super) total_errors: Option<u64>,
 }
@@ -265,7 +265,7 @@ impl Finding {
             cause: String::new(),
             action: String::new(),
             causes: Vec::new(),
-            mends_cause: false,
+            fixes_cause: false,
             total_errors: None,
         }
     }

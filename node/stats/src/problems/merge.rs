@@ -23,8 +23,8 @@ pub(crate) struct Reported {
     #[serde(default)]
     pub(super) causes: Vec<Cause>,
     /// See [`super::finding::Finding::mends_cause`].
-    #[serde(default)]
-    pub(super) mends_cause: bool,
+    #[serde(default, rename = "mends_cause")]
+    pub(super) fixes_cause: bool,
 }
 
 /// The problems of all nodes, each with the index of the node that has reported it.
@@ -75,7 +75,7 @@ fn root_cause<'a>(reports: &Reports<'a>, node: usize, reported: &Reported) -> Op
 fn family(roots: Vec<&Problem>, consequences: &[&Reported]) -> Option<Problem> {
     let mut root = combine(roots).pop()?;
     let key = Cause::of(&root);
-    let exact = (consequences.iter()).filter(|it| it.mends_cause && it.causes.contains(&key));
+    let exact = (consequences.iter()).filter(|it| it.fixes_cause && it.causes.contains(&key));
     if let Some(exact) = exact.min_by_key(|it| order(&it.problem)) {
         root.action.clone_from(&exact.problem.action);
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_host::lifecycle::Stage;
-use quorumsql_observe::stats::LimitRow;
+use quorumsql_observe::stats::client_errors::RefusalCause;
+use quorumsql_observe::stats::{LimitRow, LoginFailure};
 use quorumsql_proto::admin::Alert;
 use quorumsql_raft::MemberStatus;
 use quorumsql_runtime::DiscoveryFault;
@@ -161,7 +162,7 @@ pub(super) struct PoolState {
     pub(super) opened: u64,
     /// Recent logins that the server has refused.
     pub(super) refused: u64,
-    pub(super) last_error: String,
+    pub(super) last_failure: LoginFailure,
 }
 
 /// A limit of `pgsql_pools` on this node.
@@ -193,6 +194,9 @@ pub(super) struct ClientActivity {
     /// The part of `refused_logins` that was over a `max_connections`.
     pub(super) logins_over_limit: u64,
     pub(super) last_refused_login: String,
+    pub(super) last_refusal_cause: RefusalCause,
+    /// The user of the last refused login, if that user has a row of its own.
+    pub(super) last_refused_user: Option<String>,
 }
 
 /// A breaker that is not closed.

@@ -278,7 +278,7 @@ impl Observer {
                     failed_waits: window.failed_waits(protocol, server.hostgroup),
                     opened: window.of_pool(&key, |row| row.ok),
                     refused: window.of_pool(&key, |row| row.refused),
-                    last_error: row.last_error.clone(),
+                    last_failure: row.last_failure.clone(),
                 });
             }
         }
@@ -359,13 +359,16 @@ impl Observer {
             Some((_, error)) => format!("error {}: {}", error.code, mask_quoted(&error.message)),
             None => String::new(),
         };
+        let refused = errors.logins.last.as_ref().map(|(_, login)| login);
+        let refused_user = refused
+            .and_then(|login| config.side(protocol).user(&login.user))
+            .filter(|user| user.name != ANY_NAME)
+            .map(|user| user.name.clone());
         // A name that is no user's may be a password that was typed into the wrong field.
-        let last_login = |(_, login): &(Instant, RefusedLogin)| {
+        let last_login = |login: &RefusedLogin| {
             let (client, message) = (&login.client, mask_quoted(&login.message));
-            match config.side(protocol).user(&login.user) {
-                Some(user) if user.name != ANY_NAME => {
-                    format!("user {} from {client}: {message}", user.name)
-                }
+            match &refused_user {
+                Some(user) => format!("user {user} from {client}: {message}"),
                 _ if login.user.is_empty() => format!("from {client}: {message}"),
                 _ => format!("a name without a row in the users table, from {client}: {message}"),
             }
@@ -383,7 +386,9 @@ impl Observer {
             last_rejection: last_error(&errors.rejections),
             refused_logins: window.growth(|it| it.errors[at].logins.count),
             logins_over_limit: window.growth(|it| over_limit(&it.sessions[at])),
-            last_refused_login: (errors.logins.last.as_ref().map(last_login)).unwrap_or_default(),
+            last_refused_login: refused.map(last_login).unwrap_or_default(),
+            last_refusal_cause: refused.map(|login| login.cause).unwrap_or_default(),
+            last_refused_user: refused_user,
         }
     }
 
@@ -420,7 +425,7 @@ fn judge_unmonitored(seen: &mut Observations, window: Window<'_>) {
     for (key, row) in &window.now.pools {
         let unanswered = window.of_pool(key, |row| row.err.saturating_sub(row.refused));
         if unanswered > 0 && window.of_pool(key, |row| row.ok) == 0 && row.used + row.free == 0 {
-            failing.insert((row.protocol, &row.address), &row.last_error);
+            failing.insert((row.protocol, &row.address), &row.last_failure.message);
         }
     }
     for server in seen.servers.iter_mut().filter(|it| it.answers.is_none()) {

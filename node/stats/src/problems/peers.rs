@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::finding::Kind;
 use super::merge::Reported;
 use super::observations::PeerViews;
-use crate::members::{SilentMember, StatsRequest};
+use crate::members::{Silence, SilentMember, StatsRequest};
 use crate::{PROTOCOLS, Statistics};
 
 /// The most silent servers that a node asks the others about.
@@ -127,7 +127,7 @@ impl Statistics {
                 let offset_ms = report.time_ms.and_then(offset);
                 Ok((report, offset_ms))
             }
-            Err(silent) if silent.has_older_build() => {
+            Err(silent) if matches!(silent.cause, Silence::OlderBuild) => {
                 let (_, problems, _) = self.ask(member.clone(), StatsRequest::Problems).await?;
                 let report = Report {
                     problems,

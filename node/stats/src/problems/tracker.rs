@@ -171,7 +171,7 @@ fn report(mut finding: Finding, node: &str, began_ms: u64) -> Reported {
     Reported {
         problem,
         causes: finding.causes,
-        mends_cause: finding.mends_cause,
+        fixes_cause: finding.fixes_cause,
     }
 }
 

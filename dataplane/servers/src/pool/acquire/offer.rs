@@ -240,7 +240,7 @@ pub(crate) fn describe_servers(candidates: &[Candidate]) -> String {
         let error = server
             .trouble
             .as_deref()
-            .map_or_else(|| row.health.last_error(), str::to_owned);
+            .map_or_else(|| row.health.last_failure().message, str::to_owned);
         let parts = if error.is_empty() { "" } else { ": " };
         text.push_str(&format!(
             "; {} is {}{parts}{error}",

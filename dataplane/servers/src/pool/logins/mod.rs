@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use quorumsql_config::origin::Origin;
 use quorumsql_config::{Protocol, Server, Variables};
+use quorumsql_observe::stats::LoginFailure;
 use quorumsql_observe::stats::inventory::{ConnectionEnds, tls_version};
 
 use super::connection::ServerConnection;
@@ -149,7 +150,12 @@ impl<D: Dialect> Pool<D> {
                         },
                     );
                 }
-                slot.health.note(error.to_string());
+                slot.health.note(LoginFailure {
+                    kind: error.failure_kind(),
+                    message: error.to_string(),
+                    user: key.parts().user.clone(),
+                    target: key.parts().target.clone(),
+                });
                 tracing::debug!(server = %server.address, %error, "cannot open a server connection");
                 Err(error)
             }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorumsql_config::Variables;
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::stats::LoginFailure;
 
 const WINDOW: Duration = Duration::from_secs(1);
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
@@ -31,8 +32,7 @@ struct Failures {
     /// Time between two attempts; zero if the server is not failing.
     backoff: Duration,
     next_attempt: Option<Instant>,
-    /// The message of the last failure.
-    error: String,
+    newest: LoginFailure,
 }
 
 impl Health {
@@ -116,13 +116,13 @@ impl Health {
     }
 
     /// Remembers why an attempt failed.
-    pub(crate) fn note(&self, error: String) {
-        self.failures.lock().error = error;
+    pub(crate) fn note(&self, failure: LoginFailure) {
+        self.failures.lock().newest = failure;
     }
 
-    /// The message of the last failed attempt; empty if none has failed.
-    pub(crate) fn last_error(&self) -> String {
-        self.failures.lock().error.clone()
+    /// The last failed attempt; its message is empty if none has failed.
+    pub(crate) fn last_failure(&self) -> LoginFailure {
+        self.failures.lock().newest.clone()
     }
 
     /// Ends the shunning if enough time has passed since the server's last failure.

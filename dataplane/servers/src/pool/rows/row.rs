@@ -281,7 +281,7 @@ impl ServerRow {
             latency_us: self.latency_us.load(Ordering::Relaxed),
             queued: self.slots.queued(),
             refused: self.sum(|cells| &cells.refused),
-            last_error: self.health.last_error(),
+            last_failure: self.health.last_failure(),
         }
     }
 }

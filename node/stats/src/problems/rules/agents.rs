@@ -74,17 +74,12 @@ fn outages(state: &TargetState, others: &[Finding]) -> Vec<Cause> {
         .collect()
 }
 
-/// The failing targets whose logins are the ones that the server of `pool` has last refused.
-pub(super) fn refused_targets(seen: &Observations, pool: &PoolState) -> Vec<Cause> {
-    let is_refused = |state: &TargetState| {
-        state.fault == Some(LoginFault::Refused)
-            && state.hostgroup == Some((pool.protocol, pool.hostgroup))
-            && (pool.last_error.contains(&state.detail) || state.detail.contains(&pool.last_error))
-    };
-    let refused = seen.targets.iter().filter(|(_, state)| is_refused(state));
-    refused
-        .map(|(id, _)| Cause::new(Kind::TargetFailing, Subject::Target(id.clone())))
-        .collect()
+/// The problem of the refused MCP target whose login was the last to fail in `pool`.
+pub(super) fn refused_target(seen: &Observations, pool: &PoolState) -> Option<Cause> {
+    let (id, state) = seen.targets.get_key_value(&pool.last_failure.target)?;
+    let is_refused = state.fault == Some(LoginFault::Refused)
+        && state.hostgroup == Some((pool.protocol, pool.hostgroup));
+    is_refused.then(|| Cause::new(Kind::TargetFailing, Subject::Target(id.clone())))
 }
 
 fn endpoint(id: &str, error: &str, node: &str) -> Finding {

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_observe::stats::LoginFailureKind;
+use quorumsql_observe::stats::client_errors::RefusalCause;
 
 use super::decay::{expired, lack_of_descriptors};
 use super::failover::{STALLS, alert_of};
@@ -21,8 +23,6 @@ const REPEATED: u64 = 3;
 const MANY: u64 = 10;
 /// A server's death or a change of the writer explains the errors of so long a time.
 const EVENT_WINDOW: Duration = WINDOW.saturating_add(Duration::from_secs(5));
-/// Part of the error of a client whose login needs a server that does not answer.
-const UNCHECKED: &str = "the account cannot be checked now";
 
 /// `others` are this node's findings about nodes, domains and servers.
 pub(super) fn findings(seen: &Observations, others: &[Finding]) -> Vec<Finding> {
@@ -87,10 +87,10 @@ fn pools(seen: &Observations, recently: &str) -> Vec<Finding> {
 
 /// The problem of the password for want of which the pool's logins fail, if any.
 fn unreadable_password(seen: &Observations, pool: &PoolState) -> Vec<Cause> {
-    if pool.refused == 0 || !pool.last_error.contains("password_ref") {
+    if pool.refused == 0 || pool.last_failure.kind != LoginFailureKind::UnreadablePassword {
         return Vec::new();
     }
-    passwords::causes(seen, pool.protocol, &pool.last_error)
+    passwords::causes(seen, pool.protocol, Some(&pool.last_failure.user))
 }
 
 fn unreadable_passwords(seen: &Observations, protocol: Protocol) -> Vec<Cause> {
@@ -135,14 +135,18 @@ fn causes_of_refusals(seen: &Observations, protocol: Protocol, own: &[&Finding])
     let is_by_servers = protocol == Protocol::Pgsql
         && 4 * by_servers >= 3 * seen.clients[protocol.index()].refused_logins;
     let refusals = (own.iter()).filter(|it| is_by_servers && it.kind == Kind::ServerLoginsRefused);
-    let last = &seen.clients[protocol.index()].last_refused_login;
+    let clients = &seen.clients[protocol.index()];
     let mut causes = Vec::from_iter(lack_of_descriptors(seen));
-    causes.extend(passwords::causes(seen, protocol, last));
+    causes.extend(passwords::causes(
+        seen,
+        protocol,
+        clients.last_refused_user.as_ref(),
+    ));
     causes.extend(refusals.map(|it| it.as_cause()));
     if is_by_servers {
         causes.extend(unreadable_passwords(seen, protocol));
     }
-    if last.contains(UNCHECKED) {
+    if clients.last_refusal_cause == RefusalCause::Unchecked {
         causes.extend(causes_of_outages(seen, own));
     }
     causes
@@ -154,8 +158,12 @@ fn causes_of_server_refusals(seen: &Observations, pool: &PoolState) -> Vec<Cause
         Protocol::Mysql => CertificateUse::MysqlP2s,
         Protocol::Pgsql => CertificateUse::PgsqlP2s,
     };
+    let failure = &pool.last_failure;
+    let denied_user = (failure.kind != LoginFailureKind::Other).then_some(&failure.user);
     let alike = seen.pools.iter().filter(|other| {
-        other.protocol == pool.protocol && other.refused > 0 && other.last_error == pool.last_error
+        other.protocol == pool.protocol
+            && other.refused > 0
+            && other.last_failure.message == failure.message
     });
     let first = alike
         .map(subject)
@@ -164,8 +172,8 @@ fn causes_of_server_refusals(seen: &Observations, pool: &PoolState) -> Vec<Cause
     let first = first.map(|first| Cause::new(Kind::ServerLoginsRefused, first));
     expired(seen, certificate)
         .into_iter()
-        .chain(passwords::causes(seen, pool.protocol, &pool.last_error))
-        .chain(agents::refused_targets(seen, pool))
+        .chain(passwords::causes(seen, pool.protocol, denied_user))
+        .chain(agents::refused_target(seen, pool))
         .chain(first)
         .collect()
 }
@@ -257,7 +265,7 @@ fn refused_by_server(pool: &PoolState, recently: &str) -> Option<Finding> {
             "{recently}, {} of {} logins were refused. The last error: {}.",
             pool.refused,
             pool.refused + pool.opened,
-            pool.last_error
+            pool.last_failure.message
         ),
         action: format!(
             "Compare the user's password in {}_users with the server's, and check {}. If the \
@@ -293,7 +301,7 @@ fn refused_by_node(
             "stats_{prefix}_users shows who has the connections. Shrink that application's pool, \
              or raise {prefix}-max_connections or the user's max_connections."
         )
-    } else if clients.last_refused_login.contains(UNCHECKED) {
+    } else if clients.last_refusal_cause == RefusalCause::Unchecked {
         "Let a server check the passwords again. The node's log says why none does.".into()
     } else {
         format!(

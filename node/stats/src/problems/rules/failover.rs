@@ -153,7 +153,7 @@ fn alert(
         [advice] if !advice.is_empty() => sentence(advice),
         _ => usual_action.replace("{hostgroup}", &domain.id.in_sql()),
     };
-    let (causes, mends_cause) = known
+    let (causes, fixes_cause) = known
         .map(|it| causes(seen, domain, it, alerts))
         .unwrap_or_default();
     Some(Finding {
@@ -162,7 +162,7 @@ fn alert(
         cause: Vec::from_iter(faults.into_iter().map(sentence)).join(" "),
         action,
         causes,
-        mends_cause,
+        fixes_cause,
         ..Finding::new(
             known.map_or(Kind::FailoverAlert, kind_of),
             severity,

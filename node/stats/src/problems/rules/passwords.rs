@@ -46,14 +46,10 @@ fn finding(password: &UnreadablePassword, node: &str) -> Finding {
     }
 }
 
-/// The unreadable passwords of the accounts that the `error` of a login names.
-pub(super) fn causes(seen: &Observations, protocol: Protocol, error: &str) -> Vec<Cause> {
-    let is_named = |user: &String| {
-        let is_quoted = |quote: &char| error.contains(&format!("{quote}{user}{quote}"));
-        error.starts_with(&format!("user {user} from ")) || ['\'', '"'].iter().any(is_quoted)
-    };
+/// The problems of the unreadable passwords of `user`, the account of a failed login.
+pub(super) fn causes(seen: &Observations, protocol: Protocol, user: Option<&String>) -> Vec<Cause> {
     listed(seen)
-        .filter(|it| it.protocol == protocol && it.users.iter().any(is_named))
+        .filter(|it| it.protocol == protocol && user.is_some_and(|user| it.users.contains(user)))
         .map(|it| finding(it, "").as_cause())
         .collect()
 }

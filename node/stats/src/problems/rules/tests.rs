@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress, ServerStatus};
 use quorumsql_host::lifecycle::Stage;
+use quorumsql_observe::stats::client_errors::RefusalCause;
+use quorumsql_observe::stats::{LoginFailure, LoginFailureKind};
 use quorumsql_proto::admin::{Alert, Problem};
 use quorumsql_servers::passwords::UnreadablePassword;
 use quorumsql_topology::{CheckType, DomainId, DomainKind};
@@ -80,7 +82,7 @@ fn healthy() -> Observations {
             failed_waits: 0,
             opened: 0,
             refused: 0,
-            last_error: String::new(),
+            last_failure: LoginFailure::default(),
         }],
         ..Observations::default()
     };
@@ -103,11 +105,21 @@ fn kill_primary(seen: &mut Observations) {
     empty(seen, 10, Purpose::Writer);
 }
 
-fn refuse(seen: &mut Observations, last: &str) {
-    (
-        seen.clients[1].refused_logins,
-        seen.clients[1].last_refused_login,
-    ) = (3, last.into());
+fn refuse(seen: &mut Observations, user: Option<&str>, cause: RefusalCause) {
+    let clients = &mut seen.clients[1];
+    (clients.refused_logins, clients.last_refusal_cause) = (3, cause);
+    clients.last_refused_user = user.map(String::from);
+}
+
+/// Lets `count` logins of the user `shop` fail in the pool.
+fn fail_logins(seen: &mut Observations, count: u64, kind: LoginFailureKind, target: &str) {
+    seen.pools[0].refused = count;
+    seen.pools[0].last_failure = LoginFailure {
+        kind,
+        message: "no".into(),
+        user: "shop".into(),
+        target: target.into(),
+    };
 }
 
 fn lose_password(seen: &mut Observations) {
@@ -259,12 +271,12 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { it.servers[1].answers = Some(false); it.clients[1].outages = 9; }, "critical statements_failing, warning server_down"),
         (|it| (it.pools[0].failed_waits, it.clients[1].outages) = (9, 9), "critical pool_full: statements_failing"),
         (|it| (it.node.has_leader, it.domains[0].is_fenced) = (false, true), "critical no_quorum: node_fenced"),
-        (|it| { kill_primary(it); refuse(it, "from x: the account cannot be checked now"); }, "critical no_writer: logins_refused server_down"),
-        (|it| { lose_password(it); refuse(it, "user shop from x: no"); }, "critical password_unreadable: logins_refused"),
-        (|it| { lose_password(it); (it.pools[0].refused, it.pools[0].last_error, it.clients[1].outages) = (9, "the password_ref of 'shop'".into(), 9); }, "critical password_unreadable: statements_failing"),
+        (|it| { kill_primary(it); refuse(it, None, RefusalCause::Unchecked); }, "critical no_writer: logins_refused server_down"),
+        (|it| { lose_password(it); refuse(it, Some("shop"), RefusalCause::Denied); }, "critical password_unreadable: logins_refused"),
+        (|it| { lose_password(it); fail_logins(it, 9, LoginFailureKind::UnreadablePassword, ""); it.clients[1].outages = 9; }, "critical password_unreadable: statements_failing"),
         // Agents.
         (|it| fail_target(it, LoginFault::NoPassword), "warning target_failing"),
-        (|it| { fail_target(it, LoginFault::Refused); (it.pools[0].refused, it.pools[0].last_error) = (1, "wrong password".into()); }, "warning target_failing: server_logins_refused"),
+        (|it| { fail_target(it, LoginFault::Refused); fail_logins(it, 1, LoginFailureKind::AccessDenied, "db"); }, "warning target_failing: server_logins_refused"),
         (|it| { fail_target(it, LoginFault::NoConnection); kill_primary(it); }, "critical no_writer: server_down target_failing"),
         (|it| it.failing_endpoints = [("m".into(), "zeros".into())].into(), "warning endpoint_failing"),
         (|it| it.issuer_error = "status 500".into(), "warning issuer_failing"),
