@@ -1,4 +1,5 @@
-//! The holder's task for one domain: it decides whenever there is news, and once in every observation interval.
+//! The leader's task for one domain, which decides after every change and once in every observation
+//! interval.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -14,12 +15,12 @@ use super::timers::Timers;
 use super::turn::CommitError;
 use super::view::DomainView;
 
-/// Changes that touch no writer and no quarantine make one entry in this time.
+/// The shortest time between two entries that change neither a writer nor a quarantine.
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
-/// After a step that failed.
+/// The pause after a failed step.
 const BACK_OFF: Duration = Duration::from_millis(200);
 
-/// What the task remembers between steps.
+/// The task's state between steps.
 #[derive(Default)]
 struct Steps {
     timers: Timers,
@@ -28,7 +29,7 @@ struct Steps {
     alerts: Vec<Alert>,
 }
 
-/// Runs until `held` is no longer the holder's lock of the domain.
+/// Runs until the leader's lock of the domain is no longer `held`.
 pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>) {
     let mut steps = Steps::default();
     while holder
@@ -37,7 +38,7 @@ pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>
         .get(&id)
         .is_some_and(|current| Arc::ptr_eq(current, &held))
     {
-        // A panic is logged by its hook, and must not end the decisions about this domain.
+        // The panic hook logs a panic, which must not end the decisions about this domain.
         match AssertUnwindSafe(steps.step(&holder, id))
             .catch_unwind()
             .await
@@ -53,7 +54,8 @@ pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>
 }
 
 impl Steps {
-    /// Commits one entry at most, which wakes the task again. Returns the view if an opening has to wait for route leases.
+    /// Commits at most one entry; a commit wakes the task again. Returns the view if an opening
+    /// must wait for route leases.
     async fn step(
         &mut self,
         holder: &Holder,
@@ -87,7 +89,8 @@ impl Steps {
         if turn.must_wait(&decision) {
             return Ok(Some(turn.view().clone()));
         }
-        // A former writer that has rejoined may be promoted at any moment.
+        // Lifting a latch is never delayed, because a former writer that has rejoined may be
+        // promoted at any moment.
         let roles = &turn.view().state.roles;
         let lifts_latch = |server| roles.get(server).is_some_and(|before| before.latched);
         if decision.action == Action::Place && !decision.changes.keys().any(lifts_latch) {
@@ -103,7 +106,7 @@ impl Steps {
         turn.commit(change, &Author::Holder).await.map(|_| None)
     }
 
-    /// One line when an alert begins and one when it ends.
+    /// Logs one line when an alert begins, and one when it ends.
     fn log_alerts(&mut self, view: &DomainView) {
         let lacks = |alerts: &[Alert], one: &Alert| {
             !alerts

@@ -1,29 +1,30 @@
-//! When the holder asks all nodes to probe a server at once.
+//! Paces the probe bursts, in which the leader asks all nodes to probe a server at once.
 //!
-//! A request that comes too soon after the last burst is put off, not dropped: it may be about a newer change.
+//! A request that comes too soon after the last burst is delayed and not dropped, because the
+//! request may concern a newer change.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use quorumsql_topology::ServerId;
 
-/// The bursts that are wanted, and the recent ones.
+/// The requested bursts and the recent bursts.
 #[derive(Debug, Default)]
 pub(super) struct Bursts {
     wanted: HashSet<ServerId>,
-    /// Until when a server gets no further burst.
+    /// The time until which each server gets no further burst.
     resting: HashMap<ServerId, Instant>,
 }
 
 impl Bursts {
-    /// Returns whether any of `servers` was not wanted yet.
+    /// Requests a burst for `servers`. Returns whether any of the requests is new.
     pub(super) fn request(&mut self, servers: impl IntoIterator<Item = ServerId>) -> bool {
         let before = self.wanted.len();
         self.wanted.extend(servers);
         self.wanted.len() > before
     }
 
-    /// The servers to probe now, and when to ask again for those that have to wait.
+    /// Returns the servers to probe now, and the time at which the next delayed burst is due.
     pub(super) fn take_due(
         &mut self,
         burst_min: Duration,

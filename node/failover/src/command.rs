@@ -1,19 +1,19 @@
-//! What operators ask of the holder. Requests and replies travel between nodes as JSON.
+//! The operators' requests to the leader. Requests and replies travel between nodes as JSON.
 
 use quorumsql_proto::admin::{Alert, Plan, ServerVerdict};
 use serde::{Deserialize, Serialize};
 
-/// Domains are named as they are displayed.
+/// A request to the leader. Domains are identified by their display names.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum HolderRequest {
-    /// Only nodes of feature level 6 and below ask this; `Evaluate` answers with the alerts too.
+    /// Asks for the alerts alone. `Evaluate` includes the alerts too.
     Alerts(Vec<String>),
     Verdicts(Vec<String>),
     Evaluate(Vec<String>),
     Change(String, ChangeOrder),
 }
 
-/// What an operator can have decided. Servers are `host:port`.
+/// A change that an operator can request. Servers are given as `host:port`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Action {
@@ -31,7 +31,7 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    /// The server that it concerns.
+    /// The server that the action concerns.
     pub(crate) fn server(&self) -> Option<&str> {
         match self {
             Self::Switchover { server }
@@ -49,18 +49,17 @@ impl Action {
     }
 }
 
-/// What every change takes.
+/// The options that every change takes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Options {
-    /// The operator's words.
+    /// The reason that the operator gave.
     pub(crate) reason: String,
     pub(crate) dry_run: bool,
     pub(crate) expected_role_version: Option<u64>,
 }
 
 impl Options {
-    /// # Errors
-    /// The operator expects another role version.
+    /// Fails if the operator expects another role version.
     pub(crate) fn check_version(&self, role_version: u64) -> Result<(), CommandError> {
         match self.expected_role_version {
             Some(expected) if expected != role_version => Err(CommandError::Conflict(format!(
@@ -71,52 +70,52 @@ impl Options {
     }
 }
 
-/// A change and who wants it.
+/// A change with its author.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ChangeOrder {
     pub(crate) action: Action,
     pub(crate) options: Options,
     pub(crate) user: String,
     pub(crate) address: String,
-    /// The same user, id and action make the same request, which is carried out once.
+    /// Makes retries safe: requests with the same user, id and action are carried out once.
     pub(crate) request_id: String,
 }
 
 pub(crate) type Reply = Result<Outcome, CommandError>;
 
-/// What a request gives.
+/// The result of a request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Outcome {
-    /// For each domain of the request.
+    /// The alerts of each domain in the request.
     Alerts(Vec<Vec<Alert>>),
     Verdicts(Vec<ServerVerdict>),
-    /// Nothing was committed.
+    /// Plans that were not committed.
     Plans(Vec<Plan>),
-    /// The id of the decision, whose row tells the rest.
+    /// The id of the committed decision, whose row has the details.
     Committed(String),
 }
 
-/// Why a command was not carried out. Only after `Unknown` it may have been.
+/// Why a command failed. Only after `Unknown` may the command have been carried out.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum CommandError {
-    /// Its arguments make no sense.
+    /// The arguments are invalid.
     #[error("{0}")]
     Invalid(String),
     /// There is no such domain, server or decision.
     #[error("{0}")]
     NotFound(String),
-    /// The state of the domain does not allow it.
+    /// The state of the domain does not allow the command.
     #[error("{reason}: {text}")]
     Refused {
         /// The obstacle, as a word for programs.
         reason: String,
-        /// What is in the way and what to do.
+        /// The obstacle and the remedy, for the operator.
         text: String,
     },
     /// Somebody else has changed the roles.
     #[error("{0}")]
     Conflict(String),
-    /// There is no holder.
+    /// No leader is available.
     #[error("{0}")]
     Unavailable(String),
     /// The command may or may not have been carried out.
@@ -125,7 +124,7 @@ pub enum CommandError {
 }
 
 impl CommandError {
-    /// The same error with `note` behind its text.
+    /// Appends `note` to the error's text.
     pub(crate) fn with_note(mut self, note: &str) -> Self {
         use CommandError::{Conflict, Invalid, NotFound, Refused, Unavailable, Unknown};
         let (Invalid(text)

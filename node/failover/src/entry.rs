@@ -1,4 +1,4 @@
-//! A decision as a log entry, with its evidence.
+//! Builds the Raft log entry for a decision, with the decision's evidence.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use sha2::{Digest, Sha256};
 
 use super::view::DomainView;
 
-/// Evidence beyond this is replaced by its digest.
+/// The largest evidence that is stored. Larger evidence is shortened, and gets a digest of the
+/// whole.
 const MAX_EVIDENCE_BYTES: usize = 16 << 10;
 
-/// What one entry does to a domain.
+/// The effect of one entry on a domain.
 #[derive(Clone, Debug)]
 pub(crate) enum DomainChange {
     /// A decision and the plan that explains it.
@@ -25,9 +26,9 @@ pub(crate) enum DomainChange {
         duration_s: Option<u32>,
     },
     Unfreeze,
-    /// An operator resets the opening budget and unblocks the domain.
+    /// An operator resets the count of failovers, and unblocks the domain.
     Acknowledge,
-    /// The window of the opening budget is over.
+    /// The period in which failovers are counted is over.
     EndWindow,
     Downtime {
         server: ServerAddress,
@@ -35,20 +36,20 @@ pub(crate) enum DomainChange {
         reason: String,
     },
     EndDowntime(ServerAddress),
-    /// How far a lost writer had come.
+    /// Records the position of a lost writer.
     LastPosition(Position),
 }
 
-/// Who wants a change.
+/// The author of a change.
 #[derive(Clone, Debug)]
 pub(crate) enum Author {
     Holder,
     Operator {
         /// `user@address`.
         name: String,
-        /// Equal when the request is repeated.
+        /// A key that stays equal when the request is repeated.
         request: String,
-        /// Becomes `request` in the evidence.
+        /// Stored as `request` in the evidence.
         evidence: Value,
     },
 }
@@ -81,7 +82,7 @@ pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) ->
         writer_hostgroup: view.domain.id.writer.0,
         token: view.record.lock.map_or(0, |lock| lock.token),
         expected_role_version: view.record.role_version,
-        // An operator's promotion goes on in a frozen domain.
+        // An operator's promotion continues in a frozen domain.
         by_operator: by_operator
             || view.state.promotion.by_operator && matches!(effect, Effect::Roles(_)),
         action: action.into(),
@@ -92,7 +93,7 @@ pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) ->
     }
 }
 
-/// A time as the audit shows it.
+/// Converts a duration to the milliseconds that the history shows.
 pub(super) fn ms(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
@@ -189,7 +190,8 @@ fn server(address: &ServerAddress) -> pb::Server {
     }
 }
 
-/// What every observer saw of every member, and why each was or was not chosen. Servers whose role changes come first.
+/// The evidence of a decision: every node's observation of every member, and why each member was or
+/// was not chosen. Servers whose role changes come first.
 fn evidence(view: &DomainView, plan: &Plan) -> Value {
     let server = |candidate: &WriterCandidate| {
         let observers = view.survey.servers.get(&candidate.server).into_iter().flatten().map(
@@ -225,7 +227,8 @@ fn evidence(view: &DomainView, plan: &Plan) -> Value {
     })
 }
 
-/// The evidence as text. If it is too long, the last servers lose their facts, then their place, and `sha256` names the whole.
+/// Serializes the evidence within its size limit. Oversized evidence first loses the facts of the
+/// last servers, and then those servers; `sha256` is the digest of the whole.
 fn bounded(mut evidence: Value) -> String {
     let whole = evidence.to_string();
     if whole.len() <= MAX_EVIDENCE_BYTES {
@@ -270,7 +273,8 @@ mod tests {
 
     #[test]
     fn evidence_is_bounded_and_keeps_the_votes_on_the_first_server_longest() {
-        // Servers and bytes of each fact; whether something is left out, and whether the first server keeps its facts.
+        // The number of servers and the bytes of each fact; then whether something is cut, and
+        // whether the first server keeps its facts.
         for (servers, bytes, cut, facts) in [
             (3, 300, false, true),
             (30, 300, true, true),

@@ -1,4 +1,4 @@
-//! Calls between members. A call to this node itself takes the same way, without the network.
+//! Calls between members. A call to this node takes the same path, without the network.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::local::LocalNode;
 use super::message::{PeerAnswer, PeerCall};
 use super::{command, reply};
 
-/// Makes calls and answers them.
+/// Makes and answers calls.
 pub(super) struct Exchange {
     pub(super) node: Arc<LocalNode>,
     /// Set while this node leads.
@@ -19,7 +19,7 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// From now on the calls of other members are answered, on the current runtime.
+    /// Starts answering the calls of other members, on the current runtime.
     pub(super) fn start(node: Arc<LocalNode>) -> Arc<Self> {
         let exchange = Arc::new(Self {
             node,
@@ -46,7 +46,8 @@ impl Exchange {
         exchange
     }
 
-    /// `None` = no answer in time. What the called node has begun is completed all the same.
+    /// Calls the member `to`; `None` if no answer came in time. The member completes any work that
+    /// it has begun, even after the timeout.
     pub(super) async fn call(
         self: &Arc<Self>,
         to: u64,
@@ -70,7 +71,7 @@ impl Exchange {
         .ok()
     }
 
-    /// As [`Self::call`], to the leader. The wait ends when another one is elected.
+    /// Like [`Self::call`], to the leader. The wait ends when another leader is elected.
     pub(super) async fn call_holder(
         self: &Arc<Self>,
         call: PeerCall,

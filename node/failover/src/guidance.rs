@@ -1,5 +1,5 @@
-//! What the holder tells a node with its lease: which machines may get its writes, and which alerts
-//! hold writes.
+//! The guidance that the leader sends with a lease: the machines that may get the node's writes,
+//! and the alerts that block writes.
 
 use quorumsql_topology::decide::{Alert, AlertKind};
 use quorumsql_topology::{Observation, ServerId};
@@ -7,7 +7,7 @@ use quorumsql_topology::{Observation, ServerId};
 use super::holder::Holder;
 use super::message::{Guidance, ReportedServer};
 
-/// The alerts that can be why a domain takes no writes, the most telling first.
+/// The alerts that can explain why a domain takes no writes, the most informative first.
 const HOLDS: [AlertKind; 12] = [
     AlertKind::PromotionRefused,
     AlertKind::PromotionWaits,
@@ -23,10 +23,11 @@ const HOLDS: [AlertKind; 12] = [
     AlertKind::NoWritableServer,
 ];
 
-/// The alert to name to a statement that finds no writer.
+/// The alert to name in the error of a statement that finds no writer.
 pub(super) fn hold(alerts: &[Alert]) -> Option<AlertKind> {
     let is_raised = |kind: &AlertKind| alerts.iter().any(|alert| alert.kind == *kind);
-    // The others may be raised beside a writer that is well.
+    // Only these three alerts mean that writes are blocked. The others may be raised beside a
+    // healthy writer.
     [
         AlertKind::NoWritableServer,
         AlertKind::SeveralMachines,
@@ -53,7 +54,8 @@ impl Holder {
                 let server = ReportedServer::from(&(id.protocol, one.server.clone()));
                 (server, one.machine.clone(), one.admitted)
             }));
-            // A learner's observations are in no judgement.
+            // No evaluation includes a learner's observations, so a learner is answered from its
+            // report.
             for (server, seen) in withheld.iter().filter(|one| one.0.0 == id.protocol) {
                 let admitted = seen.machine.clone();
                 let admitted = admitted.filter(|machine| memory.admits(&server.1, machine));

@@ -1,4 +1,5 @@
-//! What the leader knows as the holder of all locks. It lives for one term; the next holder starts from the log and new reports.
+//! The leader's state as the holder of all failover locks. The state lasts for one term; the next
+//! leader starts from the Raft log and new reports.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use super::view::DomainView;
 /// Changes that follow each other within this time are one incident.
 const INCIDENT_GAP: Duration = Duration::from_secs(10);
 
-/// The holder of one term.
+/// The leader's failover state for one term.
 pub struct Holder {
     pub(super) node: Arc<LocalNode>,
     pub(super) term: u64,
@@ -30,29 +31,28 @@ pub struct Holder {
     pub(super) reports: watch::Sender<Reports>,
     pub(super) grants: watch::Sender<Grants>,
     pub(super) bursts: watch::Sender<Bursts>,
-    /// The voters have sent their first reports, or have had the time for it.
+    /// The voters have sent their first reports, or the wait for those reports has ended.
     pub(super) has_listened: AtomicBool,
 }
 
-/// A domain whose lock this holder has.
+/// A domain whose lock this leader holds.
 #[derive(Default)]
 pub(super) struct HeldDomain {
     pub(super) token: u64,
-    /// Taken by whoever decides.
+    /// Locked by the task that decides.
     pub(super) turn: Arc<tokio::sync::Mutex<ProposalProgress>>,
-    /// There is something new to decide on.
+    /// Wakes the task for automatic decisions.
     pub(super) wake: Notify,
-    /// The same, for the executor.
     pub(super) wake_executor: Notify,
     pub(super) findings: Mutex<Findings>,
     pub(super) memory: Mutex<RoundMemory>,
-    /// The alert that holds its writes, by the last judgement.
+    /// The alert that blocks the domain's writes, according to the last evaluation.
     pub(super) hold: Mutex<Option<AlertKind>>,
     /// When the first and the latest change of the present incident were reported.
     pub(super) incident: Mutex<Option<(Instant, Instant)>>,
 }
 
-/// What the executor of a managed domain has found in its last round.
+/// The results of the executor's last round in a managed domain.
 #[derive(Clone, Default)]
 pub(super) struct Findings {
     pub(super) inspections: Arc<Inspections>,
@@ -60,19 +60,19 @@ pub(super) struct Findings {
     pub(super) rehearsal: Option<Arc<Rehearsal>>,
 }
 
-/// What one turn leaves for the next.
+/// The state that one turn leaves for the next.
 #[derive(Default)]
 pub(super) struct ProposalProgress {
-    /// Proposals so far.
+    /// The number of proposals so far.
     pub(super) proposals: u64,
-    /// The last proposal may have changed the state without this node showing it yet.
+    /// The last proposal may have changed the state, and this node may not show the change yet.
     pub(super) unsure: bool,
     /// Since when an opening has waited for route leases.
     pub(super) waiting_since: Option<Instant>,
 }
 
 impl HeldDomain {
-    /// Tells both tasks of the domain that there is something new.
+    /// Wakes the domain's task for automatic decisions, and its executor.
     pub(super) fn wake_all(&self) {
         self.wake.notify_one();
         self.wake_executor.notify_one();
@@ -88,7 +88,7 @@ impl HeldDomain {
 }
 
 impl Holder {
-    /// `node` has everything in force that earlier leaders committed.
+    /// `node` must have everything in force that earlier leaders committed.
     pub(super) fn new(node: Arc<LocalNode>, term: u64, grants: Grants) -> Self {
         let (domains, reports, bursts) = Default::default();
         Self {
@@ -102,12 +102,13 @@ impl Holder {
         }
     }
 
-    /// What is in force on the holder.
+    /// The configuration and roles in force on the leader.
     pub fn effective(&self) -> Arc<Effective> {
         self.node.runtime.effective()
     }
 
-    /// A domain as it is now; `None` = there is no such domain. It changes nothing and never waits.
+    /// The current view of a domain; `None` if there is no such domain. The call decides nothing
+    /// and never waits.
     pub fn view(&self, id: DomainId) -> Option<DomainView> {
         let (effective, now) = (self.effective(), Instant::now());
         let domain = effective
@@ -174,7 +175,8 @@ impl Holder {
             .collect();
         let has_override =
             report.complete && report.observations.iter().any(|one| one.2.overridden);
-        // A node that is fenced already loses little by waiting for the overrides of others.
+        // A node that is already fenced loses little by waiting until the other nodes have reported
+        // their overrides.
         let is_early = report.fenced && !self.has_listened.load(Ordering::Relaxed);
         self.reports
             .send_modify(|reports| reports.on_report(node, report, now));
@@ -193,7 +195,8 @@ impl Holder {
             return PeerAnswer::Noted;
         }
         let mut renewed = false;
-        // The index is read under the lock of the grants: whoever has seen a close and then reads them misses no lease from before it.
+        // The index is read under the lock of the grants. A task that has seen a close and then
+        // reads the grants therefore misses no lease from before the close.
         self.grants.send_modify(|grants| {
             renewed = grants.renew(node, in_force, self.node.applied_index(), Instant::now())
         });
@@ -230,7 +233,7 @@ impl Holder {
         }
     }
 
-    /// Has all nodes probe `servers` as soon as they may.
+    /// Asks all nodes to probe `servers` as soon as the pace of bursts allows.
     pub(super) fn burst(&self, servers: impl IntoIterator<Item = ServerId>) {
         self.bursts
             .send_if_modified(|bursts| bursts.request(servers));
@@ -244,7 +247,7 @@ impl Holder {
         }
     }
 
-    /// Until when some node may write to the writer that was closed last.
+    /// The time until which some node may still write to the writer that was closed last.
     pub(super) fn outstanding_lease(&self, view: &DomainView) -> Option<Instant> {
         self.grants.borrow().outstanding(
             view.record.closed_index,

@@ -1,8 +1,9 @@
-//! Route leases: how long a node may send writes without hearing from the holder, and how long the holder must therefore wait between
-//! closing a writer and opening another.
+//! Route leases. A lease limits how long a node may send writes without hearing from the leader,
+//! and so how long the leader must wait between closing one writer and opening another.
 //!
-//! A node counts its lease from before it sent its request, the holder from when it answered, plus a margin. So the node's lease ends
-//! first, whatever their clocks show. One renewal covers all domains; each has its own length.
+//! A node counts its lease from before it sent the request. The leader counts from the answer, and
+//! adds a margin. So the node's lease ends first, whatever the two clocks show. One renewal covers
+//! all domains, and each domain has its own lease time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,16 +12,18 @@ use quorumsql_runtime::Effective;
 use quorumsql_servers::fence::{BootTime, Fence, FenceScope};
 use quorumsql_topology::{Domain, MinorityPolicy};
 
-/// A node's last granted request.
+/// A node's last granted request for a route lease.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Renewal {
-    /// As [`BootTime`].
+    /// When the request was sent, as [`BootTime`].
     pub(super) sent: Duration,
-    /// Another leader may have been elected since a quorum last confirmed the holder, so this time is taken off the lease.
+    /// The time since a quorum last confirmed the leader. Another leader may have been elected
+    /// meanwhile, so this time is taken off the lease.
     pub(super) confirmed_ago: Duration,
 }
 
-/// What the data plane enforces. An operator who names a domain's writer on this node has lifted its fence.
+/// The fences for the data plane to enforce. A local override that names a domain's writer lifts
+/// the fence of that domain.
 pub fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fence> {
     let is_overruled = |domain| {
         effective
@@ -37,7 +40,7 @@ pub fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fence> {
         .collect()
 }
 
-/// `None` = its policy is to serve without a lease.
+/// The fence of one domain; `None` if the domain's policy is to serve without a lease.
 fn fence(domain: &Domain, renewal: Option<Renewal>) -> Option<Fence> {
     let scope = match domain.policy.minority {
         MinorityPolicy::ServeLastKnown => return None,
@@ -57,7 +60,8 @@ fn fence(domain: &Domain, renewal: Option<Renewal>) -> Option<Fence> {
     })
 }
 
-/// The holder's notes of the leases that nodes may have, by node id. A node that is removed from the cluster keeps its lease.
+/// The leader's record of the leases that nodes may have, by node id. A node that is removed from
+/// the cluster keeps its lease.
 #[derive(Debug)]
 pub(super) struct Grants(BTreeMap<u64, Grant>);
 
@@ -69,7 +73,7 @@ struct Grant {
 }
 
 impl Grants {
-    /// A new holder assumes that its predecessor renewed every member's lease at the last moment.
+    /// A new leader assumes that its predecessor renewed every member's lease at the last moment.
     pub(super) fn new(members: &[u64], elected: Instant) -> Self {
         Self(
             members
@@ -87,7 +91,8 @@ impl Grants {
         )
     }
 
-    /// Notes what `node` has in force, and renews its lease if that is the state of index `newest`.
+    /// Records the index that `node` has in force, and renews the node's lease if that index has
+    /// reached `newest`.
     pub(super) fn renew(&mut self, node: u64, in_force: u64, newest: u64, now: Instant) -> bool {
         if in_force >= newest {
             self.0.insert(node, Grant { at: now, in_force });
@@ -97,7 +102,8 @@ impl Grants {
         in_force >= newest
     }
 
-    /// Until when some node may write to the writer that was closed at `closed_index`; `None` = none can any more.
+    /// The time until which some node may write to the writer that was closed at `closed_index`;
+    /// `None` once no node can.
     pub(super) fn outstanding(
         &self,
         closed_index: u64,

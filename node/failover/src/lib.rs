@@ -1,4 +1,6 @@
-//! Who is the writer, decided once for all nodes.
+//! Decides once, for all nodes, which server is the writer. `quorumsql_topology` has the rules, and
+//! defines the terms. The **holder** is the Raft leader in its role as the owner of the failover
+//! locks, and a **turn** is the exclusive right to decide about one domain.
 //!
 //! ```text
 //! every node:  monitor ─► reporter ──observations, index in force──►┐          ◄── bursts, route leases
@@ -9,24 +11,27 @@
 //! # The life of a decision
 //!
 //! 1. **Observe.** `node/monitor` probes each server from each node.
-//! 2. **Report.** Every node sends its observations to the leader (`reporter`), at once if one
-//!    changes. The answer renews the node's route lease (`lease`), which the data plane enforces.
-//! 3. **Confirm.** The leader holds the locks of all domains for its term (`term`). After a change
-//!    it has all nodes check the domain (`bursts`), and wakes the domain's task (`automatic`).
+//! 2. **Report.** Every node sends its observations to the leader (`reporter`), at once after a
+//!    change. The answer renews the node's route lease (`lease`), which the data plane enforces.
+//! 3. **Confirm.** The leader holds the locks of all domains for its term (`term`). After a change,
+//!    the leader has all nodes probe the domain (`bursts`), and wakes the domain's task
+//!    (`automatic`).
 //! 4. **Decide.** The pure functions of `node/topology` turn all observations into one plan. The
-//!    scripts in `node/topology/src/decide/tests` are the quickest way to learn their rules.
+//!    scripts in `node/topology/src/decide/tests` are the quickest way to learn the rules.
 //! 5. **Commit.** `turn` commits every decision, automatic or requested (`operator`, `command`,
 //!    `reply`). If the old writer must be fenced, a second entry opens the new writer once every
-//!    node has the first in force or has lost its lease.
+//!    node has applied the first entry or lost its lease.
 //! 6. **Apply.** The entry carries the fencing token, the expected version and the evidence
-//!    (`entry`). The state machine checks them, writes the roles, and records the decision, accepted
-//!    or not. It reads no clock, so the leader ends freezes and downtimes by entries (`timers`).
-//! 7. **Route.** `node/runtime` places the servers anew, and the node's next report acknowledges it.
+//!    (`entry`). The state machine checks the entry, writes the roles, and records the decision,
+//!    accepted or not. The state machine reads no clock, so the leader ends freezes and downtimes
+//!    by entries (`timers`).
+//! 7. **Route.** `node/runtime` places the servers anew, and the node's next report acknowledges
+//!    the decision.
 //!
 //! In a managed domain the `executor` moves the writer role instead, and commits through the same
 //! `turn`.
 //!
-//! Observations never change the configuration tables. They reach the log only as evidence.
+//! Observations never change the configuration tables, and reach the Raft log only as evidence.
 #![forbid(unsafe_code)]
 
 mod automatic;
@@ -78,7 +83,8 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// Sets the data plane's fences, so it must be called before clients are accepted, and adds its tasks to `tasks`.
+    /// Starts failover, and adds its tasks to `tasks`. Call this before clients are accepted,
+    /// because it sets the data plane's fences.
     pub fn start(
         consensus: Consensus,
         runtime: Arc<Runtime>,
@@ -102,10 +108,11 @@ impl Failover {
         Self { exchange }
     }
 
-    /// Has the holder carry out a request, and returns when its effect is in force here. After a change of leader it is sent again.
+    /// Sends a request to the leader, and returns when the effect is in force on this node. The
+    /// request is sent again after a change of the leader.
     ///
     /// # Errors
-    /// No holder answered; the rejection says whether the request may have been carried out.
+    /// No leader answered. The error is `Unknown` if the request may have been carried out.
     pub(crate) async fn ask(
         &self,
         request: command::HolderRequest,
@@ -143,7 +150,7 @@ impl Failover {
         })
     }
 
-    /// Set while this node is the holder and a quorum confirms that.
+    /// The leader's failover state, while this node leads and a quorum confirms that.
     pub fn holder(&self) -> Option<Arc<Holder>> {
         self.exchange.holder.load_full().filter(|holder| {
             holder
@@ -154,7 +161,7 @@ impl Failover {
         })
     }
 
-    /// The alerts of each domain; none unless this node is the holder.
+    /// The alerts of each domain; empty unless this node is the leader.
     pub fn alerts(&self) -> Vec<(DomainId, Vec<Alert>)> {
         let Some(holder) = self.holder() else {
             return Vec::new();
@@ -171,7 +178,8 @@ impl Failover {
         *self.exchange.node.renewal.lock()
     }
 
-    /// Decisions that this node committed since its start, and how long that took in all.
+    /// The number of decisions that this node has committed since its start, and their total
+    /// duration.
     pub fn commits(&self) -> (u64, Duration) {
         *self.exchange.node.commits.lock()
     }

@@ -13,23 +13,23 @@ use quorumsql_topology::FailoverVariables;
 
 use super::lease::Renewal;
 
-/// For a call to another member, and for committed state to come into force. Either takes milliseconds.
+/// The timeout for a call to another member, and for committed state to come into force. Both
+/// normally take milliseconds.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
-/// Before something is tried again that needs a leader.
+/// The pause before retrying something that needs a leader.
 pub(super) const RETRY: Duration = Duration::from_millis(25);
 
-/// This node.
 pub(super) struct LocalNode {
     pub(super) id: u64,
     pub(super) consensus: Consensus,
     pub(super) runtime: Arc<Runtime>,
     pub(super) monitor: Monitor,
     pub(super) dataplane: DataPlane,
-    /// Decisions that it committed, and how long that took in all.
+    /// The number of decisions that this node has committed, and their total duration.
     pub(super) commits: Mutex<(u64, Duration)>,
-    /// Its route lease.
+    /// The last renewal of this node's route lease.
     pub(super) renewal: Mutex<Option<Renewal>>,
-    /// Its local overrides from which the holder has drawn its conclusions.
+    /// This node's local overrides that the leader has taken into account.
     pub(super) weighed: Mutex<Vec<LocalOverride>>,
 }
 
@@ -38,12 +38,14 @@ impl LocalNode {
         self.runtime.effective().committed.variables.failover()
     }
 
-    /// Index of the newest failover state that is applied here; it may not be in force yet.
+    /// The index of the newest failover state that is applied on this node. That state may not be
+    /// in force yet.
     pub(super) fn applied_index(&self) -> u64 {
         self.consensus.watch().borrow().failover_index
     }
 
-    /// Waits until this node routes by the failover state of `index`; `false` = it does not in time.
+    /// Waits until this node routes by the failover state of `index`. Returns false after the
+    /// timeout.
     pub(super) async fn in_force(&self, index: u64) -> bool {
         let mut effective = self.runtime.watch();
         matches!(
@@ -56,7 +58,8 @@ impl LocalNode {
         )
     }
 
-    /// Waits until every decision that was committed before the call is in force here; `false` = no quorum confirmed that in time.
+    /// Waits until every decision that was committed before the call is in force on this node.
+    /// Returns false if no quorum confirmed that in time.
     pub(super) async fn catch_up(&self) -> bool {
         self.consensus
             .barrier(ReadLevel::Linearizable, PATIENCE)

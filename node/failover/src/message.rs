@@ -1,6 +1,7 @@
-//! What members say to each other about failover, as JSON on the peer port. None of it is in the log.
+//! The failover messages between members, sent as JSON on the peer port. No message is stored in
+//! the Raft log.
 //!
-//! Builds of different levels talk to each other: a new field needs `#[serde(default)]`.
+//! Builds of different levels talk to each other, so a new field needs `#[serde(default)]`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,35 +15,36 @@ use super::command;
 /// A request of one member to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum PeerCall {
-    /// To the holder.
+    /// A node's report to the leader.
     Report(Report),
-    /// From the holder: a burst.
+    /// The leader's request for a probe burst.
     Probe(Vec<ReportedServer>),
-    /// To the holder.
+    /// An operator's command, forwarded to the leader.
     Command(Box<command::HolderRequest>),
 }
 
 /// The answer to a [`PeerCall`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum PeerAnswer {
-    /// The call was taken. For a report: no lease is granted.
+    /// The call was accepted. For a report, this answer grants no lease.
     Noted,
-    /// The report was taken and the route lease is renewed. A quorum confirmed the holder this long ago.
+    /// The report was accepted, and the route lease is renewed. A quorum confirmed the leader
+    /// `confirmed_ago`.
     Lease {
         confirmed_ago: Duration,
-        /// `None` = the holder's build has none.
+        /// `None` from a leader whose build sends no guidance.
         #[serde(default)]
         guidance: Option<Guidance>,
     },
-    /// The report was taken, and all that follows from its local overrides is decided. Only a build
-    /// that reports overrides gets this answer.
+    /// The report was accepted, and all consequences of its local overrides are decided. Only a
+    /// build that reports overrides gets this answer.
     Weighed,
-    /// A command was carried out; its effect is in the state of this index.
+    /// A command was answered; its effect is in the state of `index`.
     Reply {
         reply: Box<command::Reply>,
         index: u64,
     },
-    /// The called node cannot act as the holder now.
+    /// The called node cannot act as the leader now.
     NotHolder,
 }
 
@@ -51,37 +53,38 @@ pub(super) enum PeerAnswer {
 pub(super) struct Report {
     /// Index of the failover state by which the node routes.
     pub(super) in_force: u64,
-    /// `observations` and `stalls` are all that the node has; otherwise `observations` updates the earlier ones.
+    /// `observations` and `stalls` are the node's whole state. Otherwise `observations` updates the
+    /// earlier reports.
     pub(super) complete: bool,
     pub(super) observations: Vec<(ReportedServer, News, Observation)>,
     pub(super) stalls: Vec<Stall>,
     /// A route lease of the node has ended.
     #[serde(default)]
     pub(super) fenced: bool,
-    /// Domains in step `drain`, as they are displayed, with the node's transactions and statements
-    /// on the old writer.
+    /// The display names of the domains in step `drain`, each with the number of this node's
+    /// transactions and statements on the old writer.
     #[serde(default)]
     pub(super) draining: Vec<(String, usize)>,
 }
 
-/// What a node learns from the holder's last judgements.
+/// The results of the leader's last evaluations that concern one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Guidance {
-    /// Whether the machine that it reaches under a name may get writes, where it has that wrong.
+    /// Corrections for the node: whether the machine that it reaches under a name may get writes.
     pub(super) admissions: Vec<(ReportedServer, String, bool)>,
-    /// Domains, as they are displayed, with the alert that holds their writes.
+    /// The display names of domains, each with the alert that blocks the domain's writes.
     pub(super) holds: Vec<(String, String)>,
 }
 
 /// Why an observation is sent, least urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub(super) enum News {
-    /// It is due.
+    /// The regular report is due.
     #[default]
     Periodic,
-    /// A burst or a confirmation brought it: the holder decides at once.
+    /// The observation comes from a burst or a confirmation, so the leader decides at once.
     Probed,
-    /// Vote or role differ from before: the holder also starts a burst.
+    /// The vote or the role has changed, so the leader also starts a burst.
     Changed,
 }
 

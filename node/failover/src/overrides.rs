@@ -1,6 +1,6 @@
-//! The end of a local override that names a writer. The cluster's own writer lacks what the node
-//! wrote meanwhile, so the override stays until the holder has weighed it, and until then no node
-//! gets a route lease.
+//! Ends a local override that names a writer. The cluster's own writer lacks the writes that the
+//! node made under the override. The override therefore stays until the leader has taken it into
+//! account, and no node gets a route lease until then.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use quorumsql_topology::{Domain, ServerId};
 use super::Failover;
 use super::holder::Holder;
 
-/// How long an override waits for a holder whose build does not weigh it.
+/// How long an override waits for a leader whose build ignores overrides.
 const WEIGHING_TIME: Duration = Duration::from_secs(10);
 
 /// The servers that this node's overrides name as writers.

@@ -1,7 +1,9 @@
-//! Every node's task: it sends its observations to the holder, and turns the answers into the data plane's fences.
+//! The task on every node that sends observations to the leader, and turns the answers into the
+//! data plane's fences.
 //!
-//! One report is under way at a time. The next goes at once when the monitor has news, a decision has come into force or another node
-//! leads; otherwise when observations or the lease are due.
+//! Only one report is under way at a time. The next report goes out at once when the monitor finds
+//! a change, a decision comes into force or the leader changes. Otherwise a report goes out when
+//! the observations or the lease are due.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -21,10 +23,10 @@ use super::local::{PATIENCE, RETRY};
 use super::message::{Guidance, News, PeerAnswer, PeerCall, Report, ReportedServer, Stall};
 use super::overrides::named_writers;
 
-/// Renewals in the time of one lease.
+/// The number of renewals within the time of one lease.
 const RENEWALS: u32 = 6;
 
-/// Between two reports while a switchover waits for the work on the old writer.
+/// The time between two reports while a switchover waits for the work on the old writer.
 const DRAIN_REPORTS: Duration = Duration::from_millis(10);
 
 /// The domains in step `drain`, each with its old writer.
@@ -37,11 +39,10 @@ fn drains(effective: &Effective) -> Vec<(DomainId, &ServerAddress)> {
     drains.collect()
 }
 
-/// What the task owns.
 pub(super) struct Reporter {
     exchange: Arc<Exchange>,
     dataplane: DataPlane,
-    /// What the monitor has found since the last report that the holder took.
+    /// The monitor's findings since the last report that the leader accepted.
     news: HashMap<ServerId, News>,
     /// When the next complete report is due.
     complete_at: Instant,
@@ -52,7 +53,7 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    /// Fences the domains that need a lease: a node starts without one.
+    /// Fences the domains that need a lease, because a node starts without a lease.
     pub(super) fn new(exchange: Arc<Exchange>, dataplane: DataPlane) -> Self {
         let (news, fenced) = Default::default();
         let mut reporter = Self {
@@ -115,8 +116,8 @@ impl Reporter {
         }
     }
 
-    /// Checks the writers that promotions have opened: this node sends no writes to a server that it
-    /// has last seen read-only.
+    /// Probes the writers that promotions have opened, because this node sends no writes to a
+    /// server that it last saw read-only.
     fn probe_opened(&self, before: &Effective, now: &Effective) {
         for domain in now
             .committed
@@ -204,13 +205,13 @@ impl Reporter {
             .fold(pause, Duration::min)
     }
 
-    /// Takes what an answer says beside the lease.
+    /// Handles the parts of an answer other than the lease.
     fn on_answer(&self, effective: &Effective, answer: Option<&PeerAnswer>) {
         let node = &self.exchange.node;
         match answer {
             Some(PeerAnswer::Lease { guidance, .. }) => self.follow(effective, guidance.as_ref()),
             Some(PeerAnswer::Weighed) => node.weighed.lock().clone_from(&effective.overrides),
-            // An election changes nothing.
+            // An election keeps the last guidance in force.
             _ if node.consensus.status().read_only_reason.is_none() => {}
             _ => {
                 node.monitor.set_supervised(false);
@@ -221,7 +222,7 @@ impl Reporter {
         }
     }
 
-    /// Does as the holder says; `None` = there is no holder that would.
+    /// Applies the leader's guidance; `None` if no leader gives any.
     fn follow(&self, effective: &Effective, guidance: Option<&Guidance>) {
         let monitor = &self.exchange.node.monitor;
         monitor.set_supervised(guidance.is_some());
@@ -284,7 +285,7 @@ impl Reporter {
         }
     }
 
-    /// Gives the data plane the fences for what is in force, and returns that.
+    /// Sets the data plane's fences for the state in force, and returns that state.
     fn set_fences(&mut self) -> Arc<Effective> {
         let effective = self.exchange.node.runtime.effective();
         let fences = lease::fences(&effective, *self.exchange.node.renewal.lock());

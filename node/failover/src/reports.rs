@@ -1,4 +1,4 @@
-//! The holder's copy of every node's observations.
+//! The leader's copy of every node's observations.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -15,14 +15,14 @@ pub(super) struct Reports(BTreeMap<u64, Observer>);
 
 #[derive(Debug)]
 struct Observer {
-    /// When its last complete report came.
+    /// When the node's last complete report arrived.
     heard: Instant,
-    /// Each with the time at which it came.
+    /// The observations, each with its time of arrival.
     observations: HashMap<ServerId, (Instant, Observation)>,
     stalls: Vec<Stall>,
-    /// The servers that its local overrides name as writers.
+    /// The servers that the node's local overrides name as writers.
     overridden: Vec<ServerId>,
-    /// From its last report of either kind.
+    /// The index from the node's last report, complete or not.
     in_force: u64,
     draining: Vec<(String, usize)>,
 }
@@ -53,8 +53,8 @@ impl Reports {
         }
     }
 
-    /// Whether every node that reports has closed the writer that the entry `index` closed, and has
-    /// no work left on it.
+    /// Whether every reporting node has applied the close at `index`, and has no work left on the
+    /// old writer.
     pub(super) fn is_drained(&self, domain: DomainId, index: u64) -> bool {
         let done = (domain.to_string(), 0);
         (self.0.values()).all(|node| node.in_force >= index && node.draining.contains(&done))
@@ -70,14 +70,15 @@ impl Reports {
         self.0.contains_key(&node)
     }
 
-    /// Drops the nodes that missed three reports in a row and were silent for a second at least: they abstain.
+    /// Drops the nodes that have missed three reports in a row and were silent for at least a
+    /// second. Such nodes abstain.
     pub(super) fn forget_silent(&mut self, interval: Duration, now: Instant) {
         self.0.retain(|_, observer| {
             now.duration_since(observer.heard) < (3 * interval).max(Duration::from_secs(1))
         });
     }
 
-    /// What the voters say of a domain's members, with ages as of `now`.
+    /// The voters' observations of a domain's members, with ages as of `now`.
     pub(super) fn survey(&self, domain: &Domain, voters: &[u64], now: Instant) -> Survey {
         let aged = |node: u64, server: &ServerId| {
             let (came, observation) = self.0.get(&node)?.observations.get(server)?;
@@ -106,7 +107,7 @@ impl Reports {
         }
     }
 
-    /// One alert for each member and cause of which some node reports a write stall.
+    /// Returns an alert for each member and cause for which some node reports a write stall.
     pub(super) fn stalls(&self, domain: &Domain) -> Vec<Alert> {
         let alert = |stall: &Stall| {
             let (protocol, address) = stall.server.id();

@@ -1,9 +1,10 @@
-//! The leader is the holder.
+//! The leader's failover work during one Raft term.
 //!
 //! ```text
 //! elected ─► catch up ─► take reports, grant leases ─► hear the voters ─► take all locks ─► a task for each domain
 //! ```
-//! All of it ends with the term. While no quorum confirms the leader, it decides nothing and grants no lease.
+//! All tasks end with the term. While no quorum confirms the leader, the leader decides nothing and
+//! grants no lease.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use super::lease::Grants;
 use super::local::{PATIENCE, RETRY};
 use super::message::{PeerCall, ReportedServer};
 
-/// How long a new holder waits for the first report of every voter. Without it a writer that one node still reaches would count as
-/// down until that node's report comes.
+/// How long a new leader waits for the first report of every voter. Without the wait, a writer that
+/// one node still reaches would count as down until that node's report arrives.
 const FIRST_REPORTS: Duration = Duration::from_millis(300);
 
 /// Holds the locks in every term in which this node leads.
@@ -68,7 +69,8 @@ async fn hold(exchange: &Arc<Exchange>, term: u64, grants: Grants) {
     );
 }
 
-/// Has every domain judged once in an observation interval. All at one moment: a timer for each cost more than the judgements.
+/// Wakes every domain once in an observation interval. A single timer serves all domains, because a
+/// timer for each would cost more than the evaluations.
 async fn wake_domains(holder: &Holder) {
     loop {
         tokio::time::sleep(holder.node.variables().observation_interval).await;
@@ -124,7 +126,7 @@ async fn keep_locks(holder: &Arc<Holder>) {
                 held.wake_executor.notify_one();
                 domains.insert(id, held);
             }
-            // Their tasks end.
+            // Wake the tasks of the dropped locks, so that those tasks end.
             before.values().for_each(|held| held.wake.notify_one());
         });
         executors.follow(holder, &now);

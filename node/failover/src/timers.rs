@@ -1,6 +1,8 @@
-//! What ends by time: a freeze, a downtime, the window of the opening budget.
+//! Ends the states that expire: a freeze, a downtime, and the period in which failovers are
+//! counted.
 //!
-//! The log measures no time. The holder does, and ends each with an entry; a new holder starts the full duration again.
+//! The Raft log measures no time, so the leader ends each state with an entry. A new leader starts
+//! the full duration again.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -10,19 +12,19 @@ use quorumsql_store::failover::{DomainRecord, Pause};
 
 use super::entry::DomainChange;
 
-/// When the holder first saw each timer of one domain.
+/// When the leader first saw each timer of one domain.
 #[derive(Debug, Default)]
 pub(super) struct Timers(HashMap<Timer, Instant>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Timer {
-    /// A freeze or a downtime, by the index that began it.
+    /// A freeze or a downtime, identified by the log index at which it began.
     Pause(u64),
     Window,
 }
 
 impl Timers {
-    /// Follows `record`, and returns the change that ends one thing whose time is over.
+    /// Updates the timers from `record`, and returns the change that ends one expired state.
     pub(super) fn expired(
         &mut self,
         record: &DomainRecord,

@@ -1,4 +1,5 @@
-//! The exclusive right to decide about one domain, and the one way in which decisions are committed.
+//! The exclusive right to decide about one domain, and the only path by which decisions are
+//! committed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use super::holder::{HeldDomain, Holder, ProposalProgress};
 use super::local::PATIENCE;
 use super::view::DomainView;
 
-/// While it exists, nobody else decides about its domain.
+/// The exclusive right to decide about one domain, held until the value is dropped.
 pub(crate) struct DecisionTurn<'a> {
     holder: &'a Holder,
     held: Arc<HeldDomain>,
@@ -24,16 +25,15 @@ pub(crate) struct DecisionTurn<'a> {
     view: DomainView,
 }
 
-/// A committed decision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct CommittedDecision {
     pub(crate) id: String,
     pub(crate) index: u64,
-    /// The domain's role version after it.
+    /// The domain's role version after the decision.
     pub(crate) role_version: u64,
 }
 
-/// Why a decision is not known to be committed. Only after `Unknown` it may still be.
+/// Why a commit failed. Only after `Unknown` may the decision still be committed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub(crate) enum CommitError {
     #[error("this node does not hold the failover lock, or has lost contact with the quorum")]
@@ -85,7 +85,8 @@ impl Holder {
         })
     }
 
-    /// The view on which the next decision may be made: the outcome of the last one is in it.
+    /// The view on which the next decision may be based. The view includes the outcome of the last
+    /// proposal.
     async fn current(
         &self,
         id: DomainId,
@@ -107,7 +108,7 @@ impl Holder {
 }
 
 impl DecisionTurn<'_> {
-    /// The domain as it was when the turn began; a commit does not change it.
+    /// The domain as it was when the turn began. A commit does not change the view.
     pub(crate) fn view(&self) -> &DomainView {
         &self.view
     }
@@ -121,8 +122,9 @@ impl DecisionTurn<'_> {
         decided(&id, self.holder.node.consensus.receipt(&id)?).ok()
     }
 
-    /// Carries out an operator's request for other roles: in one entry, or by closing the writer, waiting for all nodes, and opening
-    /// the new one. The request is checked again before each step. Of a promotion it commits the first entry.
+    /// Carries out an operator's request for other roles: in one entry, or by closing the writer,
+    /// waiting for all nodes, and opening the new writer. The request is checked again before each
+    /// step. For a promotion, only the first entry is committed here.
     pub(crate) async fn carry_out(
         mut self,
         request: &RoleRequest,
@@ -162,7 +164,7 @@ impl DecisionTurn<'_> {
         }
     }
 
-    /// Whether `decision` opens a writer while some node may still write to the last one.
+    /// Whether `decision` opens a writer while some node may still write to the previous writer.
     pub(super) fn must_wait(&mut self, decision: &Decision) -> bool {
         let waits = decision.after_fence && self.holder.outstanding_lease(&self.view).is_some();
         if waits {
@@ -171,7 +173,7 @@ impl DecisionTurn<'_> {
         waits
     }
 
-    /// Commits one entry, and returns when it is in force on the holder.
+    /// Commits one entry, and returns when the entry is in force on the leader.
     pub(crate) async fn commit(
         mut self,
         change: DomainChange,
@@ -184,7 +186,8 @@ impl DecisionTurn<'_> {
         self.propose(change, author, request).await
     }
 
-    /// `request` is given for the entry that completes it.
+    /// Proposes one entry. `request` is given only for the entry that completes an operator's
+    /// request.
     async fn propose(
         &mut self,
         change: DomainChange,
@@ -245,7 +248,8 @@ impl DecisionTurn<'_> {
         Ok(done)
     }
 
-    /// From the first report of the incident until `decision` was wanted, and from then until it could be made.
+    /// The detection time, from the incident's first report until `decision` was wanted, and the
+    /// time that the decision then waited for the fence.
     fn delays(&mut self, decision: &Decision) -> [Duration; 2] {
         let now = self.view.survey.at;
         let wanted = self

@@ -1,4 +1,4 @@
-//! One domain as the holder sees it at one moment.
+//! The leader's view of one domain at one moment.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use quorumsql_topology::promotion::{self, Inspections, Rehearsal, Sightings, Sit
 use quorumsql_topology::verdict::Survey;
 use quorumsql_topology::{Domain, DomainState};
 
-/// Everything that a decision is made from, and the automatic plan for it.
+/// The input of a decision, and the automatic plan that follows from the input.
 #[derive(Clone, Debug)]
 pub struct DomainView {
     pub domain: Domain,
@@ -19,11 +19,11 @@ pub struct DomainView {
     pub(crate) survey: Survey,
     pub memory: RoundMemory,
     pub plan: Plan,
-    /// Those of the executor and of the plan, and write stalls.
+    /// The alerts of the executor, of the plan, and for write stalls.
     pub alerts: Vec<Alert>,
-    /// The executor's last round, in a managed domain.
+    /// The inspections of the executor's last round, in a managed domain.
     pub(crate) inspections: Arc<Inspections>,
-    /// The rehearsal of that round.
+    /// The rehearsal of the executor's last round.
     pub(crate) rehearsal: Option<Arc<Rehearsal>>,
 }
 
@@ -40,7 +40,7 @@ impl DomainView {
             state: &self.state,
             sightings: &self.sightings(),
             inspections: &self.inspections,
-            // A request waits for nothing.
+            // The rules for a request use no drain state and no timeouts.
             is_drained: false,
             timeout: Duration::ZERO,
             grace: Duration::ZERO,

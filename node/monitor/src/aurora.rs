@@ -11,8 +11,9 @@ use super::check::{CheckAnswer, Failure};
 use super::querier::Querier;
 use super::row::ProbeRow;
 
-// The list keeps instances that were deleted or renamed, and in a clone those of the original
-// cluster. Only their timestamps tell. PostgreSQL has none for the instance that answers.
+// The list keeps instances that were deleted or renamed, and a clone's list keeps the instances of
+// the original cluster. Only the timestamps identify such rows. PostgreSQL has no timestamp for the
+// instance that answers.
 const MYSQL: &str = "SELECT server_id, session_id, replica_lag_in_milliseconds AS lag_ms \
     FROM information_schema.replica_host_status \
     WHERE last_update_timestamp > NOW() - INTERVAL 180 SECOND";
@@ -23,7 +24,7 @@ const PGSQL: &str = "SELECT server_id, session_id, replica_lag_in_msec AS lag_ms
 /// The `session_id` of the writer.
 const WRITER: &str = "MASTER_SESSION_ID";
 
-/// Asks the server `host`. `suffix` follows an instance's name in its host name.
+/// Reads the list from the server `host`. An instance's host name is its name followed by `suffix`.
 pub(super) async fn instances(
     server: &mut Querier<'_>,
     host: &str,

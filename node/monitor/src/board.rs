@@ -1,4 +1,5 @@
-//! The records of all servers, what follows from several of them together, and who is told of a change.
+//! Holds the records of all servers, draws the conclusions that need several servers, and announces
+//! changes.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -17,22 +18,22 @@ use super::history::History;
 use super::record::{ObservedChange, Record};
 use super::stats::MonitorStats;
 
-/// Reports that wait for a slow receiver; it is told when it has missed some.
+/// The most notices that wait for a slow receiver. A receiver is told when it has missed notices.
 const REPORTS: usize = 1024;
-/// For how long a domain that lost its last writable server is probed more often. Group Replication needs 22 s for an election, and
-/// outside managers about 30 s.
+/// How long a domain that lost its last writable server is probed more often. Group Replication
+/// needs 22 s for an election, and external failover managers about 30 s.
 const SEARCH_TIME: Duration = Duration::from_secs(60);
 
-/// The holder should get this node's observation of a server now.
+/// A notice that the leader should get this node's observation of a server now.
 #[derive(Clone, Debug)]
 pub struct ProbeNotice {
     /// The server that was probed.
     pub server: ServerId,
-    /// Vote or facts differ from those before: the other nodes should look, too.
+    /// The vote or the facts have changed, so the other nodes should probe too.
     pub changed: bool,
 }
 
-/// What the task of a server has to do after a probe, besides its schedule.
+/// The extra work for a server's task after a probe.
 #[derive(Clone, Copy, Default)]
 pub(super) struct FollowUp {
     /// Run the role check again at once.
@@ -46,7 +47,7 @@ pub(super) struct FollowUp {
 pub(super) struct Board {
     state: Mutex<State>,
     reports: broadcast::Sender<ProbeNotice>,
-    /// `State::publish_at` has become earlier.
+    /// Signals that `State::publish_at` has become earlier.
     publication: Notify,
 }
 
@@ -54,15 +55,15 @@ pub(super) struct Board {
 struct State {
     servers: HashMap<ServerId, BoardEntry>,
     members: HashMap<DomainId, Vec<ServerId>>,
-    /// Domains without a writable server, and when the search for one ends.
+    /// The domains without a writable server, each with the end of its period of frequent probes.
     searches: HashMap<DomainId, Instant>,
-    /// Distinct host names.
+    /// The number of distinct host names.
     hosts: usize,
-    /// Servers whose newest probe found silence.
+    /// The number of servers whose newest probe got no answer.
     silent: usize,
-    /// When placement has to get new observations.
+    /// When new observations must be published for placement.
     publish_at: Option<Instant>,
-    /// A holder judges the machines behind names.
+    /// A leader rules on the machines behind names.
     is_supervised: bool,
     stats: MonitorStats,
 }
@@ -83,7 +84,8 @@ impl Board {
         }
     }
 
-    /// Takes over `targets`. Returns those that are new or changed, each with what wakes its task.
+    /// Switches to `targets`. Returns the new and changed targets, each with the signal that wakes
+    /// its task.
     pub(super) fn follow(&self, targets: &Targets) -> Vec<(Arc<Target>, Arc<Notify>)> {
         let state = &mut *self.state.lock();
         let mut old = std::mem::take(&mut state.servers);
@@ -124,7 +126,7 @@ impl Board {
         changed
     }
 
-    /// Takes the result of a probe. One for a target that has been replaced changes nothing.
+    /// Records the result of a probe. A result for a target that has been replaced changes nothing.
     pub(super) fn record(&self, target: &Arc<Target>, result: ProbeResult) -> FollowUp {
         let state = &mut *self.state.lock();
         let (servers, now) = (state.servers.len(), result.started + result.took);
@@ -176,7 +178,7 @@ impl Board {
             _ if is_role => {
                 vote == Vote::Suspect || is_news && cause != Cause::Recheck && !vote.is_down()
             }
-            // Outside domains the ping gives the vote, and the next one may be far off.
+            // Outside domains the ping gives the vote, and the next ping may be far off.
             _ if is_main => vote == Vote::Suspect,
             // Another check contradicts the vote.
             None => target.role.is_some() && vote.is_down(),
@@ -192,7 +194,8 @@ impl Board {
         }
     }
 
-    /// Placing servers takes time in proportion to their number, so changes are collected for as long.
+    /// Schedules a publication. Placing servers takes time in proportion to their number, so
+    /// changes are batched for a proportional time.
     fn publish_soon(&self, state: &mut State, change: ObservedChange, now: Instant) {
         let for_each_server = |micros| Duration::from_micros(micros * state.servers.len() as u64);
         let at = match change {
@@ -207,7 +210,7 @@ impl Board {
         }
     }
 
-    /// Keeps `placement` up to date until it is aborted.
+    /// Keeps `placement` up to date until the task is aborted.
     pub(super) async fn publish(self: Arc<Self>, placement: watch::Sender<Observations>) {
         loop {
             let planned = self.state.lock().publish_at;
@@ -355,7 +358,7 @@ impl State {
 }
 
 impl BoardEntry {
-    /// Keeps what `before` knew of the server, as far as it holds for `target`.
+    /// Keeps the state in `before`, as far as that state is valid for `target`.
     fn new(target: &Arc<Target>, before: Option<Self>) -> Self {
         let kept = before.map(|mut entry| {
             entry.record.retarget(&entry.target, target);

@@ -1,4 +1,4 @@
-//! What a server is asked, what it answers, and what a failure says about it.
+//! The kinds of checks, their answers, and the meaning of their failures.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::machine::Sighting;
 
-/// One kind of question.
+/// A kind of health check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Check {
     Role(RoleCheck),
@@ -21,16 +21,17 @@ pub(super) enum Check {
     Connect,
 }
 
-/// What a successful probe found.
+/// The result of a successful probe.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum CheckAnswer {
-    /// The facts, and why some of them could not be read.
+    /// The facts, and the error for any facts that could not be read.
     Role(ServerFacts, Option<String>),
-    /// The round trip, without a login that came before it.
+    /// The round-trip time, without any preceding login.
     Ping(Duration),
-    /// Seconds; 0 for a server that is no replica, `None` for NULL.
+    /// The lag in seconds; 0 for a server that is no replica, and `None` for NULL.
     Lag(Option<u64>),
-    /// Seconds, of a standby without positions. They also grow while its primary is idle.
+    /// An upper bound of the lag in seconds, for a standby without positions. The bound also grows
+    /// while the primary is idle.
     LagAtMost(u64),
     /// The names of Aurora's instances, and the server's own lag in milliseconds if it is listed.
     Instances(Arc<[String]>, Option<u64>),
@@ -42,41 +43,43 @@ pub(super) enum CheckAnswer {
 pub(super) struct Failure {
     pub(super) text: String,
     pub(super) sign: Sign,
-    /// The server has said that it shuts down or is in `offline_mode`.
+    /// The server has reported a shutdown or `offline_mode`.
     pub(super) is_shutdown: bool,
 }
 
-/// What a failure says about the server.
+/// The meaning of a failure for the server's health.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Sign {
-    /// It runs and may well serve clients: access denied, too many connections, an answer that makes no sense.
+    /// The server runs and may well serve clients: access was denied, there are too many
+    /// connections, or the answer makes no sense.
     Answered,
-    /// It runs, but takes no connection from this node: the host is blocked, or TLS fails.
+    /// The server runs, but takes no connection from this node: the host is blocked, or TLS fails.
     Barred,
-    /// It is starting or shutting down.
+    /// The server is starting or shutting down.
     Starting,
     /// The connection was refused, or ended before the login did.
     Refused,
     /// Nothing came in time, or there is no route.
     Silent,
-    /// Nothing, as the fault is this node's: the name does not resolve, or there are no descriptors left.
+    /// The fault is this node's, and says nothing about the server: the name does not resolve, or
+    /// no descriptors are left.
     Local,
 }
 
 /// Why a probe runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Cause {
-    /// Its interval is over.
+    /// The check's interval is over.
     Schedule,
-    /// A burst or a passive signal.
+    /// The leader has asked for a burst, or a client has met an error.
     Request,
-    /// The probe before it failed or found something new.
+    /// The previous probe failed or found a change.
     Recheck,
     /// The domain has just lost its writable server.
     Search,
 }
 
-/// One probe that has ended.
+/// The result of one probe.
 #[derive(Clone, Debug)]
 pub(super) struct ProbeResult {
     pub(super) check: Check,
@@ -85,7 +88,7 @@ pub(super) struct ProbeResult {
     /// `started` by the wall clock.
     pub(super) time: SystemTime,
     pub(super) took: Duration,
-    /// For how long this node did not run when it should have: at the probe's start, or at its deadline.
+    /// How late this node ran, at the probe's start or at the probe's deadline.
     pub(super) delay: Duration,
     pub(super) answer: Result<CheckAnswer, Failure>,
     pub(super) sighting: Sighting,
@@ -97,7 +100,7 @@ impl Check {
         target.role.map_or(Self::Ping, Self::Role)
     }
 
-    /// All checks of a server, the main one first.
+    /// All checks of a server, the main check first.
     pub(super) fn all(target: &Target) -> impl Iterator<Item = Self> {
         [
             target.role.map(Self::Role),
@@ -120,7 +123,7 @@ impl Check {
         }
     }
 
-    /// As in the names of its table and its counters.
+    /// The check's name in tables and counters.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Role(RoleCheck::ReadOnly(_)) => "read_only",
@@ -134,20 +137,21 @@ impl Check {
 }
 
 impl ProbeResult {
-    /// Whether this node was held up for so long that the result says more about it than about the server.
+    /// Whether this node was held up for so long that the result says more about the node than
+    /// about the server.
     pub(super) fn is_late(&self, target: &Target) -> bool {
         let schedule = self.check.schedule(target);
         self.delay > schedule.interval.max(schedule.timeout)
     }
 
-    /// `None` = it succeeded.
+    /// The meaning of the failure; `None` if the probe succeeded.
     pub(super) fn sign(&self) -> Option<Sign> {
         self.answer.as_ref().err().map(|failure| failure.sign)
     }
 }
 
 impl Failure {
-    /// Characters of an error text that are kept: the server chooses its length.
+    /// The most characters that are kept of an error text, whose length the server chooses.
     const MAX_TEXT: usize = 600;
 
     pub(super) fn new(sign: Sign, text: &str) -> Self {
@@ -158,7 +162,7 @@ impl Failure {
         }
     }
 
-    /// Says what to do about an error that the server answered with, if it is about privileges.
+    /// Converts `error`, and advises `grant` if the server has denied a privilege.
     pub(super) fn needing(grant: &str, error: ConnectError) -> Self {
         let is_denied = matches!(
             server_error(&error),
@@ -202,9 +206,10 @@ impl From<ConnectError> for Failure {
             ConnectError::Timeout => Sign::Silent,
             ConnectError::Protocol(_) => Sign::Refused,
             ConnectError::Tls(_) => Sign::Barred,
-            // It asks for a way to log in that we do not have (MySQL 9 does so for accounts that do not exist, too), or that we do not take.
+            // The server asks for a login method that the proxy lacks or refuses. MySQL 9 also does
+            // so for accounts that do not exist.
             ConnectError::Unusable(_) | ConnectError::UnknownServer(_) => Sign::Answered,
-            // Without its password, a health check still lets the server refuse a login.
+            // Even without the password, a health check gets the server's refusal of a login.
             ConnectError::UnreadablePassword(_) | ConnectError::AwaitedPassword(_) => {
                 Sign::Answered
             }
@@ -224,7 +229,7 @@ impl From<ConnectError> for Failure {
     }
 }
 
-/// The error, if it is the server's own.
+/// The error that the server has sent, if any.
 pub(super) fn server_error(error: &ConnectError) -> Option<&ServerError> {
     match error {
         ConnectError::Server { error, .. } => Some(error),
@@ -234,7 +239,8 @@ pub(super) fn server_error(error: &ConnectError) -> Option<&ServerError> {
 
 fn sign_of_answer(error: &ServerError) -> Sign {
     match (error.code, &error.sqlstate) {
-        // Galera is not ready; shutdown in progress; the server is not available; `offline_mode`.
+        // The codes mean: Galera is not ready, shutdown in progress, server not available, and
+        // `offline_mode`.
         (1047 | 1053 | 3168 | 3032, _) | (0, b"57P01" | b"57P02" | b"57P03") => Sign::Starting,
         // The host is blocked, or not allowed.
         (1129 | 1130, _) => Sign::Barred,
@@ -247,7 +253,7 @@ fn sign_of_socket(error: &io::Error) -> Sign {
     match error.kind() {
         ConnectionRefused | ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof
         | NotConnected => Sign::Refused,
-        // The file of a Unix socket.
+        // The file of a Unix socket is missing.
         NotFound if error.raw_os_error().is_some() => Sign::Refused,
         TimedOut | HostUnreachable | NetworkUnreachable | NetworkDown => Sign::Silent,
         // A TLS alert.

@@ -1,4 +1,4 @@
-//! The monitor's one connection to a server, opened again whenever it is needed.
+//! The monitor's single connection to a server, reopened when needed.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use super::{aurora, galera, group, mysql, pgsql};
 pub(super) struct MonitorConnection {
     connector: ProbeConnector,
     target: Arc<Target>,
-    /// Taken while a probe runs, so that one that fails or is given up leaves none.
+    /// The idle connection. A probe takes the connection out, so that a failed or abandoned probe
+    /// closes it.
     open: Option<ProbeConnection>,
     abandoned: Abandoned,
     replication: mysql::Replication,
@@ -42,7 +43,8 @@ impl Probe for MonitorConnection {
             match self.ask_on(connection, check, deadline).await {
                 Ok(answer) => return Ok(answer),
                 // An old connection may have been closed for reasons that say nothing about the
-                // server. But only there does PostgreSQL tell a shutdown from a crash.
+                // server, so try a new connection. But only on the old connection does PostgreSQL
+                // tell a shutdown from a crash.
                 Err(failure) => self.sighting.shut_down |= failure.is_shutdown,
             }
         }
@@ -90,8 +92,8 @@ impl MonitorConnection {
         }
     }
 
-    /// The name is urgent where the writer may have moved: while there is none, and when this
-    /// server writes and somebody has asked for a probe.
+    /// Refreshes the server's DNS entry. The refresh is urgent if the writer may have moved: while
+    /// the domain has no writer, or when a probe of this writable server was requested.
     fn refresh_name(&self, connection: &ProbeConnection, cause: Cause) {
         if connection.address().is_some() {
             let urgent = cause == Cause::Search || cause == Cause::Request && self.is_writable;
@@ -125,7 +127,7 @@ impl MonitorConnection {
         Ok(connection)
     }
 
-    /// Keeps the connection if it has answered.
+    /// Runs a check on `connection`, and keeps the connection after an answer.
     async fn ask_on(
         &mut self,
         mut connection: ProbeConnection,
@@ -167,8 +169,8 @@ impl MonitorConnection {
     }
 }
 
-/// The settings of a new connection. With them the server ends an idle connection that this node could not close, and a wait for a lock
-/// that this node has given up.
+/// The statements that set up a new connection. The timeouts let the server end an idle connection
+/// that this node could not close, and a lock wait that this node has abandoned.
 fn setup(target: &Target) -> impl Iterator<Item = String> + use<> {
     let idle = target.settings.wait_timeout.map(|limit| limit.as_secs());
     let lock = target.settings.lag.timeout.as_millis().div_ceil(1000);

@@ -1,5 +1,5 @@
-//! The role check, run once on a connection of the caller's. `ctl setup` thereby sees a
-//! server as the monitor will.
+//! Runs the role check once on the caller's connection, so that `ctl setup` sees a server as the
+//! monitor will.
 
 use quorumsql_config::Protocol;
 use quorumsql_runtime::RoleCheck;
@@ -11,11 +11,11 @@ use super::check::CheckAnswer;
 use super::querier::{Abandoned, Querier};
 use super::{galera, group, mysql, pgsql};
 
-/// What one role check has found.
+/// The result of one role check.
 pub struct Examination {
     /// The answer to the role check.
     pub facts: ServerFacts,
-    /// Equal only for the same server; `None` = the server does not say.
+    /// An identity that is unique to the server; `None` if the server does not tell.
     pub machine: Option<String>,
 }
 

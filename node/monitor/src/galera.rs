@@ -10,7 +10,7 @@ use super::check::{CheckAnswer, Failure};
 use super::querier::Querier;
 use super::row::{ProbeRow, pivot};
 
-/// Without it, a check of a node with a long receive queue would wait for that queue.
+/// Keeps the check of a node with a long receive queue from waiting for that queue.
 pub(super) const SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
 
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_state_uuid', 'wsrep_cluster_status', 'wsrep_ready', \
@@ -21,8 +21,8 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_onl
 
 pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
     let mut answer = ask(server).await?;
-    // MariaDB now and then answers with stray bytes for `wsrep_gcomm_uuid`. They would count as
-    // another machine, and could move the writer. They may begin with a NUL, and so be empty.
+    // MariaDB now and then answers with stray bytes for `wsrep_gcomm_uuid`. The bytes would count
+    // as another machine, and could move the writer. They may begin with a NUL, and so look empty.
     if !matches!(identity(ProbeRow::first(&answer)?), Ok(Some(_))) {
         answer = ask(server).await?;
     }

@@ -8,14 +8,15 @@ use super::check::{CheckAnswer, Failure, server_error};
 use super::querier::Querier;
 use super::row::ProbeRow;
 
-/// One row for each member, and at least one. Flags and roles come in one statement, as they change together.
+/// Returns a row for each member, and at least one row. Flags and roles are read in one statement,
+/// because they change together.
 const STATEMENT: &str = "SELECT @@global.server_uuid server_uuid, @@global.read_only | @@global.super_read_only read_only, \
     @@global.offline_mode offline_mode, @@global.group_replication_group_name group_name, \
     @@global.group_replication_single_primary_mode single_primary, m.*, s.* \
     FROM (SELECT 1) one LEFT JOIN performance_schema.replication_group_members m ON TRUE \
     LEFT JOIN performance_schema.replication_group_member_stats s ON s.MEMBER_ID = m.MEMBER_ID ORDER BY m.MEMBER_ID";
 const UNKNOWN_VARIABLE: u16 = 1193;
-/// MySQL allows no more.
+/// MySQL's limit for the size of a group.
 const MAX_MEMBERS: usize = 9;
 
 pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
@@ -25,7 +26,7 @@ pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failur
             server.machine = Some(facts.id.clone());
             Ok(CheckAnswer::Role(ServerFacts::Group(facts), None))
         }
-        // It is certainly no member, and must lose the role that it had.
+        // A server without the plugin is certainly no member, and must lose its role.
         Err(error) if server_error(&error).is_some_and(|error| error.code == UNKNOWN_VARIABLE) => {
             Ok(CheckAnswer::Role(
                 ServerFacts::Group(GroupFacts::default()),

@@ -12,12 +12,13 @@ use rusqlite::types::Value as SqlValue;
 
 use super::check::{Check, CheckAnswer, ProbeResult, Sign};
 
-/// Rows of one table, however long `monitor_history` is: they take memory, and every SELECT copies them.
+/// The most rows of one table, however long `monitor_history` is. Rows take memory, and every
+/// SELECT copies them.
 const TABLE_ROWS: usize = 100_000;
-/// Least and most rows of one server in one table.
+/// The lower and upper bound of one server's share of rows in one table.
 const SERVER_ROWS: (usize, usize) = (10, 10_000);
 
-/// By the name of the check, oldest first.
+/// The recent probes by the name of the check, oldest first.
 #[derive(Default)]
 pub(super) struct History(BTreeMap<&'static str, VecDeque<LogRow>>);
 
@@ -25,11 +26,11 @@ pub(super) struct History(BTreeMap<&'static str, VecDeque<LogRow>>);
 pub(super) struct LogRow {
     /// Microseconds since 1970.
     start_us: u64,
-    /// 0 if it failed.
+    /// The duration in microseconds; 0 if the probe failed.
     success_us: u64,
     reading: Reading,
     error: Option<Arc<str>>,
-    /// Whether it failed for lack of an answer.
+    /// Whether the probe failed for lack of an answer.
     is_silent: bool,
 }
 
@@ -54,7 +55,8 @@ enum Reading {
 }
 
 impl History {
-    /// Adds a row, and drops those that are too old or more than the share of one of `servers`.
+    /// Adds a row, and drops the rows that are too old or exceed this server's share among
+    /// `servers`.
     pub(super) fn add(&mut self, target: &Target, result: &ProbeResult, servers: usize) {
         let rows = self.0.entry(result.check.name()).or_default();
         let error = result
@@ -103,7 +105,7 @@ impl History {
         });
     }
 
-    /// Drops the rows of checks that the server no longer has.
+    /// Drops the rows of the checks that `target` lacks.
     pub(super) fn retarget(&mut self, target: &Target) {
         self.0
             .retain(|name, _| Check::all(target).any(|check| check.name() == *name));
@@ -139,7 +141,7 @@ fn micros(time: Duration) -> u64 {
 }
 
 impl Reading {
-    /// A failed probe has the defaults of the columns.
+    /// The columns for a probe. A failed probe gets the columns' defaults.
     fn of(result: &ProbeResult) -> Self {
         match (&result.answer, result.check) {
             (Ok(CheckAnswer::Role(ServerFacts::Galera(facts), _)), _) => Self::of_galera(facts),
@@ -188,7 +190,7 @@ impl Reading {
 }
 
 impl LogRow {
-    /// In the order of the table's columns.
+    /// The row's values, in the order of the table's columns.
     pub(super) fn values(&self, server: &ServerAddress) -> Vec<SqlValue> {
         let integer = |number: u64| SqlValue::Integer(number.try_into().unwrap_or(i64::MAX));
         let text = |text: &str| SqlValue::Text(text.into());

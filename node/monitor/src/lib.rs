@@ -1,4 +1,5 @@
-//! What this node sees of the databases.
+//! Probes the database servers from this node. `quorumsql_topology` defines the terms, such as
+//! vote, facts and machine.
 //!
 //! ```text
 //! runtime::Targets ─► one task per server (rounds) ─► connection ─► mysql, galera, group, pgsql, aurora
@@ -8,11 +9,13 @@
 //!                          │                                └─► watch<Observations> ─► runtime
 //!                          └─► history (`monitor.*_log`), stats
 //! ```
-//! A server has one connection, on which its checks take turns. No check depends on the result of another, and a failed one keeps the
-//! last value. The work for one probe does not grow with the number of servers.
+//! Each server has one connection, on which the checks take turns. No check depends on the result
+//! of another, and a failed check keeps the last value. The work for one probe does not grow with
+//! the number of servers.
 //!
-//! The connections are the data plane's ([`quorumsql_servers::probe`]): client libraries send a password before anybody has checked
-//! who receives it. The servers' tasks run on the thread that owns those sockets, so a probe passes nothing between threads.
+//! The connections are the data plane's ([`quorumsql_servers::probe`]), because client libraries
+//! send a password before anybody has checked who receives it. The servers' tasks run on the thread
+//! that owns those sockets, so a probe passes nothing between threads.
 #![forbid(unsafe_code)]
 
 mod aurora;
@@ -59,10 +62,11 @@ pub use self::board::ProbeNotice;
 pub use self::examine::{Examination, examine};
 pub use self::stats::MonitorStats;
 
-/// Between the first probes of two servers: one thread cannot do a thousand TLS logins at once within their timeouts.
+/// The gap between the first probes of two servers. One thread cannot do a thousand TLS logins at
+/// once within their timeouts.
 const START_GAP: Duration = Duration::from_millis(1);
 
-/// The monitor of a node. Cheap to clone; its checks end with the last clone.
+/// The monitor of a node. Cheap to clone; the checks end with the last clone.
 #[derive(Clone)]
 pub struct Monitor {
     board: Arc<Board>,
@@ -71,7 +75,8 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Starts checking `targets`, whatever they become. The receiver fires when servers have to be placed anew. Needs a tokio runtime.
+    /// Starts checking `targets`, and follows their changes. The receiver fires when servers must
+    /// be placed anew. Needs a tokio runtime.
     pub fn start(
         targets: watch::Receiver<Arc<Targets>>,
         prober: Prober,
@@ -114,22 +119,24 @@ impl Monitor {
         )
     }
 
-    /// One observation as of now.
+    /// The current observation of one server.
     pub fn observation(&self, server: &ServerId) -> Option<Observation> {
         self.board.observation(server)
     }
 
-    /// Names the servers whose observations the holder needs at once.
+    /// Subscribes to the servers whose observations the leader needs at once.
     pub fn reports(&self) -> broadcast::Receiver<ProbeNotice> {
         self.board.reports()
     }
 
-    /// Checks a server out of turn, for a burst or a passive signal. A request during a probe causes another probe after it.
+    /// Probes a server out of turn, for a burst or after a client's error. A request during a probe
+    /// causes another probe afterwards.
     pub fn probe_now(&self, server: &ServerId) {
         self.board.request(server);
     }
 
-    /// Probes the servers on which clients' statements meet errors, for as long as it is polled. Those errors are never votes.
+    /// Probes the servers on which clients' statements meet errors, for as long as the future is
+    /// polled. A client's error never counts as a vote.
     pub async fn probe_suspects(self, mut suspects: broadcast::Receiver<ServerId>) {
         loop {
             match suspects.recv().await {
@@ -140,13 +147,13 @@ impl Monitor {
         }
     }
 
-    /// Says whether a holder judges the machines behind names. Without one, a name that moves is
-    /// followed at once.
+    /// Sets whether a leader rules on the machines behind names. Without a leader, a name that
+    /// moves is followed at once.
     pub fn set_supervised(&self, is_supervised: bool) {
         self.board.set_supervised(is_supervised);
     }
 
-    /// Takes the holder's word on whether `machine` may get writes under the name `server`.
+    /// Applies the leader's ruling on whether `machine` may get writes under the name `server`.
     pub fn admit(&self, server: &ServerId, machine: &str, admitted: bool) {
         self.board.admit(server, machine, admitted);
     }
@@ -167,7 +174,7 @@ impl Monitor {
     }
 }
 
-/// Keeps one task running for each target. A task whose target changes starts anew.
+/// Keeps one task running for each target, and restarts a task whose target changes.
 async fn supervise(
     mut targets: watch::Receiver<Arc<Targets>>,
     board: Arc<Board>,

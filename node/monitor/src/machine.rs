@@ -2,17 +2,18 @@
 
 use std::net::IpAddr;
 
-/// Characters of an identity that are kept: the server chooses its length.
+/// The most characters that are kept of an identity, whose length the server chooses.
 const MAX_IDENTITY: usize = 200;
 
-/// What a connection has learnt of the server beside the answers to its checks.
+/// The identity and state that a connection has learnt of the server, besides the answers to
+/// checks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Sighting {
-    /// Who answered the last role check; `None` = it does not say.
+    /// The machine that answered the last role check; `None` if the server does not tell.
     pub(super) machine: Option<String>,
-    /// Where; `None` = the server has no host name.
+    /// The address that answered; `None` if the server has no host name.
     pub(super) address: Option<IpAddr>,
-    /// Since then it has announced a shutdown or `offline_mode`.
+    /// The server has announced a shutdown or `offline_mode` since that answer.
     pub(super) shut_down: bool,
 }
 
@@ -30,9 +31,9 @@ impl Sighting {
 enum Standing {
     #[default]
     Admitted,
-    /// The name has moved, and the holder has not judged the new machine yet.
+    /// The name has moved, and the leader has not ruled on the new machine yet.
     Pending,
-    /// The holder has admitted another machine.
+    /// The leader has admitted another machine.
     Barred,
 }
 
@@ -44,8 +45,8 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Takes what an answered role check saw. A new identity at the same address is a restart, or
-    /// a virtual address that has moved for all nodes at once.
+    /// Records the machine that answered a role check. A new identity at the same address needs no
+    /// ruling: it is a restart, or a virtual address that has moved for all nodes at once.
     pub(super) fn on_answer(&mut self, seen: &Sighting, is_supervised: bool) {
         if self.last.machine != seen.machine {
             let has_moved = self.last.machine.is_some() && self.last.address != seen.address;
@@ -60,7 +61,8 @@ impl Machine {
         self.last.clone_from(seen);
     }
 
-    /// Takes the holder's word, unless it is about an earlier machine; `true` = that is news.
+    /// Applies the leader's ruling, unless the ruling concerns an earlier machine. Returns whether
+    /// anything changed.
     pub(super) fn admit(&mut self, machine: &str, admitted: bool) -> bool {
         let was_withheld = self.is_withheld();
         if self.last.machine.as_deref() == Some(machine) {
@@ -73,7 +75,8 @@ impl Machine {
         was_withheld != self.is_withheld()
     }
 
-    /// No holder will judge the machine. What the last one said stays.
+    /// Admits a pending machine, because no leader will rule on it. A bar from the last leader
+    /// stays.
     pub(super) fn stop_waiting(&mut self) {
         if self.standing == Standing::Pending {
             self.standing = Standing::Admitted;

@@ -13,7 +13,7 @@ use super::querier::Querier;
 use super::row::{ProbeRow, pivot};
 use super::semi_sync::{self, SemiSync};
 
-/// Replication channels that are looked at; MySQL allows no more.
+/// The most replication channels that are read, which is MySQL's limit.
 const MAX_SOURCES: usize = 256;
 /// Longest time between two readings of the replica status.
 const SOURCES_AGE: Duration = Duration::from_secs(5);
@@ -35,7 +35,8 @@ const HOST: Part = Part {
     what: "its host name",
     columns: "@@global.hostname hostname, @@global.port port",
 };
-/// Those of both products: a server's version string is no proof of what it is.
+/// The optional columns of both products, because a server's version string does not prove its
+/// product.
 const PARTS: [Part; 6] = [
     GTID_SET,
     GTID_LIST,
@@ -51,14 +52,16 @@ const PARTS: [Part; 6] = [
     },
 ];
 
-/// What is remembered of a server between probes. The replica status has some 60 columns, so it is not read with every role check.
+/// The state kept of a server between probes. The replica status has some 60 columns, so it is not
+/// read with every role check.
 #[derive(Default)]
 pub(super) struct Replication {
     /// `None` until the first role check.
     parts: Option<Parts>,
     /// The server does not know `SHOW REPLICA STATUS` (before MySQL 8.0.22).
     old_syntax: bool,
-    /// The flag with which `sources` were read, and when, if they are not expected to change.
+    /// The value of `read_only` and the time at which `sources` were read. Set only while `sources`
+    /// are not expected to change.
     steady_with: Option<(bool, Instant)>,
     sources: Option<Vec<ReplicationSource>>,
     /// The lag that was read together with `sources`.
@@ -141,7 +144,8 @@ impl Replication {
         }
     }
 
-    /// The status can hang while replication is being stopped, which must not make the server look silent.
+    /// Reads the replica status within half of the remaining time. The statement can hang while
+    /// replication is being stopped, which must not make the server look silent.
     async fn read_sources(
         &mut self,
         server: &mut Querier<'_>,
@@ -176,7 +180,8 @@ impl Replication {
         }
     }
 
-    /// By the heartbeat table if there is one that can be read, else by the replica status.
+    /// Reads the lag from the heartbeat table if one is configured and readable, or else from the
+    /// replica status.
     pub(super) async fn lag(
         &mut self,
         server: &mut Querier<'_>,
@@ -249,12 +254,14 @@ fn role_statement(check: CheckType, parts: &[Part]) -> String {
     format!("SELECT {flags}, @@global.server_id server_id{columns}")
 }
 
-/// Each product lacks the other's variables, so only the lack of both is an error.
+/// The error of reading the position. Each product lacks the other's variables, so only the lack of
+/// both is an error.
 fn position_error(parts: &Parts) -> Option<String> {
     parts.error(&[GTID_LIST]).and(parts.error(&[GTID_SET]))
 }
 
-/// Copies of a server may share its id and its UUID, and containers their host name.
+/// The machine's identity, from several variables: copies of a server may share the id and the
+/// UUID, and containers may share a host name.
 fn machine(row: ProbeRow<'_>) -> Option<String> {
     let (host, port) = (row.text("hostname")?, row.text("port")?);
     let uuid = row.text("server_uuid").map(|uuid| format!(" {uuid}"));
@@ -315,8 +322,8 @@ fn source(row: ProbeRow<'_>) -> ReplicationSource {
     }
 }
 
-/// NULL in one channel makes the whole unknown, and so does a replica that has other channels only.
-/// Clocks that differ can make a lag negative.
+/// The highest lag among the chosen channels. The lag is unknown if any channel shows NULL, or if
+/// the replica has only other channels. A negative lag from differing clocks counts as 0.
 fn worst_lag(answer: &QueryRows, channels: &[String]) -> Option<u64> {
     if !answer.rows.is_empty() && chosen(answer, channels).next().is_none() {
         return None;

@@ -1,5 +1,5 @@
-//! A statement of which a server may refuse parts: a function that a hosted service forbids, a
-//! variable that its product lacks. The other parts are still read.
+//! A statement with optional parts. A server may refuse a part, such as a function that a hosted
+//! service forbids or a variable that the product lacks. The other parts are still read.
 
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::QueryRows;
@@ -7,10 +7,10 @@ use quorumsql_servers::probe::QueryRows;
 use super::check::{Failure, server_error};
 use super::querier::Querier;
 
-/// Columns without which a check can do.
+/// Optional columns of a check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Part {
-    /// What they tell, for messages.
+    /// The meaning of the columns, for messages.
     pub(super) what: &'static str,
     pub(super) columns: &'static str,
 }
@@ -18,17 +18,18 @@ pub(super) struct Part {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
     Included,
-    /// To be tried alone. A check that runs out of time goes on with the next such part.
+    /// The part must be tried alone. After a check that runs out of time, the next check continues
+    /// with the untried parts.
     Untried,
     Refused(String),
 }
 
-/// The parts of one statement, and what one server makes of them.
+/// The parts of one statement, each with whether one server accepts the part.
 #[derive(Debug)]
 pub(super) struct Parts(Vec<(Part, State)>);
 
 impl Parts {
-    /// Begins with those of `all` that the server is `expected` to have.
+    /// Begins with the parts that the server is `expected` to have.
     pub(super) fn new(all: &[Part], expected: impl Fn(Part) -> bool) -> Self {
         let state = |part| {
             if expected(part) {
@@ -76,7 +77,7 @@ impl Parts {
         server.query(&statement(&included)).await
     }
 
-    /// Has the next query try the refused parts again.
+    /// Makes the next query try the refused parts again.
     pub(super) fn retry(&mut self) {
         for (_, state) in self.0.iter_mut().filter(|one| one.1 != State::Included) {
             *state = State::Untried;
@@ -87,7 +88,7 @@ impl Parts {
         self.0.contains(&(part, State::Included))
     }
 
-    /// What is missing of `wanted`, with the server's reason for the first.
+    /// The message for the refused parts among `wanted`, with the server's reason for the first.
     pub(super) fn error(&self, wanted: &[Part]) -> Option<String> {
         let refused = self.0.iter().filter_map(|(part, state)| match state {
             State::Refused(why) if wanted.contains(part) => Some((part.what, why)),

@@ -8,7 +8,7 @@ use super::parts::{Part, Parts};
 use super::querier::Querier;
 use super::row::ProbeRow;
 
-/// Without `pg_monitor`, all of the receiver's row but `pid` is NULL.
+/// Without `pg_monitor`, every column of the receiver's row but `pid` is NULL.
 const RECEIVER: Part = Part {
     what: "its WAL receiver",
     columns: "pid, status, received_tli, sender_host, sender_port",
@@ -33,7 +33,7 @@ const REPLAY_AGE: Part = Part {
     what: "the time of its last replay",
     columns: "floor(extract(epoch FROM now() - pg_last_xact_replay_timestamp())) AS replay_age",
 };
-/// Hosted services forbid or lack some of these.
+/// The optional columns. Hosted services forbid or lack some of them.
 const PARTS: [Part; 10] = [
     // A value that is set for the monitor's role says nothing about the server.
     Part {
@@ -52,7 +52,8 @@ const PARTS: [Part; 10] = [
         what: "its system identifier",
         columns: "(pg_control_system()).system_identifier",
     },
-    // The servers of a cluster share their identifier; this is all that tells them apart.
+    // The servers of a cluster share their system identifier, so only the start time tells them
+    // apart.
     Part {
         what: "its start time",
         columns: "pg_postmaster_start_time() AT TIME ZONE 'UTC' AS started",
@@ -66,7 +67,8 @@ const PARTS: [Part; 10] = [
             OR current_setting('rds.extensions', true) LIKE '%aurora_stat_utils%' AS is_aurora",
     },
 ];
-/// Aurora's instances stream no WAL. They refuse most of these parts, and log each refusal.
+/// The parts that are left out on Aurora, whose instances stream no WAL. Aurora refuses most of
+/// these parts, and logs each refusal.
 const STREAMING: [Part; 6] = [TIMELINE, POSITION, REPLAYED, PAUSED, RECEIVER, REPLAY_AGE];
 
 /// The `parts` that are not `left_out`.
@@ -85,9 +87,9 @@ fn statement(parts: &[Part]) -> String {
     format!("SELECT in_recovery{columns} FROM pg_is_in_recovery() AS in_recovery{join}")
 }
 
-/// What is remembered of a server between probes.
+/// The state kept of a server between probes.
 pub(super) struct Recovery {
-    /// When it was last seen with nothing left to replay.
+    /// When the server was last seen with nothing left to replay.
     caught_up: Option<Instant>,
     parts: Parts,
     /// The last role check found Aurora.
@@ -105,7 +107,8 @@ impl Default for Recovery {
 }
 
 impl Recovery {
-    /// A privilege may have been granted since the last connection.
+    /// Retries the refused parts, because a privilege may have been granted since the last
+    /// connection.
     pub(super) fn on_connect(&mut self) {
         self.parts.retry();
     }
@@ -116,7 +119,7 @@ impl Recovery {
             let asked = |parts: &[Part]| statement(&without(parts, left_out));
             let answer = self.parts.query(server, asked).await?;
             let is_aurora = ProbeRow::first(&answer)?.flag("is_aurora") == Some(true);
-            // A name can move to a server of the other kind, which is asked other questions.
+            // A name can move between Aurora and plain PostgreSQL, which need different statements.
             if std::mem::replace(&mut self.is_aurora, is_aurora) == is_aurora {
                 break (answer, left_out);
             }
@@ -150,12 +153,13 @@ impl Recovery {
             .sources
             .as_ref()
             .is_none_or(|sources| sources.iter().any(|source| source.receiving));
-        // Without both positions the age of the last replayed transaction is all there is.
+        // Without both positions, the age of the last replayed transaction is the only measure.
         let has_replayed_all = row.text("lsn").is_some() && facts.position == facts.replayed;
         if !facts.in_recovery || streams && has_replayed_all {
             self.caught_up = Some(now);
         }
-        // The last replayed transaction of an idle primary is old, but what the standby lacks is no older than `caught_up`.
+        // With an idle primary the last replayed transaction is old, but the changes that the
+        // standby lacks are no older than `caught_up`.
         let age = row
             .number::<i64>("replay_age")
             .map(|age| age.try_into().unwrap_or(0));

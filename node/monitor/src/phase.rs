@@ -1,5 +1,5 @@
-//! When rounds begin. Nodes take turns by the wall clock, so that the first of n sees a change after 1/n of an interval. Clocks that
-//! differ cost that advantage and nothing else.
+//! Schedules the start of rounds. Nodes take turns by the wall clock, so that the first of n nodes
+//! sees a change after 1/n of an interval. Clock skew costs only that advantage.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -8,11 +8,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use quorumsql_runtime::Schedule;
 use tokio::time::Instant;
 
-/// The probes of a round start in so many batches: waking a thread costs more than a probe does.
+/// The number of batches in which a round's probes start. Waking a thread costs more than a probe.
 pub(super) const SLOTS: u32 = 10;
 
 pub(super) struct Phase {
-    /// One moment by the monotonic clock, and by the wall clock.
+    /// A single moment, by the monotonic clock and by the wall clock.
     origin: (Instant, Duration),
     /// Thousandths of an interval by which this node's rounds are shifted.
     shift: AtomicU32,
@@ -23,7 +23,7 @@ impl Phase {
         Self::at(UNIX_EPOCH.elapsed().unwrap_or_default())
     }
 
-    /// For a wall clock that shows `time` now.
+    /// Creates the phase for a wall clock that shows `time` now.
     pub(super) fn at(time: Duration) -> Self {
         Self {
             origin: (Instant::now(), time),
@@ -49,7 +49,7 @@ impl Phase {
     }
 }
 
-/// The same on all nodes.
+/// The batch for `key`, which is equal on all nodes.
 pub(super) fn slot(key: impl Hash) -> u32 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(key) as u32 % SLOTS
 }

@@ -1,7 +1,8 @@
-//! Runs the monitor's statements, but none while the server is still busy with an earlier copy of it.
+//! Runs the monitor's statements, but never while the server is still busy with an earlier copy of
+//! the same statement.
 //!
-//! A probe that times out closes its connection, but MySQL and PostgreSQL go on running a statement that waits for a lock. Asking again
-//! in every round would use up the server's connections.
+//! A probe that times out closes its connection, but MySQL and PostgreSQL keep running a statement
+//! that waits for a lock. Asking again in every round would use up the server's connections.
 
 use std::time::Duration;
 
@@ -9,22 +10,22 @@ use quorumsql_config::Protocol;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, QueryRows};
 
-/// Between two looks at a statement that still runs.
+/// The pause between two polls of a statement that still runs.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Statements whose answers were not waited for, each with the server's id of its connection.
+/// The statements that timed out, each with the server's id of its connection.
 pub(super) type Abandoned = Vec<(String, u32)>;
 
 pub(super) struct Querier<'a> {
     pub(super) protocol: Protocol,
     pub(super) connection: &'a mut ProbeConnection,
     pub(super) abandoned: &'a mut Abandoned,
-    /// Set by a role check: what tells this machine from others.
+    /// The machine's identity, which a role check sets.
     pub(super) machine: Option<String>,
 }
 
 impl Querier<'_> {
-    /// If the future is dropped, the statement stays among the abandoned ones.
+    /// Runs `sql`. If the future is dropped, the statement stays in `abandoned`.
     pub(super) async fn query(&mut self, sql: &str) -> Result<QueryRows, ConnectError> {
         if let Some(at) = self.abandoned.iter().position(|(text, _)| text == sql) {
             while self.still_runs(self.abandoned[at].1, sql.len()).await? {
@@ -38,7 +39,8 @@ impl Querier<'_> {
         answer
     }
 
-    /// Ids are used again after a restart, so the length of the text has to match, too. Users see their own sessions without a privilege.
+    /// Whether connection `id` still runs the statement. Ids are reused after a restart, so the
+    /// length of the text must match too. Users see their own sessions without a privilege.
     async fn still_runs(&mut self, id: u32, length: usize) -> Result<bool, ConnectError> {
         let sql = match self.protocol {
             Protocol::Mysql => format!(

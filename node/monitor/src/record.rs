@@ -1,5 +1,5 @@
-//! What follows from the probes of one server: this node's vote, and whether it shuns the server.
-//! Reads no clock.
+//! Derives this node's vote on a server, and whether to shun the server, from the probes. This
+//! module reads no clock.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,45 +13,46 @@ use tracing::{error, info, warn};
 use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
 use super::machine::Machine;
 
-/// Pings whose mean is the latency.
+/// The number of pings whose mean is the latency.
 const PINGS: usize = 3;
 
-/// What a probe has changed, the most urgent last.
+/// The change that a probe has found, the most urgent last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum ObservedChange {
     Nothing,
     Latency,
     /// Lag or applier queue.
     Lag,
-    /// Something else that places the server on this node.
+    /// Any other state that affects the server's placement on this node.
     Status,
     /// The vote or the facts, positions and queues aside.
     Opinion,
 }
 
-/// What is known of one server.
+/// This node's knowledge of one server.
 #[derive(Default)]
 pub(super) struct Record {
-    /// By the newest probe of the main check, and when that ended.
+    /// The vote from the newest probe of the main check, and the end of that probe.
     vote: Option<(Vote, Instant)>,
-    /// Why that probe failed.
+    /// Why the newest probe of the main check failed.
     failure: Option<Failure>,
-    /// Probes of the main check in a row that were refused, and that were refused or silent.
+    /// The consecutive probes of the main check that were refused. `unanswered` counts silent
+    /// probes too.
     refused: u32,
     unanswered: u32,
-    /// The last answer to the role check, and when it was asked for.
+    /// The last answer to the role check, and the start of that probe.
     facts: Option<(Arc<ServerFacts>, Instant)>,
     pub(super) machine: Machine,
     confirmed: bool,
     round: u64,
-    /// Why a part of the facts, and why the lag, cannot be read.
+    /// Why a part of the facts cannot be read.
     facts_error: Option<String>,
     lag_error: Option<String>,
     missed_pings: u32,
     has_answered: bool,
-    /// Why it is shunned, and the earliest time for its return.
+    /// Why the server is shunned, and the earliest time for its return.
     shun: Option<(String, Instant)>,
-    /// The newest first.
+    /// The recent ping times, the newest first.
     pings: VecDeque<Duration>,
     lags: VecDeque<Option<u64>>,
     /// The newest lag is only an upper bound: enough to keep reads away, but not to report.
@@ -60,7 +61,7 @@ pub(super) struct Record {
     last_sources: Vec<ReplicationSource>,
     /// Aurora's newest list of instances, or why there is none.
     instances: Option<Result<Arc<[String]>, String>>,
-    /// For how many more readings a lag above `max_lag_ms` counts.
+    /// The number of further readings for which a lag above `max_lag_ms` counts.
     lag_penalty: usize,
 }
 
@@ -113,7 +114,8 @@ impl Record {
         .max(moved)
     }
 
-    /// Another machine is news for the cluster only if it writes: a readers' name may rotate.
+    /// Records the machine that answered. Another machine matters to the cluster only if it is
+    /// writable, because a name for readers may rotate.
     fn on_sighting(
         &mut self,
         target: &Target,
@@ -208,7 +210,8 @@ impl Record {
                 Duration::ZERO,
             ),
             _ if self.missed_pings < target.settings.ping.tolerated => return,
-            // The cluster may make it the writer as soon as it answers its role check, so it must be usable then.
+            // No recovery time: the cluster may make the server the writer as soon as the role
+            // check is answered, and the server must be usable then.
             Some(_) => (
                 format!("missed {} heartbeats", self.missed_pings),
                 Duration::ZERO,
@@ -284,7 +287,7 @@ impl Record {
         ObservedChange::Nothing
     }
 
-    /// Forgets what the checks of `old` found that `new` does not have.
+    /// Forgets the results of the checks that `old` has and `new` lacks.
     pub(super) fn retarget(&mut self, old: &Target, new: &Target) {
         if old.role != new.role {
             *self = Self {
@@ -302,14 +305,14 @@ impl Record {
         }
     }
 
-    /// Timeouts so far were this node's own fault, and count no longer.
+    /// Discards the timeouts so far, which were this node's own fault.
     pub(super) fn forgive_silence(&mut self) {
         if self.is_silent() {
             (self.unanswered, self.vote) = (0, self.vote.map(|(_, at)| (Vote::Suspect, at)));
         }
     }
 
-    /// By the newest probe, however old; `None` = none has ended.
+    /// The vote from the newest probe, however old; `None` until a probe has ended.
     pub(super) fn vote(&self) -> Option<Vote> {
         self.vote.map(|(vote, _)| vote)
     }
@@ -324,7 +327,7 @@ impl Record {
         self.facts.is_some() && !self.confirmed
     }
 
-    /// Whether it said last that it takes writes, and has not failed since.
+    /// Whether the server last reported that it takes writes, and has not failed since.
     pub(super) fn is_writable(&self) -> bool {
         let takes_writes = |(facts, _): &(Arc<ServerFacts>, _)| {
             facts.read_only() == Some(false) && fault(facts, None, 0).is_none()
@@ -338,7 +341,7 @@ impl Record {
     pub(super) fn observation(&self, target: &Target, now: Instant) -> Option<Observation> {
         let (vote, at) = self.vote?;
         let schedule = Check::main(target).schedule(target);
-        // On a silent server, another check may have timed out before the main one got its turn.
+        // On a silent server, another check may have timed out before the main check got its turn.
         let fresh_for =
             2 * schedule.interval + schedule.timeout * if self.is_silent() { 2 } else { 1 };
         let failure = self.failure.as_ref().map(|failure| &failure.text);
@@ -375,7 +378,8 @@ impl Record {
             unreachable: self.shun.as_ref().map(|(reason, _)| reason.clone()),
             latency_us: mean.map_or(0, |mean| (mean.as_micros() as u64).max(1)),
             lag: newest(&self.lags, target.settings.lag.tolerated as usize).collect(),
-            // A monitor that is locked out at a new address must not keep clients from it.
+            // A monitor that is locked out at a new address must not keep clients from that
+            // address.
             probed_at: (self.machine.last.address).filter(|_| self.vote() != Some(Vote::UpUnknown)),
             applier_queue: [
                 queue(target.settings.queue_count),
@@ -415,8 +419,8 @@ impl Record {
         remember(&mut self.lags, lag, count, ObservedChange::Lag)
     }
 
-    /// The role check runs more often than the lag check, but reads neither the heartbeat table
-    /// nor Aurora's list.
+    /// The newest lag in seconds. The role check runs more often than the lag check, but reads
+    /// neither the heartbeat table nor Aurora's list.
     fn newest_lag(&self, target: &Target) -> Option<u64> {
         self.vote().filter(|vote| *vote == Vote::Up)?;
         let checked = (self.lags.front().copied().flatten())
@@ -430,7 +434,7 @@ impl Record {
     }
 }
 
-/// Keeps the newest `count` readings; returns `change` if they differ from those before.
+/// Keeps the newest `count` readings. Returns `change` if the kept readings have changed.
 fn remember<T: PartialEq>(
     readings: &mut VecDeque<T>,
     reading: T,

@@ -13,16 +13,17 @@ use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
 use super::machine::Sighting;
 use super::phase::{self, Phase};
 
-/// Every so many rounds the main check uses a new connection: a wedged server may still serve old ones.
+/// The main check uses a new connection once in this many rounds, because a wedged server may still
+/// serve old connections.
 const FRESH_EVERY: u32 = 10;
-/// Pause between two requested probes: clients' errors cause them.
+/// The pause between two requested probes, which limits the probes that clients' errors cause.
 const REQUEST_PAUSE: Duration = Duration::from_millis(50);
 /// Pause between a probe and its recheck.
 const RECHECK_PAUSE: Duration = Duration::from_millis(5);
 /// Pause between probes while a domain's next writable server is searched for.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
-/// The way to one server.
+/// Runs checks on one server.
 pub(super) trait Probe {
     /// Runs a check. The caller stops waiting at `deadline`.
     fn ask(
@@ -35,13 +36,13 @@ pub(super) trait Probe {
     /// Makes the next check use a new connection.
     fn close(&mut self);
 
-    /// What the checks so far have shown of the machine.
+    /// The machine's identity and state, according to the checks so far.
     fn sighting(&self) -> Sighting {
         Sighting::default()
     }
 }
 
-/// A probe to come.
+/// A scheduled probe.
 #[derive(Clone, Copy)]
 struct ProbeTurn {
     check: Check,
@@ -53,25 +54,25 @@ struct ProbeTurn {
 struct Agenda {
     target: Arc<Target>,
     slot: u32,
-    /// The main check first.
+    /// The next regular probe of each check, the main check first.
     scheduled: Vec<ProbeTurn>,
-    /// A recheck or a search, by the main check.
+    /// An extra probe of the main check, as a recheck or in the search for a writer.
     follow_up: Option<ProbeTurn>,
     requested: Option<ProbeTurn>,
     next_request: Instant,
 }
 
-/// What the task of a server starts with.
+/// The input of a server's task.
 pub(super) struct Rounds {
     pub(super) target: Arc<Target>,
     pub(super) requests: Arc<Notify>,
     pub(super) board: Arc<Board>,
     pub(super) phase: Arc<Phase>,
-    /// Before the first probe.
+    /// The delay before the first probe.
     pub(super) wait: Duration,
 }
 
-/// Runs until it is aborted.
+/// Probes one server until the task is aborted.
 pub(super) async fn run(
     Rounds {
         target,
@@ -130,7 +131,7 @@ pub(super) async fn run(
 }
 
 impl Agenda {
-    /// All checks are due at once.
+    /// Creates an agenda on which all checks are due at once.
     fn new(target: Arc<Target>, now: Instant) -> Self {
         let scheduled = Check::all(&target)
             .map(|check| ProbeTurn {
@@ -161,7 +162,8 @@ impl Agenda {
             .fold(self.scheduled[0], ProbeTurn::earlier)
     }
 
-    /// The main check goes before all others that are due, and so does a recheck that is about to be.
+    /// The next probe. The main check precedes all other due checks, and so does a recheck that is
+    /// almost due.
     fn next(&self, now: Instant) -> ProbeTurn {
         let main = self.main();
         if main.due <= now || main.cause == Cause::Recheck {
@@ -174,7 +176,8 @@ impl Agenda {
         }
     }
 
-    /// Another check keeps the main one waiting for no longer than the main one's own timeout.
+    /// The deadline of a probe. Another check may delay the main check by at most the main check's
+    /// own timeout.
     fn deadline(&self, check: Check, now: Instant) -> Instant {
         let main = self.main();
         (now + check.schedule(&self.target).timeout)

@@ -6,7 +6,7 @@ use quorumsql_servers::probe::QueryRows;
 
 use super::check::{Failure, Sign};
 
-/// One row.
+/// A row of an answer.
 #[derive(Clone, Copy)]
 pub(super) struct ProbeRow<'a> {
     columns: &'a [String],
@@ -27,7 +27,7 @@ impl<'a> ProbeRow<'a> {
             .ok_or_else(|| Failure::new(Sign::Answered, "the answer has no row"))
     }
 
-    /// `None` = NULL, empty, or no such column.
+    /// The value of a column; `None` if the value is NULL or empty, or the column is missing.
     pub(super) fn text(self, name: &str) -> Option<&'a str> {
         let at = self
             .columns
@@ -43,7 +43,7 @@ impl<'a> ProbeRow<'a> {
         self.text(name)?.parse().ok()
     }
 
-    /// `None` = neither on nor off.
+    /// The value of a switch; `None` if the value is neither on nor off.
     pub(super) fn flag(self, name: &str) -> Option<bool> {
         let text = self.text(name)?;
         let is_any = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
@@ -52,7 +52,7 @@ impl<'a> ProbeRow<'a> {
         (on || is_any(&["0", "f", "OFF"])).then_some(on)
     }
 
-    /// A value without which the answer is of no use.
+    /// Reads a value without which the answer is useless.
     pub(super) fn required<T>(
         self,
         name: &str,
@@ -81,7 +81,7 @@ pub(super) fn pivot(pairs: impl IntoIterator<Item = Vec<Option<String>>>) -> Que
     }
 }
 
-/// One row from `name=value name=NULL`; of two equal names the first counts.
+/// Builds a row from `name=value name=NULL`. Of two equal names, the first counts.
 #[cfg(test)]
 pub(super) fn scripted(text: &str) -> QueryRows {
     let pairs = text

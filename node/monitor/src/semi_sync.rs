@@ -1,17 +1,18 @@
-//! Which part of a MariaDB writer's position has been acknowledged to clients.
+//! Determines which part of a MariaDB writer's position has been acknowledged to clients.
 //!
-//! Its position includes commits that still wait for a semi-synchronous replica. If the writer dies
-//! then, the replica lacks them, and yet nothing is lost. MySQL with `AFTER_SYNC` adds a commit to
-//! `gtid_executed` only after the wait.
+//! MariaDB's position includes commits that still wait for a semi-synchronous replica. If the
+//! writer dies then, the replica lacks those commits, and yet no acknowledged write is lost. MySQL
+//! with `AFTER_SYNC` adds a commit to `gtid_executed` only after the wait.
 
 use quorumsql_topology::{MysqlFacts, Position};
 
 use super::row::ProbeRow;
 
-/// To be asked after the position, so that a commit in the position is seen waiting.
+/// Must run after the position is read, so that a waiting commit in the position is seen as
+/// waiting.
 pub(super) const STATEMENT: &str = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_%'";
 
-/// What is remembered of a writer between probes.
+/// The state kept of a writer between probes.
 #[derive(Default)]
 pub(super) struct SemiSync {
     acknowledged: Option<Position>,
@@ -20,7 +21,7 @@ pub(super) struct SemiSync {
 }
 
 impl SemiSync {
-    /// Whether the status has to be read to tell what is acknowledged of `facts`.
+    /// Whether the status must be read to tell which part of `facts` is acknowledged.
     pub(super) fn is_in_doubt(&self, facts: &MysqlFacts) -> bool {
         self.acknowledged != facts.position
     }
@@ -33,16 +34,17 @@ impl SemiSync {
         if number("Rpl_semi_sync_master_wait_sessions") == 0 {
             return self.acknowledged.clone_from(&facts.position);
         }
-        // Under load some commit always waits. They are acknowledged in their order.
+        // Under load some commit always waits. Commits are acknowledged in order, so a higher count
+        // covers the previous position.
         if let Some((position, _)) = previous.filter(|(_, before)| count > *before) {
             self.acknowledged = position;
         }
         (facts.commits_wait, facts.acknowledged) = (true, self.acknowledged.clone());
     }
 
-    /// Completes `facts` in doubt when [`STATEMENT`] got no answer, as when the writer dies in the
-    /// middle of a probe. Commits that were seen waiting still wait. Of a position that was never
-    /// judged, all counts as acknowledged.
+    /// Completes `facts` when [`STATEMENT`] got no answer, as when the writer dies during a probe.
+    /// Commits that were seen waiting still count as waiting. A position that was never checked
+    /// counts as fully acknowledged.
     pub(super) fn on_silence(&self, facts: &mut MysqlFacts) {
         if (self.previous.as_ref()).is_some_and(|(position, _)| *position == facts.position) {
             (facts.commits_wait, facts.acknowledged) = (true, self.acknowledged.clone());

@@ -8,18 +8,18 @@ use quorumsql_runtime::Target;
 
 use super::check::ProbeResult;
 
-/// Since the start of the process.
+/// The monitor's counters since the start of the process.
 #[derive(Clone, Debug, Default)]
 pub struct MonitorStats {
     /// Successful and failed probes, by protocol and name of the check.
     probes: BTreeMap<(Protocol, &'static str), [ProbeTotal; 2]>,
-    /// Probes that this node ran too late to judge by them.
+    /// The number of probes that ran too late on this node to count as a vote.
     pub late: u64,
     /// The longest time by which a probe was late.
     pub longest_delay: Duration,
 }
 
-/// Probes and the time that they took.
+/// A number of probes and their total duration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProbeTotal {
     pub count: u64,
@@ -38,7 +38,7 @@ impl MonitorStats {
         self.longest_delay = self.longest_delay.max(result.delay);
     }
 
-    /// Name of the check, `ok` or `err`, and the total: also of checks that have not run.
+    /// The name of each check, `ok` or `err`, and the total. Checks that have not run are included.
     pub fn totals(
         &self,
         protocol: Protocol,

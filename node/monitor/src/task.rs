@@ -1,4 +1,4 @@
-//! A task whose life is its handle's.
+//! A task that ends when its handle is dropped.
 
 use std::future::Future;
 
@@ -16,7 +16,7 @@ impl AbortOnDrop {
         Self(handle)
     }
 
-    /// On the thread that owns the monitor's sockets.
+    /// Spawns `work` on the thread that owns the monitor's sockets.
     pub(super) fn spawn_on<F: Future<Output = ()> + 'static>(
         prober: &Prober,
         work: impl FnOnce(ProbeConnector) -> F + Send + 'static,

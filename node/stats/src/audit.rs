@@ -1,5 +1,5 @@
-//! This node's logins, commands and errors for `admin_audit`. They must be recorded without a quorum
-//! too, so they are kept in memory and in the log of the process, and not replicated.
+//! This node's logins, commands and errors for `admin_audit`. Events must also be recorded without
+//! a quorum, so they are kept in memory and in the process's log, and are not replicated.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use super::excerpt::Excerpt;
 
-/// Events that are kept of each kind: a flood of logins does not push out the commands.
+/// The most events that are kept of each kind. Separate limits keep a flood of logins from pushing
+/// out the commands.
 const KEPT_EVENTS: usize = 5_000;
 /// Longest text in a column.
 const MAX_TEXT_CHARS: usize = 256;
 
-/// What happened on this node.
+/// The kind of an audited event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AuditEvent {
     /// An account logged in.
@@ -24,7 +25,8 @@ pub enum AuditEvent {
     Command,
     /// A change or a command ended with an error.
     Error,
-    /// Somebody tried to log in. It is the last, so strangers cannot push the others out of a list that is cut.
+    /// A login was refused. This kind sorts last, so that unauthenticated clients cannot push other
+    /// events out of a truncated list.
     LoginRefused,
 }
 
@@ -50,7 +52,7 @@ pub struct AuditRecord {
     pub actor: String,
     /// The client's address.
     pub client: String,
-    /// The port through which it came.
+    /// The port through which the client came.
     pub channel: String,
     /// The statement, without secrets.
     pub statement: String,
@@ -58,7 +60,7 @@ pub struct AuditRecord {
     pub result: String,
 }
 
-/// The events of this node. Cheap to clone; all clones are one.
+/// The events of this node. Cheap to clone; all clones share the events.
 #[derive(Clone, Default)]
 pub struct Audit(Arc<Mutex<BTreeMap<AuditEvent, VecDeque<AuditRecord>>>>);
 
@@ -68,7 +70,8 @@ impl Audit {
         let [actor, statement, result] = [&origin.actor, statement, result]
             .map(|text| text.chars().take(MAX_TEXT_CHARS).collect::<String>());
         let (client, channel) = (origin.client_addr.clone(), origin.channel.as_str());
-        // Strangers must not be able to fill the log. The SQL ports log refused logins themselves, at a limited rate.
+        // Unauthenticated clients must not be able to fill the log. The SQL ports log refused
+        // logins separately, at a limited rate.
         if event != AuditEvent::LoginRefused {
             tracing::info!(
                 user = actor,

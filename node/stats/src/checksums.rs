@@ -1,4 +1,5 @@
-//! A node's RUNTIME in short: its own `runtime_checksums_values`, and its rows of `stats_proxysql_servers_checksums` on all members.
+//! The checksums of a node's RUNTIME, for the node's `runtime_checksums_values` and for
+//! `stats_proxysql_servers_checksums` on all members.
 
 use quorumsql_store::command::Layer;
 use quorumsql_store::state_machine::module_hash;
@@ -6,16 +7,16 @@ use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
-/// One module.
+/// The checksum of one module.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ModuleChecksum {
     /// The module, as ProxySQL names it.
     pub name: String,
-    /// The revision that changed it last.
+    /// The revision that last changed the module.
     pub version: i64,
-    /// The time of that revision; 0 when history no longer has it.
+    /// The Unix time of that revision; 0 if the history has dropped the revision.
     pub epoch: i64,
-    /// The checksum as tables show it.
+    /// The checksum in the format of the tables.
     pub checksum: String,
 }
 

@@ -12,10 +12,10 @@ use crate::Statistics;
 use crate::spelling::spell;
 use crate::tables::event_row;
 
-/// The columns that hold clients' values. Not every account may read them.
+/// The columns that hold clients' values, which some accounts may not read.
 pub const LITERAL_COLUMNS: [&str; 3] = ["query", "extra_info", "error"];
 
-/// Rows that are kept of each `history_*_query_events`.
+/// The most rows that are kept in each `history_*_query_events`.
 const MAX_HISTORY_ROWS: usize = 100_000;
 
 /// The protocol of `stats_*_query_events`.
@@ -49,7 +49,8 @@ pub enum DumpTarget {
 #[derive(Default)]
 pub(crate) struct DumpedEvents {
     table: Mutex<EventTable>,
-    /// Those that the disk has refused. Held during a dump, so that dumps keep their order.
+    /// The events that could not be written to disk. The lock is held during a dump, so that dumps
+    /// keep their order.
     unsaved: Mutex<Vec<QueryEvent>>,
 }
 
@@ -82,12 +83,12 @@ impl EventTable {
 }
 
 impl Statistics {
-    /// `DUMP EVENTSLOG`: empties the ring and returns the number of its events. `max_rows` is
+    /// `DUMP EVENTSLOG`: empties the ring and returns the number of events. `max_rows` is
     /// `eventslog_table_memory_size`. Blocks.
     ///
     /// # Errors
-    /// `stats.db` cannot be written. The events are kept, and the next dump to disk takes no more
-    /// before it has written them.
+    /// `stats.db` cannot be written. The events are kept, and the next dump to disk writes them
+    /// before taking more.
     pub fn dump_events(
         &self,
         protocol: Protocol,
@@ -125,7 +126,7 @@ impl Statistics {
         table.rows.iter().map(row).collect()
     }
 
-    /// Empties `events` if they are written.
+    /// Writes `events` to the history, and empties the list on success.
     fn save_events(
         &self,
         protocol: Protocol,

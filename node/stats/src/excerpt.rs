@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub struct Excerpt<Row> {
     /// The rows that fit.
     pub rows: Vec<Row>,
-    /// Rows that did not fit.
+    /// The number of rows that did not fit.
     pub omitted: usize,
 }
 

@@ -1,4 +1,4 @@
-//! What all members have let through, for `LEARN … FIREWALL`.
+//! Collects the statements that all members have let through, for `LEARN … FIREWALL`.
 
 use quorumsql_config::Protocol;
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use super::Statistics;
 use super::excerpt::Excerpt;
 use super::members::StatsRequest;
 
-/// Characters of a digest text that become the comment of its row.
+/// The most characters of a digest text that become the comment of a row.
 const COMMENT: usize = 200;
 
 /// A row for `*_firewall_whitelist_rules`.
@@ -15,12 +15,12 @@ const COMMENT: usize = 200;
 pub struct LearnedRule {
     /// `username`, `client_address`, the schema, `flagIN` and `digest`.
     pub key: (String, String, String, u32, String),
-    /// The start of its digest text.
+    /// The start of the digest text.
     pub comment: String,
 }
 
 impl Statistics {
-    /// The rules that allow what the members have run, in order. Blocks.
+    /// The sorted rules that allow every statement that the members have run. Blocks.
     pub fn learned_rules(
         &self,
         protocol: Protocol,
@@ -37,7 +37,7 @@ impl Statistics {
         rules
     }
 
-    /// This node's part of them.
+    /// The rules for the statements that this node has run.
     pub(super) async fn own_learned_rules(&self, protocol: Protocol) -> Excerpt<LearnedRule> {
         let entries = self.dataplane.learned_entries(protocol).await.into_iter();
         let rules = entries.map(|(entry, text)| LearnedRule {

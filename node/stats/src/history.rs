@@ -1,5 +1,5 @@
-//! The schema `stats_history`: the file `stats.db` of this node. Nothing else depends on it; if it cannot be
-//! written, the node goes on.
+//! The schema `stats_history`, stored in this node's `stats.db`. Nothing else depends on the file,
+//! so the node keeps running if the file cannot be written.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::events::LITERAL_COLUMNS;
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 
-/// Tables with one row a sample, and with `_hour` and `_day` beside them.
+/// The tables with one row for each sample. Each table has `_hour` and `_day` summaries.
 const GRAPHS: [(&str, &str); 5] = [
     (
         "mysql_connections",
@@ -36,16 +36,16 @@ const GRAPHS: [(&str, &str); 5] = [
     ),
 ];
 
-/// A table of the file.
+/// A table of `stats.db`.
 #[derive(Debug)]
 pub struct HistoryTable {
     /// The table's name.
     pub name: String,
-    /// Its definition, ` , ` between the parts.
+    /// The column definitions, separated by ` , `.
     pub columns: String,
 }
 
-/// All tables, given the columns of the `stats` tables that some of them repeat.
+/// Describes all tables, given the columns of the `stats` tables that some history tables repeat.
 pub(super) fn describe(pool: &str, digests: &str, events: &str) -> Vec<HistoryTable> {
     let mut tables = Vec::new();
     let mut add = |name: String, columns: &str| {
@@ -82,7 +82,7 @@ pub(super) fn describe(pool: &str, digests: &str, events: &str) -> Vec<HistoryTa
     tables
 }
 
-/// The file; it is made when it is first needed.
+/// The file `stats.db`, which is created when first needed.
 pub struct HistoryFile {
     path: PathBuf,
     tables: &'static [HistoryTable],
@@ -101,24 +101,24 @@ impl HistoryFile {
         }
     }
 
-    /// Where the file is.
+    /// The file's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The path, once the file is there with all its tables.
+    /// Creates the file with all tables if needed, and returns the path.
     pub fn created(&self) -> rusqlite::Result<&Path> {
         self.write(0, |_| Ok(self.path()))
     }
 
-    /// One transaction whose rows have the Unix time `now`. Blocks.
+    /// Runs `work` in one transaction, whose rows get the Unix time `now`. Blocks.
     pub(super) fn write<T>(
         &self,
         now: i64,
         work: impl FnOnce(&HistoryBatch<'_>) -> rusqlite::Result<T>,
     ) -> rusqlite::Result<T> {
         let mut writer = self.writer.lock();
-        // It is opened anew after an error, and when an operator has deleted it.
+        // The file is reopened after an error, and after an operator has deleted it.
         let mut connection = writer
             .take()
             .filter(|_| self.path.exists())
@@ -133,8 +133,8 @@ impl HistoryFile {
         Ok(result)
     }
 
-    /// Appends the rows that `take` removes from their source, and returns their number. If they cannot be written they are kept for the
-    /// next call, which takes no more before it has written them. Blocks.
+    /// Appends the rows that `take` removes from their source, and returns their number. Rows that
+    /// cannot be written are kept, and the next call writes them before taking more. Blocks.
     pub(super) fn move_into(
         &self,
         table: &str,
@@ -165,21 +165,22 @@ impl HistoryFile {
                 )
             })
             .collect();
-        // At most 512 MiB: it shares its disk with the Raft log.
+        // The file is limited to 512 MiB, because it shares a disk with the Raft log.
         connection.execute_batch("PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA max_page_count = 131072")?;
         connection.execute_batch(&format!("BEGIN; {} COMMIT", tables.concat()))?;
         Ok(connection)
     }
 }
 
-/// What is written at one time.
+/// The writes of one transaction.
 pub(super) struct HistoryBatch<'a> {
     file: &'a Connection,
     now: i64,
 }
 
 impl HistoryBatch<'_> {
-    /// Adds rows behind their time, and deletes the oldest beyond `max_rows`.
+    /// Adds rows with the batch's time as their first column, and deletes the oldest rows beyond
+    /// `max_rows`.
     fn append(&self, table: &str, rows: &[Vec<Value>], max_rows: u32) -> rusqlite::Result<()> {
         let Some(first) = rows.first() else {
             return Ok(());
@@ -235,7 +236,8 @@ impl HistoryBatch<'_> {
             .map(drop)
     }
 
-    /// Adds a row to one of [`GRAPHS`], and updates its hour and its day: the mean of gauges, the maximum of counters.
+    /// Adds a row to one of [`GRAPHS`], and updates the summaries of the hour and the day: the mean
+    /// of gauges, and the maximum of counters.
     pub(super) fn graph(&self, table: &str, value: impl Fn(&str) -> Value) -> rusqlite::Result<()> {
         let columns = || {
             GRAPHS
@@ -266,7 +268,7 @@ impl HistoryBatch<'_> {
         Ok(())
     }
 
-    /// The id of a name in the `_lookup` of `table`; a new name gets one.
+    /// The id of `name` in the `_lookup` table of `table`. A new name gets a new id.
     pub(super) fn variable_id(&self, table: &str, name: &str) -> rusqlite::Result<Value> {
         let find = format!("SELECT variable_id FROM {table}_lookup WHERE variable_name = ?1");
         self.file.execute(

@@ -1,4 +1,4 @@
-//! What this node counts and sees, under ProxySQL's names (docs/operate/monitoring.md).
+//! This node's statistics, under ProxySQL's names (docs/operate/monitoring.md).
 //!
 //! ```text
 //! data plane, monitor, process ─► figures ─┬─► tables ─► admin SQL
@@ -6,7 +6,7 @@
 //! other nodes ─► members ─► tables         └─► sampler ─► history (stats.db)
 //! all of them ─► problems ─► console, `ctl status`, `stats_problems`, /metrics
 //! ```
-//! Nothing here is replicated. What is not measured is absent or NULL.
+//! Nothing here is replicated. A value that is not measured is absent or NULL.
 #![forbid(unsafe_code)]
 
 pub mod audit;
@@ -48,7 +48,7 @@ use tokio::runtime::Handle;
 use crate::audit::Audit;
 use history::HistoryFile;
 
-/// Both, in the order of [`Protocol::index`].
+/// Both protocols, in the order of [`Protocol::index`].
 pub const PROTOCOLS: [Protocol; 2] = [Protocol::Mysql, Protocol::Pgsql];
 
 /// The sources of all statistics of this node.
@@ -60,31 +60,33 @@ pub struct Statistics {
     data_dir: PathBuf,
     /// The control plane's runtime.
     control: Handle,
-    /// The pools of each protocol when their `_reset` table was read last. The counters themselves go on, for `/metrics`.
+    /// The pool counters of each protocol at the last read of the `_reset` table. The real counters
+    /// are never reset, because `/metrics` needs them.
     pools_at_reset: [Mutex<BTreeMap<(HostgroupId, ServerAddress), PoolRow>>; 2],
-    /// By protocol.
+    /// The dumped query events of each protocol.
     events: [events::DumpedEvents; 2],
     /// `stats.db`, with the tables of `stats_history`.
     pub history: HistoryFile,
     /// Writes core dumps and memory profiles.
     pub dumps: Dumps,
-    /// Logins and commands on this node. Other members ask for them; stats accounts do not see them.
+    /// The logins and commands on this node. Other members can fetch these events; stats accounts
+    /// cannot read them.
     pub audit: Audit,
     /// Calls of the MCP server.
     pub mcp: mcp::McpStats,
     /// The sources of retrieval.
     pub rag: rag::RagStats,
     problems: problems::Board,
-    /// Makes what the web console shows of this node.
+    /// Builds this node's rows for the web console.
     views: std::sync::OnceLock<views::ViewSource>,
-    /// Answers what PgBouncer's console asks through other members.
+    /// Answers the commands of PgBouncer's console that other members forward.
     pub pgbouncer: std::sync::OnceLock<members::PrefixHandler>,
-    /// Makes the checks that `ctl setup` and `ctl doctor` ask for through other members.
+    /// Runs the checks that `ctl setup` and `ctl doctor` request through other members.
     pub setup: std::sync::OnceLock<members::PrefixHandler>,
 }
 
 impl Statistics {
-    /// Answers the other members from now on. Call it on the control plane's runtime.
+    /// Starts answering the other members. Must be called on the control plane's runtime.
     pub fn start(
         consensus: Consensus,
         dataplane: DataPlane,

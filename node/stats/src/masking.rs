@@ -7,11 +7,11 @@ use crate::tables::StatsTable;
 
 /// The quotation marks of the servers' translations.
 const QUOTES: [char; 10] = ['\'', '"', '`', '«', '»', '„', '“', '”', '「', '」'];
-/// A text of so many bytes may have been cut, by the server or by the node, inside a value.
+/// A text of this many bytes may have been cut inside a value, by the server or by the node.
 const MAYBE_CUT: usize = 500;
 
 impl StatsTable {
-    /// Masks what a stats account must not read in `rows` of this table.
+    /// Masks the values in `rows` that a stats account must not read.
     pub fn mask(&self, rows: &mut [Vec<Value>]) {
         if self.name == "stats_mcp_audit" {
             let at = self
@@ -41,8 +41,8 @@ impl StatsTable {
     }
 }
 
-/// Masks all from the first quotation mark to the last. Servers do not escape the marks inside a
-/// value, so nothing between two values is known to be the server's own words.
+/// Masks everything from the first quotation mark to the last. Servers do not escape the marks
+/// inside a value, so no text between two values is known to be the server's own.
 pub(crate) fn mask_quoted(text: &str) -> String {
     let is_letter = |at: usize| text.as_bytes().get(at).is_some_and(u8::is_ascii_alphabetic);
     let is_apostrophe =

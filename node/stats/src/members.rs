@@ -1,4 +1,5 @@
-//! What nodes ask each other for an operator: process lists, totals, the audit, KILL, and to empty their pools. It needs neither a leader nor a quorum.
+//! The requests between nodes on behalf of an operator: process lists, totals, the audit, KILL and
+//! flushes. The requests need neither a leader nor a quorum.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -21,24 +22,24 @@ use crate::problems::DoubtedServer;
 
 /// How long another member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A KILL has no partial result to show instead.
+/// The timeout for a KILL, which is longer because a KILL has no partial result to show.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Of a list: a message between nodes may have 8 MiB.
+/// The most bytes of a list. A message between nodes may have 8 MiB.
 pub const MAX_BYTES: usize = 7 << 20;
-/// Begins the requests of PgBouncer's console, which the admin interface answers.
+/// The prefix of the requests of PgBouncer's console, which the admin interface answers.
 pub const PGBOUNCER_PREFIX: &str = "pgbouncer ";
-/// Begins the requests of `ctl setup` and `ctl doctor`, which `node/setup` answers.
+/// The prefix of the requests of `ctl setup` and `ctl doctor`, which `node/setup` answers.
 pub const SETUP_PREFIX: &str = "setup ";
 
-/// Answers such a request, without its prefix. It may block.
+/// Answers a prefixed request, which is passed without the prefix. The handler may block.
 pub type PrefixHandler = Box<dyn Fn(&str) -> Result<String, String> + Send + Sync>;
 
-/// What KILL ends.
+/// The scope of a KILL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum KillScope {
     /// The whole session.
     Connection,
-    /// Only its running statement.
+    /// Only the session's running statement.
     Query,
 }
 
@@ -57,7 +58,8 @@ pub(super) enum StatsRequest {
     PgsqlHolders,
     /// Answered by the problems that the node itself has found.
     Problems,
-    /// Answered by the same, and by what the node sees of the quorum, the time and these servers.
+    /// Answered by the node's own problems, and by its view of the quorum, the time and the given
+    /// servers.
     Report(Vec<DoubtedServer>),
     /// Answered by [`NodeTotals`].
     Totals,
@@ -112,7 +114,7 @@ pub(super) enum Silence {
     CallFailed(String),
 }
 
-/// A member, its answer, and how long that took.
+/// A member, its answer, and the time that the answer took.
 pub(super) type MemberAnswer<T> = (MemberStatus, T, Duration);
 
 impl Statistics {
@@ -285,7 +287,7 @@ impl Statistics {
         })
     }
 
-    /// Asks all members at once, and warns of each that gives no answer. Blocks.
+    /// Asks all members at once, and adds a warning for each member that gives no answer. Blocks.
     pub(super) fn ask_all<T: DeserializeOwned>(
         &self,
         request: StatsRequest,
@@ -308,7 +310,7 @@ impl Statistics {
             .collect()
     }
 
-    /// As [`Self::ask_all`], for lists; it also warns of those that were cut.
+    /// Like [`Self::ask_all`], for lists. Also adds a warning for each list that was cut.
     pub(super) fn lists<Row: DeserializeOwned>(
         &self,
         request: StatsRequest,
@@ -327,7 +329,7 @@ impl Statistics {
         lists
     }
 
-    /// The events of `admin_audit` that each member keeps for itself. Blocks.
+    /// The events of `admin_audit` that each member keeps locally. Blocks.
     pub fn audit_of_members(
         &self,
         warnings: &mut Vec<String>,
@@ -335,7 +337,7 @@ impl Statistics {
         self.lists(StatsRequest::Audit, warnings)
     }
 
-    /// Empties the pools of a protocol on all members at once; returns those that have not confirmed it.
+    /// Empties a protocol's pools on all members. Returns the members that have not confirmed.
     pub async fn flush_pools(&self, protocol: Protocol) -> Vec<SilentMember> {
         let request = match protocol {
             Protocol::Mysql => StatsRequest::FlushMysqlPool,
@@ -344,7 +346,8 @@ impl Statistics {
         self.tell_all(request).await
     }
 
-    /// The same for its counts of failed logins.
+    /// Clears a protocol's counts of failed logins on all members. Returns the members that have
+    /// not confirmed.
     pub async fn flush_client_hosts(&self, protocol: Protocol) -> Vec<SilentMember> {
         let request = match protocol {
             Protocol::Mysql => StatsRequest::FlushMysqlHosts,
@@ -353,7 +356,8 @@ impl Statistics {
         self.tell_all(request).await
     }
 
-    /// The same for its query cache.
+    /// Empties a protocol's query cache on all members. Returns the members that have not
+    /// confirmed.
     pub async fn flush_query_cache(&self, protocol: Protocol) -> Vec<SilentMember> {
         let request = match protocol {
             Protocol::Mysql => StatsRequest::FlushMysqlQueryCache,
@@ -368,7 +372,8 @@ impl Statistics {
         answers.into_iter().filter_map(Result::err).collect()
     }
 
-    /// Ends a client's session or statement on the member whose slot is in its id; `false` = there is no such session.
+    /// Ends a client's session or statement. The first byte of `id` is the slot of the session's
+    /// member. Returns false if there is no such session.
     pub async fn kill(&self, id: u32, scope: KillScope) -> Result<bool, SilentMember> {
         let [slot, ..] = id.to_be_bytes();
         let Some(member) = self

@@ -1,4 +1,4 @@
-//! This node's part of a process list, in the form in which it is sent to the node that asks.
+//! This node's part of a process list, in the form that is sent to the asking node.
 
 use quorumsql_config::{Protocol, StatsSettings};
 use quorumsql_observe::stats::inventory::SessionRow;
@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::excerpt::Excerpt;
 
-/// The sessions in the columns of `stats_*_processlist`, without `node`. Those that use a server or wait for one come first.
+/// The sessions in the columns of `stats_*_processlist`, without `node`. Sessions that use or wait
+/// for a server come first.
 pub(super) fn list(
     protocol: Protocol,
     settings: StatsSettings,
@@ -73,7 +74,7 @@ fn row(protocol: Protocol, settings: StatsSettings, session: &SessionRow) -> Vec
         json!(session.worker),
         json!(session.id),
         json!(origin.map_or("unauthenticated user", |origin| &origin.user)),
-        // Never NULL, on which Percona's exporter fails.
+        // Never NULL, because Percona's exporter fails on NULL.
         json!(origin.map_or("", |origin| &origin.schema)),
         json!(session.client.host()),
         json!(session.client.port()),

@@ -1,5 +1,5 @@
-//! The status of retrieval. The worker has most of it and may be slow or dead, so a reader asks
-//! for a new one, and takes the last one if that does not come in time.
+//! The status of retrieval. Most of the status comes from the worker, which may be slow or dead. A
+//! reader therefore asks for a new status, and falls back to the last status after a timeout.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -7,19 +7,19 @@ use std::time::{Duration, UNIX_EPOCH};
 use quorumsql_proto::admin::{RetrievalStatus, SourceStatus};
 use tokio::sync::watch;
 
-/// Longer than the node waits for its worker.
+/// The wait for a new status, which is longer than the node's wait for its worker.
 pub const STATUS_TIME: Duration = Duration::from_secs(12);
 
-/// Where readers and the node's task meet. Readers that ask at once share one answer.
+/// Passes the status from the node's task to readers. Concurrent readers share one answer.
 #[derive(Default)]
 pub struct RagStats {
     questions: watch::Sender<u64>,
-    /// With the number of questions that were asked before it was begun.
+    /// The newest status, with the number of requests that came before work on that status began.
     answer: watch::Sender<(u64, Arc<RetrievalStatus>)>,
 }
 
 impl RagStats {
-    /// The status now, or the last one if that takes longer than `limit`.
+    /// The current status, or the last status if the current one takes longer than `limit`.
     pub async fn status(&self, limit: Duration) -> Arc<RetrievalStatus> {
         let mut own = 0;
         self.questions.send_modify(|count| {
@@ -37,7 +37,7 @@ impl RagStats {
         self.answer.borrow().1.clone()
     }
 
-    /// Answers readers for as long as it is polled.
+    /// Answers readers for as long as the future is polled.
     pub async fn answer<F: Future<Output = RetrievalStatus>>(&self, make: impl Fn() -> F) {
         let mut questions = self.questions.subscribe();
         loop {
@@ -50,12 +50,13 @@ impl RagStats {
     }
 }
 
-/// Whether the counts of a source were read from its index, rather than being unknown.
+/// Whether the counts of a source are known, because they were read from the source's index.
 pub fn has_counts(source: &SourceStatus) -> bool {
     source.file_bytes > 0
 }
 
-/// The age of the oldest change that a source's index may lack; `None` if it was never whole.
+/// The age of the oldest change that a source's index may lack; `None` if the index was never
+/// complete.
 pub fn lag(source: &SourceStatus) -> Option<Duration> {
     let synced = UNIX_EPOCH + Duration::from_millis(source.synced_ms);
     (source.synced_ms > 0).then(|| synced.elapsed().unwrap_or_default())

@@ -16,12 +16,12 @@ use super::spelling::spell;
 use super::tables::{IntoValue as _, digest_rows, pool_rows};
 use super::{PROTOCOLS, Statistics, unix_seconds};
 
-/// Rows that are kept of each `history_*_query_digest`: five full maps.
+/// The most rows that are kept in each `history_*_query_digest`: five full digest maps.
 const MAX_DIGESTS: u32 = 50_000;
 
 type Sampling = fn(&Statistics) -> rusqlite::Result<()>;
 
-/// By the variable that has its interval in seconds; 0 = never.
+/// Each sampling, with the variable that holds its interval in seconds; 0 means never.
 const SAMPLINGS: [(&str, Sampling); 8] = [
     ("admin-stats_mysql_connections", |of| {
         of.history.write(now(), |batch| connections(of, batch))
@@ -43,7 +43,7 @@ const SAMPLINGS: [(&str, Sampling); 8] = [
     ("admin-stats_system_memory", memory),
 ];
 
-/// Runs until it is dropped.
+/// Samples until the future is dropped.
 pub async fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) {
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
     seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -134,7 +134,8 @@ fn pools(of: &Statistics) -> rusqlite::Result<()> {
     })
 }
 
-/// Clock ticks since the start: fields 14 and 15 of `/proc/self/stat`, whose second field ends with a parenthesis.
+/// Samples the clock ticks since the start: fields 14 and 15 of `/proc/self/stat`, whose second
+/// field ends with a parenthesis.
 fn cpu(of: &Statistics) -> rusqlite::Result<()> {
     let stat = own_file::read_to_string("/proc/self/stat").unwrap_or_default();
     let field = |number: usize| {

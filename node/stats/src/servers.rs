@@ -1,4 +1,5 @@
-//! What this node knows of each database server: one entry, however many hostgroups it is in.
+//! This node's view of each database server, with one entry even for a server in several
+//! hostgroups.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -20,13 +21,14 @@ pub struct ServerState {
     pub address: ServerAddress,
     /// The first failover domain that the server is a member of.
     pub domain: Option<DomainId>,
-    /// Whether the monitor reaches the server; `None` = it has no opinion.
+    /// Whether the monitor reaches the server; `None` if the monitor cannot tell.
     pub answers: Option<bool>,
     /// Why the newest health check has failed.
     pub error: String,
-    /// By the server's last answer; `None` = it has not said.
+    /// Whether the server was read-only in its last answer; `None` if unknown.
     pub read_only: Option<bool>,
-    /// The server is the writer of its domain, or has not been seen to replicate since it was.
+    /// The server is the writer of its domain, or has not been seen replicating since it was the
+    /// writer.
     pub was_primary: bool,
     /// The server reads the storage of its domain's writer.
     pub shares_storage: bool,
@@ -36,26 +38,26 @@ pub struct ServerState {
     pub max_lag: Option<Duration>,
     /// Why a replica that answers does not replicate.
     pub replication_fault: Option<String>,
-    /// The servers that it last replicated from, as `host:port`.
+    /// The server's last known replication sources, as `host:port`.
     pub sources: Vec<String>,
     /// Why the server gets no statements in some hostgroup that it should serve.
     pub exclusion: Option<Exclusion>,
-    /// Operators have set it offline in some of its hostgroups, but not in all.
+    /// Operators have set the server offline in some of its hostgroups, but not in all.
     pub is_partly_offline: bool,
 }
 
 /// Why a server is out of use.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Exclusion {
-    /// An operator has given one of its rows this status.
+    /// An operator has given a row of the server this status.
     Status(ServerStatus),
-    /// An operator has quarantined it.
+    /// An operator has quarantined the server.
     Quarantine,
     /// An operator has announced a downtime.
     Downtime,
-    /// It is above its `max_replication_lag`, or its applier queue is too long.
+    /// The server exceeds its `max_replication_lag`, or its applier queue is too long.
     Lag(String),
-    /// Its role or this node's health checks keep it out, for this reason.
+    /// The server's role or this node's health checks keep the server out, for the given reason.
     Shunned(String),
 }
 

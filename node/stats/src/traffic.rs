@@ -1,4 +1,4 @@
-//! What clients run on all members, for `ctl top` and `ctl tail`.
+//! The statements that clients run on all members, for `ctl top` and `ctl tail`.
 
 use std::cmp::Reverse;
 
@@ -14,16 +14,16 @@ use crate::excerpt::Excerpt;
 use crate::members::StatsRequest;
 use crate::{PROTOCOLS, Statistics};
 
-/// Why a tail is not read.
+/// Why a tail cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum TailError {
-    /// The filter names another protocol.
+    /// The filter names an unknown protocol.
     #[error("protocol must be mysql or pgsql")]
     Protocol,
-    /// The filter's digest is none.
+    /// The filter's digest is malformed.
     #[error("digest must be 0x and up to 16 hexadecimal digits")]
     Digest,
-    /// The filter's text could never match.
+    /// The filter's text is too long to match.
     #[error("text may have at most {MAX_TEXT_BYTES} bytes")]
     Text,
     /// The member has no room for the reader.

@@ -1,4 +1,4 @@
-//! Lists that the web console shows for the whole cluster. Each member makes its own rows.
+//! The lists that the web console shows for the whole cluster. Each member builds its own rows.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use super::members::StatsRequest;
 /// Values by column name.
 pub type Row = serde_json::Map<String, serde_json::Value>;
 
-/// Makes this node's rows of a view. It may block.
+/// Builds this node's rows of a view. The function may block.
 pub type ViewSource = Arc<dyn Fn(View) -> Result<Vec<Row>, String> + Send + Sync>;
 
-/// A list. The names travel between builds.
+/// A list of the web console. The variant names travel between builds, and must not change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum View {
-    /// One row with the node's counters and troubles.
+    /// A single row with the node's counters and troubles.
     Traffic,
     /// Pools, with the reason for each status.
     Servers,
@@ -52,12 +52,12 @@ pub enum View {
 }
 
 impl Statistics {
-    /// Says who makes this node's rows. The first call counts.
+    /// Sets the function that builds this node's rows. Only the first call has an effect.
     pub fn make_views_by(&self, source: ViewSource) {
         self.views.get_or_init(|| source);
     }
 
-    /// The rows of each member that answers, and a warning for each other one. Blocks.
+    /// The rows of each member that answers. Adds a warning for each other member. Blocks.
     pub fn view(&self, view: View, warnings: &mut Vec<String>) -> Vec<(MemberStatus, Vec<Row>)> {
         self.lists(StatsRequest::View(view), warnings)
     }

@@ -1,7 +1,7 @@
-//! Where servers are discovered, and which rows follow from a source's answers.
+//! The sources of server discovery, and the rules for adding and removing their rows.
 //!
-//! Discovery is quick to add and slow to remove. A server that is added needlessly is judged like
-//! any other before it gets traffic, while one that is removed wrongly takes its sessions along.
+//! Discovery is quick to add and slow to remove. A needlessly added server is checked like any
+//! other before it gets traffic, while a wrong removal ends the server's sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -20,28 +20,28 @@ pub struct Source {
     pub protocol: Protocol,
     /// The hostgroup of new rows.
     pub hostgroup: HostgroupId,
-    /// A DNS name, or the suffix that makes host names of the names of Aurora's instances.
+    /// A DNS name, or the suffix that turns an Aurora instance name into a host name.
     pub name: String,
     /// The port of the servers.
     pub port: u16,
-    /// How the source is asked.
+    /// The method of discovery.
     pub kind: SourceKind,
-    /// The time between two questions.
+    /// The time between two lookups.
     pub interval: Duration,
-    /// How long a server must be missing from the answers before its row goes.
+    /// How long a server must be missing from the answers before its row is removed.
     pub remove_after: Duration,
-    /// The `weight` of new rows; `None` = that of `servers_defaults`.
+    /// The `weight` of new rows; `None` uses the weight in `servers_defaults`.
     pub weight: Option<u32>,
     /// The `max_replication_lag` of new rows.
     pub max_replication_lag: u32,
 }
 
 words! {
-    /// How a source is asked for its servers.
+    /// A method of discovery.
     SourceKind {
         /// Each address of a name is a server.
         Dns = "dns",
-        /// Each instance of a cluster lists all of them.
+        /// Each instance of a cluster lists all instances.
         Aurora = "aurora",
     }
 }
@@ -53,7 +53,7 @@ impl Source {
     }
 }
 
-/// What a row of `mysql_aws_aurora_hostgroups` says beyond its hostgroups.
+/// The settings of a row of `mysql_aws_aurora_hostgroups`, apart from the hostgroups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Aurora {
     /// The cluster's list of instances.
@@ -62,7 +62,7 @@ pub struct Aurora {
     pub timeout: Duration,
     /// Replaces `mysql-monitor_writer_is_also_reader`.
     pub writer_is_also_reader: bool,
-    /// When a reader is too far behind.
+    /// The lag above which a reader gets no reads.
     pub lag_limit: LagLimit,
 }
 
@@ -75,7 +75,7 @@ pub struct LagLimit {
     pub add_ms: u64,
     /// `min_lag_ms`.
     pub min_ms: u64,
-    /// `lag_num_checks`: the worst of so many readings counts.
+    /// `lag_num_checks`: the number of recent readings, of which the worst counts.
     pub checks: usize,
 }
 
@@ -86,15 +86,14 @@ impl LagLimit {
     }
 }
 
-/// Since when each of a source's servers has been missing from its answers. A new leader starts
-/// with none.
+/// The time since which each server has been missing from a source's answers. A new leader starts
+/// with an empty map.
 #[derive(Debug, Default)]
 pub struct Absences(BTreeMap<ServerAddress, Instant>);
 
 impl Absences {
-    /// Notes which of the source's `own` servers an answer lacks, and returns those that have been
-    /// missing for long enough. An empty answer says nothing of any server, so all absences begin
-    /// again.
+    /// Records the source's `own` servers that an answer lacks, and returns the servers that have
+    /// been missing for long enough. An empty answer is no evidence, so it resets all absences.
     pub fn overdue(
         &mut self,
         source: &Source,
@@ -110,15 +109,15 @@ impl Absences {
             let since = earlier.get(server).copied().unwrap_or(now);
             self.0.insert(server.clone(), since);
         }
-        // One answer alone removes nothing, however rarely the source is asked.
+        // A single answer never removes a server, however long the interval is.
         let patience = source.remove_after.max(2 * source.interval);
         let overdue = self.0.iter().filter(|(_, since)| now - **since >= patience);
         overdue.map(|(server, _)| server.clone()).collect()
     }
 }
 
-/// Whether discovery may take `server` out of a domain. While no writer takes writes, any member
-/// may be about to become the next one.
+/// Whether discovery may remove `server` from a domain. No member is removed while no writer takes
+/// writes, because any member may be about to become the writer.
 pub fn may_remove(
     state: &DomainState,
     server: &ServerAddress,

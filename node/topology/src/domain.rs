@@ -18,7 +18,7 @@ pub struct DomainId {
 }
 
 impl DomainId {
-    /// As `FAILOVER` commands take it on either admin port: `MYSQL HOSTGROUP 10`.
+    /// The name as `FAILOVER` commands take it on either admin port: `MYSQL HOSTGROUP 10`.
     pub fn in_sql(self) -> String {
         self.to_string().to_uppercase()
     }
@@ -38,28 +38,29 @@ impl fmt::Display for DomainId {
     }
 }
 
-/// One active row of `*_replication_hostgroups`, `mysql_galera_hostgroups`,
+/// An active row of `*_replication_hostgroups`, `mysql_galera_hostgroups`,
 /// `mysql_group_replication_hostgroups` or `mysql_aws_aurora_hostgroups`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Domain {
-    /// Protocol and writer hostgroup.
+    /// The protocol and the writer hostgroup.
     pub id: DomainId,
     /// `reader_hostgroup`.
     pub reader: HostgroupId,
-    /// How its servers replicate.
+    /// The kind of replication.
     pub kind: DomainKind,
-    /// How its writer is chosen.
+    /// The rules for choosing the writer.
     pub policy: Policy,
-    /// Every server with a row in one of its hostgroups, once, ordered by address.
+    /// Every server with a row in any of the domain's hostgroups, listed once and ordered by
+    /// address.
     pub members: Vec<DomainMember>,
     /// Set for a row of `mysql_aws_aurora_hostgroups`.
     pub aurora: Option<Aurora>,
-    /// A source of discovery adds and removes members.
+    /// Whether a discovery source adds and removes members.
     pub is_discovered: bool,
 }
 
 impl Domain {
-    /// Its hostgroups in the order writer, backup, reader, offline.
+    /// The domain's hostgroups in the order writer, backup, reader, offline.
     pub fn hostgroups(&self) -> Vec<HostgroupId> {
         match self.kind.group() {
             Some(group) => vec![self.id.writer, group.backup, self.reader, group.offline],
@@ -67,7 +68,7 @@ impl Domain {
         }
     }
 
-    /// Its members as the monitor names them.
+    /// The members, as the ids that the monitor uses.
     pub fn servers(&self) -> impl Iterator<Item = ServerId> {
         self.members
             .iter()
@@ -82,21 +83,24 @@ impl Domain {
             .map(|at| &self.members[at])
     }
 
-    /// Whether the cluster promotes its replicas. LOAD refuses that for the kinds that it excludes.
+    /// Whether the cluster promotes replicas in this domain. LOAD refuses `executor = 'managed'`
+    /// for groups and for `writers=many`.
     pub fn is_managed(&self) -> bool {
         self.policy.executor == Executor::Managed
             && self.kind.group().is_none()
             && self.policy.writers == Writers::Single
     }
 
-    /// Whether a member that answers with `facts` reads the writer's storage, and so cannot have
-    /// data of its own. The executor manages only servers that replicate.
+    /// Whether a member that reports `facts` reads the writer's storage, and so cannot have
+    /// diverged. Never true in a managed domain, because the executor handles only servers that
+    /// replicate.
     pub fn shares_storage(&self, facts: Option<&ServerFacts>) -> bool {
         let is_configured = self.kind == DomainKind::Pair(CheckType::InnodbReadOnly);
         !self.is_managed() && (is_configured || facts.is_some_and(ServerFacts::has_shared_storage))
     }
 
-    /// Whether it is a pair with `writers=many`, whose servers are not compared with one another.
+    /// Whether the domain is a pair with `writers=many`, whose servers are not compared with each
+    /// other.
     pub fn has_independent_writers(&self) -> bool {
         self.kind.group().is_none() && self.policy.writers == Writers::Many
     }
@@ -123,8 +127,8 @@ impl DomainKind {
         }
     }
 
-    /// Whether a reader must have a source. Servers on shared storage have none: their writer has
-    /// no position, or InnoDB's flag tells them apart.
+    /// Whether a reader must have a replication source. Readers on shared storage have none; such a
+    /// domain has a writer without a position, or checks `innodb_read_only`.
     pub const fn needs_source(self, writer_has_position: bool) -> bool {
         writer_has_position
             && matches!(
@@ -133,8 +137,9 @@ impl DomainKind {
             )
     }
 
-    /// How to bring back a member that is down, as an instruction in lower case. A former primary
-    /// that ran as it is would take writes beside its successor.
+    /// The advice for bringing back a member that is down, as an instruction in lower case. A
+    /// former primary must not simply be started, because it would take writes beside its
+    /// successor.
     pub const fn way_back(self, was_primary: bool) -> &'static str {
         match self {
             Self::Pair(CheckType::InnodbReadOnly) => {
@@ -163,9 +168,9 @@ impl DomainKind {
 }
 
 words! {
-    /// What a server of a pair is asked to tell writers from readers.
+    /// The variable that tells writers from readers in a pair.
     CheckType {
-        /// PostgreSQL: `pg_is_in_recovery()`.
+        /// On PostgreSQL, the check is `pg_is_in_recovery()`.
         ReadOnly = "read_only",
         InnodbReadOnly = "innodb_read_only",
         SuperReadOnly = "super_read_only",
@@ -174,7 +179,7 @@ words! {
     }
 }
 
-/// The columns that `mysql_galera_hostgroups` and `mysql_group_replication_hostgroups` have beyond a pair's.
+/// The columns that only `mysql_galera_hostgroups` and `mysql_group_replication_hostgroups` have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Group {
     /// `backup_writer_hostgroup`.
@@ -185,12 +190,12 @@ pub struct Group {
     pub max_writers: usize,
     /// `writer_is_also_reader`.
     pub readers: Readers,
-    /// 0 = the queue is not checked.
+    /// The longest queue that a member may have; 0 disables the check.
     pub max_transactions_behind: u64,
 }
 
 words! {
-    /// `writer_is_also_reader`: who is in the reader hostgroup besides read-only servers.
+    /// `writer_is_also_reader`: the servers in the reader hostgroup besides the read-only servers.
     Readers {
         ReadOnly = "0",
         All = "1",
@@ -203,19 +208,20 @@ words! {
 pub struct DomainMember {
     /// Host and port.
     pub address: ServerAddress,
-    /// The first of the domain's hostgroups in which it has a row.
+    /// The first of the domain's hostgroups in which the server has a row.
     pub hostgroup: HostgroupId,
-    /// The row that it would have as a writer is OFFLINE_SOFT or OFFLINE_HARD.
+    /// The row that the server would use as a writer is OFFLINE_SOFT or OFFLINE_HARD.
     pub disabled: bool,
-    /// Whether it should become the writer.
+    /// The operator's preference for this server as the writer.
     pub rule: PromotionRule,
-    /// `promotion_weight`, else the weight of its row.
+    /// `promotion_weight`, or else the weight of the server's row.
     pub weight: u32,
-    /// `None` = what the server reports.
+    /// The Galera segment; `None` uses the segment that the server reports.
     pub segment: Option<u32>,
-    /// `max_replication_lag` of its row. With Galera: the receive queue below which a desynced server stays in use.
+    /// `max_replication_lag` of the server's row. With Galera, a desynced server stays in use while
+    /// its receive queue is below this value.
     pub max_lag: u64,
-    /// Discovery has added its row, so no operator has vouched for its data.
+    /// Discovery has added the row, so no operator has vouched for the server's data.
     pub is_discovered: bool,
 }
 
@@ -232,25 +238,26 @@ words! {
 /// A row of `failover_domains`, or its defaults.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Policy {
-    /// The column `active`, `failover-enabled` and `*-monitor_enabled` together; `false` = nothing is decided automatically.
+    /// True if the column `active`, `failover-enabled` and `*-monitor_enabled` are all on.
+    /// Otherwise nothing is decided automatically.
     pub active: bool,
     /// Whether a pair may have several writers.
     pub writers: Writers,
-    /// What a node without a route lease refuses.
+    /// The statements that a node without a route lease refuses.
     pub minority: MinorityPolicy,
-    /// How long a node may use the writer after its last contact with the holder.
+    /// How long a node may use the writer after the node's last contact with the leader.
     pub route_lease: Duration,
-    /// Rounds for which a soft fault is tolerated.
+    /// Monitor rounds for which a soft fault, such as a long queue, is tolerated.
     pub retry_down: u64,
-    /// Good rounds before a server that had a soft fault is used again.
+    /// Good monitor rounds before a server that had a soft fault is used again.
     pub retry_up: u64,
     /// Whether a better server takes the role back from a healthy writer.
     pub fail_back: bool,
-    /// What happens to a writer that only a minority reaches.
+    /// The treatment of a writer that only a minority of the nodes reaches.
     pub partial_visibility: PartialVisibility,
-    /// How long transactions may go on on a writer that lost its role in a planned way.
+    /// How long transactions may continue on the old writer after a planned switchover.
     pub drain: Duration,
-    /// Whose weight and limits a writer's rows have.
+    /// The source of the weight and limits in a writer's rows.
     pub role_attributes: RoleAttributes,
     /// The main Galera segment.
     pub segment: u32,
@@ -258,7 +265,8 @@ pub struct Policy {
     pub segment_policy: SegmentPolicy,
     /// Who promotes a replica.
     pub executor: Executor,
-    /// With 2, commits wait while no replica answers. With 1 they go on unprotected.
+    /// The servers that must have each commit. With 2, commits wait while no replica answers. With
+    /// 1, commits continue unprotected.
     pub min_copies: u8,
     /// Appended to the replicas' connection settings.
     pub replication_options: String,
@@ -287,7 +295,7 @@ impl Default for Policy {
 }
 
 words! {
-    /// Who promotes a replica: somebody else, or the cluster.
+    /// Who promotes a replica: an external tool, or the cluster.
     Executor {
         None = "none",
         Managed = "managed",
@@ -303,7 +311,7 @@ words! {
 }
 
 words! {
-    /// What a node without a route lease refuses.
+    /// The statements that a node without a route lease refuses.
     MinorityPolicy {
         ServeLastKnown = "serve_last_known",
         FenceWrites = "fence_writes",
@@ -312,7 +320,7 @@ words! {
 }
 
 words! {
-    /// What happens to a writer that only a minority of the nodes reaches.
+    /// The treatment of a writer that only a minority of the nodes reaches.
     PartialVisibility {
         Hold = "hold",
         Majority = "majority",
@@ -320,7 +328,8 @@ words! {
 }
 
 words! {
-    /// Which rows of a writer take weight and limits from the configured writer's rows: none, the one in the writer hostgroup, or both.
+    /// The rows of a writer that take weight and limits from the configured writer's rows: none,
+    /// the row in the writer hostgroup, or both.
     RoleAttributes {
         Own = "own",
         Writer = "writer",
@@ -329,7 +338,7 @@ words! {
 }
 
 words! {
-    /// What the main segment means for the choice of a writer.
+    /// The effect of the main segment on the choice of a writer.
     SegmentPolicy {
         Prefer = "prefer",
         Require = "require",
@@ -337,18 +346,19 @@ words! {
     }
 }
 
-/// The variables `failover-*` that the holder reads.
+/// The `failover-*` variables that the leader reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FailoverVariables {
-    /// Time between two reports of a node to the holder.
+    /// The time between two reports of a node to the leader.
     pub observation_interval: Duration,
-    /// Least time between two probe bursts of a server.
+    /// The shortest time between two probe bursts for one server.
     pub burst_min: Duration,
-    /// The period in which openings count against the budget.
+    /// The period in which failovers count against `failover-openings_max`.
     pub openings_window: Duration,
     /// How long a writer may answer no write before it counts as stalled.
     pub write_stall: Duration,
-    /// How long the executor waits for a server before it acts without it, or raises an alert.
+    /// How long the executor waits for a server before continuing without the server or raising an
+    /// alert.
     pub executor_timeout: Duration,
 }
 

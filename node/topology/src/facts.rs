@@ -1,4 +1,4 @@
-//! What a server says of itself when its role is checked. The same JSON is evidence in the log.
+//! The state that a server reports in a role check. The Raft log stores the same JSON as evidence.
 
 use quorumsql_types::ServerAddress;
 use serde::{Deserialize, Serialize};
@@ -22,43 +22,43 @@ pub enum ServerFacts {
 /// A MySQL or MariaDB server with asynchronous replication.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MysqlFacts {
-    /// By the pair's `check_type`; `None` = the answer was neither on nor off.
+    /// The result of the pair's `check_type`; `None` if the answer was neither on nor off.
     pub read_only: Option<bool>,
     /// `@@server_id`.
     pub server_id: u64,
-    /// What it has executed; `None` = it uses no GTIDs.
+    /// The executed transactions; `None` if the server uses no GTIDs.
     pub position: Option<Position>,
-    /// MariaDB's `gtid_slave_pos`: the part of that which it got from other servers.
+    /// MariaDB's `gtid_slave_pos`: the part of `position` that came from other servers.
     pub replicated: Option<Position>,
-    /// MariaDB's `gtid_binlog_state`: the last transaction of each server in its binary log.
+    /// MariaDB's `gtid_binlog_state`: the last transaction of each `server_id` in the binary log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logged: Option<Position>,
-    /// Commits wait for a semi-synchronous replica: no client has been told of the end of
-    /// `position`.
+    /// Commits are waiting for a semi-synchronous replica, so the end of `position` is not yet
+    /// acknowledged to any client.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub commits_wait: bool,
     /// With `commits_wait`: the last position that is known to have been acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acknowledged: Option<Position>,
-    /// `@@offline_mode`, which refuses clients. It counts as `read_only`, too.
+    /// `@@offline_mode`, which refuses clients and also counts as `read_only`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub offline_mode: bool,
-    /// One for each replication channel; `None` = unknown, as the monitor may not ask.
+    /// The source of each replication channel; `None` if the monitor lacks the privilege to ask.
     pub sources: Option<Vec<ReplicationSource>>,
-    /// Seconds behind its source; `None` = it is no replica, or cannot tell. Only the node that
-    /// asked has this value.
+    /// Seconds behind the source; `None` if the server is no replica or cannot tell. This value is
+    /// not sent to other nodes.
     #[serde(skip)]
     pub lag: Option<u64>,
 }
 
-/// The server that a replica takes its changes from, as the replica names it.
+/// A replica's source, under the address that the replica uses.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ReplicationSource {
     /// Host name or address.
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// The source's `server_id`; 0 = unknown, and always on PostgreSQL.
+    /// The source's `server_id`; 0 if unknown, and always 0 on PostgreSQL.
     pub server_id: u64,
     /// The IO thread is connected, or the WAL receiver streams.
     pub receiving: bool,
@@ -71,7 +71,7 @@ pub struct ReplicationSource {
 /// A Galera node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct GaleraFacts {
-    /// `wsrep_cluster_state_uuid`; `None` = it has joined no cluster yet.
+    /// `wsrep_cluster_state_uuid`; `None` until the node has joined a cluster.
     pub cluster_uuid: Option<String>,
     /// `wsrep_cluster_status` is Primary.
     pub primary: bool,
@@ -110,17 +110,17 @@ pub struct GaleraFacts {
 pub struct GroupFacts {
     /// `group_replication_group_name`; `None` = not set.
     pub group_name: Option<String>,
-    /// Its own `MEMBER_STATE`; `Offline` if it has no row.
+    /// The server's own `MEMBER_STATE`; `Offline` if the server has no row.
     pub state: MemberState,
-    /// Its own `MEMBER_ROLE` is PRIMARY.
+    /// The server's own `MEMBER_ROLE` is PRIMARY.
     pub primary: bool,
     /// `group_replication_single_primary_mode`.
     pub single_primary: bool,
     /// `VIEW_ID`: the incarnation of the group, and the counter of its views.
     pub view: Option<(u64, u64)>,
-    /// `server_uuid`, which is its `MEMBER_ID`.
+    /// `server_uuid`, which is also the `MEMBER_ID`.
     pub id: String,
-    /// All members of its view, itself included.
+    /// All members of the server's view, including the server.
     pub members: Vec<GroupMember>,
     /// `read_only` or `super_read_only`.
     pub read_only: bool,
@@ -151,13 +151,13 @@ pub struct GroupMember {
 pub enum MemberState {
     /// A working member.
     Online,
-    /// It is catching up with the group.
+    /// The member is catching up with the group.
     Recovering,
-    /// The member that was asked does not hear it.
+    /// The reporting server cannot reach the member.
     Unreachable,
-    /// It has left the group after an error.
+    /// The member has left the group after an error.
     Error,
-    /// It belongs to no group.
+    /// The server belongs to no group.
     #[default]
     Offline,
 }
@@ -172,24 +172,26 @@ pub struct PgsqlFacts {
     /// The server is an instance of Aurora. Such facts have no timeline, position or source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared_storage: bool,
-    /// `None` = the monitor may not ask.
+    /// The cluster's system identifier; `None` if the monitor may not read it.
     pub system_identifier: Option<String>,
-    /// A primary's is that of its current WAL file. A standby's is `received_tli`: `None` without a receiver or without `pg_monitor`.
+    /// On a primary, the timeline of the current WAL file. On a standby, `received_tli`, which is
+    /// `None` without a WAL receiver or without `pg_monitor`.
     pub timeline: Option<u32>,
     /// A primary's current LSN; the greater of a standby's received and replayed LSN.
     pub position: Option<Position>,
     /// A standby's replayed LSN.
     pub replayed: Option<Position>,
-    /// Its WAL receiver, if it has one; `None` = it has one, but the monitor lacks `pg_monitor` to see its state.
+    /// The source of the WAL receiver, or an empty list without a receiver. `None` if the monitor
+    /// lacks `pg_monitor` and cannot see the receiver's state.
     pub sources: Option<Vec<ReplicationSource>>,
-    /// Seconds behind its source; `None` = it is no replica, or cannot tell. Only the node that
-    /// asked has this value.
+    /// Seconds behind the source; `None` if the server is no replica or cannot tell. This value is
+    /// not sent to other nodes.
     #[serde(skip)]
     pub lag: Option<u64>,
 }
 
 impl ServerFacts {
-    /// Whether it refuses writes; `None` = it did not say.
+    /// Whether the server refuses writes; `None` if the answer was unclear.
     pub fn read_only(&self) -> Option<bool> {
         match self {
             Self::Mysql(facts) => facts.read_only,
@@ -199,13 +201,13 @@ impl ServerFacts {
         }
     }
 
-    /// Whether the server itself shows that it has no storage of its own. On MySQL, only the
-    /// domain's `check_type` tells.
+    /// Whether the server reports that it runs on shared storage. On MySQL, only the domain's
+    /// `check_type` shows that.
     pub fn has_shared_storage(&self) -> bool {
         matches!(self, Self::Pgsql(facts) if facts.shared_storage)
     }
 
-    /// What all servers of its cluster have in common. Asynchronous MySQL has no such thing.
+    /// The identifier that all servers of a database cluster share. Asynchronous MySQL has none.
     pub fn cluster_identity(&self) -> Option<&str> {
         match self {
             Self::Mysql(_) => None,
@@ -215,7 +217,7 @@ impl ServerFacts {
         }
     }
 
-    /// How far it has come.
+    /// The server's replication position.
     pub fn position(&self) -> Option<&Position> {
         match self {
             Self::Mysql(facts) => facts.position.as_ref(),
@@ -225,7 +227,7 @@ impl ServerFacts {
         }
     }
 
-    /// How far it had come with writes of which clients may have been told.
+    /// The position up to which writes may have been acknowledged to clients.
     pub(crate) fn acknowledged(&self) -> Option<&Position> {
         match self {
             Self::Mysql(facts) if facts.commits_wait => facts.acknowledged.as_ref(),
@@ -233,7 +235,7 @@ impl ServerFacts {
         }
     }
 
-    /// The servers that it replicates from; `None` = unknown.
+    /// The server's replication sources; `None` if unknown.
     pub fn sources(&self) -> Option<&[ReplicationSource]> {
         match self {
             Self::Mysql(facts) => facts.sources.as_deref(),
@@ -242,7 +244,7 @@ impl ServerFacts {
         }
     }
 
-    /// Seconds behind its source; `None` = it is no replica, or cannot tell.
+    /// Seconds behind the source; `None` if the server is no replica or cannot tell.
     pub fn lag(&self) -> Option<u64> {
         match self {
             Self::Mysql(facts) => facts.lag,
@@ -251,8 +253,8 @@ impl ServerFacts {
         }
     }
 
-    /// Why a replica does not replicate, as a clause. Without `needs_source`, a replica may lack a
-    /// source, as one on shared storage does.
+    /// Why a replica does not replicate, as a clause. A missing source is a fault only with
+    /// `needs_source`, because readers on shared storage have no source.
     pub fn replication_fault(&self, needs_source: bool) -> Option<String> {
         let sources = self.sources()?;
         let stopped = sources
@@ -270,7 +272,8 @@ impl ServerFacts {
         })
     }
 
-    /// Whether it is receiving from the server at `address`, which says `theirs` of itself; `None` = unknown.
+    /// Whether this server is receiving from the server at `address`, whose facts are `theirs`;
+    /// `None` if unknown.
     pub fn replicates_from(&self, address: &ServerAddress, theirs: &Self) -> Option<bool> {
         Some(
             self.sources()?
@@ -279,7 +282,7 @@ impl ServerFacts {
         )
     }
 
-    /// The facts without what moves with every transaction: positions and queues.
+    /// The facts without positions and queues, which change with every transaction.
     pub fn without_progress(&self) -> Self {
         match self.clone() {
             Self::Mysql(facts) => Self::Mysql(MysqlFacts {
@@ -312,10 +315,10 @@ impl ServerFacts {
 }
 
 impl ReplicationSource {
-    /// Whether this is the server at `address`, which says `theirs` of itself.
+    /// Whether this source is the server at `address`, whose facts are `theirs`.
     pub fn is(&self, address: &ServerAddress, theirs: Option<&ServerFacts>) -> bool {
         match theirs {
-            // Servers often know one another by other addresses than the proxy does.
+            // Servers often know each other by other addresses than the proxy uses.
             Some(ServerFacts::Mysql(theirs)) if self.server_id != 0 => {
                 self.server_id == theirs.server_id
             }
@@ -325,8 +328,9 @@ impl ReplicationSource {
 }
 
 impl MysqlFacts {
-    /// Whether it has all transactions up to `position`. MariaDB numbers a server's own writes on from the last replicated one, so they
-    /// can reach the number of a transaction that never arrived.
+    /// Whether the server has all transactions up to `position`. Sequence numbers alone do not
+    /// prove that: MariaDB numbers local writes on from the last replicated transaction, so a local
+    /// write can take the number of a transaction that never arrived.
     pub(crate) fn has_executed(&self, position: &Position) -> bool {
         if !matches!(position, Position::GtidList(_)) {
             return self
@@ -350,7 +354,7 @@ impl MysqlFacts {
         })
     }
 
-    /// Whether it no longer says what it got from other servers, as it did `earlier`: after
+    /// Whether the record of replicated transactions was cleared since the `earlier` facts, by
     /// `SET GLOBAL gtid_slave_pos = ''` or `RESET MASTER`.
     pub(crate) fn is_cleared_since(&self, earlier: &Self) -> bool {
         match &earlier.position {
@@ -372,7 +376,8 @@ impl MysqlFacts {
 }
 
 impl GroupFacts {
-    /// `viable_candidate`: it is ONLINE, and more than half of its view is ONLINE or RECOVERING.
+    /// `viable_candidate`: the member is ONLINE, and more than half of its view is ONLINE or
+    /// RECOVERING.
     pub fn is_viable(&self) -> bool {
         let present = self
             .members

@@ -1,13 +1,13 @@
-//! The safety conditions that one answer of a server is enough to judge. The holder takes roles away for them, and each node stops
-//! using such a server without waiting for that decision.
+//! The safety conditions that a single answer of a server can violate. The leader takes the role
+//! from such a server, and each node stops using the server without waiting for that decision.
 
 use super::{MemberState, Reason, ServerFacts};
 
 /// Galera's `wsrep_local_state` of a donor or a desynced node.
 pub(crate) const DONOR: u8 = 2;
-/// … of a node that has all data and is catching up.
+/// `wsrep_local_state` of a node that has all data and is catching up.
 pub(crate) const JOINED: u8 = 3;
-/// … of a node in normal operation.
+/// `wsrep_local_state` of a node in normal operation.
 pub(crate) const SYNCED: u8 = 4;
 
 /// Why a server must serve neither reads nor writes in a domain with this identity and highest timeline.

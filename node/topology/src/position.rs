@@ -1,11 +1,11 @@
-//! How far a server has come in the history of its cluster.
+//! Replication positions: GTIDs, Galera's sequence numbers and LSNs.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// GTIDs stay text until they are compared, which few of them ever are.
+/// A server's replication position. GTIDs stay text until they are compared, which is rare.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Position {
@@ -19,7 +19,7 @@ pub enum Position {
     Lsn(u64),
 }
 
-/// One transaction of MariaDB.
+/// A GTID of MariaDB.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Gtid {
     pub(crate) domain: u64,
@@ -27,11 +27,12 @@ pub(crate) struct Gtid {
     pub(crate) sequence: u64,
 }
 
-/// First and last numbers of runs of transactions, by their origin: a UUID and a tag, or a replication domain.
+/// Ranges of transaction numbers (first and last), by origin: a UUID with a tag, or a replication
+/// domain.
 type Runs<'a> = BTreeMap<(&'a str, &'a str), Vec<(u64, u64)>>;
 
 impl Position {
-    /// Whether it has come at least as far as `other` in everything that `other` has.
+    /// Whether this position is at least as far as `other` in every origin of `other`.
     pub fn contains(&self, other: &Self) -> bool {
         let own = self.runs();
         let has = |origin, (first, last): (u64, u64)| {
@@ -44,9 +45,9 @@ impl Position {
             .all(|(origin, runs)| runs.iter().all(|run| has(origin, *run)))
     }
 
-    /// Whether this history has led through `other`. Two servers of MariaDB give different
-    /// transactions the same number, so there the `server_id` must agree too, and `self` must have
-    /// the last transaction of each.
+    /// Whether `other` is part of this history. Two MariaDB servers can give different transactions
+    /// the same number, so the `server_id` must agree too, and `self` must list the last
+    /// transaction of each `server_id`.
     pub fn includes(&self, other: &Self) -> bool {
         if !matches!(other, Self::GtidList(_)) {
             return self.contains(other);
@@ -82,7 +83,8 @@ impl Position {
         (!parts.is_empty()).then(|| kind(parts.join(",")))
     }
 
-    /// Transactions or bytes so far: orders the servers of one cluster, and grows when one advances.
+    /// The number of transactions or bytes so far. The number orders the servers of one cluster,
+    /// and grows as a server advances.
     pub fn progress(&self) -> u64 {
         self.runs()
             .values()
@@ -91,8 +93,9 @@ impl Position {
             .fold(0, u64::saturating_add)
     }
 
-    /// MariaDB's position with the replication domains that only `logged` has. `gtid_current_pos`
-    /// forgets replicated transactions when `gtid_slave_pos` is cleared; the binary log does not.
+    /// MariaDB's `current` position, extended by the replication domains that only `logged` has.
+    /// `gtid_current_pos` forgets replicated transactions when `gtid_slave_pos` is cleared; the
+    /// binary log does not.
     pub fn completed(current: Option<&Self>, logged: Option<&Self>) -> Option<Self> {
         let mut gtids: Vec<Gtid> = logged.into_iter().flat_map(Self::gtids).collect();
         gtids.sort_by_key(|gtid| gtid.sequence);
@@ -121,12 +124,12 @@ impl Position {
         })
     }
 
-    /// Whether all transactions of a MySQL position are those of this `server_uuid`.
+    /// Whether all transactions of a MySQL position come from this `server_uuid`.
     pub(crate) fn is_only_from(&self, uuid: &str) -> bool {
         self.runs().keys().all(|(origin, _)| *origin == uuid)
     }
 
-    /// Whether both have transactions of one UUID or replication domain.
+    /// Whether the two positions have a UUID or a replication domain in common.
     pub(crate) fn shares_origin_with(&self, other: &Self) -> bool {
         let own = self.runs();
         other.runs().keys().any(|origin| own.contains_key(origin))
@@ -164,7 +167,7 @@ fn subtract((mut first, last): (u64, u64), known: &[(u64, u64)]) -> Vec<(u64, u6
     left
 }
 
-/// `uuid:tag:1-5:7`; `None` without runs.
+/// Formats `uuid:tag:1-5:7`; `None` without runs.
 fn gtid_text((uuid, tag): (&str, &str), runs: impl Iterator<Item = (u64, u64)>) -> Option<String> {
     let run = |(first, last)| {
         if first == last {
@@ -193,7 +196,7 @@ fn gtid_set(text: &str) -> Runs<'_> {
     runs
 }
 
-/// As the server writes it.
+/// Formats the position in the server's own notation.
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,4 +1,5 @@
-//! What the cluster has decided about a domain: the rows of `failover_state`, `failover_roles` and `failover_downtimes`.
+//! The cluster's decisions about a domain: the rows of `failover_state`, `failover_roles` and
+//! `failover_downtimes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,21 +11,22 @@ use super::{Domain, DomainMember, Position, ServerFacts, words};
 /// The committed state of one domain. The default is a domain about which nothing has been decided.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DomainState {
-    /// Counts the decisions, so that one made on an older state is refused.
+    /// The number of decisions so far. A decision that was made on an older version is refused.
     pub role_version: u64,
     /// Whether the domain has a writer.
     pub phase: Phase,
-    /// By an operator: nothing changes automatically.
+    /// An operator has frozen the domain, so nothing changes automatically.
     pub frozen: bool,
-    /// The opening budget is used up: no other server is opened automatically.
+    /// `failover-openings_max` is used up, so no other server becomes the writer automatically.
     pub blocked: bool,
     /// PostgreSQL's system identifier, Galera's state UUID, or the group's name.
     pub identity: Option<String>,
     /// The highest timeline of a PostgreSQL writer of this domain; 0 = none yet.
     pub highest_timeline: u32,
-    /// How far a lost writer had come, if that was noted since the last opening.
+    /// The position of a lost writer, if one was recorded since a writer was last opened.
     pub last_position: Option<Position>,
-    /// A member without an entry is new. An entry may outlive its member.
+    /// The role of each server. A member without an entry is new, and an entry may outlive its
+    /// member.
     pub roles: BTreeMap<ServerAddress, Assignment>,
     /// Servers in a downtime.
     pub downtimes: BTreeSet<ServerAddress>,
@@ -49,8 +51,9 @@ impl DomainState {
             .any(|member| self.roles.contains_key(&member.address))
     }
 
-    /// Whether only the executor may move the writer role. The first writer is found as in any
-    /// domain, and so is one that follows a restore, a quarantine or the deletion of the last.
+    /// Whether only the executor may move the writer role. The rules of unmanaged domains still
+    /// choose the first writer, and the writer after a restore or after the last writer was
+    /// quarantined or deleted.
     pub fn is_managed(&self, domain: &Domain) -> bool {
         let has_writer = self.phase == Phase::Open
             && self.writers().any(|writer| domain.member(writer).is_some());
@@ -66,8 +69,8 @@ impl DomainState {
         }
     }
 
-    /// The role of a member. A new one reads if an operator's row says so, and is not used
-    /// otherwise.
+    /// The role of a member. A new member reads if an operator has put it into the reader
+    /// hostgroup, and is excluded otherwise.
     pub fn assignment(&self, domain: &Domain, member: &DomainMember) -> Assignment {
         match self.roles.get(&member.address) {
             Some(assignment) => *assignment,
@@ -79,19 +82,20 @@ impl DomainState {
     }
 }
 
-/// The role of one server and why it has it.
+/// The role of one server, with the reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
 pub struct Assignment {
     /// The server's role.
     pub role: Role,
-    /// Why it has that role.
+    /// The reason for the role.
     pub reason: Reason,
-    /// A latched server is not promoted, even if it is the only writable one.
+    /// The server's data may differ from the writer's, so the server is not promoted, even if no
+    /// other server is writable.
     pub latched: bool,
 }
 
 impl Assignment {
-    /// One that is not latched.
+    /// An assignment that is not latched.
     pub const fn new(role: Role, reason: Reason) -> Self {
         Self {
             role,
@@ -100,8 +104,8 @@ impl Assignment {
         }
     }
 
-    /// Whether a server with this role, whose last answer was `facts`, has been a primary since it
-    /// was last seen to replicate, and so may have data of its own.
+    /// Whether a server with this role and these last `facts` has been a primary since it was last
+    /// seen replicating. Such a server may have data that the writer lacks.
     pub fn was_primary(self, facts: Option<&ServerFacts>) -> bool {
         use Reason::{Diverged, StaleTimeline, TwoWritable, WriterDown, WriterReadOnly};
         if facts.is_some_and(ServerFacts::has_shared_storage) {
@@ -115,7 +119,7 @@ impl Assignment {
             || facts.is_some_and(|facts| facts.read_only() == Some(false))
     }
 
-    /// A latched quarantine.
+    /// A quarantine that bars the server from the writer role until the latch is lifted.
     pub const fn latched(reason: Reason) -> Self {
         Self {
             role: Role::Quarantined,
@@ -132,23 +136,24 @@ words! {
         Open = "open",
         #[default]
         Closed = "closed",
-        /// The old writer is closed; the new one is opened when every node knows that or has lost its route lease.
+        /// The old writer is closed. The new writer is opened once every node has applied the close
+        /// or lost its route lease.
         Moving = "moving",
     }
 }
 
 words! {
-    /// What a server is used for.
+    /// The use that the cluster makes of a server.
     Role {
         Writer = "writer",
-        /// Could write, but there are enough writers.
+        /// The server could write, but there are enough writers.
         Backup = "backup",
         Reader = "reader",
-        /// Out of use until its fault is over.
+        /// Out of use until the server's fault is over.
         Offline = "offline",
-        /// Out of use because its data may differ from the writer's.
+        /// Out of use because the server's data may differ from the writer's.
         Quarantined = "quarantined",
-        /// Not judged yet.
+        /// Out of use until the server's health has been checked.
         Excluded = "excluded",
     }
 }
@@ -192,9 +197,9 @@ words! {
         New = "new",
         Downtime = "downtime",
         Starting = "starting",
-        /// The executor has made it the primary.
+        /// The executor has made the server the primary.
         Promoted = "promoted",
-        /// A promotion was given up.
+        /// A promotion was abandoned, and the old writer has the role again.
         WentBack = "went_back",
         /// The executor keeps the domain protected.
         Upkeep = "upkeep",

@@ -1,4 +1,4 @@
-//! From the votes of all nodes to the cluster's verdict on a server. Pure.
+//! Combines the votes of all nodes into the cluster's verdict on a server.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,27 +8,27 @@ use quorumsql_types::ServerAddress;
 
 use crate::{Observation, PartialVisibility, Policy, ServerFacts, Vote, words};
 
-/// What all nodes observe of the servers of one domain at one moment.
+/// The observations of all nodes about the servers of one domain, at one moment.
 #[derive(Clone, Debug)]
 pub struct Survey {
-    /// The number of voters, those included of which nothing has been heard.
+    /// The number of voters, including voters that have not reported.
     pub observers: usize,
     /// The moment to which the ages of the observations refer.
     pub at: Instant,
-    /// Observations with the id of the node that made them.
+    /// Each server's observations, with the id of the observing node.
     pub servers: BTreeMap<ServerAddress, Vec<(u64, Observation)>>,
 }
 
 words! {
     /// Whether the cluster reaches a server.
     Verdict {
-        /// A majority reaches it.
+        /// A majority reaches the server.
         Healthy = "healthy",
-        /// A majority finds it down and nobody reaches it.
+        /// A majority finds the server down, and no node reaches it.
         Down = "down",
-        /// A majority finds it down, but some node reaches it.
+        /// A majority finds the server down, but some node reaches it.
         Contested = "contested",
-        /// A minority reaches it, and no majority finds it down.
+        /// A minority reaches the server, and no majority finds it down.
         Partial = "partial",
         Unknown = "unknown",
     }
@@ -50,13 +50,13 @@ impl Survey {
     }
 }
 
-/// What all nodes observe of one server.
+/// The observations of all nodes about one server.
 #[derive(Clone, Copy, Debug)]
 pub struct Ballot<'a> {
     observers: usize,
     /// The moment of the count.
     pub at: Instant,
-    /// Observations by the id of their node.
+    /// The observations, each with the id of its node.
     pub observations: &'a [(u64, Observation)],
 }
 
@@ -71,8 +71,8 @@ impl<'a> Ballot<'a> {
         }
     }
 
-    /// Whether the server counts as down. Nodes that have no opinion yet never outvote one that
-    /// reaches it.
+    /// Whether the server counts as down. Nodes without an opinion never outvote a node that
+    /// reaches the server.
     pub(crate) fn is_down(self, policy: &Policy) -> bool {
         match (self.verdict(), policy.partial_visibility) {
             (Verdict::Down, _) => true,
@@ -83,22 +83,22 @@ impl<'a> Ballot<'a> {
         }
     }
 
-    /// How many nodes vote like this.
+    /// The number of nodes whose vote passes `like`.
     pub fn count(self, like: impl Fn(Vote) -> bool) -> usize {
         self.all().filter(|one| like(one.vote)).count()
     }
 
-    /// Whether more than half of all nodes vote like this.
+    /// Whether the votes of more than half of all nodes pass `like`.
     pub(crate) fn majority(self, like: impl Fn(Vote) -> bool) -> bool {
         self.count(like) > self.observers / 2
     }
 
-    /// What the server says now: the newest of the fresh answers.
+    /// The server's current facts: the newest of the fresh answers.
     pub fn facts(self) -> Option<&'a ServerFacts> {
         self.newest()?.facts.as_deref()
     }
 
-    /// What the server said last, however long ago.
+    /// The server's last facts, however old.
     pub fn last_facts(self) -> Option<&'a ServerFacts> {
         self.all()
             .filter(|one| one.facts.is_some())
@@ -107,18 +107,19 @@ impl<'a> Ballot<'a> {
             .as_deref()
     }
 
-    /// When the probe began that brought [`Self::facts`].
+    /// The start of the probe that brought [`Self::facts`].
     pub(crate) fn probed_at(self) -> Option<Instant> {
         self.began(self.newest()?)
     }
 
-    /// When the probe began that brought the facts of one observation.
+    /// The start of the probe that brought the facts of `observation`.
     pub(crate) fn began(self, observation: &Observation) -> Option<Instant> {
         self.at
             .checked_sub(Duration::from_millis(observation.age_ms))
     }
 
-    /// The machine that most nodes reach under this name; in a tie, one that gets writes.
+    /// The machine that most nodes reach under this name. In a tie, a machine that gets writes
+    /// wins.
     pub(crate) fn machine(self) -> Option<&'a str> {
         let merit = |one: &&'a Observation| {
             let machine = one.fresh_machine();
@@ -131,12 +132,14 @@ impl<'a> Ballot<'a> {
             .fresh_machine()
     }
 
-    /// Whether more than half of all nodes reach [`Self::machine`], as far as their builds can tell.
+    /// Whether more than half of all nodes reach [`Self::machine`]. A node whose build reports no
+    /// machine counts as agreeing.
     pub(crate) fn has_majority_machine(self) -> bool {
         self.fresh().count() > self.observers / 2
     }
 
-    /// Whether two nodes have fresh facts that pass `test`; in a cluster of one node, two connections.
+    /// Whether two nodes have fresh facts that pass `test`. A cluster of one node needs two
+    /// connections instead.
     pub(crate) fn confirms(self, test: impl Fn(&ServerFacts) -> bool) -> bool {
         let mut agreeing = self
             .fresh()
@@ -148,7 +151,7 @@ impl<'a> Ballot<'a> {
         }
     }
 
-    /// Whether enough nodes get facts for a burst to confirm them.
+    /// Whether enough nodes get facts for a probe burst to bring a confirmation.
     pub(crate) fn can_confirm(self) -> bool {
         self.count(|vote| vote == Vote::Up) >= self.observers.min(2)
     }
@@ -157,7 +160,7 @@ impl<'a> Ballot<'a> {
         self.fresh().min_by_key(|one| one.age_ms)
     }
 
-    /// The fresh answers, without those of other machines than [`Self::machine`].
+    /// The fresh answers, except answers from other machines than [`Self::machine`].
     fn fresh(self) -> impl Iterator<Item = &'a Observation> {
         let machine = self.machine();
         self.all().filter(move |one| {
@@ -166,7 +169,7 @@ impl<'a> Ballot<'a> {
         })
     }
 
-    /// The observations without the ids of their nodes.
+    /// The observations without their node ids.
     pub(crate) fn all(self) -> impl Iterator<Item = &'a Observation> {
         self.observations.iter().map(|(_, observation)| observation)
     }
@@ -178,7 +181,8 @@ mod tests {
 
     #[test]
     fn every_combination_of_votes_gives_the_verdict_of_the_table() {
-        // Three that reach, two that find it down, two that abstain; the eighth choice is a missing node.
+        // Three votes that reach the server, two that find it down, and two that abstain. The
+        // eighth choice is a missing node.
         const VOTES: [Vote; 7] = [
             Vote::Up,
             Vote::UpUnknown,

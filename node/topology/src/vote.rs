@@ -1,5 +1,5 @@
-//! What one node makes of its probes of a server. Never replicated, saved or hashed, except as the
-//! evidence of a decision.
+//! The conclusions that one node draws from its probes of a server. They are never replicated,
+//! saved or hashed, except as the evidence of a decision.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,86 +13,91 @@ use super::facts::{ReplicationSource, ServerFacts};
 /// A server, whatever hostgroups it is in.
 pub type ServerId = (Protocol, ServerAddress);
 
-/// One node's observations. A server whose first probe has not ended has none.
+/// The observations of one node. A server has no observation until its first probe has ended.
 pub type Observations = HashMap<ServerId, Observation>;
 
-/// One node's judgement of one server.
+/// A node's opinion on whether a server is up.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Vote {
     /// The newest probe was answered.
     Up,
-    /// It answers, but gives no facts: the monitor lacks rights, or the server is full.
+    /// The server answers, but gives no facts: the monitor lacks privileges, or the server is full.
     UpUnknown,
-    /// It is starting or shutting down.
+    /// The server is starting or shutting down.
     Starting,
     /// Probes failed, but too few to tell.
     Suspect,
     /// Connections are refused: the process is absent.
     DownRefused,
-    /// Probes time out: it may be alive.
+    /// Probes time out: the server may still be alive.
     DownSilent,
-    /// This node cannot tell: its probes are old or late, it reaches no server at all, or the name does not resolve.
+    /// This node cannot tell: its probes are old or late, it reaches no server at all, or the
+    /// server's name does not resolve.
     #[default]
     Abstain,
 }
 
-/// What one node knows of one server.
+/// A node's knowledge of one server.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Observation {
     /// Whether this node reaches the server.
     pub vote: Vote,
-    /// The last answer to the role check, however old: fresh only with [`Vote::Up`].
+    /// The last answer to the role check, however old. The answer is fresh only with [`Vote::Up`].
     pub facts: Option<Arc<ServerFacts>>,
-    /// Milliseconds since the probe that brought `facts` was started. Whoever holds an observation adds the time that it waited.
+    /// Milliseconds since the start of the probe that brought `facts`. A node that stores an
+    /// observation adds the time for which it was stored.
     pub age_ms: u64,
     /// Scheduled rounds of the role check so far. Bursts and retries do not count.
     pub round: u64,
-    /// The same facts, positions and queues aside, came on two connections in a row: what a lone observer needs to close a writer.
+    /// Two connections in a row gave the same facts, apart from positions and queues. A cluster of
+    /// one node needs this confirmation to close a writer.
     pub confirmed: bool,
     /// Why the newest probe failed. With [`Vote::Up`]: why replication or lag cannot be read.
     pub error: Option<String>,
-    /// The machine that gave `facts`, in words that do not depend on the name or address by which
-    /// it was reached. `None` = it does not say, or the node's build does not ask.
+    /// The identity of the machine that gave `facts`, which does not depend on the name or address
+    /// used. `None` if the server does not tell, or the node's build does not ask.
     #[serde(default)]
     pub machine: Option<String>,
-    /// This node sends no writes to `machine` until the holder admits it.
+    /// This node sends no writes to `machine` until the leader admits that machine.
     #[serde(default)]
     pub withheld: bool,
-    /// Since it gave `facts`, the server has announced a shutdown or `offline_mode`.
+    /// The server has announced a shutdown or `offline_mode` since it gave `facts`.
     #[serde(default)]
     pub shut_down: bool,
-    /// A local override makes it this node's writer.
+    /// A local override makes the server this node's writer.
     #[serde(default)]
     pub overridden: bool,
-    /// For this node's placement only.
+    /// State for this node's own routing, which is not sent to the leader.
     #[serde(skip)]
     pub local: LocalStatus,
 }
 
-/// What takes a server out of use on this node, whatever its role is.
+/// The conditions that take a server out of use on this node, whatever the server's role is.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LocalStatus {
-    /// Why it is SHUNNED: some check finds it down or starting.
+    /// Why the server is SHUNNED: a check finds it down or starting.
     pub unreachable: Option<String>,
     /// Mean of the last three pings; 0 = unknown.
     pub latency_us: u64,
-    /// The last `monitor_replication_lag_count` readings in seconds, newest first, `None` for NULL; empty until there are so many.
+    /// The last `monitor_replication_lag_count` readings in seconds, newest first, with `None` for
+    /// NULL. Empty until that many readings exist.
     pub lag: Vec<Option<u64>>,
-    /// Group Replication: the shortest applier queue of the last `…_max_transactions_behind_count` rounds, and of twice as many. Above
-    /// `max_transactions_behind` the first means SHUNNED and the second SHUNNED_REPLICATION_LAG. Both are 0 for members that
+    /// Group Replication: the shortest applier queue in the last `…_max_transactions_behind_count`
+    /// rounds, and in twice as many rounds. Above `max_transactions_behind`, the first value means
+    /// SHUNNED and the second SHUNNED_REPLICATION_LAG. Both are 0 for members that
     /// `…_max_transactions_behind_for_read_only` exempts.
     pub applier_queue: [u64; 2],
     /// The address at which the newest role check was answered, if the server has a host name.
     pub probed_at: Option<IpAddr>,
-    /// The newest reading of the lag in seconds, from whichever check has one; `None` = the server
-    /// is no replica, does not answer or cannot tell.
+    /// The newest lag in seconds, from any check; `None` if the server is no replica, does not
+    /// answer or cannot tell.
     pub newest_lag: Option<u64>,
-    /// The sources that a replica named last. A PostgreSQL standby names none while its primary is
-    /// away.
+    /// The last sources that a replica reported. A PostgreSQL standby reports none while its
+    /// primary is away.
     pub last_sources: Vec<ReplicationSource>,
-    /// Aurora's list of instances, or why the server does not give it; `None` = the server is not
-    /// asked, or does not answer.
+    /// Aurora's list of instances, or the error of reading the list; `None` if the server is not
+    /// asked or does not answer.
     pub instances: Option<Result<Arc<[String]>, String>>,
     /// Aurora reports a lag above `max_lag_ms`.
     pub exceeds_max_lag: bool,
@@ -108,7 +113,7 @@ impl Vote {
         matches!(self, Self::DownRefused | Self::DownSilent)
     }
 
-    /// As in JSON, tables and metrics.
+    /// The vote's name in JSON, tables and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -123,19 +128,20 @@ impl Vote {
 }
 
 impl Observation {
-    /// The facts, if the newest probe brought them.
+    /// The facts, if they come from the newest probe.
     pub fn fresh_facts(&self) -> Option<&ServerFacts> {
         self.facts.as_deref().filter(|_| self.vote == Vote::Up)
     }
 
-    /// The machine, if the newest probe reached it.
+    /// The machine, if the newest probe was answered.
     pub fn fresh_machine(&self) -> Option<&str> {
         self.fresh_facts().and(self.machine.as_deref())
     }
 }
 
 impl LocalStatus {
-    /// Whether all readings are above `max_replication_lag` (0 = no limit), with NULL taken for `monitor_slave_lag_when_null`.
+    /// Whether all readings are above `max_replication_lag` (0 = no limit). A NULL reading counts
+    /// as `when_null`, which is `monitor_slave_lag_when_null`.
     pub fn lags(&self, max_replication_lag: u64, when_null: u64) -> bool {
         max_replication_lag > 0
             && !self.lag.is_empty()

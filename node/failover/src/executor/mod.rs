@@ -1,11 +1,11 @@
-//! The holder's task for a managed domain: it inspects the servers, asks the rules of
-//! `quorumsql_topology::promotion` what to do, does it, and commits the result.
+//! The leader's task for a managed domain. The task inspects the servers, gets the next work from
+//! `quorumsql_topology::promotion`, does the work, and commits the result.
 //!
 //! ```text
 //! view ─► sessions: inspect ─► promotion::next ─► sessions: run ─► turn: commit
 //! ```
-//! A round is dropped when the log or a verdict changes under it, so a failover never waits behind
-//! upkeep. The domain's turn is held only to commit.
+//! A round is dropped when the Raft log or a verdict changes meanwhile, so a failover never waits
+//! behind upkeep. The domain's turn is held only to commit.
 
 mod connection;
 mod error;
@@ -46,12 +46,12 @@ use crate::view::DomainView;
 /// time for which nothing has happened.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
 
-/// The tasks of one holder. They end with this value.
+/// The executor tasks of one leader, which end when this value is dropped.
 #[derive(Default)]
 pub(crate) struct Executors {
     /// A task ends when its sender is dropped.
     running: HashMap<DomainId, (Arc<HeldDomain>, oneshot::Sender<()>)>,
-    /// Started for the first managed domain.
+    /// The executors' thread, started for the first managed domain.
     thread: Option<Prober>,
 }
 
@@ -118,7 +118,7 @@ async fn run<S: Server>(
             memory: Memory::default(),
             worked_at: Instant::now(),
         };
-        // A panic is logged by its hook, and must not leave the domain without an executor.
+        // The panic hook logs a panic, which must not leave the domain without an executor.
         while AssertUnwindSafe(executor.step())
             .catch_unwind()
             .await
@@ -134,12 +134,12 @@ struct Executor<'a, S> {
     held: &'a HeldDomain,
     sessions: Sessions<'a, S>,
     memory: Memory,
-    /// When there was last something to do.
+    /// When the executor last had work.
     worked_at: Instant,
 }
 
 impl<S: Server> Executor<'_, S> {
-    /// One round with its entry, or with the pause after it.
+    /// Runs one round, and commits the round's entry if there is one.
     async fn step(&mut self) {
         let (holder, held) = (self.holder, self.held);
         let is_confirmed = holder
@@ -226,15 +226,15 @@ impl<S: Server> Executor<'_, S> {
         None
     }
 
-    /// The grace time of a writer that restarts. If the writer stays away, waiting statements must
-    /// have time left for the failover.
+    /// The grace time for a writer that restarts. The time is capped so that waiting statements can
+    /// still outlast a failover if the writer stays away.
     fn grace(&self, timeout: Duration) -> Duration {
         let effective = self.holder.effective();
         let variables = effective.committed.variables.of(self.id.protocol);
         timeout.min(variables.millis("connect_timeout_server_max", Duration::MAX) / 2)
     }
 
-    /// Runs operations at once, and returns whether all have succeeded.
+    /// Runs operations concurrently, and returns whether all have succeeded.
     async fn carry_out(&mut self, stage: &[(ServerAddress, Operation)], timeout: Duration) -> bool {
         let running = stage
             .iter()
@@ -274,7 +274,8 @@ impl<S: Server> Executor<'_, S> {
     }
 }
 
-/// Returns when the configuration, the log or the set of servers that are down differs from `seen`.
+/// Returns when the configuration, the committed state or the set of down servers differs from
+/// `seen`.
 async fn outdated(holder: &Holder, held: &HeldDomain, seen: &DomainView) {
     let down = |view: &DomainView| {
         let sightings = view.sightings().into_values();

@@ -8,7 +8,7 @@ use quorumsql_topology::promotion::{Inspection, Lack, Operation};
 
 use super::error::ExecutorError;
 
-/// How the executor reaches a server, and how the server reaches its source.
+/// The settings with which the executor reaches a server, and the server reaches its source.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Login {
     pub(crate) server: ProbedServer,
@@ -17,14 +17,14 @@ pub(crate) struct Login {
     pub(crate) replication_options: String,
 }
 
-/// What the executor does to a server. No method has a deadline: the caller drops the future, and
-/// the value with it. An error is a clause for the operator, and never shows the password.
+/// The executor's work on one server. No method has a deadline: on a timeout the caller drops the
+/// future, and this value too.
 pub(crate) trait Server {
     /// Takes a connection that is logged in as `login` says, and sends nothing.
     fn new(connection: ProbeConnection, login: Login) -> Self;
 
-    /// Ends the account's other sessions, except those of replication, `pg_rewind` and barriers,
-    /// and returns when they are gone. Whatever a former holder has sent is then over.
+    /// Ends the account's other sessions, except sessions of replication, `pg_rewind` and barriers,
+    /// and returns when they are gone. No statement of a former leader can take effect afterwards.
     async fn end_other_sessions(&mut self) -> Result<(), ExecutorError>;
 
     /// The grants and settings that the server lacks. Changes nothing, and needs no privilege.

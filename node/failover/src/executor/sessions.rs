@@ -1,8 +1,8 @@
 //! The executor's sessions on the servers of one domain, with their deadlines.
 //!
 //! A session begins in this order: connect, confirm the lock with a quorum, end the account's other
-//! sessions. A holder that was paused has therefore lost its session on every server that its
-//! successor has looked at, and fails the check on a new one.
+//! sessions. A paused leader has therefore lost its session on every server that its successor has
+//! inspected, and fails the lock check on any new session.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +22,10 @@ use super::server::{Login, Server};
 use crate::holder::Holder;
 use crate::view::DomainView;
 
-/// For how long the list of what a server lacks is used again.
+/// How long a server's list of missing grants and settings is cached.
 const LACKS_AGE: Duration = Duration::from_secs(2);
-/// Before a server that gave no inspection is asked again: in a promotion, and outside one.
+/// The pause before a server that gave no inspection is asked again: during a promotion, and
+/// otherwise.
 const RETRIES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
 pub(super) struct Sessions<'a, S> {
@@ -32,9 +33,10 @@ pub(super) struct Sessions<'a, S> {
     id: DomainId,
     token: u64,
     connector: &'a ProbeConnector,
-    /// A session is taken out while it is used, so that dropping the work closes it.
+    /// The sessions that are not in use. A session is taken out for each use, so that dropping the
+    /// work closes the session.
     idle: RefCell<BTreeMap<ServerAddress, Session<S>>>,
-    /// Why a server gave no inspection, and until when it is not asked.
+    /// Why a server gave no inspection, and the time until which the server is not asked again.
     failures: RefCell<BTreeMap<ServerAddress, (String, Instant)>>,
 }
 
@@ -44,7 +46,7 @@ struct Session<S> {
     lacks: Option<(Vec<Lack>, Instant)>,
 }
 
-/// `work`, or an error after `limit`.
+/// Runs `work`, and fails after `limit`.
 pub(super) async fn within<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, ExecutorError>>,
@@ -76,8 +78,8 @@ impl<'a, S: Server> Sessions<'a, S> {
         }
     }
 
-    /// Inspects the members and the ackers. The primary comes last, so that its position includes
-    /// what the others had received.
+    /// Inspects the members and the synchronous replicas. The primary comes last, so that its
+    /// position includes everything that the replicas had received.
     pub(super) async fn inspect(
         &self,
         view: &DomainView,
@@ -139,7 +141,8 @@ impl<'a, S: Server> Sessions<'a, S> {
         inspections
     }
 
-    /// A kept session may have ended with a restart of its server, so a new one gets a second try.
+    /// Inspects one server. A cached session may have ended with a restart of the server, so a
+    /// failure is retried on a new session.
     async fn inspect_one(
         &self,
         server: &ServerAddress,
@@ -163,7 +166,8 @@ impl<'a, S: Server> Sessions<'a, S> {
                 }
             };
             let inspection = session.server.inspect(known).await;
-            // A missing grant is the likeliest reason, and the more helpful one.
+            // Report a missing grant instead, which is the likeliest cause and the more helpful
+            // message.
             let inspection = inspection.map_err(|error| {
                 lacks
                     .iter()
@@ -183,8 +187,8 @@ impl<'a, S: Server> Sessions<'a, S> {
         }
     }
 
-    /// Runs an operation on the session that brought the server's last inspection. On another the
-    /// server may have restarted since, and the operation would rest on old facts.
+    /// Runs an operation on the session that brought the server's last inspection. On another
+    /// session, the server may have restarted since, and the operation would rest on old facts.
     pub(super) async fn run(
         &self,
         server: &ServerAddress,

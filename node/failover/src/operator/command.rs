@@ -1,5 +1,4 @@
-//! What an operator can have changed. SQL and gRPC both give a verb and its arguments; they are checked
-//! here. Pure.
+//! Validates an operator's change. SQL and gRPC both supply a verb and its arguments.
 
 use std::mem::take;
 
@@ -9,13 +8,13 @@ use quorumsql_topology::words;
 use super::selector::Selector;
 use crate::command::{Action, CommandError, Options};
 
-/// Longest freeze or downtime that ends by itself: 366 days.
+/// The longest freeze or downtime that ends automatically: 366 days.
 const MAX_DURATION_S: u32 = 366 * 86_400;
-/// Longest text among the arguments; they are kept in the history.
+/// The longest text among the arguments, which the history stores.
 const MAX_TEXT_BYTES: usize = 500;
 
 words! {
-    /// The words behind FAILOVER.
+    /// The verbs that follow FAILOVER.
     Verb {
         Switchover = "SWITCHOVER",
         Promote = "PROMOTE",
@@ -35,7 +34,7 @@ words! {
 /// A command whose arguments fit its verb.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OperatorCommand {
-    /// The domains that it applies to.
+    /// The domains that the command applies to.
     pub selector: Selector,
     /// Selects the domain of this decision.
     pub(super) decision_id: Option<String>,
@@ -44,18 +43,20 @@ pub struct OperatorCommand {
     pub(super) request_id: Option<String>,
 }
 
-/// What a command changes.
+/// The thing that a command changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Effect {
-    /// The state of domains, by a decision of the holder.
+    /// The state of domains, by a decision of the leader.
     Decision(Action),
     /// The servers table in MEMORY.
     SavePlacement,
 }
 
 impl OperatorCommand {
+    /// Validates `arguments` for `verb`.
+    ///
     /// # Errors
-    /// The argument that is missing, wrong, or not one of this verb.
+    /// An argument is missing, is wrong, or does not belong to the verb.
     pub fn new(verb: Verb, mut arguments: ChangeRequest) -> Result<Self, CommandError> {
         let invalid = |what: &str| CommandError::Invalid(format!("{verb} {what}"));
         let texts = [
@@ -107,7 +108,7 @@ impl OperatorCommand {
     }
 }
 
-/// Takes what the verb uses out of `arguments`.
+/// Takes the verb's own arguments out of `arguments`.
 fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, &'static str> {
     let mut server =
         || address(&take(&mut arguments.server)).ok_or("needs a server as 'host:port'");
@@ -135,7 +136,7 @@ fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, &'st
     }))
 }
 
-/// An argument that would be ignored is refused: `FREEZE 'host:port'` must not freeze all domains.
+/// Refuses any argument that would be ignored: `FREEZE 'host:port'` must not freeze all domains.
 fn check_rest(verb: Verb, rest: &ChangeRequest) -> Result<(), &'static str> {
     let of_one_domain = matches!(
         verb,
@@ -172,7 +173,8 @@ fn check_rest(verb: Verb, rest: &ChangeRequest) -> Result<(), &'static str> {
         .map_or(Ok(()), |(_, fault)| Err(fault))
 }
 
-/// `host:port` as tables and answers show it, which is without brackets around an IPv6 address.
+/// Normalises `host:port` to the form in tables and answers, which has no brackets around an IPv6
+/// address.
 fn address(text: &str) -> Option<String> {
     let (host, port) = text.rsplit_once(':')?;
     Some(format!(

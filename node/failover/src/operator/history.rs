@@ -7,11 +7,12 @@ use rusqlite::{Connection, Row, params};
 use super::{Operator, Selector, number, servers};
 use crate::command::CommandError;
 
-/// Decisions that are shown unless the operator gives a number.
+/// The number of decisions shown unless the operator gives a limit.
 const DEFAULT_LIMIT: u32 = 20;
-/// With 16 KiB of evidence each, so many still fit the 4 MiB that gRPC clients accept.
+/// The highest limit. With 16 KiB of evidence each, this many decisions still fit the 4 MiB that
+/// gRPC clients accept.
 const MAX_LIMIT: u32 = 200;
-/// Decisions that a watcher holds at a time.
+/// The most decisions that a watcher reads at a time.
 const BATCH: u32 = 16;
 
 /// Protocol and writer hostgroup; `None` = any. Without a hostgroup, decisions of deleted domains are shown too.
@@ -22,7 +23,7 @@ const SELECT: &str =
     WHERE (?1 IS NULL OR protocol = ?1) AND (?2 IS NULL OR writer_hostgroup = ?2)";
 
 impl Operator {
-    /// The newest decisions first; a `limit` of 0 is the default.
+    /// Lists decisions, the newest first. A `limit` of 0 selects the default.
     pub async fn history(
         &self,
         selector: Selector,
@@ -47,7 +48,7 @@ impl Operator {
         .await
     }
 
-    /// The committed steps and openings of a domain that follow one of its decisions, oldest first.
+    /// The committed steps and openings of a domain after the decision `first`, oldest first.
     pub(super) async fn steps_after(
         &self,
         first: &Decision,
@@ -67,7 +68,8 @@ impl Operator {
         .await
     }
 
-    /// The decisions behind the log index `after`, or from now on, as this node applies them.
+    /// Streams the decisions after the log index `after`, or from now on, as this node applies
+    /// them.
     pub async fn watch(
         &self,
         selector: Selector,
@@ -92,7 +94,7 @@ impl Operator {
         Ok(batches.try_flatten())
     }
 
-    /// Waits for decisions behind the row `seen`; gives them and the `seq` of the last one.
+    /// Waits for decisions after the row `seen`, and returns them with the last `seq`.
     async fn next_batch(
         &self,
         filter: Filter,

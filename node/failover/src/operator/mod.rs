@@ -1,11 +1,12 @@
-//! What operators ask about failover, on the node that they talk to.
+//! Answers the operators' failover commands, on the node that the operator is connected to.
 //!
 //! ```text
 //! admin SQL ───┐                          ┌─► this node's tables: status, locks, history
 //!              ├─► command ─► Operator ───┤
 //! ctl ─► gRPC ─┘   Selector               └─► the holder (failover::reply): alerts, verdicts, plans, changes
 //! ```
-//! Answers are the messages of `admin.proto`. The faces check rights, and wait for a read barrier before they call.
+//! Answers are the messages of `admin.proto`. Before calling, the SQL and gRPC front ends check
+//! rights and wait for a read barrier.
 
 mod command;
 mod history;
@@ -36,9 +37,9 @@ pub use self::status::phase_in_effect;
 use crate::Failover;
 use crate::command::{ChangeOrder, CommandError, HolderRequest, Outcome};
 
-/// For the holder's answer to a question.
+/// The timeout for the leader's answer to a question.
 const QUESTION_TIME: Duration = Duration::from_secs(3);
-/// For a change, besides the route lease that it may have to wait out.
+/// The timeout for a change, in addition to the route lease that the change may have to wait out.
 const CHANGE_TIME: Duration = Duration::from_secs(8);
 
 /// Answers operators. Cheap to clone.
@@ -50,12 +51,12 @@ pub struct Operator {
     pub runtime: Arc<Runtime>,
     /// Tells which domains are fenced here.
     pub dataplane: DataPlane,
-    /// Reaches the holder of the locks.
+    /// Reaches the leader.
     pub failover: Failover,
 }
 
 impl Operator {
-    /// What the nodes see of each server.
+    /// The nodes' votes and the verdict on each server.
     pub async fn verdicts(&self, selector: Selector) -> Result<Vec<ServerVerdict>, CommandError> {
         let effective = self.current().await?;
         match self
@@ -70,14 +71,14 @@ impl Operator {
         }
     }
 
-    /// What the holder would decide now.
+    /// The decisions that the leader would make now.
     pub async fn evaluate(&self, selector: Selector) -> Result<Vec<Plan>, CommandError> {
         let effective = self.current().await?;
         self.evaluations(&selector.select(&effective.committed.domains)?)
             .await
     }
 
-    /// The holder's plan for each domain, with its alerts and its rehearsal.
+    /// The leader's plan for each domain, with the alerts and the rehearsal.
     async fn evaluations(&self, domains: &[&Domain]) -> Result<Vec<Plan>, CommandError> {
         match self.question(HolderRequest::Evaluate, domains).await? {
             Outcome::Plans(plans) => Ok(plans),
@@ -99,7 +100,8 @@ impl Operator {
                     .await?,
             ]);
         };
-        // Without the operator's id it still needs one: the order is sent again when the leader changes.
+        // A request needs an id even if the operator gave none, because the request is sent again
+        // when the leader changes.
         let request_id = command.request_id.clone().unwrap_or(
             u128::from_be_bytes(random_id().map_err(CommandError::Unavailable)?).to_string(),
         );
@@ -190,7 +192,8 @@ impl Operator {
             .map_err(|_| self.with_way_out(CommandError::Unavailable(NO_HOLDER.into())))?
     }
 
-    /// Names the command that still moves the writes of a node without a quorum.
+    /// On a node without a quorum, adds to `error` the command that can still redirect the node's
+    /// writes.
     fn with_way_out(&self, error: CommandError) -> CommandError {
         if self.consensus.status().read_only_reason.is_none() {
             return error;
@@ -200,7 +203,7 @@ impl Operator {
         )
     }
 
-    /// What is in force, once that is all that this node has applied.
+    /// Returns the state in force, once that state includes everything that this node has applied.
     async fn current(&self) -> Result<Arc<Effective>, CommandError> {
         if self.consensus.schema().version < quorumsql_store::failover::LEVEL {
             return Err(CommandError::Refused {
@@ -242,12 +245,12 @@ fn unexpected_answer() -> CommandError {
     CommandError::Unknown("the leader's answer does not fit the request".into())
 }
 
-/// A column that holds a count or an index.
+/// Reads a column that holds a count or an index.
 fn number(row: &rusqlite::Row<'_>, column: &str) -> rusqlite::Result<u64> {
     row.get(column).map(i64::cast_unsigned)
 }
 
-/// A column that holds a JSON list of servers.
+/// Reads a column that holds a JSON list of servers.
 fn servers(row: &rusqlite::Row<'_>, column: &str) -> rusqlite::Result<Vec<String>> {
     Ok(serde_json::from_str(&row.get::<_, String>(column)?).unwrap_or_default())
 }

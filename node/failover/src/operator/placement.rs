@@ -1,4 +1,5 @@
-//! `FAILOVER SAVE PLACEMENT`: the hostgroups that roles give become rows of the servers table in MEMORY.
+//! `FAILOVER SAVE PLACEMENT`: writes the hostgroups that follow from the roles into the servers
+//! table in MEMORY.
 
 use quorumsql_proto::admin::Plan;
 use quorumsql_runtime::Effective;
@@ -85,7 +86,8 @@ impl Operator {
     }
 }
 
-/// The domain's rows of `runtime_*_servers`, without those that show a backup writer as SHUNNED in the writer hostgroup.
+/// The domain's rows of `runtime_*_servers`, except the rows that show a backup writer as SHUNNED
+/// in the writer hostgroup.
 fn placed(runtime: &TableRows, domain: &Domain, state: &DomainState) -> TableRows {
     let belongs = |row: &&Vec<Value>| {
         let [
@@ -112,7 +114,8 @@ fn placed(runtime: &TableRows, domain: &Domain, state: &DomainState) -> TableRow
     }
 }
 
-/// Both take the values of `placed` as parameters. Rows that are in the right hostgroup stay as they are.
+/// The INSERT and the DELETE, which both take the values of `placed` as parameters. Rows that are
+/// in the right hostgroup stay unchanged.
 fn statements(placed: &TableRows, domain: &Domain) -> [String; 2] {
     let (table, columns) = (&placed.table, placed.columns.join(", "));
     let row = format!("({})", vec!["?"; placed.columns.len()].join(", "));
@@ -126,7 +129,8 @@ fn statements(placed: &TableRows, domain: &Domain) -> [String; 2] {
         .map(|hostgroup| hostgroup.0.to_string())
         .collect::<Vec<_>>()
         .join(", ");
-    // A status is saved only if an operator gave it: in a write, runtime_* has the configured rows.
+    // A status is saved only if an operator set it. During a write, runtime_* shows the configured
+    // rows.
     let configured = format!(
         "SELECT hostname, port, status FROM runtime_{table} WHERE hostgroup_id IN ({hostgroups})"
     );

@@ -12,16 +12,16 @@ use crate::command::CommandError;
 use crate::executor;
 use crate::reply::{committed_plan, warnings};
 
-/// A command waits for its promotion for `drain_ms` and so many executor timeouts: one for each
+/// A command waits for its promotion for `drain_ms` plus this many executor timeouts: one for each
 /// step, and one for going back.
 const TIMEOUTS: u32 = 4;
 
-/// gRPC and REST calls end after five minutes.
+/// The longest wait for a promotion, because gRPC and REST calls end after five minutes.
 const LONGEST_WAIT: Duration = Duration::from_secs(270);
 
 impl Operator {
-    /// What each server of a domain lacks for `executor = 'managed'`, and the problems that the
-    /// rehearsal of a managed domain has found.
+    /// The grants and settings that each server lacks for `executor = 'managed'`, and the problems
+    /// that the rehearsal of a managed domain has found.
     pub async fn prepare(&self, selector: Selector) -> Result<Vec<ServerProblem>, CommandError> {
         let effective = self.current().await?;
         let domain = match selector.select(&effective.committed.domains)?[..] {
@@ -49,8 +49,8 @@ impl Operator {
         Ok([problems, lacks].concat())
     }
 
-    /// The problems of the holder's last rehearsal, without the servers' lacks: those are up to two
-    /// seconds old there, so the caller reads them itself.
+    /// The problems of the leader's last rehearsal, without the servers' lacks. The leader's copy
+    /// of the lacks is up to two seconds old, so the caller reads them directly.
     pub async fn rehearsed(&self, domain: &Domain) -> Vec<ServerProblem> {
         if !domain.is_managed() {
             return Vec::new();
@@ -68,8 +68,9 @@ impl Operator {
         }
     }
 
-    /// The answer to a command whose first decision is `first`: that decision, or the opening of `target` after a
-    /// promotion. This node's own log tells it, so the wait outlasts a change of the leader.
+    /// The answer to a command whose first decision is `first`: that decision, or the opening of
+    /// `target` after a promotion. The answer comes from this node's own log, so the wait outlasts
+    /// a change of the leader.
     pub(super) async fn outcome(
         &self,
         domain: &Domain,

@@ -1,17 +1,17 @@
-//! Which domains an operator means. Pure.
+//! Selects the domains that an operator's command refers to.
 
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_topology::Domain;
 
 use crate::command::CommandError;
 
-/// The default selects all domains.
+/// A selection of domains. The default selects all domains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Selector {
     pub(super) protocol: Option<Protocol>,
     /// Any hostgroup of the domain.
     pub(super) hostgroup: Option<HostgroupId>,
-    /// The protocol of the admin port, which decides where both protocols have the hostgroup.
+    /// The protocol of the admin port, which breaks the tie if both protocols have the hostgroup.
     pub port: Option<Protocol>,
 }
 
@@ -35,7 +35,7 @@ impl Selector {
         })
     }
 
-    /// The selected ones among `domains`: exactly one if a hostgroup is named.
+    /// The selected domains; exactly one if a hostgroup is named.
     pub(super) fn select(self, domains: &[Domain]) -> Result<Vec<&Domain>, CommandError> {
         let mut found: Vec<_> = domains
             .iter()
@@ -67,7 +67,7 @@ impl Selector {
     }
 }
 
-/// The ones among `domains` that have `server`.
+/// The `domains` of which `server` is a member.
 pub(super) fn with_server<'a>(
     domains: &[&'a Domain],
     server: &str,
@@ -97,7 +97,7 @@ pub(super) fn with_server<'a>(
     Ok(found)
 }
 
-/// The first few, for a message.
+/// Lists the first few items for a message.
 pub(super) fn listed(mut items: impl Iterator<Item = impl ToString>) -> String {
     let mut first: Vec<_> = items
         .by_ref()

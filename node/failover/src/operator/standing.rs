@@ -11,8 +11,8 @@ use super::selector::with_server;
 use super::{Operator, Selector, servers};
 use crate::command::{CommandError, HolderRequest, Outcome};
 
-/// A domain's changes of roles up to an index, newest first, each with the role that one server had
-/// afterwards. The limit bounds the evidence that one call parses.
+/// Reads a domain's role changes up to an index, newest first, each with the role that one server
+/// had afterwards. The limit bounds the evidence that one call parses.
 const HISTORY: &str = r#"SELECT action, reason, writers_before, writers_after,
         (SELECT value ->> 'role' FROM json_each(evidence, '$.servers') WHERE value ->> 'server' = ?3) AS role
     FROM main.failover_decisions
@@ -73,7 +73,7 @@ impl Operator {
             let name = server.to_string();
             let mut statement = connection.prepare(HISTORY)?;
             let key = params![protocol, hostgroup, name, index.cast_signed()];
-            // A row that cannot be read ends the history, which then proves nothing.
+            // An unreadable row ends the history, which then proves nothing.
             let history = statement.query_map(key, |row| past_decision(row, &name))?;
             let history = history.map_while(Result::ok);
             let (standing, why) = standing(&domain, &state, &server, is_refused, history);

@@ -1,4 +1,5 @@
-//! `SHOW FAILOVER STATUS` and `LOCKS`. They answer without a leader too: that is when they are needed most.
+//! `SHOW FAILOVER STATUS` and `LOCKS`. Both also answer without a leader, when operators need them
+//! most.
 
 use quorumsql_config::Placement;
 use quorumsql_proto::admin::{Alert, DomainLock, DomainStatus, Plan};
@@ -9,7 +10,7 @@ use super::{Operator, Selector, number, servers};
 use crate::command::CommandError;
 
 impl Operator {
-    /// The committed state of each domain, the holder's alerts, and whether this node is fenced.
+    /// The committed state of each domain, the leader's alerts, and whether this node is fenced.
     pub async fn status(&self, selector: Selector) -> Result<Vec<DomainStatus>, CommandError> {
         let effective = self.current().await?;
         let domains = selector.select(&effective.committed.domains)?;
@@ -48,7 +49,7 @@ impl Operator {
             .collect())
     }
 
-    /// Adds what the configuration and the data plane know.
+    /// Completes `status` from the configuration and the data plane.
     fn complete(&self, domain: &Domain, mut status: DomainStatus) -> DomainStatus {
         // Only `restore` and `force-new-cluster` leave a closed domain with a writer.
         if status.phase == Phase::Closed.as_str() && !status.writers.is_empty() {
@@ -120,7 +121,7 @@ impl Operator {
         }
     }
 
-    /// Who holds the lock of each domain.
+    /// The holder of each domain's lock.
     pub async fn locks(&self, selector: Selector) -> Result<Vec<DomainLock>, CommandError> {
         let effective = self.current().await?;
         let domains = selector.select(&effective.committed.domains)?;
@@ -158,8 +159,8 @@ impl Operator {
     }
 }
 
-/// The phase that this node's clients meet. A writer keeps its role until it has a successor, so the
-/// `committed` phase stays open while the writer is dead or drained.
+/// The phase as this node's clients experience it. A writer keeps its role until a successor
+/// exists, so the `committed` phase stays open while the writer is dead or drained.
 pub fn phase_in_effect<'a>(committed: &'a str, id: DomainId, placement: &Placement) -> &'a str {
     if committed == Phase::Open.as_str() && !placement.has_server(id.protocol, id.writer) {
         Phase::Closed.as_str()
@@ -168,7 +169,7 @@ pub fn phase_in_effect<'a>(committed: &'a str, id: DomainId, placement: &Placeme
     }
 }
 
-/// What the domain's configuration cannot prevent.
+/// The risks that the domain's configuration does not prevent.
 fn risks(domain: &Domain, protected: bool) -> Vec<String> {
     let (loss, cut_off) = match domain.kind {
         // A writer that is cut off gets no confirmations, so it acknowledges nothing.
@@ -184,7 +185,7 @@ fn risks(domain: &Domain, protected: bool) -> Vec<String> {
             "a replica is promoted that lacks them",
             domain.policy.minority == MinorityPolicy::ServeLastKnown,
         ),
-        // A member that is cut off refuses writes by itself.
+        // A member that is cut off refuses writes on its own.
         DomainKind::Galera(_) | DomainKind::GroupReplication(_) => (
             "the servers are bootstrapped from a member that lacks them",
             false,

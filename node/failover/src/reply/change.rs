@@ -1,4 +1,4 @@
-//! An operator's change of one domain: checked, planned and committed within one turn of the holder.
+//! An operator's change of one domain, which the leader checks, plans and commits within one turn.
 
 use quorumsql_proto::admin::{Decision, Plan, ServerPlan};
 use quorumsql_topology::decide::{self, Refusal, RoleRequest};
@@ -10,7 +10,7 @@ use crate::entry::{Author, DomainChange};
 use crate::turn::DecisionTurn;
 use crate::view::DomainView;
 
-/// What has to be committed.
+/// The change that a command must commit.
 enum CommandStep {
     Roles(RoleRequest),
     Other(DomainChange),
@@ -63,7 +63,7 @@ pub(super) async fn carry_out(turn: DecisionTurn<'_>, order: &ChangeOrder) -> Re
     })
 }
 
-/// What `action` takes on the present state, and the answer of its dry run.
+/// The change that `action` needs in the present state, and the answer for a dry run.
 fn prepare(
     view: &DomainView,
     action: &Action,
@@ -179,7 +179,8 @@ fn prepare(
     }
 }
 
-/// The answer to a committed change. It is made of the decision's row alone, so that a repeated request gets the same one.
+/// The answer to a committed change. The answer is built from the decision's row alone, so that a
+/// repeated request gets the same answer.
 pub(crate) fn committed_plan(decision: Decision) -> Plan {
     let Decision {
         protocol,
@@ -222,7 +223,8 @@ pub(crate) fn committed_plan(decision: Decision) -> Plan {
     }
 }
 
-/// The warnings of the switchover that began with `decision`, to append to the summary of its end.
+/// The warnings of the switchover that began with `decision`, to append to the switchover's final
+/// summary.
 pub(crate) fn warnings(decision: &Decision) -> String {
     let evidence: Value = serde_json::from_str(&decision.evidence).unwrap_or_default();
     let warnings = evidence["request"]["warnings"].as_str();

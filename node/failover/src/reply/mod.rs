@@ -1,4 +1,5 @@
-//! How the holder answers operators' commands: `report` shows what it sees, `change` commits.
+//! The leader's answers to operators' commands. `report` shows the leader's view, and `change`
+//! commits.
 
 mod change;
 mod report;
@@ -29,9 +30,9 @@ impl From<CommitError> for CommandError {
     }
 }
 
-/// Answers `request` on the holder.
+/// Answers `request` on the leader.
 pub(super) async fn carry_out(holder: &Holder, request: HolderRequest) -> Reply {
-    // The asking node may have put a LOAD in force before the holder has.
+    // The asking node may have put a LOAD in force before the leader has.
     let effective = holder.node.runtime.current().await;
     let id = |name: &String| {
         effective

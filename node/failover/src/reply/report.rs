@@ -1,4 +1,4 @@
-//! The holder's view of a domain, as operators are shown it. Pure.
+//! Formats the leader's view of a domain for operators.
 
 use quorumsql_config::ServerAddress;
 use quorumsql_proto::admin::{Alert, NodeVote, Plan, ServerPlan, ServerProblem, ServerVerdict};
@@ -13,7 +13,8 @@ use crate::view::DomainView;
 /// The most bytes of a switchover's warnings, which must fit into the evidence of its decision.
 const MAX_LEFT_BEHIND: usize = 8 << 10;
 
-/// What the holder finds wrong, and what operators have switched off and might forget.
+/// The leader's alerts, and reminders of the things that operators have switched off and might
+/// forget.
 pub fn alerts(view: &DomainView) -> Vec<Alert> {
     let alert = |name: &str, message| Alert {
         name: name.into(),
@@ -68,7 +69,8 @@ fn describe(pause: &Pause) -> String {
     format!("by {}{duration}{reason}", pause.author)
 }
 
-/// One for each server. A voter that has reported nothing is `missing`.
+/// The verdict and the votes for each server. A voter that has reported nothing is shown as
+/// `missing`.
 pub(super) fn verdicts(view: &DomainView, cluster: &ClusterStatus) -> Vec<ServerVerdict> {
     let verdict = |candidate: &WriterCandidate| {
         let (ballot, Assignment { role, reason, .. }) = (
@@ -136,7 +138,8 @@ pub(super) fn evaluation(view: &DomainView) -> Plan {
     }
 }
 
-/// What a switchover leaves behind, as sentences to append to its summary.
+/// The warnings about things that a switchover leaves behind, as sentences to append to the
+/// summary.
 pub(super) fn left_behind(view: &DomainView) -> String {
     let mut text = String::new();
     for problem in view.rehearsal.iter().flat_map(|one| one.left_behind()) {
@@ -162,7 +165,8 @@ pub(crate) fn plan_header(domain: DomainId, role_version: u64) -> Plan {
     }
 }
 
-/// What `plan` would do. Servers whose role changes come first, as in the evidence of a decision.
+/// The answer for a dry run of `plan`. Servers whose role changes come first, as in the evidence of
+/// a decision.
 pub(super) fn dry_run(view: &DomainView, plan: &decide::Plan) -> Plan {
     let mut candidates: Vec<_> = plan.candidates.iter().collect();
     candidates.sort_by_key(|candidate| {

@@ -1,4 +1,5 @@
-//! Servers that ask for the monitor's password in a form that they can read, and are not known: they do not get it.
+//! An unknown server that asks for the monitor's password in a readable form must not get the
+//! password.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -29,13 +30,14 @@ use super::scripted::targets;
 use crate::Monitor;
 
 const PASSWORD: &str = "what nobody may read";
-/// Not a loopback address, to which PostgreSQL's passwords may go in plain text.
+/// An address outside loopback, because PostgreSQL's passwords may go to loopback in plain text.
 const REMOTE: &str = "192.0.2.1";
 
-/// How a server asks.
+/// The way in which a server asks for the password.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Request {
-    /// Full `caching_sha2_password`: over plain text with a key of its own, within TLS in clear.
+    /// Full `caching_sha2_password`: with the server's own key over plain text, or in clear within
+    /// TLS.
     Sha2,
     /// `mysql_clear_password`.
     MysqlClear,
@@ -47,7 +49,7 @@ trait Socket: Read + Write {}
 
 impl<T: Read + Write> Socket for T {}
 
-/// Serves one client; what it says behind the request goes to `heard`.
+/// Serves one client, and stores in `heard` the bytes that follow the request for the password.
 fn serve(
     mut client: TcpStream,
     request: Request,
@@ -149,7 +151,8 @@ fn send(
     socket.flush()
 }
 
-/// Whether this process has a network namespace of its own with [`REMOTE`] in it. If not, the calling test is run in such a process.
+/// Whether this process has its own network namespace with [`REMOTE`]. If not, runs the calling
+/// test in such a process.
 fn is_in_own_network() -> bool {
     const MARK: &str = "QUORUMSQL_OWN_NETWORK";
     if std::env::var_os(MARK).is_some() {
@@ -180,7 +183,8 @@ fn is_in_own_network() -> bool {
     false
 }
 
-/// Lets the monitor ask such a server; what the server heard, and what the monitor wrote down.
+/// Lets the monitor probe such a server. Returns the bytes that the server received, and the error
+/// that the monitor logged.
 async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
     let protocol = if request == Request::PgsqlClear {
         Protocol::Pgsql
@@ -207,7 +211,7 @@ async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
     thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
             let (tls, hears) = (encrypted.then(|| shown.clone()), Arc::clone(&hears));
-            // A client that leaves in the middle is what the test expects.
+            // The test expects the client to leave in the middle of the login.
             thread::spawn(move || drop(serve(client, request, tls, &hears)));
         }
     });
@@ -256,7 +260,8 @@ async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
     }]));
     let (monitor, mut observed) =
         Monitor::start(targets.subscribe(), plane.start_prober().expect("a thread"));
-    // It answers, and stays in use: the monitor's login says nothing about those of clients.
+    // The server answers and stays in use, because the monitor's login says nothing about the
+    // logins of clients.
     let answers = |now: &Observations| {
         now.get(&server)
             .is_some_and(|one| one.local.unreachable.is_none())
@@ -277,7 +282,8 @@ async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
     let Some(Some(SqlValue::Text(error))) = log.first().map(|row| row.last()) else {
         panic!("{request:?}: {log:?}")
     };
-    // Its last word may still be on its way; PostgreSQL's clients leave without one.
+    // The monitor's last packet may still be on its way. On PostgreSQL the monitor leaves without
+    // one.
     let hears = async {
         while protocol == Protocol::Mysql && heard.lock().is_empty() {
             tokio::task::yield_now().await;
@@ -307,7 +313,8 @@ async fn an_unknown_server_does_not_get_the_monitors_password() {
     ] {
         let (heard, error) = probe(request, encrypted).await;
         assert!(error.contains(reason), "{request:?} {encrypted}: {error}");
-        // Neither in clear nor encrypted with the server's key, which makes 256 bytes of it.
+        // The password must arrive neither in clear nor encrypted with the server's key, which
+        // gives 256 bytes.
         let is_told = heard
             .windows(PASSWORD.len())
             .any(|part| part == PASSWORD.as_bytes())

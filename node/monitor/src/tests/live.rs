@@ -123,7 +123,7 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
             .facts,
         Some(written)
     );
-    // It calls itself MySQL now, and is read as the MariaDB that it is.
+    // The server claims to be MySQL after this restart, and must still be read as MariaDB.
     writer.restart_with(&["--version=8.0.30"]);
     let returned = node.until(writer.port, "its return", |seen| {
         seen.vote == Vote::Up && seen.local.unreachable.is_none()

@@ -1,4 +1,4 @@
-//! The whole monitor but its connections, on paused time, against servers that answer as a test tells them to.
+//! Tests the whole monitor except its connections, on paused time, against scripted servers.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -67,7 +67,7 @@ fn error(code: u16, sqlstate: &[u8; 5]) -> Reply {
 
 #[derive(Default)]
 struct Script {
-    /// One for each role check; the last one stays.
+    /// The reply for each role check; the last reply repeats.
     replies: VecDeque<Reply>,
     /// `None` = the lag check hangs.
     lag: Option<u64>,
@@ -228,7 +228,8 @@ async fn votes_follow_from_the_last_probes() {
         .chain(denials.map(|(code, state)| (vec![error(code, state)], vec![UpUnknown; 2])))
     {
         let node = Node::start(&["a"], &[]).await;
-        // As a reader, so that no search for a writer adds probes.
+        // Make the server a reader and let the search for a writer end, so that the search adds no
+        // probes.
         node.script(0, [read_only(true)]);
         sleep(SECOND * 100).await;
         node.script(0, replies);
@@ -302,7 +303,7 @@ async fn a_node_that_reaches_no_host_abstains_for_all() {
     sleep(SECOND * 10).await;
     assert_eq!(votes(), [Vote::Abstain; 4]);
     assert!(node.sees(0).local.unreachable.is_some());
-    // What it missed while it was cut off is not held against the other servers.
+    // The probes that timed out while the node was cut off do not count against the other servers.
     node.script(3, [read_only(true)]);
     node.report().await;
     assert_eq!(

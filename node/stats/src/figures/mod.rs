@@ -1,6 +1,7 @@
-//! Every figure, described once: its name in a table, its Prometheus series, and its value.
+//! Describes every figure once: the name in a table, the Prometheus series, and the value.
 //!
-//! A series is written as its name behind `proxysql_`, then a blank and `label=value` if it has one; empty = it has no such series.
+//! A series is written as its name without `proxysql_`, followed by a blank and `label=value` if
+//! there is a label. An empty text means that the figure has no series.
 
 mod global;
 
@@ -18,7 +19,8 @@ use super::checksums::ModuleChecksum;
 use super::spelling::spell;
 use super::{PROTOCOLS, Statistics};
 
-/// If a worker takes longer to answer, the gauges are absent and the rest is shown.
+/// How long the workers may take to answer. After that, the gauges are left out and the other
+/// figures are shown.
 pub const WORKERS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Name, series and value.
@@ -27,7 +29,8 @@ type FigureDescription<Of, Value> = (&'static str, &'static str, fn(&Of) -> Valu
 /// A member's admin port, its totals, and the checksums of its modules.
 type MemberFigures = (AdminPort, [Figure; 4], Vec<ModuleChecksum>);
 
-/// The numeric columns of `stats_*_connection_pool`, in their order. A reset zeroes those whose series is a `_total`.
+/// The numeric columns of `stats_*_connection_pool`, in order. A reset zeroes the columns whose
+/// series is a `_total`.
 pub const POOL: &[FigureDescription<PoolRow, u64>] = &[
     ("ConnUsed", "connpool_conns status=used", |row| row.used),
     ("ConnFree", "connpool_conns status=free", |row| row.free),
@@ -66,9 +69,9 @@ pub const fn status_number(status: ServerStatus) -> u64 {
 /// A measured value.
 #[derive(Debug)]
 pub struct Figure {
-    /// Its name in tables.
+    /// The name in tables.
     pub name: String,
-    /// Its Prometheus series; empty = it has none.
+    /// The Prometheus series; empty if there is none.
     pub series: String,
     /// The value now.
     pub value: u64,
@@ -94,7 +97,7 @@ impl Statistics {
         )
     }
 
-    /// The other rows.
+    /// The rows of a protocol's `stats_*_global`, except the uptime.
     pub async fn global(&self, protocol: Protocol) -> Vec<Figure> {
         let gauges = tokio::time::timeout(WORKERS_TIMEOUT, self.dataplane.gauges(protocol))
             .await
@@ -141,8 +144,8 @@ impl Statistics {
             .collect()
     }
 
-    /// This node's own rows of `stats_proxysql_servers_metrics` and `…_checksums`, with its admin port. Prometheus asks every node, so a
-    /// node does not ask the others for it. Blocks.
+    /// This node's own rows of `stats_proxysql_servers_metrics` and `…_checksums`, with the admin
+    /// port. Prometheus scrapes every node, so the other members are not asked. Blocks.
     pub fn as_member(&self) -> rusqlite::Result<Option<MemberFigures>> {
         let state = self.consensus.reader()?;
         let Some(admin) = admin_ports(&state)?
@@ -169,7 +172,8 @@ impl Statistics {
         Ok(Some((admin, figures, ModuleChecksum::all(&state)?)))
     }
 
-    /// `stats_memory_metrics`, in bytes. `process_*` is what the kernel says; it includes SQLite, which jemalloc does not see.
+    /// `stats_memory_metrics`, in bytes. The `process_*` figures come from the kernel, and include
+    /// SQLite, which jemalloc does not see.
     pub async fn memory(&self) -> Vec<Figure> {
         let of_process = [
             ("resident", "VmRSS"),

@@ -1,4 +1,4 @@
-//! The audit of MCP calls: what a record may hold, and the files with one JSON object a line.
+//! The audit of MCP calls: the limits on a record, and the files with one JSON object on each line.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -9,17 +9,17 @@ use quorumsql_proto::ai::{Phase, Record};
 use quorumsql_store::mcp_tokens;
 use serde_json::{Value, json};
 
-/// Bytes of a name or another short text.
+/// The most bytes of a name or another short text.
 const MAX_NAME_BYTES: usize = 128;
-/// Bytes of the subject of an OAuth token. The worker admits no longer one.
+/// The most bytes of an OAuth token's subject. The worker refuses longer subjects.
 const MAX_SUBJECT_BYTES: usize = 255;
-/// Bytes of a statement or of arguments.
+/// The most bytes of a statement or of arguments.
 const MAX_TEXT_BYTES: usize = 64 << 10;
-/// Lines that wait while the file cannot be written. No call runs meanwhile.
+/// The most bytes of lines that wait while the file cannot be written. No call runs meanwhile.
 const MAX_PENDING_BYTES: usize = 16 << 20;
 const KEPT_FILES: u64 = 10;
 
-/// Removes tokens from a record, wherever a client has put them, and bounds its size.
+/// Removes tokens from a record, wherever a client has put them, and bounds the record's size.
 pub(super) fn clean(record: &mut Record) {
     let Record {
         call_id,
@@ -84,12 +84,12 @@ pub(crate) fn phase_name(phase: Phase) -> &'static str {
     }
 }
 
-/// RFC 3339, in UTC.
+/// Formats a time as RFC 3339, in UTC.
 pub fn time(micros: u64) -> String {
     quorumsql_observe::logs::timestamp(micros).replace(' ', "T") + "Z"
 }
 
-/// Empty texts are left out.
+/// The JSON object for a record, without empty texts.
 fn line(record: &Record, node: &str) -> Value {
     let mut line = json!({
         "ts": time(record.time_us),
@@ -126,14 +126,14 @@ fn line(record: &Record, node: &str) -> Value {
 /// The files `NAME.00000001`, `NAME.00000002` and so on.
 #[derive(Default)]
 pub struct AuditFile {
-    /// NAME; `None` = no file is wanted.
+    /// NAME; `None` if no file is configured.
     name: Option<PathBuf>,
     max_bytes: u64,
     pending: Vec<u8>,
 }
 
 impl AuditFile {
-    /// Says where lines go from now on, and at what size the next file is begun.
+    /// Sets the files' name, and the size at which the next file begins.
     pub fn configure(&mut self, name: Option<PathBuf>, max_bytes: u64) {
         (self.name, self.max_bytes) = (name, max_bytes);
     }
@@ -152,8 +152,8 @@ impl AuditFile {
         dropped
     }
 
-    /// Writes what is queued. It opens the file each time, so one that was moved away is made anew.
-    /// Blocks.
+    /// Writes the queued lines. The file is opened each time, so a file that was moved away is
+    /// created again. Blocks.
     ///
     /// # Errors
     /// The file cannot be written. The lines stay queued.

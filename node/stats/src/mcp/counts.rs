@@ -1,11 +1,11 @@
-//! Totals of calls, by what the tables and the metrics tell apart.
+//! The totals of MCP calls, grouped as the tables and metrics need them.
 
 use std::collections::BTreeMap;
 
 use quorumsql_proto::ai::{Phase, Record, RequestCount};
 
-/// Rows of each list. Clients choose statements and schemas, so what finds no room is counted
-/// together, under an empty key.
+/// The most rows of each list. Clients choose statements and schemas, so further keys are counted
+/// together under an empty key.
 const MAX_KEYS: usize = 10_000;
 
 /// The totals of some calls.
@@ -13,17 +13,17 @@ const MAX_KEYS: usize = 10_000;
 pub struct Tally {
     /// Calls that have ended or were refused.
     pub calls: u64,
-    /// Those that failed, for any reason.
+    /// Calls that failed, for any reason.
     pub errors: u64,
-    /// Those that a rule has blocked.
+    /// Calls that a rule has blocked.
     pub blocked: u64,
-    /// Those refused for a limit of rate, concurrency or memory.
+    /// Calls that were refused for a limit of rate, concurrency or memory.
     pub limited: u64,
     /// Rows sent.
     pub rows: u64,
     /// Bytes sent.
     pub bytes: u64,
-    /// Their time together, in microseconds.
+    /// The total duration of the calls, in microseconds.
     pub sum_us: u64,
     pub(crate) min_us: u64,
     pub(crate) max_us: u64,
@@ -44,23 +44,23 @@ pub(crate) struct DigestKey {
 /// All totals since the node's start.
 #[derive(Default)]
 pub struct Counts {
-    /// Of all calls.
+    /// The totals of all calls.
     pub total: Tally,
-    /// By tool, target, verdict and error code.
+    /// The totals by tool, target, verdict and error code.
     pub outcomes: BTreeMap<[String; 4], Tally>,
     /// HTTP requests by era, method and status.
     pub requests: BTreeMap<(String, String, u32), u64>,
     /// Failed logins by reason.
     pub auth_failures: BTreeMap<String, u64>,
-    /// Calls after which a server's session was not as a read leaves it.
+    /// Calls that changed a server's session in a way that no read does.
     pub security_events: u64,
     /// Records that the worker or the audit file had no room for.
     pub dropped_records: u64,
-    /// With the digest's text.
+    /// The totals by digest, each with the digest's text.
     pub(crate) digests: BTreeMap<DigestKey, (String, Tally)>,
-    /// By endpoint, tool and schema.
+    /// The totals by endpoint, tool and schema.
     pub(crate) tools: BTreeMap<[String; 3], Tally>,
-    /// With the last address.
+    /// The totals by user, each with the user's last address.
     pub(crate) users: BTreeMap<String, (String, Tally)>,
     pub(crate) rule_hits: BTreeMap<i64, u64>,
 }
@@ -113,7 +113,7 @@ impl Counts {
         *entry(&mut self.requests, key) += requests.count;
     }
 
-    /// Forgets the hits of rules, whose ids may now be those of others.
+    /// Forgets the hits of rules, because a rule id may belong to another rule after a change.
     pub fn reset_rule_hits(&mut self) {
         self.rule_hits.clear();
     }

@@ -1,5 +1,5 @@
-//! What the MCP server has done on this node. Its worker reports each call; the counts are kept
-//! here, so they outlive the worker.
+//! The MCP server's activity on this node. The worker reports each call, and the node keeps the
+//! counts, so that they outlive the worker.
 
 mod audit;
 mod counts;
@@ -17,62 +17,62 @@ pub(crate) use self::audit::phase_name;
 pub use self::audit::{AuditFile, time};
 pub use self::counts::{Counts, Tally};
 
-/// Records in `stats_mcp_audit`.
+/// The most records in `stats_mcp_audit`.
 const KEPT_RECORDS: usize = 10_000;
-/// Bytes of a statement or of arguments in that table. The file has more.
+/// The most bytes of a statement or of arguments in `stats_mcp_audit`. The audit file keeps more.
 const KEPT_BYTES: usize = 1024;
-/// Calls in `stats_mcp_calls`: the largest `mcp-max_inflight`.
+/// The most calls in `stats_mcp_calls`, which is the largest `mcp-max_inflight`.
 const MAX_CALLS: usize = 4096;
-/// Ids given to MCP KILL CALL that the worker is told.
+/// The most recent ids from MCP KILL CALL that are passed to the worker.
 const KEPT_KILLS: usize = 64;
-/// Failed logins that are audited in a minute. Without a limit, anybody could push the records of
-/// real calls out of the audit. All are counted.
+/// The most failed logins that are audited in a minute. Without a limit, anybody could push the
+/// records of real calls out of the audit. The counters include all failed logins.
 const FAILURES_PER_MINUTE: u32 = 100;
 
 /// The statistics of the MCP server.
 #[derive(Default)]
 pub struct McpStats {
     state: Mutex<McpState>,
-    /// Told when a call is to be killed.
+    /// Notified when a call is to be killed.
     pub kills: Notify,
 }
 
-/// All that is known.
+/// The MCP server's counters and current state.
 #[derive(Default)]
 pub struct McpState {
     /// The totals.
     pub counts: Counts,
     /// `running`, or why the worker does not run; empty while MCP is off.
     pub worker: String,
-    /// Starts of a worker.
+    /// The number of times that a worker was started.
     pub worker_starts: u64,
     /// Open HTTP connections.
     pub connections: u32,
-    /// Why the last fetch of the OAuth issuer's keys has failed; empty if it has not.
+    /// Why the last fetch of the OAuth issuer's keys has failed; empty after a success.
     pub(crate) issuer_error: String,
     /// The calls that run, by id.
     pub calls: BTreeMap<String, Record>,
     /// The ids of the calls that were killed last.
     pub killed: VecDeque<String>,
-    /// By id.
+    /// The state of each target, by id.
     pub targets: BTreeMap<String, TargetState>,
     /// The last error of each embedding endpoint that fails on this node, by id.
     pub failing_endpoints: BTreeMap<String, String>,
     pub(crate) audit: VecDeque<Record>,
-    /// The minute, and the failed logins in it.
+    /// The current minute, and the number of failed logins in that minute.
     failures: (u64, u32),
 }
 
 /// Whether a target can be used on this node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TargetState {
-    /// Why not; empty if it can.
+    /// Why the target cannot be used; empty if it can.
     pub skip_reason: String,
-    /// The privilege, the server or its error.
+    /// The privilege, the server or the error behind `skip_reason`.
     pub detail: String,
     /// Why the target's logins fail, if they do.
     pub fault: Option<LoginFault>,
-    /// Where the target's statements run.
+    /// The hostgroup that runs the target's statements.
     pub hostgroup: Option<(Protocol, HostgroupId)>,
 }
 
@@ -83,12 +83,12 @@ pub enum LoginFault {
     Refused,
     /// No server gives a connection that works.
     NoConnection,
-    /// The reference to the password gives none.
+    /// The password reference gives no password.
     NoPassword,
 }
 
 impl McpStats {
-    /// Locks the state. Clients' queries never wait for it.
+    /// Locks the state. Clients' queries never wait for this lock.
     pub fn state(&self) -> MutexGuard<'_, McpState> {
         self.state.lock()
     }
@@ -124,7 +124,7 @@ impl McpStats {
         })
     }
 
-    /// Has a call cancelled; `false` = it does not run on this node.
+    /// Requests the cancellation of a call. Returns false if the call does not run on this node.
     pub fn kill(&self, call_id: &str) -> bool {
         let mut state = self.state();
         if !state.calls.contains_key(call_id) {
@@ -140,7 +140,7 @@ impl McpStats {
 }
 
 impl McpState {
-    /// Counts a record; `false` = it is left out of the audit.
+    /// Counts a record. Returns false if the record is left out of the audit.
     fn add(&mut self, record: &Record) -> bool {
         let mut record = record.clone();
         audit::cut(&mut record.digest_text, KEPT_BYTES);

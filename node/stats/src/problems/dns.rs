@@ -1,5 +1,5 @@
 //! Looks up the host names of servers and members. Open connections and the DNS cache hide a
-//! failing resolver until the next restart or failover, which is the worst time to learn of it.
+//! failing resolver until the next restart or failover, which is the worst time to find out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs as _};
@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-/// Between two lookups of one name.
+/// The time between two lookups of one name.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Between two lookups of any names. Only one runs at a time.
+/// The pause between any two lookups. Only one lookup runs at a time.
 const PAUSE: Duration = Duration::from_millis(20);
 /// A lookup that takes longer has failed. A resolver turns to its second server after 5 s.
 const TIMEOUT: Duration = Duration::from_secs(7);
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 /// The error of each name that does not resolve.
 pub(super) type Failures = BTreeMap<String, String>;
 
-/// Keeps `failures` up to date for the host names among `hosts`, until it is dropped.
+/// Keeps `failures` up to date for the host names among `hosts`, until the future is dropped.
 pub(super) async fn watch(hosts: impl Fn() -> BTreeSet<String>, failures: &Mutex<Failures>) {
     let mut asked = BTreeMap::<String, Instant>::new();
     loop {
@@ -37,7 +37,7 @@ pub(super) async fn watch(hosts: impl Fn() -> BTreeSet<String>, failures: &Mutex
     }
 }
 
-/// One lost packet is no failure, so a lookup gets a second attempt.
+/// Looks up one name. A lookup gets a second attempt, because a single lost packet is no failure.
 async fn check(name: &str, failures: &Mutex<Failures>) {
     for is_last in [false, true] {
         let fail = |error| is_last.then(|| failures.lock().insert(name.into(), error));

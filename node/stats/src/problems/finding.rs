@@ -1,4 +1,4 @@
-//! What a rule finds at one moment: a problem without its history.
+//! A finding is a condition that a rule detects at one moment: a problem without its history.
 
 use std::fmt;
 use std::time::Duration;
@@ -62,13 +62,13 @@ words! {
 
 impl Kind {
     /// How long a finding must last to be a problem. A start, an election, a switchover and a busy
-    /// pool all show some of these for a moment.
+    /// pool all cause brief findings.
     pub(super) fn patience(self) -> Duration {
         Duration::from_millis(match self {
             Self::NodeNotServing => 9500,
             // The other nodes may take some seconds longer to notice a death.
             Self::NodeCutOff => 5500,
-            // One lookup that fails at the default interval is no problem.
+            // A single failed lookup at the default interval is no problem.
             Self::DiscoveryFailing => 6500,
             Self::ReplicaStopped
             | Self::ServerShunned
@@ -90,7 +90,7 @@ impl Kind {
         })
     }
 
-    /// Whether the kind warns of decay, which `ctl doctor` reports too.
+    /// Whether the kind warns of future harm. `ctl doctor` reports these kinds too.
     pub(super) fn is_decay(self) -> bool {
         matches!(
             self,
@@ -103,7 +103,7 @@ impl Kind {
     }
 }
 
-/// What a problem is about.
+/// The thing that a problem is about.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Subject {
     Cluster,
@@ -230,7 +230,7 @@ impl Cause {
     }
 }
 
-/// One condition that holds now.
+/// A condition that holds now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Finding {
     pub(super) kind: Kind,
@@ -242,18 +242,20 @@ pub(super) struct Finding {
     pub(super) since_ms: Option<u64>,
     pub(super) summary: String,
     pub(super) cause: String,
-    /// The one remedy, in plain words.
+    /// The single remedy, in plain words.
     pub(super) action: String,
-    /// The problems that would explain this one. It is listed beneath the first that any node has.
+    /// The problems that would explain this finding. The finding is listed beneath the first such
+    /// problem that any node has.
     pub(super) causes: Vec<Cause>,
-    /// The remedy is more exact than that of the direct cause, and replaces it.
+    /// This finding's remedy is more exact than the remedy of the direct cause, and replaces that
+    /// remedy.
     pub(super) fixes_cause: bool,
     /// For a finding that outlasts its last error: the number of such errors since the start.
     pub(super) total_errors: Option<u64>,
 }
 
 impl Finding {
-    /// A finding that lacks its texts.
+    /// Creates a finding with empty texts.
     pub(super) fn new(kind: Kind, severity: Severity, subject: Subject) -> Self {
         Self {
             kind,

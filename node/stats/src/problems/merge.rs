@@ -1,5 +1,5 @@
-//! Makes one list of what the nodes have found: one problem for each cause, with its consequences
-//! beneath it. Pure.
+//! Merges the nodes' problems into one list, with one problem for each root cause and the
+//! consequences beneath that problem.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use super::finding::{Cause, Severity};
 
-/// The longest chain of causes. A longer one is a circle, whose members are listed by themselves.
+/// The longest chain of causes. A longer chain is a cycle, whose members are listed separately.
 const MAX_DEPTH: usize = 8;
 /// The most consequences beneath one problem; the least severe are left out.
 const MAX_CONSEQUENCES: usize = 20;
 
-/// A problem as one node reports it. Its JSON is that of a [`Problem`] with further fields, so nodes
-/// of builds without causes read and write it too.
+/// A problem as one node reports it. The JSON is a [`Problem`] with additional fields, so that
+/// builds without causes can read and write the same messages.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Reported {
     #[serde(flatten)]
@@ -22,15 +22,15 @@ pub(crate) struct Reported {
     /// See [`super::finding::Finding::causes`].
     #[serde(default)]
     pub(super) causes: Vec<Cause>,
-    /// See [`super::finding::Finding::mends_cause`].
+    /// See [`super::finding::Finding::fixes_cause`]. Other builds know the field by its JSON name.
     #[serde(default, rename = "mends_cause")]
     pub(super) fixes_cause: bool,
 }
 
-/// The problems of all nodes, each with the index of the node that has reported it.
+/// The problems of all nodes, each with the index of the reporting node.
 type Reports<'a> = BTreeMap<Cause, Vec<(usize, &'a Reported)>>;
 
-/// Merges the lists of all nodes. The result has the worst first, and of these the oldest.
+/// Merges the lists of all nodes. The result is ordered by severity, and then by age.
 pub(super) fn merge(lists: &[&[Reported]]) -> Vec<Problem> {
     let mut reports = Reports::new();
     for (node, list) in lists.iter().enumerate() {
@@ -89,8 +89,8 @@ fn family(roots: Vec<&Problem>, consequences: &[&Reported]) -> Option<Problem> {
     Some(root)
 }
 
-/// Makes one problem of those that several nodes have, with the texts of the node that has it
-/// worst and longest. The result is in [`order`].
+/// Combines the reports of the same problem from several nodes, with the texts of the worst and
+/// oldest report. The result is in [`order`].
 pub(super) fn combine(mut problems: Vec<&Problem>) -> Vec<Problem> {
     problems.sort_by_key(|problem| order(problem));
     let mut combined = BTreeMap::<_, Problem>::new();

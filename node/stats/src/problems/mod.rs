@@ -1,13 +1,13 @@
-//! The one list of what harms or threatens clients (docs/operate/alerts.md#problems).
+//! The single list of the problems that harm or threaten clients (docs/operate/alerts.md#problems).
 //!
 //! ```text
 //! resources, dns, peers ─┐
 //! once a second:     observer ─► Observations ─► rules ─► tracker ─► this node's problems
 //! peers: the other nodes' problems ──────────────────────────────────► merge ─► the list
 //! ```
-//! The rules are pure functions, and the only place that decides what a problem is and what causes
-//! it. The console, `ctl status`, `stats_problems` and `/metrics` show the list and add nothing.
-//! Nodes ask each other directly, so the list needs neither a leader nor a quorum.
+//! The rules are pure functions, and the only place that defines a problem and its causes. The
+//! console, `ctl status`, `stats_problems` and `/metrics` show the list and add nothing. Nodes ask
+//! each other directly, so the list needs neither a leader nor a quorum.
 
 mod dns;
 mod finding;
@@ -45,9 +45,9 @@ use crate::resources::certificates::Expiry;
 use crate::resources::{Meter, Resources};
 use crate::{PROTOCOLS, Statistics};
 
-/// Between two looks at this node, and between two questions to the others.
+/// The time between two checks of this node, and between two requests to the other nodes.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Between two readings of the node's resources and certificates.
+/// The time between two readings of the node's resources and certificates.
 const RESOURCES_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The alerts of each failover domain. Only the leader has any.
@@ -56,9 +56,9 @@ pub type FailoverAlerts = Vec<(DomainId, Vec<Alert>)>;
 /// The newest results of the tasks of [`run`].
 #[derive(Default)]
 pub(crate) struct Board {
-    /// This node's problems, and the time of the look that found them.
+    /// This node's problems, and the time of the check that found them.
     own: Mutex<(Vec<Reported>, u64)>,
-    /// The servers that did not answer this node at that look.
+    /// The servers that did not answer this node at the last check.
     silent_servers: Mutex<Vec<(Protocol, ServerAddress)>>,
     peers: Mutex<peers::Answers>,
     resources: Mutex<Resources>,
@@ -85,7 +85,8 @@ impl Statistics {
         }
     }
 
-    /// The problems that warn of decay on any node, even if another problem explains them.
+    /// The problems on any node that warn of future harm, such as a filling disk. A problem is
+    /// included even if another problem explains it.
     pub fn decay(&self) -> Vec<Problem> {
         let (own, peers) = (self.problems.own(), self.problems.peers.lock().clone());
         let all = own.iter().chain(peers.problems.iter().flatten());
@@ -104,8 +105,8 @@ impl Statistics {
     }
 }
 
-/// Keeps the list up to date until it is dropped. The tasks run side by side, so that a node, a
-/// disk or a resolver that hangs delays nothing else.
+/// Keeps the list up to date until the future is dropped. The tasks run concurrently, so that a
+/// hanging node, disk or resolver delays nothing else.
 pub async fn run(
     statistics: Arc<Statistics>,
     runtime: Arc<Runtime>,
@@ -135,7 +136,7 @@ async fn judge(statistics: &Statistics, observer: Observer) {
         timer.tick().await;
         let observer = observer.clone();
         let look = move || rules::findings(&observer.lock().observe());
-        // After a panic the list keeps its old time, by which readers see that it is stale.
+        // After a panic the list keeps its old time, which shows readers that the list is stale.
         let Ok(findings) = spawn_blocking(look).await else {
             continue;
         };

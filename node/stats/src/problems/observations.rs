@@ -1,4 +1,4 @@
-//! All that the rules know: the state of one node at one moment, and its recent counts.
+//! The input of the rules: the state of one node at one moment, and the node's recent counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,27 +20,27 @@ use crate::resources::Resources;
 use crate::resources::certificates::Expiry;
 use crate::servers::ServerState;
 
-/// The past that "recent" counts cover. It is longer than the default wait for a connection, so
-/// that clients which time out one after the other keep a problem in the list.
+/// The period that "recent" counts cover. The period is longer than the default wait for a
+/// connection, so that clients which time out one after the other keep a problem in the list.
 pub(super) const WINDOW: Duration = Duration::from_secs(15);
 
-/// What one node sees.
+/// The state that one node observes.
 #[derive(Debug, Default)]
 pub(super) struct Observations {
     pub(super) now_ms: u64,
     pub(super) node: NodeState,
     pub(super) domains: Vec<DomainState>,
-    /// Only the leader has any.
+    /// The failing discovery sources; empty unless this node is the leader.
     pub(super) discovery_faults: Vec<(Source, DiscoveryFault)>,
     /// The hostgroups that have no server for new statements on this node.
     pub(super) empty_hostgroups: Vec<EmptyHostgroup>,
     pub(super) servers: Vec<ServerState>,
     pub(super) pools: Vec<PoolState>,
     pub(super) limits: Vec<LimitState>,
-    /// By protocol.
+    /// The clients' activity for each protocol.
     pub(super) clients: [ClientActivity; 2],
     pub(super) breakers: Vec<BreakerState>,
-    /// For how long each silent server has been silent.
+    /// How long each silent server has been silent.
     pub(super) silences: BTreeMap<(Protocol, ServerAddress), Duration>,
     pub(super) peers: PeerViews,
     pub(super) resources: Resources,
@@ -51,16 +51,16 @@ pub(super) struct Observations {
     pub(super) targets: BTreeMap<String, TargetState>,
     /// The last error of each embedding endpoint that fails, by id.
     pub(super) failing_endpoints: BTreeMap<String, String>,
-    /// Why the last fetch of the OAuth issuer's keys has failed; empty if it has not.
+    /// Why the last fetch of the OAuth issuer's keys has failed; empty after a success.
     pub(super) issuer_error: String,
 }
 
-/// What the other nodes that answer have said of themselves.
+/// The reports of the other nodes that answer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PeerViews {
     /// The name of a node that has a leader and reaches a majority.
     pub(super) quorum_on: Option<String>,
-    /// The servers that are silent to this node only, each with a node that reaches it.
+    /// The servers that are silent to this node, each with another node that reaches the server.
     pub(super) reached: BTreeMap<(Protocol, ServerAddress), String>,
     /// By how much each node's clock is ahead of this node's.
     pub(super) clock_offsets_ms: BTreeMap<String, i64>,
@@ -77,7 +77,7 @@ pub(super) fn host_of(member: &MemberStatus) -> &str {
 #[derive(Debug, Default)]
 pub(super) struct NodeState {
     pub(super) name: String,
-    /// `None` = it serves clients.
+    /// The stage in which the node takes no clients; `None` while the node serves.
     pub(super) idle_stage: Option<Stage>,
     pub(super) members: Vec<MemberStatus>,
     pub(super) has_leader: bool,
@@ -104,7 +104,8 @@ pub(super) struct DomainState {
     pub(super) is_frozen: bool,
     /// This node refuses writes because its route lease has ended.
     pub(super) is_fenced: bool,
-    /// The writer is that of the cluster from which this one was restored.
+    /// The writer comes from the backup that this cluster was restored from, and is not confirmed
+    /// yet.
     pub(super) is_undecided: bool,
     /// Empty unless this node is the leader.
     pub(super) alerts: Vec<Alert>,
@@ -128,18 +129,19 @@ pub(super) struct EmptyHostgroup {
     pub(super) protocol: Protocol,
     pub(super) id: HostgroupId,
     pub(super) purpose: Purpose,
-    /// The servers that could serve it: of a domain's hostgroup, all members.
+    /// The servers that could serve the hostgroup. For a domain's hostgroup, these are all members.
     pub(super) servers: Vec<ServerAddress>,
 }
 
 /// Why clients need a hostgroup, the strongest need first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Purpose {
-    /// It is the writer hostgroup of a domain.
+    /// The hostgroup is the writer hostgroup of a domain.
     Writer,
-    /// It is in no domain and a user's `default_hostgroup`, so it gets that user's writes.
+    /// The hostgroup is in no domain and is a user's `default_hostgroup`, so it gets that user's
+    /// writes.
     Default,
-    /// A rule names it, or statements have recently waited for it.
+    /// A rule names the hostgroup, or statements have recently waited for it.
     Destination,
     Unused,
 }
@@ -156,7 +158,7 @@ pub(super) struct PoolState {
     pub(super) queued: u64,
     /// No statement has been sent for some seconds.
     pub(super) is_stuck: bool,
-    /// Recent waits for a connection of the hostgroup that have failed or were given up.
+    /// Recent waits for a connection of the hostgroup that have failed or were abandoned.
     pub(super) failed_waits: u64,
     /// Recent logins that have succeeded.
     pub(super) opened: u64,
@@ -169,16 +171,16 @@ pub(super) struct PoolState {
 #[derive(Debug, Default)]
 pub(super) struct LimitState {
     pub(super) row: LimitRow,
-    /// Its queue has served nobody for some seconds.
+    /// The limit's queue has served nobody for some seconds.
     pub(super) is_stuck: bool,
     pub(super) recent_timeouts: u64,
 }
 
-/// What the clients of one protocol have recently met.
+/// The recent statements, errors and refused logins of one protocol's clients.
 #[derive(Debug, Default)]
 pub(super) struct ClientActivity {
     pub(super) statements: u64,
-    /// Sound statements that were not served, and the last error of that class.
+    /// The valid statements that were not served. `last_outage` is the last such error.
     pub(super) outages: u64,
     pub(super) last_outage: String,
     /// The part of `outages` that has lost a server connection.

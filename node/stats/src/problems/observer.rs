@@ -1,4 +1,5 @@
-//! Reads the node's state and counters into [`Observations`]. It waits for no worker and no peer.
+//! Reads the node's state and counters into [`Observations`], without waiting for a worker or a
+//! peer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use super::writers;
 use crate::masking::mask_quoted;
 use crate::{PROTOCOLS, Statistics};
 
-/// A pool that has sent no statement for so long is stuck.
+/// A pool that has sent no statement for this long is stuck.
 const STUCK_AFTER: Duration = Duration::from_millis(2500);
 /// The most pools that a sample keeps although their servers have left their hostgroups.
 const MAX_ABSENT_POOLS: usize = 1024;
@@ -36,7 +37,7 @@ pub(super) struct Observer {
     statistics: Arc<Statistics>,
     runtime: Arc<Runtime>,
     alerts: AlertSource,
-    /// The oldest first.
+    /// The samples, the oldest first.
     samples: VecDeque<Sample>,
     /// The index of the failover state for which `changes` were read.
     changes_index: u64,
@@ -45,7 +46,7 @@ pub(super) struct Observer {
     silent_since: BTreeMap<(Protocol, ServerAddress), Instant>,
 }
 
-/// The node's counters at one moment. The arrays are by protocol.
+/// The node's counters at one moment. The arrays are indexed by protocol.
 struct Sample {
     at: Instant,
     sessions: [SessionStats; 2],
@@ -55,7 +56,7 @@ struct Sample {
     limits: BTreeMap<(Option<HostgroupId>, String), LimitRow>,
 }
 
-/// The samples at both ends of the window, and the one that is [`STUCK_AFTER`] old.
+/// The samples at both ends of the window, and the sample that is [`STUCK_AFTER`] old.
 #[derive(Clone, Copy)]
 struct Window<'a> {
     first: &'a Sample,
@@ -114,7 +115,7 @@ impl Observer {
     pub(super) fn observe(&mut self) -> Observations {
         let (effective, now) = (self.runtime.effective(), self.sample());
         self.read_changes(&effective);
-        // The newest sample that is too old stays, so that a late look still has one to compare with.
+        // The newest expired sample stays, so that a late check still has a sample to compare with.
         while (self.samples.get(1)).is_some_and(|second| now.at - second.at >= WINDOW) {
             self.samples.pop_front();
         }
@@ -198,7 +199,8 @@ impl Observer {
         }
     }
 
-    /// A failure leaves the earlier changes, and the next look tries again.
+    /// Reads the writer changes. A failure keeps the earlier changes, and the next check tries
+    /// again.
     fn read_changes(&mut self, effective: &Effective) {
         if self.changes_index == effective.states.index {
             return;
@@ -350,7 +352,8 @@ impl Observer {
         candidates.into_iter().map(describe).collect()
     }
 
-    /// The texts are shown to stats accounts, so they lose the values that clients have sent.
+    /// The clients' recent activity. Stats accounts see the texts, so the values that clients have
+    /// sent are masked.
     fn clients(&self, protocol: Protocol, window: Window<'_>) -> ClientActivity {
         let (at, config) = (protocol.index(), self.statistics.dataplane.config());
         let errors = &window.now.errors[at];
@@ -364,7 +367,8 @@ impl Observer {
             .and_then(|login| config.side(protocol).user(&login.user))
             .filter(|user| user.name != ANY_NAME)
             .map(|user| user.name.clone());
-        // A name that is no user's may be a password that was typed into the wrong field.
+        // An unknown user name is not shown: it may be a password that was typed into the wrong
+        // field.
         let last_login = |login: &RefusedLogin| {
             let (client, message) = (&login.client, mask_quoted(&login.message));
             match &refused_user {
@@ -407,8 +411,8 @@ impl Observer {
     }
 }
 
-/// Adds the `earlier` pools with errors that `pools` lacks. A server returns to a hostgroup with its
-/// old counters, which would otherwise look like new errors.
+/// Adds the `earlier` pools with errors that `pools` lacks. A server returns to a hostgroup with
+/// its old counters, which would otherwise look like new errors.
 fn keep_absent(pools: &mut BTreeMap<PoolKey, PoolRow>, earlier: &BTreeMap<PoolKey, PoolRow>) {
     let absent = earlier
         .iter()
@@ -419,7 +423,7 @@ fn keep_absent(pools: &mut BTreeMap<PoolKey, PoolRow>, earlier: &BTreeMap<PoolKe
     pools.extend(absent);
 }
 
-/// Without the monitor's opinion, a server does not answer if all recent connects have failed.
+/// Marks a server without a monitor's vote as silent if all recent connects have failed.
 fn judge_unmonitored(seen: &mut Observations, window: Window<'_>) {
     let mut failing = BTreeMap::new();
     for (key, row) in &window.now.pools {

@@ -19,7 +19,7 @@ use crate::{PROTOCOLS, Statistics};
 /// The most silent servers that a node asks the others about.
 pub(super) const MAX_DOUBTED: usize = 100;
 
-/// A server in a request: the index of its protocol, its host and its port.
+/// A server in a request: the protocol's index, the host and the port.
 pub(crate) type DoubtedServer = (usize, String, u16);
 
 /// A node's answer to [`StatsRequest::Report`].
@@ -27,10 +27,10 @@ pub(crate) type DoubtedServer = (usize, String, u16);
 #[serde(default)]
 pub(crate) struct Report {
     problems: Vec<Reported>,
-    /// The node's wall clock; `None` from a build that tells only its problems.
+    /// The node's wall clock; `None` from a build that reports only its problems.
     time_ms: Option<u64>,
     has_quorum: bool,
-    /// The positions in the request of the servers that answer this node.
+    /// The servers that answer this node, as indexes into the request.
     reached: Vec<usize>,
 }
 
@@ -49,7 +49,7 @@ fn has_quorum(cluster: &ClusterStatus) -> bool {
 }
 
 impl Statistics {
-    /// Answers another node, to which the `doubted` servers are silent.
+    /// Answers another node, which cannot reach the `doubted` servers.
     pub(crate) fn report(&self, doubted: &[DoubtedServer]) -> Report {
         let is_reached = |(protocol, host, port): &DoubtedServer| {
             let (host, port) = (host.as_str().into(), *port);
@@ -145,8 +145,8 @@ impl Statistics {
     }
 }
 
-/// Whether a node that is part of a quorum knows another node's claim to be false. Such claims come
-/// from a node that cannot call out, has just come back, or runs an older build.
+/// Whether this node, as part of a quorum, knows another node's problem to be false. Such reports
+/// come from a node that cannot call out, has just come back, or runs an older build.
 fn is_refuted(reported: &Reported, cluster: &ClusterStatus) -> bool {
     let problem = &reported.problem;
     let is_heard = |it: &MemberStatus| it.name == problem.subject && it.role != "unreachable";

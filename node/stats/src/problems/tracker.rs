@@ -1,4 +1,5 @@
-//! Turns findings into problems: remembers since when each holds, and logs its begin and its end.
+//! Turns findings into problems. The tracker remembers how long each finding has held, and logs the
+//! start and end of each problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,12 +15,12 @@ const MAX_PROBLEMS: usize = 200;
 const MAX_TEXT: usize = 1000;
 /// The most causes of one problem.
 const MAX_CAUSES: usize = 32;
-/// The longest that a finding waits for a cause that is no problem yet.
+/// The longest time that a finding waits for its cause to become a problem.
 const MAX_WAIT_FOR_CAUSE: Duration = Duration::from_secs(10);
-/// Errors up to this time after the end of their cause still belong to it.
+/// Errors up to this time after the end of a cause still belong to that cause.
 const AFTERMATH: Duration = Duration::from_millis(2500);
 
-/// The findings of the previous look.
+/// The findings of the previous check.
 #[derive(Default)]
 pub(super) struct Tracker(BTreeMap<(Kind, Subject, String), Episode>);
 
@@ -27,7 +28,7 @@ pub(super) struct Tracker(BTreeMap<(Kind, Subject, String), Episode>);
 struct Episode {
     began: Instant,
     began_ms: u64,
-    /// The worst severity that the log has; `None` while the finding is no problem yet.
+    /// The worst severity that was logged; `None` until the finding becomes a problem.
     logged: Option<Severity>,
     /// When one of this node's problems last explained the finding.
     explained: Option<Instant>,
@@ -99,8 +100,8 @@ impl Tracker {
     }
 }
 
-/// The findings that have lasted long enough. A new one also waits for its causes, so that a
-/// consequence is never listed by itself just before them.
+/// The findings that have lasted long enough. A new finding also waits for its causes, so that a
+/// consequence is never listed alone just before its cause.
 fn ripe(current: &[(Finding, Episode)], now: Instant) -> BTreeSet<Cause> {
     let mut waiting = BTreeSet::new();
     loop {
@@ -141,7 +142,7 @@ fn report(mut finding: Finding, node: &str, began_ms: u64) -> Reported {
     let subject = &finding.subject;
     let nodes = match (finding.kind, subject) {
         (_, Subject::Node(name)) => vec![name.clone()],
-        // These are the same on all nodes, whichever has found them.
+        // These problems concern the whole cluster, whichever node has found them.
         (
             Kind::WriterChanged
             | Kind::FailoverAlert

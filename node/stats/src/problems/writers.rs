@@ -5,7 +5,7 @@ use rusqlite::Connection;
 
 use super::observations::WriterChange;
 
-/// The decisions that are searched, for each domain.
+/// The most decisions that are searched for each domain.
 const DEPTH: u32 = 20;
 
 /// The last decision that has given the writer role to another server.
@@ -35,8 +35,9 @@ pub(super) fn last_change(
     Ok(replacement(&steps.collect::<Result<Vec<_>, _>>()?))
 }
 
-/// Joins a close with the opening after it. The first opening of a domain, a further writer, and a
-/// writer that returns replace nobody. `steps` has the newest first.
+/// Finds the last replacement in `steps`, which has the newest first, by joining a close with the
+/// opening after it. A domain's first opening, an additional writer and a returning writer replace
+/// nobody.
 fn replacement(steps: &[WriterChange]) -> Option<WriterChange> {
     let mut openings = (0..steps.len()).filter(|at| !steps[*at].present.is_empty());
     openings.find_map(|at| {

@@ -1,4 +1,4 @@
-//! When the certificates in use expire. A renewed file counts once it is loaded.
+//! The expiry of the certificates in use. A renewed file counts once it is loaded.
 
 use quorumsql_config::Protocol;
 use quorumsql_runtime::tls::Certificates;
@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::Statistics;
 
-/// One for each kind of key.
+/// A signature scheme for each kind of key.
 const SCHEMES: [SignatureScheme; 4] = [
     SignatureScheme::RSA_PSS_SHA256,
     SignatureScheme::ECDSA_NISTP256_SHA256,
@@ -17,7 +17,7 @@ const SCHEMES: [SignatureScheme; 4] = [
 ];
 
 words! {
-    /// What a certificate is used for. The words are labels of metrics.
+    /// The use of a certificate. The words are labels of metrics.
     CertificateUse {
         /// Shown to clients.
         Server = "server",

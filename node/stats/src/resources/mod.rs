@@ -1,4 +1,4 @@
-//! What the node has left of its machine, and of its certificates' time.
+//! The node's use of its machine, and the expiry of its certificates.
 
 pub mod certificates;
 
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorumsql_host::process::{cpu_time, descriptor_limit, memory_bytes};
 use serde::{Deserialize, Serialize};
 
-/// The node's use of its machine at one moment. `None` = the system does not tell.
+/// The node's use of its machine at one moment. A value is `None` if the system does not report it.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
@@ -43,7 +43,7 @@ pub struct Disk {
 pub(crate) struct Meter(Option<(Instant, Duration)>);
 
 impl Meter {
-    /// Blocks while the disk does.
+    /// Reads the resources. Blocks if the disk hangs.
     pub(crate) fn read(&mut self, data_dir: &Path, needed_fds: u64) -> Resources {
         let (now, used) = (Instant::now(), cpu_time());
         let percent = |(before, used_before): (Instant, Duration)| {

@@ -11,7 +11,7 @@ use crate::checksums::ModuleChecksum;
 use crate::members::{NodeTotals, StatsRequest};
 use crate::unix_seconds;
 
-/// How long the other nodes may take to tell their configuration; the rows of one that does not are absent.
+/// How long the other nodes may take to report their configuration. A late node's rows are absent.
 const PEERS_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(super) static TABLES: &[TableTemplate] = &[
@@ -28,7 +28,8 @@ pub(super) static TABLES: &[TableTemplate] = &[
             raft_addr VARCHAR NOT NULL , term INT NOT NULL , applied_index INT NOT NULL , lag_entries INT NOT NULL , contact_ms INT , build VARCHAR NOT NULL , \
             feature_level INT NOT NULL",
     ),
-    // These two have no key: members on one host that have no admin port share `hostname` and `port`.
+    // The next two tables have no key, because members on one host that have no admin port share
+    // `hostname` and `port`.
     TableTemplate::new(
         "stats_proxysql_servers_checksums",
         checksums,
@@ -84,7 +85,8 @@ fn nodes(read: &mut TableReading<'_>) -> RowsResult {
         .collect())
 }
 
-/// This node's configuration as of the statement's state, the others' as they answer now.
+/// This node's configuration as of the statement's state, and the other nodes' current
+/// configurations.
 fn configurations(read: &TableReading<'_>) -> rusqlite::Result<Vec<NodeConfig>> {
     let status = read.of.consensus.status();
     let applied_index: i64 =
@@ -103,8 +105,8 @@ fn configurations(read: &TableReading<'_>) -> rusqlite::Result<Vec<NodeConfig>> 
     Ok(nodes)
 }
 
-/// One row per module, layer and node. The hash is that of the module's tables in the layer, so rows of two nodes are comparable where
-/// `applied_index` is equal.
+/// Returns a row for each module, layer and node. The hash covers the module's tables in the layer,
+/// so the rows of two nodes are comparable if `applied_index` is equal.
 fn config(read: &mut TableReading<'_>) -> RowsResult {
     let rows = |NodeConfig {
                     node_id,

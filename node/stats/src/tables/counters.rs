@@ -24,7 +24,7 @@ pub(super) static TABLES: &[TableTemplate] = &[
     .with_twin(),
 ];
 
-/// What the client libraries and exporters of stats accounts read.
+/// The variables that client libraries and exporters read with a stats account.
 fn variables(read: &mut TableReading<'_>) -> RowsResult {
     let version = read
         .of

@@ -142,7 +142,7 @@ fn global(read: &mut TableReading<'_>) -> RowsResult {
     Ok(rows)
 }
 
-/// The list as it is; a `_reset` table leaves it empty.
+/// Returns the list, and empties it if a `_reset` table is read.
 fn take_if<T: Clone + Default>(resets: bool, list: &mut T) -> T {
     if resets {
         std::mem::take(list)

@@ -1,4 +1,4 @@
-//! What has come of mirrored statements.
+//! The results of mirrored statements.
 
 use super::{IntoValue, RowsResult, TableReading, TableTemplate};
 

@@ -1,4 +1,5 @@
-//! The tables of the schemas `stats` and `monitor`: each is described once for both protocols, and filled when a statement reads it.
+//! The tables of the schemas `stats` and `monitor`. Each table is described once for both
+//! protocols, and filled when a statement reads it.
 
 /// A row of values of any [`IntoValue`] types.
 macro_rules! row {
@@ -40,9 +41,9 @@ type RowsResult = rusqlite::Result<Vec<Vec<Value>>>;
 struct TableTemplate {
     name: &'static str,
     rows: fn(&mut TableReading<'_>) -> RowsResult,
-    /// Its definition, ` , ` between the parts.
+    /// The column definitions, separated by ` , `.
     columns: &'static str,
-    /// There is a `…_reset` of it.
+    /// The table has a `…_reset` twin.
     has_twin: bool,
 }
 
@@ -67,7 +68,8 @@ impl TableTemplate {
         }
     }
 
-    /// A twin stands behind its table, so a statement that names both sees the counts before the reset in both.
+    /// The tables for this template. A `_reset` twin comes after its table, so a statement that
+    /// names both sees the counts before the reset in both.
     fn spelled(&self) -> impl Iterator<Item = StatsTable> {
         PROTOCOLS
             .into_iter()
@@ -86,12 +88,12 @@ impl TableTemplate {
     }
 }
 
-/// A table as users see it.
+/// A table of `stats` or `monitor`, with the name and columns of one protocol.
 #[derive(Debug)]
 pub struct StatsTable {
     /// The table's name.
     pub name: String,
-    /// Its definition, ` , ` between the parts.
+    /// The column definitions, separated by ` , `.
     pub columns: String,
     protocol: Protocol,
     rows: fn(&mut TableReading<'_>) -> RowsResult,
@@ -145,7 +147,7 @@ pub fn history_tables() -> &'static [HistoryTable] {
 }
 
 impl StatsTable {
-    /// Its rows now. `state` is the statement's view of the replicated tables. Blocks.
+    /// The table's current rows. `state` is the statement's view of the replicated tables. Blocks.
     pub fn rows(
         &self,
         of: &Statistics,
@@ -163,7 +165,7 @@ impl StatsTable {
     }
 }
 
-/// One reading of one table.
+/// The context of one read of one table.
 struct TableReading<'a> {
     of: &'a Statistics,
     state: &'a Connection,
@@ -178,12 +180,12 @@ impl TableReading<'_> {
         self.of.control.block_on(work)
     }
 
-    /// The answers of all members, and a warning for each that gives none.
+    /// The answers of all members. Adds a warning for each member that gives none.
     fn ask_members<T: DeserializeOwned>(&mut self, request: StatsRequest) -> Vec<MemberAnswer<T>> {
         self.of.ask_all(request, self.warnings)
     }
 
-    /// No rows, and a warning that says why.
+    /// Returns no rows, and adds a warning with the reason.
     fn always_empty(&mut self, why: &str) -> RowsResult {
         self.warnings
             .push(format!("{} is always empty: {why}", self.name));
@@ -191,7 +193,7 @@ impl TableReading<'_> {
     }
 }
 
-/// What can stand in a row.
+/// A type that can be the value of a column.
 pub(super) trait IntoValue {
     fn value(self) -> Value;
 }
@@ -225,5 +227,5 @@ impl<T: IntoValue> IntoValue for Option<T> {
     }
 }
 
-/// In place of what is not measured.
+/// The value of a column that is not measured.
 const NULL: Option<u64> = None;

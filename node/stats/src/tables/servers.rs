@@ -109,7 +109,8 @@ fn pool_row(row: &PoolRow, at_reset: Option<&PoolRow>) -> Vec<Value> {
     values
 }
 
-/// A `cnt_` column has what is longer than the one before it, as in `stats_*_commands_counters`.
+/// Each `cnt_` column counts only the waits above the previous column's bound, as in
+/// `stats_*_commands_counters`.
 fn waits(read: &mut TableReading<'_>) -> RowsResult {
     const BOUNDS: [u64; 6] = [1000, 10_000, 100_000, 1_000_000, 10_000_000, u64::MAX];
     let all = read
@@ -194,7 +195,7 @@ fn errors(read: &mut TableReading<'_>) -> RowsResult {
         .collect())
 }
 
-/// As the monitor's last role check found them. No binlog is read, so there are no `events`.
+/// The GTIDs from the monitor's last role check. No binlog is read, so `events` is NULL.
 fn gtids(read: &mut TableReading<'_>) -> RowsResult {
     let servers: BTreeSet<_> = read
         .of

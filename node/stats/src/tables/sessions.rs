@@ -57,7 +57,7 @@ fn processes(read: &mut TableReading<'_>) -> RowsResult {
     ))
 }
 
-/// Who has held a connection longest comes first.
+/// The sessions that hold server connections, the longest first.
 fn holders(read: &mut TableReading<'_>) -> RowsResult {
     const HELD_MS: usize = 9;
     let request =
@@ -108,7 +108,8 @@ fn users(read: &mut TableReading<'_>) -> RowsResult {
         read.of.dataplane.clients_by_user(read.protocol),
     );
     let side = config.side(read.protocol);
-    // Looked-up users are listed while they have sessions. Names with a NUL are those of MCP targets.
+    // Looked-up users are listed while they have sessions. A name with a NUL belongs to an MCP
+    // target.
     let present = clients
         .iter()
         .filter(|(name, count)| **count > 0 && !name.contains('\0'));

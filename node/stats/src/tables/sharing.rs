@@ -1,8 +1,9 @@
-//! Connection sharing: the verdict on each database, and what has pinned sessions.
+//! Connection sharing: the `verdict` on each database, and the statements that have pinned
+//! sessions.
 
 use super::{RowsResult, TableReading, TableTemplate};
 
-/// Objects that one row names.
+/// The most objects that one row names.
 const NAMED: usize = 100;
 
 pub(super) static TABLES: &[TableTemplate] = &[

@@ -1,4 +1,4 @@
-//! Statements: by digest, by command class, by rule, and those that are prepared.
+//! Statements by digest, by command class and by rule, and prepared statements.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -11,7 +11,8 @@ use rusqlite::types::Value;
 use super::{IntoValue, NULL, RowsResult, TableReading, TableTemplate};
 use crate::unix_seconds;
 
-/// The percentiles and the class are columns of our own. History has all but the class.
+/// ProxySQL's columns, plus the percentiles and the class. The history has all columns but the
+/// class.
 pub(super) const DIGEST_COLUMNS: &str = "hostgroup INT , {schemaname|database} VARCHAR NOT NULL , username VARCHAR NOT NULL , client_address VARCHAR NOT \
         NULL , digest VARCHAR NOT NULL , digest_text VARCHAR NOT NULL , count_star INTEGER NOT NULL , first_seen INTEGER \
         NOT NULL , last_seen INTEGER NOT NULL , sum_time INTEGER NOT NULL , min_time INTEGER NOT NULL , max_time INTEGER \
@@ -62,7 +63,7 @@ fn digests(read: &mut TableReading<'_>) -> RowsResult {
     Ok(rows)
 }
 
-/// In the columns that `stats_*_query_digest` and its history have in common.
+/// The rows in the columns that `stats_*_query_digest` and its history have in common.
 pub(crate) fn digest_rows(digests: Vec<DigestRow>) -> Vec<Vec<Value>> {
     let now = unix_seconds(SystemTime::now());
     let row = |row: DigestRow| {
@@ -92,7 +93,7 @@ pub(crate) fn digest_rows(digests: Vec<DigestRow>) -> Vec<Vec<Value>> {
             ]
             .map(IntoValue::value),
         );
-        // A cell's middle may lie outside of what was measured.
+        // The middle of a histogram bucket may lie outside the measured range.
         values.extend([500, 950, 990].map(|per_mille| {
             row.percentiles
                 .get(per_mille)
@@ -105,10 +106,10 @@ pub(crate) fn digest_rows(digests: Vec<DigestRow>) -> Vec<Vec<Value>> {
     digests.into_iter().map(row).collect()
 }
 
-/// In the columns of `*_query_events`; without an `id`, SQLite gives one.
+/// The row in the columns of `*_query_events`. Without an `id`, SQLite assigns one.
 pub(crate) fn event_row(id: Option<i64>, event: &QueryEvent) -> Vec<Value> {
     let (server, error) = (event.server.as_ref(), event.error.as_ref());
-    // PostgreSQL has no error numbers, so its errors say their SQLSTATE.
+    // PostgreSQL has no error numbers, so the message begins with the SQLSTATE.
     let message = error.map(|error| match error.number {
         0 => format!("{} {}", error.sqlstate, error.message),
         _ => error.message.clone(),
@@ -180,7 +181,8 @@ fn rules(read: &mut TableReading<'_>) -> RowsResult {
         .collect())
 }
 
-/// One row for all statements of a digest. Workers share no ids, so there is no `global_stmt_id`.
+/// Returns one row for all prepared statements of a digest. Workers share no ids, so
+/// `global_stmt_id` is NULL.
 fn prepared(read: &mut TableReading<'_>) -> RowsResult {
     let mut handles = BTreeMap::<_, (u64, u64)>::new();
     for row in read.wait(read.of.dataplane.prepared_statements(read.protocol)) {

@@ -50,7 +50,7 @@ pub(super) static TABLES: &[TableTemplate] = &[
 
 type Rows = Vec<Vec<Value>>;
 
-/// The rows of both protocols, each behind the name of its own.
+/// The rows of both protocols, each with the protocol's name as the first column.
 fn of_both(read: &TableReading<'_>, rows: fn(&TableReading<'_>, Protocol) -> Rows) -> RowsResult {
     let of_one = |protocol| {
         let named = move |row| [row![spell("{mysql|pgsql}", protocol)], row].concat();

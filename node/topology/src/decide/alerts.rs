@@ -1,4 +1,4 @@
-//! The alerts that follow from roles and observations. Each says what is wrong and what to do.
+//! The alerts that follow from roles and observations. Each alert names the fault and the remedy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use crate::{GroupFacts, Readers, Reason, Role, ServerFacts, Vote};
 /// A server that takes longer to start may never accept connections, like a standby with `hot_standby=off`.
 const SLOW_START: Duration = Duration::from_secs(60);
 
-/// For how long a replica may be away or stopped without an alert, as it is while it is repointed.
+/// How long a replica may be away or stopped without an alert, which covers a change of its source.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(3);
 
-/// Adds them to the draft.
+/// Adds all current alerts to the draft.
 pub(super) fn raise(draft: &mut Draft<'_>) {
     for at in draft.select(|server| !server.in_downtime) {
         of_role(draft, at);
         of_votes(draft, at);
         let server = draft.servers[at];
-        // The executor says what to do with a former writer.
+        // The executor's own alert gives the advice for a former writer.
         let is_advised = draft.is_managed() && server.after.latched && !server.is_exempt();
         if !server.is_writer() && !server.member.disabled && !is_advised {
             of_unreached_replica(draft, at);
@@ -44,7 +44,7 @@ fn of_role(draft: &mut Draft<'_>, at: usize) {
         draft.domain.id.in_sql(),
     );
     let rejoin = "make it a read-only replica of the writer";
-    // A command is advised only if it would be carried out.
+    // An alert advises a command only if the command would be accepted.
     let is_rebuilt = reason == Reason::WrongCluster
         && request::common_identity(draft).is_ok_and(|common| Some(common) != draft.identity);
     let (kind, advice) = match reason {
@@ -149,7 +149,7 @@ fn of_votes(draft: &mut Draft<'_>, at: usize) {
     }
 }
 
-/// A server that is dead, or whose row has a wrong name or port.
+/// Raises the alert for a server that is dead, or whose row has a wrong name or port.
 fn of_unreached_replica(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
     let error = server
@@ -171,7 +171,7 @@ fn of_unreached_replica(draft: &mut Draft<'_>, at: usize) {
     }
 }
 
-/// A reader that does not replicate although the writer is well.
+/// Raises the alert for a reader that does not replicate although the writer is healthy.
 fn of_stopped_replica(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
     let writer = draft.writer().map(|writer| draft.servers[writer]);
@@ -259,7 +259,7 @@ fn of_domain(draft: &mut Draft<'_>) {
     }
 }
 
-/// Members of the replication group that have no row.
+/// Raises an alert for each member of the replication group that has no row.
 fn unknown_members(draft: &mut Draft<'_>) {
     fn group(facts: Option<&ServerFacts>) -> Option<&GroupFacts> {
         if let ServerFacts::Group(facts) = facts? {

@@ -1,4 +1,4 @@
-//! What one member of a Galera cluster or a replication group is fit for.
+//! The fitness of each member of a Galera cluster or a replication group.
 
 use super::draft::Draft;
 use super::memory::Topic;
@@ -10,18 +10,18 @@ use crate::{DONOR, Group, JOINED, Reason, Role, ServerFacts};
 /// The state of a member, from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Condition {
-    /// It must not be used.
+    /// The member must not be used.
     Unusable(Reason),
-    /// Too little is known: it keeps its role.
+    /// Too little is known, so the member keeps its role.
     Unknown,
-    /// It is used only if no other member can be.
+    /// The member is used only as a last resort.
     Impaired(Reason),
-    /// It stays in use, but is promoted only if no other member can be.
+    /// The member stays in use, but becomes the writer only as a last resort.
     Busy(Reason),
     Fit,
 }
 
-/// The condition of each member; `None` while they disagree on who is in the group.
+/// The condition of each member; `None` while the members disagree on who is in the group.
 pub(super) fn conditions(draft: &mut Draft<'_>, settings: Group) -> Option<Vec<Condition>> {
     let outdated = views::outdated(draft)?;
     Some(
@@ -31,7 +31,7 @@ pub(super) fn conditions(draft: &mut Draft<'_>, settings: Group) -> Option<Vec<C
     )
 }
 
-/// The safety conditions, which are never relaxed and ignore `retry_down`.
+/// Checks the safety conditions, which are never relaxed and ignore `retry_down`.
 fn unusable(draft: &mut Draft<'_>, at: usize, outdated: &[usize]) -> Option<Condition> {
     let server = draft.servers[at];
     let reason = if server.is_exempt() {
@@ -64,7 +64,8 @@ fn unusable(draft: &mut Draft<'_>, at: usize, outdated: &[usize]) -> Option<Cond
         None
     } else if matches!(server.facts, Some(ServerFacts::Galera(node)) if node.local_state == JOINED)
     {
-        // Every donor passes through this state when it has finished, so a later answer has to show it again.
+        // Every donor passes through Joined when it has finished, so a later answer must show the
+        // state again.
         let streak = draft.note(at, Topic::Joined);
         (streak.persists() && draft.probed_since(at, streak.since + streak.duration / 2))
             .then_some(Reason::Starting)
@@ -74,7 +75,7 @@ fn unusable(draft: &mut Draft<'_>, at: usize, outdated: &[usize]) -> Option<Cond
     Some(reason.map_or(Condition::Unknown, Condition::Unusable))
 }
 
-/// The soft conditions, with `retry_down` and `retry_up`.
+/// Checks the soft conditions, to which `retry_down` and `retry_up` apply.
 fn usable(draft: &mut Draft<'_>, at: usize, settings: Group) -> Condition {
     let (server, policy) = (draft.servers[at], &draft.domain.policy);
     let was_out = !server.before.role.serves() || server.before.reason == Reason::LastResort;
@@ -106,7 +107,8 @@ fn usable(draft: &mut Draft<'_>, at: usize, settings: Group) -> Condition {
     }
 }
 
-/// Checks desync and the receive queue. A member that is out returns at half of the limit that took it out.
+/// Checks desync and the receive queue. A member that was taken out returns only at half of the
+/// limit, which prevents flapping.
 fn soft_fault(server: &DraftServer<'_>, facts: &ServerFacts, settings: Group) -> Option<Reason> {
     let ServerFacts::Galera(node) = facts else {
         return None;

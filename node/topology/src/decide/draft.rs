@@ -1,4 +1,4 @@
-//! A judgement in the making, and the rules that all kinds of domains share.
+//! The working state of one evaluation, and the rules that all kinds of domains share.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -14,13 +14,14 @@ use crate::{
     Assignment, Domain, DomainState, PromotionRule, Reason, Role, SegmentPolicy, ServerFacts,
 };
 
-/// How long the first decision waits for servers on which there is no verdict, so that the best one is chosen and not the fastest.
+/// How long the first decision waits for servers without a verdict, so that the best server is
+/// chosen and not the fastest.
 const FIRST_VERDICTS: Duration = Duration::from_secs(5);
 
 /// Why a server cannot become the writer.
 pub(super) type Obstacle = (Reason, &'static str);
 
-/// The roles of a domain while they are worked out. Servers are named by their index in `servers`.
+/// The roles of a domain during an evaluation. A server is identified by its index in `servers`.
 pub(super) struct Draft<'a> {
     pub(super) domain: &'a Domain,
     pub(super) state: &'a DomainState,
@@ -31,7 +32,7 @@ pub(super) struct Draft<'a> {
     pub(super) first: bool,
     pub(super) identity: Option<&'a str>,
     pub(super) highest_timeline: u32,
-    /// The reason of the decision, where it is not that of the most important change.
+    /// The reason of the decision, if it differs from the reason of the most important change.
     pub(super) reason: Option<Reason>,
     /// Why the writer role is not given or moved now.
     pub(super) hold: Option<String>,
@@ -78,7 +79,7 @@ impl<'a> Draft<'a> {
         self.state.is_managed(self.domain)
     }
 
-    /// Whether the executor is moving it now.
+    /// Whether the executor is moving the writer role now.
     pub(super) fn is_promoting(&self) -> bool {
         self.is_managed() && self.state.promotion.step.is_some()
     }
@@ -91,8 +92,8 @@ impl<'a> Draft<'a> {
             && (of_writer.is_none() || self.domain.shares_storage(of_writer))
     }
 
-    /// Whether the server is a writer that was lost on shared storage, and has not been found
-    /// writable beside its successor since. The service may well make it the next writer.
+    /// Whether the server is a lost writer on shared storage that has not been found writable
+    /// beside its successor. The database service may well make such a server the next writer.
     pub(super) fn may_write_again(&self, at: usize) -> bool {
         self.servers[at].after.role == Role::Offline && self.shares_storage(at)
     }
@@ -109,7 +110,7 @@ impl<'a> Draft<'a> {
         self.servers.iter().position(DraftServer::is_writer)
     }
 
-    /// `a:3306, b:3306`, in an order that does not depend on observations.
+    /// Formats `a:3306, b:3306`, in an order that does not depend on observations.
     pub(super) fn names(&self, servers: &[usize]) -> String {
         let sorted: BTreeSet<_> = servers
             .iter()
@@ -126,7 +127,7 @@ impl<'a> Draft<'a> {
         self.servers[at].after = Assignment::new(role, reason);
     }
 
-    /// Quarantines a server. A latch that it has stays.
+    /// Quarantines a server, and keeps an existing latch.
     pub(super) fn quarantine(&mut self, at: usize, reason: Reason, latch: bool) {
         let after = &mut self.servers[at].after;
         *after = Assignment {
@@ -161,7 +162,8 @@ impl<'a> Draft<'a> {
         self.alert(kind, at, text);
     }
 
-    /// Whether the server says something, and a second observer has heard it too. If only that is missing, asks for a burst.
+    /// Whether the server's facts pass `test`, and a second observer agrees. Requests a probe burst
+    /// if only the second observer is missing.
     pub(super) fn confirmed(&mut self, at: usize, test: impl Fn(&ServerFacts) -> bool) -> bool {
         let server = self.servers[at];
         if !server.facts.is_some_and(&test) {
@@ -174,7 +176,8 @@ impl<'a> Draft<'a> {
         confirmed
     }
 
-    /// Whether the server's facts come from a probe that began after `moment`. If not, asks for a burst.
+    /// Whether the server's facts come from a probe that began after `moment`. Requests a probe
+    /// burst if not.
     pub(super) fn probed_since(&mut self, at: usize, moment: Instant) -> bool {
         let newer = self.servers[at].ballot.probed_at() > Some(moment);
         if !newer {
@@ -192,7 +195,7 @@ impl<'a> Draft<'a> {
         )
     }
 
-    /// The same, once a second observer has found a fault too.
+    /// Like [`Self::fault`], but only once a second observer has found a fault too.
     pub(super) fn confirmed_fault(&mut self, at: usize) -> Option<Reason> {
         let (identity, timeline) = (self.identity, self.highest_timeline);
         self.fault(at).filter(|_| {
@@ -215,7 +218,7 @@ impl<'a> Draft<'a> {
         !awaited.is_empty()
     }
 
-    /// What keeps a server from the writer role even if an operator asks for it with FORCE.
+    /// The obstacle that keeps a server from the writer role even if an operator uses FORCE.
     pub(super) fn obstacle(&self, at: usize) -> Option<Obstacle> {
         let server = &self.servers[at];
         Some(match self.fault(at) {
@@ -239,7 +242,7 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Whether a server may be opened automatically. If not, notes why.
+    /// Whether a server may become the writer automatically. Records the reason if not.
     pub(super) fn eligible(&mut self, at: usize) -> bool {
         let (server, policy) = (&self.servers[at], &self.domain.policy);
         let why = match self.obstacle(at) {
@@ -262,7 +265,7 @@ impl<'a> Draft<'a> {
         false
     }
 
-    /// Whether opening the server would give the role to another one than had it last.
+    /// Whether the server differs from the last writer.
     pub(super) fn is_new_writer(&self, at: usize) -> bool {
         !self.first && !self.had_role_last(&self.servers[at])
     }
@@ -288,13 +291,15 @@ impl<'a> Draft<'a> {
             .any(|server| self.had_role_last(server) && server.has_stepped_down())
     }
 
-    /// Whether opening the server counts against the budget, which is for writers that fail.
+    /// Whether opening the server counts against `failover-openings_max`, which limits only the
+    /// replacement of failed writers.
     pub(super) fn counts_as_opening(&self, at: usize) -> bool {
         self.is_new_writer(at) && !self.is_last_machine(at) && !self.is_orderly()
     }
 }
 
-/// The cluster identity of the writer; without one, that of the writable server with which most others agree.
+/// The writer's cluster identity. Without a writer, the identity of the writable server with which
+/// most other servers agree.
 fn usual_identity<'a>(servers: &[DraftServer<'a>]) -> Option<&'a str> {
     let identity = |server: &DraftServer<'a>| server.facts?.cluster_identity();
     let sharing = |server: &DraftServer<'a>| {

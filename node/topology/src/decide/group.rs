@@ -47,7 +47,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, settings: Group) {
     }
 }
 
-/// Whether it is a replication group in single-primary mode.
+/// Whether the domain is a replication group in single-primary mode.
 pub(super) fn elects_its_primary(draft: &Draft<'_>) -> bool {
     let elects = |facts: &ServerFacts| matches!(facts, ServerFacts::Group(member) if member.single_primary && member.is_viable());
     draft.servers.iter().any(|server| {
@@ -58,7 +58,8 @@ pub(super) fn elects_its_primary(draft: &Draft<'_>) -> bool {
     })
 }
 
-/// The primary that the group elected. While it elects one, the old one keeps the role: each node has stopped using it by itself.
+/// The primary that the group has elected. The old primary keeps the role during an election, which
+/// is safe because each node has already stopped using that server.
 fn elected(draft: &mut Draft<'_>, conditions: &[Condition]) -> Vec<usize> {
     let mut incumbents = draft.select(DraftServer::was_writer);
     let claiming = draft
@@ -86,7 +87,7 @@ fn elected(draft: &mut Draft<'_>, conditions: &[Condition]) -> Vec<usize> {
     incumbents
 }
 
-/// All members that may write, best first. A writer of which too little is known comes before all others.
+/// All members that may write, best first. A writer whose state is unknown comes before all others.
 fn chosen(draft: &mut Draft<'_>, conditions: &[Condition]) -> Vec<usize> {
     let mut writers = draft.select(|server| !is_barred(server));
     writers.retain(|at| match conditions[*at] {
@@ -101,12 +102,12 @@ fn chosen(draft: &mut Draft<'_>, conditions: &[Condition]) -> Vec<usize> {
     writers
 }
 
-/// Whether the configuration keeps it from writing.
+/// Whether the configuration bars the server from the writer role.
 fn is_barred(server: &DraftServer<'_>) -> bool {
     server.member.disabled || server.member.rule == PromotionRule::MustNot
 }
 
-/// The role of a member that does not write.
+/// Assigns the role of a member that does not write.
 pub(super) fn assign_other(draft: &mut Draft<'_>, at: usize, condition: Condition) {
     let server = draft.servers[at];
     let (role, reason) = match condition {
@@ -135,7 +136,8 @@ pub(super) fn assign_other(draft: &mut Draft<'_>, at: usize, condition: Conditio
     }
 }
 
-/// Never-empty: soft faults do not take away the last writer, nor the last member that serves.
+/// Keeps the domain in service: soft faults remove neither the last writer nor the last serving
+/// member.
 fn use_last_resort(draft: &mut Draft<'_>, conditions: &[Condition], settings: Group) {
     let mut spare: Vec<usize> = (0..conditions.len())
         .filter(|at| matches!(conditions[*at], Condition::Busy(_) | Condition::Impaired(_)))

@@ -1,5 +1,5 @@
-//! Evidence that a server lacks writes which the last writer has acknowledged. A position that was
-//! cleared is no such evidence; what the server had before it was cleared may be.
+//! Finds evidence that a server lacks writes which the last writer has acknowledged. A cleared
+//! position is no such evidence, but the server's position before the clearing may be.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,26 +11,27 @@ use super::server::DraftServer;
 use crate::verdict::Verdict;
 use crate::{MysqlFacts, PgsqlFacts, Position, Reason, ServerFacts};
 
-/// Characters of a position in a message: a GTID set has no limit.
+/// The most characters of a position in a message. A GTID set can be of any length.
 const MAX_POSITION: usize = 400;
 
-/// What is remembered of a MySQL replica in case its position is cleared.
+/// The recent progress of a MySQL replica, kept in case the replica's position is cleared.
 #[derive(Clone, Debug)]
 pub(super) struct Trail {
     machine: Option<String>,
-    /// Its last answer that was not cleared, and when it was asked for.
+    /// The last answer before any clearing. `seen_at` is the start of that probe.
     facts: Arc<MysqlFacts>,
     seen_at: Instant,
-    /// When its position last changed.
+    /// When the replica's position last changed.
     advanced_at: Instant,
-    /// The oldest position of the writer that it still lacked then, and since when.
+    /// The oldest position of the writer that the replica still lacked in that answer, and since
+    /// when.
     owed: Option<(Position, Instant)>,
-    /// When it was first seen without that position.
+    /// When the replica was first seen with a cleared position.
     cleared_at: Option<Instant>,
 }
 
 impl Trail {
-    /// Adds the server's newest answer. `is_open` = the writer takes writes.
+    /// Adds the server's newest answer. `is_open` means that the writer takes writes.
     pub(super) fn extend(
         earlier: Option<Self>,
         server: &DraftServer<'_>,
@@ -48,7 +49,8 @@ impl Trail {
         };
         let (advanced_at, owed) = match earlier.filter(is_same) {
             Some(mut trail) if facts.is_cleared_since(&trail.facts) => {
-                // Beside a writer that goes on, it falls behind unseen.
+                // While the writer keeps writing, a replica with a cleared position may fall behind
+                // unnoticed.
                 let cleared_at = *trail.cleared_at.get_or_insert(seen_at);
                 let is_outrun = is_open && seen_at - cleared_at >= TRANSITION;
                 return (!is_outrun).then_some(trail);
@@ -74,8 +76,8 @@ impl Trail {
         })
     }
 
-    /// Whether it cannot have applied `written` between its last answer and its promotion. In an
-    /// `orderly` switchover the manager waits for a replica that is catching up.
+    /// Whether the replica cannot have applied `written` between its last answer and its promotion.
+    /// In an `orderly` switchover, the failover manager waits for a replica that is catching up.
     fn has_missed(&self, written: &Position, orderly: bool) -> bool {
         let sources = self.facts.sources.as_deref();
         let is_stopped = sources.is_some_and(|all| !all.iter().any(|source| source.applying));
@@ -88,7 +90,7 @@ impl Trail {
     }
 }
 
-/// Why a writable server may not have what the last writer had.
+/// Why a writable server may lack writes of the last writer.
 pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKind, &'static str)> {
     let server = &draft.servers[at];
     let is_successor = draft.is_new_writer(at) && !draft.is_last_machine(at);
@@ -112,13 +114,13 @@ pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKin
     }
 }
 
-/// Whether a PostgreSQL primary on the last writer's timeline may have gone its own way.
+/// Whether a PostgreSQL primary on the last writer's timeline may be a diverged copy.
 fn is_clone(draft: &Draft<'_>, server: &DraftServer<'_>) -> bool {
     let last = draft
         .servers
         .iter()
         .find(|other| other.wrote_last() || draft.memory.writers.contains(other.address()));
-    // Where the last writer's row is gone, a new row may be the same server under another name.
+    // If the last writer's row is gone, a new row may be the same server under another name.
     let handed_over = last.map_or(
         matches!(server.before.reason, Reason::New | Reason::Configured),
         DraftServer::is_read_only,
@@ -159,7 +161,7 @@ pub(super) fn positions(draft: &Draft<'_>, at: usize) -> String {
             "had {} before its position was cleared",
             text(trail.facts.position.as_ref())
         ),
-        // Its own writes would hide what it lacks.
+        // The server's local writes would hide the missing transactions.
         (None, Some(ServerFacts::Mysql(facts))) if facts.replicated.is_some() => {
             format!("has replicated {}", text(facts.replicated.as_ref()))
         }

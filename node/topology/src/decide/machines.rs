@@ -1,5 +1,6 @@
-//! The machines behind the servers' names. A name can move, two names can lead to one machine, and
-//! nodes learn of a move at different times. The writer role belongs to a machine.
+//! Tracks the machines behind the servers' names. A name can move, two names can lead to one
+//! machine, and nodes learn of a move at different times. The writer role therefore belongs to a
+//! machine.
 
 use std::time::Duration;
 
@@ -10,22 +11,22 @@ use super::server::{DraftServer, writable};
 use crate::verdict::Verdict;
 use crate::{Domain, DomainState, Reason, Role};
 
-/// For how long nodes that disagree are asked to look the name up again: a usual TTL, twice.
+/// How long nodes that disagree are asked to resolve the name again: twice a usual TTL.
 const LOOKUP_TIME: Duration = Duration::from_secs(120);
 
-/// Whether another machine behind this server's name takes a decision before it gets writes.
+/// Whether another machine behind this server's name needs a decision before it gets writes.
 pub(super) fn is_pinned(domain: &Domain, state: &DomainState, server: &DraftServer<'_>) -> bool {
     let has_one_primary = domain.kind.group().is_none() && !domain.has_independent_writers();
     let is_automatic = domain.policy.active && !state.frozen && !server.is_exempt();
     server.was_writer() && has_one_primary && is_automatic
 }
 
-/// Admits one machine under each name, and bars the nodes that reach another.
+/// Admits one machine under each name, and bars writes from the nodes that reach another machine.
 pub(super) fn compare(draft: &mut Draft<'_>) {
     (draft.memory.admissions, draft.memory.admitted) = Default::default();
     for at in 0..draft.servers.len() {
         let server = draft.servers[at];
-        // A readers' name may well lead to another replica each time.
+        // A name for readers may well lead to a different replica each time.
         let may_write = server.was_writer()
             || (server.ballot.all()).any(|one| one.fresh_facts().is_some_and(writable));
         let matters = may_write && !draft.domain.has_independent_writers();
@@ -54,7 +55,7 @@ pub(super) fn compare(draft: &mut Draft<'_>) {
     }
 }
 
-/// Whether nodes reach different machines even when all are asked again. Raises the alert.
+/// Whether nodes reach different machines even after all have probed again. Raises the alert if so.
 fn is_split(draft: &mut Draft<'_>, at: usize) -> bool {
     let server = draft.servers[at];
     let answers = || (server.ballot.all()).filter(|one| one.fresh_machine().is_some());
@@ -81,7 +82,7 @@ fn is_split(draft: &mut Draft<'_>, at: usize) -> bool {
     true
 }
 
-/// Takes the role from a writer whose name has moved, and makes other names of its machine
+/// Takes the role from a writer whose name has moved, and makes the other names of that machine
 /// candidates.
 pub(super) fn follow_names(draft: &mut Draft<'_>) {
     for at in draft.select(DraftServer::is_writer) {
@@ -106,8 +107,8 @@ pub(super) fn follow_names(draft: &mut Draft<'_>) {
     }
 }
 
-/// Lets a server read if it is another name of the writer's machine; `false` = it is not. Such a
-/// name is no second writer, and a latch that it has was meant for another machine.
+/// Returns whether the server is another name of the writer's machine, and lets such an alias read.
+/// An alias is no second writer, and any latch on the alias was meant for another machine.
 pub(super) fn assign_alias(draft: &mut Draft<'_>, at: usize) -> bool {
     let server = draft.servers[at];
     let is_alias = match draft.writer().map(|writer| draft.servers[writer]) {
@@ -123,7 +124,7 @@ pub(super) fn assign_alias(draft: &mut Draft<'_>, at: usize) -> bool {
     is_alias
 }
 
-/// Keeps one candidate for each machine: the last writer's name, else the best.
+/// Keeps one candidate for each machine: the last writer's name, or else the best name.
 pub(super) fn drop_aliases(draft: &Draft<'_>, candidates: &mut Vec<usize>) {
     let all = candidates.clone();
     candidates.retain(|at| {

@@ -1,4 +1,5 @@
-//! What the holder remembers of a domain between two judgements: for how long conditions have held. A new holder starts with nothing.
+//! The leader's memory of a domain between two evaluations, mainly how long conditions have held. A
+//! new leader starts with an empty memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -11,33 +12,35 @@ use super::plan::Admission;
 use super::server::DraftServer;
 use crate::{Domain, DomainState, Observation, Position, Role, ServerFacts, Vote};
 
-/// How long a state that servers normally just pass through must last before it counts.
+/// How long a normally transient state must last before it counts.
 pub(super) const TRANSITION: Duration = Duration::from_secs(1);
 
-/// The holder's counters of one domain.
+/// The leader's memory of one domain.
 #[derive(Clone, Debug, Default)]
 pub struct RoundMemory {
-    /// Conditions noted by this judgement, and by the previous one. A condition that one judgement does not note has ended.
+    /// The conditions noted by this evaluation; `previous` has those of the last. A condition ends
+    /// when an evaluation does not note it.
     current: BTreeMap<(ServerAddress, Topic), Onset>,
     previous: BTreeMap<(ServerAddress, Topic), Onset>,
-    /// The writers, or the last ones while there are none, and since when this holder knows them.
+    /// The writers, or the last writers while there are none. `writers_since` is when this leader
+    /// first saw them.
     pub(super) writers: Vec<ServerAddress>,
     writers_since: Option<Instant>,
     /// The machine that the last writer's name led to.
     pub(super) machine: Option<String>,
-    /// The previous judgement found no writer.
+    /// The previous evaluation found no writer.
     was_closed: bool,
-    /// How far each MySQL replica was seen to come.
+    /// The observed progress of each MySQL replica.
     pub(super) trails: BTreeMap<ServerAddress, Trail>,
     /// The machine that may get writes under each name; `None` = any.
     pub(super) admitted: BTreeMap<ServerAddress, Option<String>>,
-    /// What voters have to be told about the machines that they reach.
+    /// The corrections for voters that wrongly send, or wrongly withhold, writes to a machine.
     pub admissions: Vec<Admission>,
-    /// How far the last writer was seen to come. It outlasts that server's role and row.
+    /// The last writer's furthest observed position, which outlasts that server's role and row.
     pub(super) written: Option<Position>,
-    /// PostgreSQL servers seen in recovery since the writer is known.
+    /// The PostgreSQL servers that were seen in recovery since `writers_since`.
     pub(super) standbys: BTreeSet<ServerAddress>,
-    /// Readers of a pair that were seen writable and have not been quarantined for it.
+    /// The readers of a pair that were seen writable and have not been quarantined for that.
     pub(super) were_writable: BTreeSet<ServerAddress>,
 }
 
@@ -64,7 +67,7 @@ pub(super) enum Topic {
     Stopped,
 }
 
-/// How things stood when a condition was first noted.
+/// The state at the moment when a condition was first noted.
 #[derive(Clone, Debug)]
 struct Onset {
     at: Instant,
@@ -73,25 +76,25 @@ struct Onset {
     position: Option<Position>,
 }
 
-/// For how long a condition has held without a break.
+/// The time for which a condition has held without a break.
 pub(super) struct Streak {
     pub(super) since: Instant,
     pub(super) duration: Duration,
-    /// Rounds in which most observers saw it, the first one included.
+    /// The rounds in which most observers saw the condition, including the first round.
     pub(super) rounds: u64,
-    /// What the server had applied at the start.
+    /// The position that the server had applied at the start.
     pub(super) position: Option<Position>,
 }
 
 impl Streak {
-    /// Whether it has lasted too long to be a transition.
+    /// Whether the condition has lasted too long to be transient.
     pub(super) fn persists(&self) -> bool {
         self.duration >= TRANSITION
     }
 }
 
 impl RoundMemory {
-    /// Starts a judgement.
+    /// Starts an evaluation.
     pub(super) fn begin(
         &mut self,
         domain: &Domain,
@@ -128,8 +131,9 @@ impl RoundMemory {
         });
     }
 
-    /// Another machine behind the writer's name takes a decision if nodes withhold their writes
-    /// from it. They do not after a restart, which also changes PostgreSQL's identity.
+    /// Tracks the writer's machine. Another machine behind the writer's name needs a decision only
+    /// if nodes withhold writes from that machine. Nodes do not withhold after a restart, which
+    /// also changes PostgreSQL's machine identity.
     fn update_machine(
         &mut self,
         domain: &Domain,
@@ -157,21 +161,21 @@ impl RoundMemory {
         }
     }
 
-    /// Whether the last judgement lets `machine` get writes under the name `server`.
+    /// Whether the last evaluation lets `machine` get writes under the name `server`.
     pub fn admits(&self, server: &ServerAddress, machine: &str) -> bool {
         let admitted = self.admitted.get(server);
         admitted.is_some_and(|only| only.as_deref().is_none_or(|only| only == machine))
     }
 
-    /// Whether `machine` is known to be another one than the last writer.
+    /// Whether `machine` is known to differ from the last writer's machine.
     pub(super) fn is_other_machine(&self, machine: Option<&str>) -> bool {
         machine
             .zip(self.machine.as_deref())
             .is_some_and(|(one, other)| one != other)
     }
 
-    /// A writer that answers is believed. Of a lost one the furthest position counts: nodes that
-    /// restart take their answers with them.
+    /// Tracks the writer's acknowledged position. A writer that answers is believed. For a lost
+    /// writer the furthest known position counts, because a node that restarts forgets its answers.
     fn update_written(&mut self, state: &DomainState, writer: Option<&DraftServer<'_>>) {
         let answer = writer
             .filter(|writer| !self.is_other_machine(writer.machine))

@@ -1,12 +1,13 @@
-//! Which server gets which role. Pure: the holder supplies observations and time, and commits the result.
+//! Assigns the roles of a domain's servers. The leader supplies observations and time, and commits
+//! the result.
 //!
 //! ```text
 //! Domain + DomainState + Survey ─► Draft ─► pair, replicas (asynchronous replication)          ─► outcome ─► Plan
 //!                                        └► views, condition, group (Galera, Group Replication) ─┘
 //! ```
-//! `machines` looks behind the servers' names, `loss` weighs the evidence that a successor lacks
-//! writes, and `overrides` that of local overrides. `request` makes plans of the same kind from an
-//! operator's command.
+//! `machines` tracks the machines behind host names, `loss` checks whether a successor lacks
+//! writes, and `overrides` accounts for local overrides. `request` makes the same kind of plan from
+//! an operator's command.
 
 mod alerts;
 mod condition;
@@ -33,7 +34,8 @@ pub use self::request::{RoleRequest, request};
 use super::verdict::Survey;
 use crate::{Domain, DomainKind, DomainState};
 
-/// What should change in `domain` now. Calling it more often changes nothing: `memory` counts the monitor's rounds, not calls.
+/// Evaluates `domain`, and returns the changes that are due. Extra calls do not hasten a decision,
+/// because `memory` counts the monitor's rounds and not the calls.
 pub fn decide(
     domain: &Domain,
     state: &DomainState,

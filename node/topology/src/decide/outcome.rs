@@ -1,4 +1,4 @@
-//! From the roles of a draft to a plan: what may be committed now, and how it is explained.
+//! Turns a draft into a plan: the changes that may be committed now, with their explanation.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::{MinorityPolicy, Phase, Reason, Role};
 /// The most quarantines that a domain keeps of servers without a row.
 const MAX_DEPARTED: usize = 1024;
 
-/// The plan of the holder itself.
+/// The plan for an automatic decision.
 pub(super) fn automatic(mut draft: Draft<'_>) -> Plan {
     let veto = if draft.is_promoting() {
         Some("a promotion is under way")
@@ -54,7 +54,8 @@ pub(super) fn automatic(mut draft: Draft<'_>) -> Plan {
     plan(draft, None)
 }
 
-/// The plan for an operator's request. It is outside the opening budget, and brings no proof that would spare it the fence.
+/// The plan for an operator's request. A request does not count against `failover-openings_max`. It
+/// brings no proof that the old writer refuses writes, so it never skips the fence.
 pub(super) fn requested(mut draft: Draft<'_>) -> Plan {
     let decision = if moves(&draft) && fences(&draft) {
         close_first(&mut draft)
@@ -94,7 +95,8 @@ fn fences(draft: &Draft<'_>) -> bool {
     draft.domain.policy.minority != MinorityPolicy::ServeLastKnown
 }
 
-/// Whether all writers that lose the role refuse writes by themselves. A member that has left its replication group does not.
+/// Whether all writers that lose the role refuse writes on their own. A member that has left its
+/// replication group does not refuse writes.
 fn old_writers_refuse(draft: &Draft<'_>) -> bool {
     let refuses = |at| {
         matches!(draft.fault(at), Some(Reason::NotPrimaryComponent))
@@ -103,7 +105,8 @@ fn old_writers_refuse(draft: &Draft<'_>) -> bool {
     !writer_left(draft) && closed(draft).into_iter().all(refuses)
 }
 
-/// A move without the fence needs a probe of the old writer that began after the successor was chosen.
+/// Whether a move must wait for proof. Skipping the fence needs a probe of the old writer that
+/// began after the successor was chosen.
 fn awaits_proof(draft: &mut Draft<'_>) -> bool {
     if !(moves(draft) && fences(draft) && old_writers_refuse(draft)) {
         return false;
@@ -144,7 +147,7 @@ fn close_first(draft: &mut Draft<'_>) -> Option<Decision> {
             };
             server.after = server.before;
         } else if server.after.reason == Reason::WriterDown {
-            // It may be opened again as long as no successor has been.
+            // The old writer may be opened again as long as no successor has been opened.
             server.after.latched = false;
         }
     }
@@ -170,7 +173,8 @@ fn entry(draft: &Draft<'_>) -> Option<Decision> {
         })
         .chain(left)
         .collect();
-    // A restored cluster begins closed, with the writer of its backup. That one has to answer.
+    // A restored cluster begins closed, with the writer from its backup. That writer must answer
+    // before the domain opens.
     let is_confirmed = |server: &DraftServer<'_>| {
         let answers = server.verdict == Verdict::Healthy && server.is_writable();
         state.phase != Phase::Closed || !server.was_writer() || answers
@@ -227,8 +231,8 @@ fn entry(draft: &Draft<'_>) -> Option<Decision> {
     })
 }
 
-/// The servers whose roles go with their rows. Discovery removes rows after a time, which must not
-/// end a quarantine: the server may be listed again.
+/// The servers whose roles are deleted with their rows. Discovery removes rows after a time, and
+/// that must not end a quarantine, because the server may be listed again.
 fn forgotten<'a>(draft: &Draft<'a>) -> impl Iterator<Item = &'a ServerAddress> + use<'a> {
     let domain = draft.domain;
     let departed = draft.state.roles.iter();
@@ -245,9 +249,9 @@ fn forgotten<'a>(draft: &Draft<'a>) -> impl Iterator<Item = &'a ServerAddress> +
     })
 }
 
-/// The executor's state after a change of the writer that it did not make. A semi-synchronous
-/// replica can confirm for any source, so it stays an acker. A standby cannot, and its LSN may
-/// belong to another timeline.
+/// The executor's state after a change of the writer that the executor did not make. A
+/// semi-synchronous replica can confirm for any source, so it stays in `ackers`. A PostgreSQL
+/// standby cannot, and its LSN may belong to another timeline.
 fn unprotected(draft: &Draft<'_>, opened: &[usize]) -> Promotion {
     let mut ackers = draft.state.promotion.ackers.clone();
     ackers.retain(|acker| {

@@ -10,17 +10,18 @@ use super::plan::AlertKind;
 use super::server::{DraftServer, writable};
 use crate::{Assignment, Reason, Role};
 
-/// The role of a server that an override named, until it is opened. Nothing else has this pair.
+/// The role of a server that an override has named, until the server is opened. No other rule
+/// assigns this role with this reason.
 pub(super) const NAMED: Assignment = Assignment::new(Role::Reader, Reason::TwoWritable);
 
-/// Closes the decided writer if an override has named another server, and that one is writable.
+/// Closes the decided writer if an override has named another server that is writable.
 pub(super) fn weigh(draft: &mut Draft<'_>) {
     let took_writes = |server: &DraftServer<'_>| {
         let mut naming = server.ballot.all().filter(|one| one.overridden);
         naming.any(|one| one.facts.as_deref().is_some_and(writable))
     };
     let mut named = draft.select(|server| {
-        // The majority has replaced it meanwhile: the override only lifted a fence.
+        // The majority has replaced this server meanwhile, so the override only lifted a fence.
         let is_replaced = server.before.latched
             && matches!(
                 server.before.reason,
@@ -41,7 +42,8 @@ pub(super) fn weigh(draft: &mut Draft<'_>) {
     }
 }
 
-/// Whether a named server has to wait, because a latched one may take writes too.
+/// Whether a server that an override has named must wait, because a latched server may take writes
+/// too.
 pub(super) fn holds(draft: &mut Draft<'_>, at: usize) -> bool {
     if draft.servers[at].after != NAMED {
         return false;

@@ -1,4 +1,4 @@
-//! The writer of an asynchronous pair: MySQL and MariaDB, PostgreSQL.
+//! Chooses the writer of a pair with asynchronous replication: MySQL, MariaDB or PostgreSQL.
 
 use quorumsql_types::Protocol;
 
@@ -10,7 +10,7 @@ use super::{loss, machines, overrides, replicas};
 use crate::verdict::Verdict;
 use crate::{Assignment, Position, Reason, Role, ServerFacts};
 
-/// Follows the databases: the writer is the server that they made writable.
+/// Follows the databases: the writable server becomes the writer.
 pub(super) fn assign(draft: &mut Draft<'_>) {
     if draft.is_promoting() || draft.awaits_first_verdicts() {
         return;
@@ -39,7 +39,7 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
 fn follow_writer(draft: &mut Draft<'_>) {
     machines::follow_names(draft);
     overrides::weigh(draft);
-    // Left over from `writers=many`.
+    // Extra writers are left over from `writers=many`.
     let mut writers = draft.select(DraftServer::is_writer);
     writers.sort_by_key(|at| !draft.servers[*at].is_writable());
     for at in writers.into_iter().skip(1) {
@@ -70,7 +70,7 @@ fn follow_each(draft: &mut Draft<'_>) {
     }
 }
 
-/// Whether the present writer keeps its role.
+/// Decides whether the present writer keeps its role.
 fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
     let (writer, policy) = (draft.servers[at], &draft.domain.policy);
     let promoted = |server: &DraftServer<'_>| {
@@ -86,7 +86,8 @@ fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
     if writer.in_downtime {
         draft.hold = Some(format!("the writer {} is in a downtime", writer.address()));
     } else if draft.confirmed(at, read_only) {
-        // Each node has stopped writing to it already; the wait lets a switchover be one decision.
+        // Each node has already stopped writing to this server. Waiting lets a switchover be a
+        // single decision.
         let streak = draft.note(at, Topic::ReadOnly);
         if streak.persists() && streak.rounds > policy.retry_down {
             draft.set(at, Role::Reader, Reason::WriterReadOnly);
@@ -106,7 +107,7 @@ fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
         && writer.verdict == Verdict::Healthy
         && replicas::has_replica(draft, newcomer)
     {
-        // A standby has taken the newcomer's side.
+        // A standby already replicates from the newly promoted server.
         let since = draft.note(newcomer, Topic::Writable).since;
         if draft.confirmed(at, writable) && draft.probed_since(at, since) {
             open(draft, newcomer, Reason::FollowDatabase);
@@ -114,7 +115,7 @@ fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
     }
 }
 
-/// Opens a successor, if there is exactly one and it continues the last writer's history.
+/// Opens a successor, if exactly one exists and it continues the last writer's history.
 fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
     let Some(at) = successor(draft, candidates) else {
         return;
@@ -125,7 +126,7 @@ fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
     }
     if let Some((kind, text)) = loss::break_in_history(draft, at) {
         draft.servers[at].why = Some(text);
-        // The position may just be older than the last writer's.
+        // The successor's position may just come from an older probe than the last writer's.
         if !draft.note(at, Topic::Successor).persists() {
             draft.probe.insert(name.clone());
         }
@@ -148,7 +149,7 @@ fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
     open(draft, at, Reason::FollowDatabase);
 }
 
-/// Chooses among writable servers; `None` = there is none, or nothing tells them apart.
+/// Chooses among writable servers; `None` if there is none, or nothing tells them apart.
 fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
     if candidates.len() < 2 {
         return candidates.first().copied();
@@ -165,7 +166,8 @@ fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
     if let Some(source) = candidates.iter().copied().find(is_source) {
         return Some(source);
     }
-    // Not where all rows were replaced: they may be new names for the writer and a quarantined old primary.
+    // Guess only before the very first decision. If all rows were replaced, the new rows may be new
+    // names for the writer and a quarantined old primary.
     if draft.state.roles.is_empty() {
         return candidates.iter().copied().min_by_key(|at| {
             std::cmp::Reverse((replicas::has_replica(draft, *at), servers[*at].timeline()))
@@ -182,7 +184,8 @@ fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
     None
 }
 
-/// The position of a lost writer, if some server lacks it and the log does not have it yet: the check for lost transactions must outlast a restart of all nodes.
+/// The position of a lost writer, if some server lacks that position and the Raft log does not have
+/// it yet. The check for lost transactions must outlast a restart of all nodes.
 pub(super) fn position_to_keep(draft: &mut Draft<'_>) -> Option<Position> {
     let lost = draft
         .servers
@@ -227,7 +230,8 @@ pub(super) fn open(draft: &mut Draft<'_>, at: usize, reason: Reason) {
     }
 }
 
-/// The role of a writer that has a successor. Unless it stepped down itself it is latched: it may have writes that the successor lacks.
+/// Assigns the role of a writer that has a successor. A writer that did not step down is latched,
+/// because it may have writes that the successor lacks.
 pub(super) fn retire(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
     draft.servers[at].after = match draft.fault(at) {

@@ -1,4 +1,4 @@
-//! What `decide` and the operator's checks return.
+//! The results of `decide` and of an operator's request.
 
 use std::collections::BTreeMap;
 
@@ -8,64 +8,66 @@ use crate::promotion::Promotion;
 use crate::verdict::Verdict;
 use crate::{Assignment, Phase, Position, Reason, words};
 
-/// The judgement of one domain at one moment.
+/// The evaluation of one domain at one moment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
-    /// What to commit; `None` = nothing.
+    /// The decision to commit, if any.
     pub decision: Option<Decision>,
     /// The position of a lost writer, to be committed if there is no decision.
     pub last_position: Option<Position>,
-    /// One sentence: what is done, or why nothing is.
+    /// A sentence that says what is done, or why nothing is.
     pub summary: String,
     /// Every member, best candidate first.
     pub candidates: Vec<WriterCandidate>,
-    /// Everything that needs attention now; an alert ends when a plan no longer has it.
+    /// Everything that needs attention now. An alert ends with the first plan that lacks it.
     pub alerts: Vec<Alert>,
-    /// Servers that all nodes should probe now, because a change waits for a newer observation of them.
+    /// The servers that all nodes should probe now, because a change waits for a newer observation.
     pub probe: Vec<ServerAddress>,
 }
 
-/// The content of one log entry.
+/// The content of one Raft log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
-    /// What happens to the writer role.
+    /// The effect on the writer role.
     pub action: Action,
-    /// Why it happens.
+    /// The reason for the decision.
     pub reason: Reason,
     /// The rows of `failover_roles` that change; `None` deletes the row of a server that left the domain.
     pub changes: BTreeMap<ServerAddress, Option<Assignment>>,
-    /// `phase`, `cluster_identity` and `highest_timeline` afterwards.
+    /// `phase` afterwards.
     pub phase: Phase,
     /// `cluster_identity` afterwards.
     pub identity: Option<String>,
     /// `highest_timeline` afterwards.
     pub highest_timeline: u32,
-    /// It must not be proposed before every node has applied the last close or lost its route lease.
+    /// The decision must not be proposed before every node has applied the last close or lost its
+    /// route lease.
     pub after_fence: bool,
-    /// It counts against the opening budget.
+    /// The decision counts against `failover-openings_max`.
     pub counts_as_opening: bool,
-    /// The executor's state afterwards; `None` = it stays.
+    /// The executor's state afterwards; `None` leaves the state unchanged.
     pub promotion: Option<Promotion>,
 }
 
 words! {
-    /// What a decision does to the writer role.
+    /// The effect of a decision on the writer role.
     Action {
         Open = "open",
         Close = "close",
         Move = "move",
-        /// Writers stay, another server is quarantined.
+        /// The writers stay, and another server is quarantined.
         Quarantine = "quarantine",
-        /// Writers stay, other roles change.
+        /// The writers stay, and other roles change.
         Place = "place",
-        /// The steps of a promotion, which ends with `Open`.
+        /// The first step of a switchover. `Revoke` and `Promote` follow, and `Open` ends the
+        /// promotion.
         Drain = "drain",
         Revoke = "revoke",
         Promote = "promote",
-        /// A managed domain becomes protected, or ceases to be.
+        /// A managed domain becomes protected; `Unprotect` ends the protection.
         Protect = "protect",
         Unprotect = "unprotect",
-        /// Its ackers change.
+        /// A synchronous replica is added; `RemoveAcker` removes one.
         AddAcker = "add_acker",
         RemoveAcker = "remove_acker",
         /// The executor ends sessions that block a replica.
@@ -73,40 +75,42 @@ words! {
     }
 }
 
-/// One member and why it is, or is not, the writer.
+/// A member, with the reason why it is or is not the writer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WriterCandidate {
     /// The member.
     pub server: ServerAddress,
-    /// What the nodes say of it together.
+    /// The nodes' combined verdict on the member.
     pub verdict: Verdict,
-    /// Only for replicas of a pair whose writer the nodes have lost.
+    /// Set only for the replicas of a pair whose writer the nodes cannot reach.
     pub witness: Option<Witness>,
-    /// Its role after the decision.
+    /// The member's role after the decision.
     pub assignment: Assignment,
     /// The explanation for the operator.
     pub why: String,
 }
 
 words! {
-    /// What a replica can tell about a writer that the nodes have lost. It is shown; following the databases does not depend on it.
+    /// A replica's view of a writer that the nodes cannot reach. The view is only shown to
+    /// operators; no decision depends on it.
     Witness {
-        /// It is connected to the writer and has advanced since.
+        /// The replica is connected to the writer, and has advanced since the nodes lost the
+        /// writer.
         Sees = "sees",
         Lost = "lost",
-        /// It says that it is connected, which it may do for a minute after the writer froze.
+        /// The replica reports a connection, which it may do for a minute after the writer froze.
         NoOpinion = "no_opinion",
     }
 }
 
-/// Something that an operator should look at.
+/// A condition that needs an operator's attention.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Alert {
-    /// Its name.
+    /// The alert's name.
     pub kind: AlertKind,
-    /// The server that it is about; `None` = the whole domain.
+    /// The affected server; `None` for the whole domain.
     pub server: Option<ServerAddress>,
-    /// What is wrong and what to do. It does not change while the condition lasts.
+    /// The fault and the remedy. The text does not change while the condition lasts.
     pub text: String,
 }
 
@@ -152,16 +156,16 @@ words! {
     }
 }
 
-/// The holder's word to one node about a machine that it reaches.
+/// The leader's ruling on whether one node may send writes to the machine that it reaches.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Admission {
     /// The node's id.
     pub node: u64,
-    /// The name under which it reaches the machine.
+    /// The name under which the node reaches the machine.
     pub server: ServerAddress,
-    /// The machine.
+    /// The machine's identity.
     pub machine: String,
-    /// Whether it may send writes there.
+    /// Whether the node may send writes to the machine.
     pub admitted: bool,
 }
 
@@ -171,6 +175,6 @@ pub struct Admission {
 pub struct Refusal {
     /// The obstacle, as a word for programs.
     pub reason: Reason,
-    /// What is in the way and what to do.
+    /// The obstacle and the remedy, for the operator.
     pub text: String,
 }

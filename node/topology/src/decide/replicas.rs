@@ -1,4 +1,4 @@
-//! The servers of a pair that are not its writer: who is quarantined, and who reads.
+//! Assigns the roles of a pair's other servers than the writer: reader or quarantined.
 
 use std::time::Duration;
 
@@ -11,9 +11,10 @@ use crate::promotion::SWITCHED_OVER;
 use crate::verdict::Verdict;
 use crate::{Position, Reason, Role, ServerFacts};
 
-/// Full rounds for which two servers may be writable, as in a switchover done in the wrong order, before the second is latched.
+/// The full rounds for which two servers may be writable before the second is latched. A switchover
+/// in the wrong order causes such an overlap.
 const ROUNDS_TO_LATCH: u64 = 3;
-/// How long the other standbys have to take the side of a promoted one before it is latched.
+/// How long the other standbys have to follow a promoted standby before that server is latched.
 const TIME_TO_FOLLOW: Duration = Duration::from_secs(30);
 
 /// Quarantines servers of another cluster and primaries of an old timeline.
@@ -28,7 +29,7 @@ pub(super) fn quarantine_faulty(draft: &mut Draft<'_>) {
     }
 }
 
-/// Gives roles to all but the writer.
+/// Assigns roles to all servers but the writer.
 pub(super) fn assign(draft: &mut Draft<'_>) {
     // A new writer may have raised the highest timeline.
     quarantine_faulty(draft);
@@ -108,7 +109,7 @@ fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
     if may_differ {
         let Some(writer) = draft.writer() else { return };
         if !has_rejoined(draft, at, writer) {
-            // Another reason would end the reads that are still running on it.
+            // A change of the reason would end the reads that still run on the old writer.
             if server.after != SWITCHED_OVER {
                 draft.quarantine(at, Reason::Diverged, false);
             }
@@ -134,7 +135,8 @@ fn is_replicating(draft: &Draft<'_>, server: &DraftServer<'_>) -> bool {
     (server.facts).is_some_and(|facts| facts.replication_fault(needs_source).is_none())
 }
 
-/// Whether it takes its changes from a latched primary instead of the writer. It shows no lag, yet never gets the writer's rows.
+/// Whether the server replicates from a latched primary instead of the writer. Such a replica shows
+/// no lag, yet never gets the writer's rows.
 fn follows_second_primary(draft: &Draft<'_>, server: &DraftServer<'_>) -> bool {
     draft
         .writer()
@@ -149,8 +151,8 @@ fn has_rejoined(draft: &mut Draft<'_>, at: usize, writer: usize) -> bool {
     let (server, writer) = (draft.servers[at], draft.servers[writer]);
     let replicating = replicates(draft, &server, &writer);
     let Some(position) = server.applied() else {
-        // Without GTIDs replication is all that can be seen. Where not even that can (a monitor without the privilege),
-        // only a latch keeps the server out.
+        // Without GTIDs, running replication is the only evidence. If the monitor lacks the
+        // privilege to see replication, only a latch keeps the server out.
         let visible = draft.servers.iter().any(|other| {
             other
                 .facts
@@ -172,8 +174,8 @@ fn has_rejoined(draft: &mut Draft<'_>, at: usize, writer: usize) -> bool {
         .position
         .as_ref()
         .is_some_and(|start| position.progress() > start.progress() && target.contains(start));
-    // Equal GTIDs are the same history. Equal LSNs are if the standby streams the writer's timeline,
-    // which PostgreSQL refuses to one that has gone beyond the fork.
+    // Equal GTIDs prove the same history. Equal LSNs prove it only if the standby streams the
+    // writer's timeline, which PostgreSQL refuses to a standby that has gone beyond the fork.
     let shares_timeline = !matches!(position, Position::Lsn(_))
         || server.timeline().is_some() && server.timeline() == writer.timeline();
     let level =
@@ -181,7 +183,8 @@ fn has_rejoined(draft: &mut Draft<'_>, at: usize, writer: usize) -> bool {
     (advanced || level) && streak.rounds >= draft.domain.policy.retry_up
 }
 
-/// Whether it applies changes from the writer, directly or through a reader; `None` = the monitor may not see that.
+/// Whether the server applies the writer's changes, directly or through a reader; `None` if the
+/// monitor may not see that.
 fn replicates(
     draft: &Draft<'_>,
     server: &DraftServer<'_>,
@@ -199,7 +202,7 @@ fn replicates(
     Some(running && (from_reader || follows(draft, server, writer)))
 }
 
-/// Whether any server receives changes from this one.
+/// Whether any replica receives changes from the server.
 pub(super) fn has_replica(draft: &Draft<'_>, at: usize) -> bool {
     draft
         .servers
@@ -207,7 +210,8 @@ pub(super) fn has_replica(draft: &Draft<'_>, at: usize) -> bool {
         .any(|server| follows(draft, server, &draft.servers[at]))
 }
 
-/// A standby may know its primary by another address than the proxy does; then cluster and timeline tell which one it is.
+/// Whether `server` replicates from `source`. A standby may know its primary by another address
+/// than the proxy uses; the cluster identity and the timeline then identify the primary.
 fn follows(draft: &Draft<'_>, server: &DraftServer<'_>, source: &DraftServer<'_>) -> bool {
     let by_timeline = || {
         let (Some(ServerFacts::Pgsql(own)), Some(ServerFacts::Pgsql(theirs))) =
@@ -227,7 +231,8 @@ fn follows(draft: &Draft<'_>, server: &DraftServer<'_>, source: &DraftServer<'_>
     server.replicates_from(source) || by_timeline()
 }
 
-/// Whether no server takes writes, and this reader has all that the other readers have: the one to promote.
+/// Whether this reader is the best to promote: no server takes writes, and the reader has all
+/// transactions of the other readers.
 pub(super) fn is_most_advanced(draft: &Draft<'_>, at: usize) -> bool {
     let position = |at: usize| {
         draft.servers[at]
@@ -247,7 +252,7 @@ pub(super) fn is_most_advanced(draft: &Draft<'_>, at: usize) -> bool {
         })
 }
 
-/// What a replica can tell about a writer that the nodes have lost.
+/// A replica's view of a writer that the nodes cannot reach.
 pub(super) fn witness(draft: &mut Draft<'_>, at: usize) -> Option<Witness> {
     let server = draft.servers[at];
     server.facts?.sources()?;

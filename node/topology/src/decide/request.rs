@@ -1,5 +1,5 @@
-//! The checks behind the operator's commands that change roles. Those that change a
-//! database are in `promotion`.
+//! Checks and plans the operator's commands that change roles. Commands that change a database are
+//! in `promotion`.
 
 use quorumsql_types::ServerAddress;
 
@@ -12,10 +12,11 @@ use super::{group, loss, outcome, pair, replicas};
 use crate::verdict::{Survey, Verdict};
 use crate::{Assignment, Domain, DomainState, Group, Reason, Role};
 
-/// What an operator asks for.
+/// An operator's request to change roles.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RoleRequest {
-    /// `force` accepts missing transactions, other writable servers and a quarantine.
+    /// Makes a server the writer. `force` accepts missing transactions, other writable servers and
+    /// a quarantine.
     Promote {
         /// The new writer.
         server: ServerAddress,
@@ -39,11 +40,11 @@ pub enum RoleRequest {
     },
     /// Accepts another cluster identity for the domain.
     AcceptIdentity,
-    /// Gives up the executor's promotion.
+    /// Abandons the executor's promotion.
     Abort,
 }
 
-/// The plan that carries out `request`; it has no decision if things are as asked already.
+/// The plan that carries out `request`. The plan has no decision if nothing needs to change.
 pub fn request(
     domain: &Domain,
     state: &DomainState,
@@ -73,7 +74,8 @@ pub fn request(
         RoleRequest::Quarantine { server } => {
             on(&mut draft, server, "be quarantined", |draft, at| {
                 let server = draft.servers[at];
-                // Without a writer the domain is unprotected, and only FORCE would open another.
+                // Without a writer the domain is unprotected, and only FORCE could open another
+                // server.
                 if server.was_writer()
                     && draft.state.promotion.protected
                     && server.is_down(&domain.policy)
@@ -100,7 +102,8 @@ pub fn request(
             });
         }
     }
-    // The first entry ends the configured placement, which must not close the configured writer as a side effect.
+    // The first decision ends the configured placement, and must not close the configured writer as
+    // a side effect.
     if state.roles.is_empty() && draft.writer().is_none() {
         let configured = |server: &DraftServer<'_>| {
             server.member.hostgroup == domain.id.writer
@@ -114,7 +117,7 @@ pub fn request(
     Ok(outcome::requested(draft))
 }
 
-/// Applies `change` to one member, and words its refusal.
+/// Applies `change` to one member, and builds the message of a refusal.
 fn on<'a>(
     draft: &mut Draft<'a>,
     server: &ServerAddress,
@@ -257,7 +260,8 @@ fn promote_in_group(
     Ok(())
 }
 
-/// Lifts a quarantine, unless the next judgement would impose it again. The server is then judged like a new one.
+/// Lifts a quarantine, unless the next evaluation would impose it again. The server is then treated
+/// like a new member.
 fn release(draft: &mut Draft<'_>, at: usize) -> Result<(), Obstacle> {
     let server = draft.servers[at];
     if server.before.role != Role::Quarantined && !server.before.latched {

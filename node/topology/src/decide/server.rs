@@ -1,4 +1,5 @@
-//! One member during a judgement: its configuration, what is observed of it, its role before and after. And the order of candidates.
+//! A member during an evaluation, with its configuration, its observations and its roles. This file
+//! also defines the order of candidates.
 
 use std::cmp::Reverse;
 
@@ -10,22 +11,22 @@ use crate::{
     ServerFacts, Vote,
 };
 
-/// A member of the domain that is being judged.
+/// A member of the domain that is being evaluated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DraftServer<'a> {
     pub(super) member: &'a DomainMember,
     pub(super) ballot: Ballot<'a>,
     pub(super) verdict: Verdict,
-    /// What it says now.
+    /// The server's current facts.
     pub(super) facts: Option<&'a ServerFacts>,
-    /// The machine that says it.
+    /// The machine that gave `facts`.
     pub(super) machine: Option<&'a str>,
-    /// Some node would send its writes to another machine under this name.
+    /// Some node would send writes for this name to another machine.
     pub(super) is_disputed: bool,
     pub(super) in_downtime: bool,
     pub(super) before: Assignment,
     pub(super) after: Assignment,
-    /// Why it is not the writer, where its role does not say it.
+    /// Why the server is not the writer, if its role does not explain that.
     pub(super) why: Option<&'static str>,
 }
 
@@ -65,7 +66,7 @@ impl<'a> DraftServer<'a> {
         self.after.role == Role::Writer
     }
 
-    /// Whether it is the writer, or was closed and has no successor yet.
+    /// Whether the server is the writer, or was closed and has no successor yet.
     pub(super) fn wrote_last(&self) -> bool {
         self.was_writer()
             || !self.before.latched
@@ -75,7 +76,7 @@ impl<'a> DraftServer<'a> {
                 )
     }
 
-    /// Whether an operator has taken it out of automatic decisions.
+    /// Whether an operator has exempted the server from automatic decisions.
     pub(super) fn is_exempt(&self) -> bool {
         self.in_downtime || self.before == Assignment::latched(Reason::Operator)
     }
@@ -92,7 +93,7 @@ impl<'a> DraftServer<'a> {
         self.ballot.is_down(policy)
     }
 
-    /// Whether it has stopped taking writes because somebody wanted that, and not by a fault.
+    /// Whether the server has stopped taking writes on purpose, and not by a fault.
     pub(super) fn has_stepped_down(&self) -> bool {
         let on_purpose = |facts| match crate::fault(facts, None, 0) {
             Some(reason) => reason == Reason::Maintenance,
@@ -102,12 +103,12 @@ impl<'a> DraftServer<'a> {
             || self.ballot.last_facts().is_some_and(on_purpose)
     }
 
-    /// Whether it is starting or shutting down.
+    /// Whether the server is starting or shutting down.
     pub(super) fn is_starting(&self) -> bool {
         self.facts.is_none() && self.ballot.majority(|vote| vote == Vote::Starting)
     }
 
-    /// Whether the cluster knows either what it says or that it does not serve.
+    /// Whether the cluster knows the server's state, or knows that the server does not serve.
     pub(super) fn is_judged(&self) -> bool {
         let answers = self.verdict == Verdict::Healthy
             && self.facts.and_then(ServerFacts::read_only).is_some();
@@ -121,7 +122,8 @@ impl<'a> DraftServer<'a> {
         }
     }
 
-    /// How far its data has come. A diverged standby may receive WAL, but cannot replay it.
+    /// The position that the server has applied. A diverged standby may receive WAL, but cannot
+    /// replay it.
     pub(super) fn applied(&self) -> Option<&'a Position> {
         match self.facts? {
             ServerFacts::Pgsql(facts) if facts.in_recovery => facts.replayed.as_ref(),
@@ -129,7 +131,7 @@ impl<'a> DraftServer<'a> {
         }
     }
 
-    /// Whether it is known to receive changes from `source`.
+    /// Whether the server is known to receive changes from `source`.
     pub(super) fn replicates_from(&self, source: &Self) -> bool {
         let (Some(own), Some(theirs)) = (self.facts, source.ballot.last_facts()) else {
             return false;
@@ -147,14 +149,15 @@ impl<'a> DraftServer<'a> {
             || self.member.segment.unwrap_or(reported) == policy.segment
     }
 
-    /// Its place among candidates, best first. `first`: nothing has been decided yet, so a pair's configured writer is the incumbent.
+    /// The sort key of a candidate, best first. With `first`, nothing has been decided yet, so a
+    /// pair's configured writer is the incumbent.
     pub(super) fn rank(&self, domain: &Domain, first: bool) -> impl Ord + use<'a> {
         let pair = domain.kind.group().is_none();
         let incumbent =
             self.was_writer() || first && pair && self.member.hostgroup == domain.id.writer;
         let named_by_operator = matches!(self.before.reason, Reason::Operator | Reason::Switchover);
         let stays = self.was_writer() && (!domain.policy.fail_back || named_by_operator);
-        // The members of a group differ only by the moment at which they were asked.
+        // In a group, positions differ only by the moment of the probe, so they are ignored.
         let progress = self
             .facts
             .filter(|_| pair)

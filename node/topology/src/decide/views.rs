@@ -1,5 +1,5 @@
-//! Whether the members of a group agree on its membership. A member that was paused reports its old view, and itself as
-//! healthy, for seconds after it resumes.
+//! Checks whether the members of a group agree on its membership. A member that was paused reports
+//! its old view, and good health, for seconds after it resumes.
 
 use super::draft::Draft;
 use super::memory::Topic;
@@ -14,7 +14,8 @@ struct GroupView {
     size: usize,
 }
 
-/// The members that report a view which the group has left. `None`: it is not clear which view counts, and nothing may change.
+/// The members that report a view which the group has left. `None` if it is unclear which view
+/// counts; nothing may change then.
 pub(super) fn outdated(draft: &mut Draft<'_>) -> Option<Vec<usize>> {
     let ours = |at: &usize| {
         draft.servers[*at]
@@ -49,7 +50,7 @@ pub(super) fn outdated(draft: &mut Draft<'_>) -> Option<Vec<usize>> {
         return Some(others.into_iter().map(|(at, _)| at).collect());
     }
     let all: Vec<usize> = views.into_iter().map(|(at, _)| at).collect();
-    // Counted, not `all`: each member has to be noted.
+    // `all` would stop early, but the condition must be noted for each member.
     if all
         .iter()
         .filter(|at| disagreement_persists(draft, **at))
@@ -76,7 +77,8 @@ pub(super) fn disagreement_persists(draft: &mut Draft<'_>, at: usize) -> bool {
     streak.persists() && draft.probed_since(at, streak.since)
 }
 
-/// Whether the other members were asked after this one answered again. Earlier answers may be from before they expelled it.
+/// Whether the other members were probed after this member answered again. Earlier answers may date
+/// from before the group expelled the member.
 pub(super) fn others_probed_since_return(draft: &mut Draft<'_>, at: usize) -> bool {
     let since = draft.note(at, Topic::Returned).since;
     let mut awaited =

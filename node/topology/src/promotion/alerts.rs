@@ -1,4 +1,4 @@
-//! The alerts of a managed domain. Each names the server and the way out.
+//! The alerts of a managed domain. Each alert names the server and the remedy.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn alert(kind: AlertKind, server: Option<&ServerAddress>, text: String) -> Alert
     }
 }
 
-/// What members lack, and the former writers that are not back.
+/// The alerts for missing grants and settings, and for former writers that have not rejoined.
 pub(super) fn of_members(situation: &Situation<'_>, memory: &mut Memory) -> Vec<Alert> {
     let watched = situation
         .members()
@@ -119,7 +119,7 @@ fn needs_rejoin(situation: &Situation<'_>, server: &ServerAddress) -> Option<Ale
     Some(alert(AlertKind::NeedsRejoin, Some(server), text))
 }
 
-/// Why the loss of the writer would not lead to a promotion.
+/// The alert that says why a lost writer would not be replaced.
 pub(super) fn unprotected(
     situation: &Situation<'_>,
     writer: &ServerAddress,
@@ -181,7 +181,7 @@ pub(super) fn unprotected(
     Some(alert(AlertKind::Unprotected, Some(writer), text))
 }
 
-/// The problems of a rehearsal, except those that have an alert of their own among `raised` or
+/// The alerts for a rehearsal's problems, except problems that already have an alert in `raised` or
 /// among the alerts of every domain.
 pub(super) fn at_risk<'a>(
     problems: impl Iterator<Item = &'a Problem>,
@@ -203,7 +203,7 @@ pub(super) fn at_risk<'a>(
             Effect::Degraded => "would leave something behind",
         };
         let text = format!("a failover {effect}: {problem}");
-        // The choice among all members fails, whichever of them the refusal names.
+        // A failed choice concerns the whole domain, whichever member the refusal names.
         let server = problem
             .server
             .as_ref()
@@ -232,7 +232,7 @@ fn trouble(
     })
 }
 
-/// A refusal at once, and a wait when it has exceeded the timeout.
+/// The alert for a hindrance: at once for a refusal, and after the timeout for a wait.
 pub(super) fn of_hindrance(
     situation: &Situation<'_>,
     memory: &Memory,
@@ -290,7 +290,8 @@ pub(super) fn of_hindrance(
     }
 }
 
-/// What holds up the replicas, and the operations that failed last, each after a semicolon.
+/// The replicas' blockers and the last failed operations, as clauses that each begin with a
+/// semicolon.
 pub(super) fn failures(situation: &Situation<'_>, memory: &Memory) -> String {
     let failures = memory.failures.values();
     let failures: String = failures.map(|failure| format!("; {failure}")).collect();

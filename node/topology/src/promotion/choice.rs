@@ -1,4 +1,5 @@
-//! Which acker has every acknowledged write, or why that cannot be proven.
+//! Chooses the synchronous replica that has every acknowledged write, or says why that cannot be
+//! proven.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,9 +11,9 @@ use super::{Backlog, Inspection, Situation};
 /// Why no server is promoted now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Hindrance {
-    /// It passes by itself. The text says what the server is doing.
+    /// The obstacle passes without help. The text says what the server is doing.
     Waits(ServerAddress, &'static str),
-    /// It takes a server's return or an operator. The text names the server, if there is one.
+    /// The promotion needs a server's return or an operator. The text names the server, if any.
     Refused(Option<ServerAddress>, String),
 }
 
@@ -20,11 +21,11 @@ pub(super) enum Hindrance {
 pub(super) struct Choice<'a> {
     pub(super) target: &'a ServerAddress,
     pub(super) inspection: &'a Inspection,
-    /// The servers that will confirm its commits.
+    /// The replicas that will confirm the target's commits.
     pub(super) ackers: BTreeSet<ServerAddress>,
 }
 
-/// The ackers' inspections, if together they have every acknowledged write.
+/// The inspections of the synchronous replicas, if these together have every acknowledged write.
 pub(super) fn witnesses<'a>(
     situation: &Situation<'a>,
 ) -> Result<Vec<(&'a ServerAddress, &'a Inspection)>, Hindrance> {
@@ -36,7 +37,7 @@ pub(super) fn witnesses<'a>(
     ackers(situation)
 }
 
-/// The ackers' inspections, if each has all that it has ever confirmed.
+/// The inspections of the synchronous replicas, if each still has everything that it confirmed.
 pub(super) fn ackers<'a>(
     situation: &Situation<'a>,
 ) -> Result<Vec<(&'a ServerAddress, &'a Inspection)>, Hindrance> {
@@ -60,7 +61,8 @@ pub(super) fn ackers<'a>(
     situation.promotion().ackers.iter().map(witness).collect()
 }
 
-/// The target of a promotion that loses nothing: the one that an operator has named, or the best.
+/// Chooses a target whose promotion loses nothing: the server that an operator has named, or else
+/// the best.
 pub(super) fn choose<'a>(situation: &Situation<'a>) -> Result<Choice<'a>, Hindrance> {
     let ackers = witnesses(situation)?;
     if let Some((acker, _)) = ackers.iter().find(|(_, own)| !own.is_revoked) {
@@ -135,8 +137,9 @@ pub(super) fn choose<'a>(situation: &Situation<'a>) -> Result<Choice<'a>, Hindra
     Ok(choice)
 }
 
-/// `target` with the replicas that can follow it. They are revoked too: one that still received
-/// from the old writer could pass the target, and win a later comparison.
+/// Pairs `target` with the replicas that can follow it. These replicas must be revoked too: a
+/// replica that still received from the old writer could pass the target, and win a later
+/// comparison.
 pub(super) fn of<'a>(
     situation: &Situation<'a>,
     target: &'a ServerAddress,
@@ -177,7 +180,7 @@ fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindranc
     let others: Vec<_> = situation
         .members()
         .filter(|server| *server != target && Some(*server) != old)
-        // It takes a writer to rewind an earlier primary of PostgreSQL.
+        // A former PostgreSQL primary cannot help, because its rewind needs a writer.
         .filter(|server| !(situation.is_pgsql() && situation.is_former_writer(server)))
         .collect();
     let text = format!(
@@ -186,7 +189,7 @@ fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindranc
     Hindrance::Refused(others.first().map(|server| (*server).clone()), text)
 }
 
-/// What a forced promotion of `target` gives up, as a clause.
+/// The writes that a forced promotion of `target` would lose, as a clause.
 pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String {
     let promotion = situation.promotion();
     let own = situation.answer(target);
@@ -234,7 +237,7 @@ pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String 
     )
 }
 
-/// The replica to name in advice to use `FORCE`: the furthest of those that answer.
+/// The replica to suggest for `FORCE`: the most advanced replica that answers.
 pub(super) fn furthest<'a>(situation: &Situation<'a>) -> Option<&'a ServerAddress> {
     let fit = situation
         .answers()

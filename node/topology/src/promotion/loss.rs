@@ -1,7 +1,7 @@
-//! When a writer counts as lost, so that a failover begins.
+//! Decides when a writer counts as lost, so that a failover begins.
 //!
-//! The invariant does not depend on these rules, because step `revoke` is safe against a writer that
-//! lives. They only weigh a needless failover against a longer wait.
+//! The guarantee against lost writes does not depend on these rules, because step `revoke` is safe
+//! against a live writer. The rules only weigh a needless failover against a longer wait.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ use quorumsql_types::ServerAddress;
 use super::memory::Topic;
 use super::{Memory, Sighting, Situation, choice, upkeep};
 
-/// For how long the executor checks that a writer with a full disk commits nothing.
+/// How long the executor checks that a writer with a full disk commits nothing.
 const TIME_TO_COMMIT: Duration = Duration::from_secs(1);
 
 /// Why a writer is replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Loss {
     Down,
-    /// It has been starting or shutting down for the grace time.
+    /// The writer has been starting or shutting down for the grace time.
     Unavailable,
     /// MySQL or MariaDB is read-only after a restart.
     Restarted,
-    /// A minority of the nodes reaches it, and no acker does.
+    /// Only a minority of the nodes reaches the writer, and no synchronous replica does.
     CutOff,
     Full,
 }
@@ -39,7 +39,7 @@ impl Loss {
     }
 }
 
-/// Why `writer` should be replaced now, if it should.
+/// The reason to replace `writer` now, if there is one.
 pub(super) fn of(
     situation: &Situation<'_>,
     memory: &mut Memory,
@@ -69,7 +69,8 @@ pub(super) fn of(
     }
 }
 
-/// A replica notices a silent source only after a minute, so commits that wait count as well.
+/// Whether the writer is cut off from most nodes and from its synchronous replicas. A replica
+/// notices a silent source only after a minute, so waiting commits count as evidence too.
 fn is_cut_off(
     situation: &Situation<'_>,
     memory: &mut Memory,
@@ -86,14 +87,16 @@ fn is_cut_off(
     seen.is_contested && (has_lasted || seen.lacks_acks)
 }
 
-/// Such a writer still serves reads, so it stays unless a replica can take its place.
+/// Whether to replace a writer with a full disk. Such a writer still serves reads, so it stays
+/// unless a replica can take over.
 fn is_full(
     situation: &Situation<'_>,
     memory: &mut Memory,
     writer: &ServerAddress,
     seen: &Sighting,
 ) -> bool {
-    // MySQL has the same error for a full table in memory. PostgreSQL logs failed writes too.
+    // Progress disproves a full disk only on MySQL, which gives the same error for a full in-memory
+    // table. PostgreSQL's position also advances with failed writes.
     let commits = match (situation.answer(writer), memory.earlier.get(writer)) {
         (Some(own), Some(Ok(earlier))) => !situation.is_pgsql() && own.applied != earlier.applied,
         _ => false,

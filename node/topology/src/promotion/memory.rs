@@ -1,5 +1,5 @@
-//! What the executor remembers between rounds. It only paces the work: a new holder starts with
-//! nothing, and is as safe.
+//! The executor's memory between rounds. The memory only paces the work, so a new leader that
+//! starts without it is just as safe.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,31 +8,32 @@ use quorumsql_types::ServerAddress;
 
 use super::{Entry, Inspections, Operation, Situation, Step, Work};
 
-/// Before an operation that failed is tried again.
+/// The pause before a failed operation is tried again.
 const RETRY: Duration = Duration::from_millis(500);
-/// The time that a replica gets to show whether the end of some sessions has freed it.
+/// The time that a replica gets to resume after some blocking sessions were ended.
 const TIME_TO_RESUME: Duration = Duration::from_millis(250);
-/// Before an operation is repeated that disturbs a replica and has not helped.
+/// The pause before repeating an operation that disturbs a replica and has not helped.
 const LONG_COOLDOWN: Duration = Duration::from_secs(30);
 
-/// The executor's counters of one domain.
+/// The executor's memory of one domain.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
-    /// The step and its target, and since when this holder knows them.
+    /// The step, its target, and when this leader first saw them.
     step: Option<(Option<Step>, Option<ServerAddress>, Instant)>,
-    /// Since when this holder knows the present promotion, whatever its step.
+    /// When this leader first saw the present promotion in step `revoke` or `promote`.
     promoting_since: Option<Instant>,
     pub(super) ended: super::blockers::Ended,
     /// When sessions were last ended.
     pub(super) ended_at: Option<Instant>,
-    /// The furthest position that an acker of the present writer has applied.
+    /// The furthest position that a synchronous replica of the present writer has applied.
     pub(super) replayed: Option<crate::Position>,
-    /// Conditions noted in this round and in the last. One that a round does not note has ended.
+    /// The conditions noted in this round; `previous` has those of the last. A condition ends when
+    /// a round does not note it.
     current: BTreeMap<(ServerAddress, Topic), Instant>,
     previous: BTreeMap<(ServerAddress, Topic), Instant>,
-    /// Operations that are not to be repeated yet.
+    /// Operations that must not be repeated before the given time.
     cooldowns: Vec<(ServerAddress, Operation, Instant)>,
-    /// Changes of slots have a pace of their own.
+    /// Slot changes are paced separately from other operations.
     pub(super) slot_attempts: super::slots::Attempts,
     /// Why the last operation on a server failed.
     pub(super) failures: BTreeMap<ServerAddress, String>,
@@ -46,21 +47,21 @@ pub struct Memory {
 pub(super) enum Topic {
     /// No replica confirms the writer's commits.
     Stalled,
-    /// An acker does not keep receiving.
+    /// A synchronous replica does not keep receiving.
     Unwell,
-    /// An attached standby has replayed all that it has, and gets no more.
+    /// An attached standby has replayed all its WAL, and receives no more.
     Stranded,
-    /// The nodes reach it, but the executor does not.
+    /// The nodes reach the server, but the executor does not.
     Uninspected,
-    /// An acker's replay is paused or blocked.
+    /// A synchronous replica's replay is paused or blocked.
     Held,
-    /// A slot, or a setting for slots, is not as the executor wants it.
+    /// A slot, or a setting for slots, differs from the wanted state.
     Slot,
     /// The writer does not serve a majority of the nodes.
     Absent,
     /// The executor reaches a restarted writer before the nodes do.
     Back,
-    /// The nodes are losing the writer, and no acker confirms its commits.
+    /// The nodes are losing the writer, and no synchronous replica confirms its commits.
     CutOff,
     /// The writer's disk is full.
     Full,
@@ -77,7 +78,8 @@ impl Memory {
         if !self.step.as_ref().is_some_and(is_same) {
             let before = std::mem::take(self);
             self.step = Some((promotion.step, promotion.target.clone(), now));
-            // A long drain must not use up the time that sessions get.
+            // The clock starts after the drain, so that a long drain does not use up the time that
+            // blocking sessions get.
             if matches!(promotion.step, Some(Step::Revoke | Step::Promote)) {
                 self.promoting_since = before.promoting_since.or(Some(now));
                 self.ended = before.ended;
@@ -88,7 +90,8 @@ impl Memory {
             self.ended.clear();
         }
         self.previous = std::mem::take(&mut self.current);
-        // A server that was away may have restarted, and one that receives has been helped.
+        // The cooldown of an attachment ends early if the server was away, and so may have
+        // restarted, or if the attachment has worked.
         self.cooldowns.retain(|(server, operation, until)| {
             let own = situation.answer(server);
             let is_over = match operation {
@@ -103,7 +106,8 @@ impl Memory {
         });
     }
 
-    /// Takes the result of an operation, and returns whether it differs from the last on that server.
+    /// Records the result of an operation, and returns whether the result differs from the server's
+    /// previous result.
     pub fn on_done(
         &mut self,
         server: &ServerAddress,
@@ -153,17 +157,17 @@ impl Memory {
         before.as_ref() != self.failures.get(server)
     }
 
-    /// For how long the present step has lasted.
+    /// How long the present step has lasted.
     pub(super) fn age(&self, now: Instant) -> Duration {
         (self.step.as_ref()).map_or(Duration::ZERO, |(.., since)| now.duration_since(*since))
     }
 
-    /// For how long the steps `revoke` and `promote` have lasted together.
+    /// How long the steps `revoke` and `promote` have lasted together.
     pub(super) fn outage(&self, now: Instant) -> Duration {
         (self.promoting_since).map_or(Duration::ZERO, |since| now.duration_since(since))
     }
 
-    /// Notes that the condition holds now, and returns for how long it has.
+    /// Notes that the condition holds now, and returns how long it has held.
     pub(super) fn note(&mut self, server: &ServerAddress, topic: Topic, now: Instant) -> Duration {
         let since = (self.current.entry((server.clone(), topic)))
             .or_insert_with_key(|key| self.previous.remove(key).unwrap_or(now));
@@ -189,7 +193,8 @@ impl Memory {
         (self.cooldowns.iter()).any(|(other, earlier, _)| other == server && is_alike(earlier))
     }
 
-    /// The operations one after the other and then the entry, unless one of them rests.
+    /// The work that runs the operations in order and then commits the entry; `None` if any
+    /// operation is cooling down.
     pub(super) fn in_turn(
         &self,
         operations: impl IntoIterator<Item = (ServerAddress, Operation)>,
@@ -204,7 +209,7 @@ impl Memory {
         })
     }
 
-    /// Those of the operations that do not rest, at once.
+    /// The work that runs the operations concurrently, except operations that are cooling down.
     pub(super) fn at_once(
         &self,
         operations: impl IntoIterator<Item = (ServerAddress, Operation)>,

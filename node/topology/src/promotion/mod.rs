@@ -1,22 +1,25 @@
-//! How a managed domain stays protected, and how its writer is replaced. Pure: the executor
-//! supplies inspections and time, does the work, and asks again.
+//! Keeps a managed domain protected, and replaces its writer. The executor supplies inspections and
+//! time, does the resulting work, and calls again.
 //!
 //! **A write that was acknowledged is on every writer that is opened later without `FORCE`.**
 //!
+//! The argument follows. An acker is a synchronous replica that the Raft log lists.
+//!
 //! 1. While `protected` is set, the writer acknowledges only commits that a replica has confirmed.
-//!    Otherwise no other server is promoted.
-//! 2. Every replica that can confirm is in `ackers`: the log comes first when one is added, and
-//!    last when one is removed (`upkeep`).
+//!    Without `protected`, no other server is promoted.
+//! 2. Every replica that can confirm is in `ackers`: the Raft log changes first when an acker is
+//!    added, and last when an acker is removed (`upkeep`).
 //! 3. Another server is promoted only when all ackers are proven to receive nothing. The old writer
 //!    can then acknowledge nothing, whoever still reaches it (`steps`).
 //! 4. The ackers hold prefixes of one history, so the longest has every acknowledged write
 //!    (`choice`).
-//! 5. An acker must have forgotten nothing. MySQL and MariaDB can lose their relay log in a
-//!    restart, which also clears the semi-sync flag.
+//! 5. An acker must still have everything that it confirmed. MySQL and MariaDB can lose their relay
+//!    log in a restart, which also clears the semi-sync flag.
 //!
 //! `succession` extends the argument to a target that is lost before it is opened.
 //!
-//! Nothing but the log outlasts a holder, so each rule starts from what the servers show.
+//! Only the Raft log survives a change of the leader, so each rule starts from the servers'
+//! observed state.
 
 mod alerts;
 mod blockers;
@@ -46,7 +49,7 @@ pub use self::slots::{Slot, SlotChange, SlotKind, Slots, UsedSlot};
 use self::upkeep::Upkeep;
 pub use self::{inspection::*, options::*, state::*, work::*};
 
-/// What the executor should do now, and what an operator should know.
+/// Runs one round of the rules, and returns the executor's next work and the alerts.
 pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
     let (domain, state) = (situation.domain, situation.state);
     memory.begin(situation);

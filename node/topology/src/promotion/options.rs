@@ -1,7 +1,7 @@
 //! `failover_domains.replication_options`: settings for a replica's connection to its source.
 //!
-//! Only options of the connection itself pass, so that none can change the source, the account or
-//! the name of a standby, or add a delay. No error repeats a value, which may be a secret.
+//! Only connection options are allowed, so that no option can change the source, the account or a
+//! standby's name, or add a delay. No error repeats a value, which may be a secret.
 
 use quorumsql_types::Protocol;
 
@@ -23,7 +23,7 @@ const MYSQL_OPTIONS: &str = "GET_SOURCE_PUBLIC_KEY NETWORK_NAMESPACE SOURCE_BIND
     SOURCE_SSL_VERIFY_SERVER_CERT SOURCE_TLS_CIPHERSUITES SOURCE_TLS_VERSION \
     SOURCE_ZSTD_COMPRESSION_LEVEL";
 
-/// One setting of a replica's connection.
+/// A setting of a replica's connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicationOption {
     /// The keyword of libpq, or MySQL's name in capitals, with `SOURCE` for `MASTER`.
@@ -103,7 +103,8 @@ pub fn parse_conninfo(text: &str) -> Option<Vec<ReplicationOption>> {
     Some(options)
 }
 
-/// Reads `NAME=1, NAME='text'`. A quote in the text is doubled, and a backslash is itself.
+/// Reads `NAME=1, NAME='text'`. A quote in the text is doubled, and a backslash has no special
+/// meaning.
 fn parse_assignments(text: &str) -> Option<Vec<ReplicationOption>> {
     let (mut options, mut rest) = (Vec::new(), text.trim());
     while !rest.is_empty() {

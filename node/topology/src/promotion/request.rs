@@ -1,4 +1,5 @@
-//! The first entry of an operator's `SWITCHOVER`, `PROMOTE` or `ABORT`. The executor does the rest.
+//! Builds the first log entry for an operator's `SWITCHOVER`, `PROMOTE` or `ABORT`. The executor
+//! does the rest.
 
 use quorumsql_types::ServerAddress;
 
@@ -9,11 +10,11 @@ use super::{Entry, Promotion, SWITCHED_OVER, Situation, Step};
 use crate::decide::{Action, Refusal, RoleRequest};
 use crate::{Assignment, Reason, Role};
 
-/// `Ok(None)` = things are as asked already.
+/// `Ok(None)` means that nothing needs to change.
 type Outcome = Result<Option<Entry>, (Reason, String)>;
 
-/// Whether the executor carries out `request`. Without a writer, a server that is writable already
-/// is opened as in any domain.
+/// Whether the executor carries out `request`. In a domain without a writer, a server that is
+/// already writable is opened by the rules of unmanaged domains.
 pub fn takes(situation: &Situation<'_>, request: &RoleRequest) -> bool {
     let is_managed = situation.state.is_managed(situation.domain);
     match request {
@@ -27,7 +28,7 @@ pub fn takes(situation: &Situation<'_>, request: &RoleRequest) -> bool {
     }
 }
 
-/// The entry that begins a request which the executor [`takes`]; `None` = things are as asked.
+/// The entry that begins a request which the executor [`takes`]; `None` if nothing needs to change.
 pub fn request(situation: &Situation<'_>, request: &RoleRequest) -> Result<Option<Entry>, Refusal> {
     let id = situation.domain.id;
     let (goal, outcome) = match request {
@@ -110,7 +111,7 @@ fn switch_over(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
         ));
     };
     check_proof(situation, server)?;
-    // Only MySQL and MariaDB can make the old writer an acker.
+    // Only MySQL and MariaDB can turn the old writer into a synchronous replica.
     if situation.is_pgsql() && before.ackers.len() < usize::from(situation.domain.policy.min_copies)
     {
         let why = "min_copies is 2, and no other standby could confirm its commits; add one, or set min_copies = 1";
@@ -138,7 +139,7 @@ fn is_well(situation: &Situation<'_>, writer: &ServerAddress) -> bool {
         && situation.answer(writer).is_some_and(|own| own.is_writable)
 }
 
-/// A switchover while the writer is well, and otherwise a failover to this server.
+/// Begins a switchover while the writer is healthy, and otherwise a failover to `server`.
 fn promote(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
     let before = situation.promotion();
     let writer = situation.state.writers().next();
@@ -183,7 +184,7 @@ fn promote(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
     Ok(Some(entry))
 }
 
-/// Makes a promotion that is under way the operator's, so that it goes on in a frozen domain.
+/// Marks a running promotion as the operator's, so that it continues in a frozen domain.
 fn take_over(situation: &Situation<'_>) -> Option<Entry> {
     let promotion = situation.promotion();
     let action = match promotion.step.filter(|_| !promotion.by_operator)? {
@@ -241,8 +242,8 @@ fn abort(situation: &Situation<'_>) -> Outcome {
     if before.step.is_none() || before.goes_back() {
         return Ok(take_over(situation));
     }
-    // After step `promote` has begun, the ackers are those of another primary, even if FORCE has
-    // named a new target since. The domain is then unprotected.
+    // After step `promote` has begun, the synchronous replicas belong to another primary, even if
+    // FORCE has named a new target since. The domain is then unprotected.
     let is_past = before.step == Some(Step::Promote) || before.forced && !before.protected;
     match &before.old_writer {
         Some(old) if !is_past => Ok(Some(steps::go_back(

@@ -1,4 +1,4 @@
-//! All that the rules know in one round, and the questions that several of them ask.
+//! The input of one round of the rules, and the helpers that several rules share.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,19 +13,19 @@ use crate::{Assignment, Domain, DomainState, Position, PromotionRule, Reason, Se
 /// A managed domain at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {
-    /// Its configuration.
+    /// The domain's configuration.
     pub domain: &'a Domain,
-    /// What the log says.
+    /// The state in the Raft log.
     pub state: &'a DomainState,
-    /// What the nodes' monitors say.
+    /// The verdicts of the nodes' monitors.
     pub sightings: &'a Sightings,
-    /// What the executor has read since `state` was committed.
+    /// The executor's inspections, all made after `state` was committed.
     pub inspections: &'a Inspections,
     /// No node has a transaction or a statement on the writer that was closed last.
     pub is_drained: bool,
     /// `failover-executor_timeout_ms`.
     pub timeout: Duration,
-    /// For how long a writer that starts or shuts down is awaited.
+    /// How long the executor waits for a writer that is starting or shutting down.
     pub grace: Duration,
     /// The time of the round.
     pub now: Instant,
@@ -34,28 +34,28 @@ pub struct Situation<'a> {
 /// The nodes' verdict on each member.
 pub type Sightings = BTreeMap<ServerAddress, Sighting>;
 
-/// What the nodes say of one member together.
+/// The nodes' combined view of one member.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Sighting {
-    /// A majority reaches it.
+    /// A majority reaches the server.
     pub is_healthy: bool,
-    /// It counts as down under `partial_visibility`.
+    /// The server counts as down under `partial_visibility`.
     pub is_down: bool,
-    /// It is down, and its port refuses connections: the process is gone.
+    /// The server is down and its port refuses connections, so the process is gone.
     pub is_gone: bool,
     /// A majority finds the server down, but some node reaches it.
     pub is_contested: bool,
     /// A majority hears that the server is starting or shutting down.
     pub is_starting: bool,
-    /// The server has told a node that it shuts down, and has not answered that node since.
+    /// The server has announced a shutdown to a node, and has not answered that node since.
     pub has_announced: bool,
     /// For `failover-write_stall_ms`, a node's writes have waited for a replica.
     pub lacks_acks: bool,
     /// For `failover-write_stall_ms`, a node's writes have met a full disk.
     pub is_full: bool,
-    /// It belongs to another cluster.
+    /// The server belongs to another database cluster.
     pub is_foreign: bool,
-    /// Where it was last seen, however long ago.
+    /// The server's last observed position, however old.
     pub position: Option<Position>,
 }
 
@@ -116,7 +116,7 @@ impl<'a> Situation<'a> {
         self.domain.policy.active && !self.state.frozen
     }
 
-    /// Whether the nodes say so of a member.
+    /// Whether the nodes' view of a member passes the test `so`.
     pub(super) fn is(&self, server: &ServerAddress, so: fn(&Sighting) -> bool) -> bool {
         self.sightings.get(server).is_some_and(so)
     }
@@ -140,7 +140,7 @@ impl<'a> Situation<'a> {
             .filter_map(|server| Some((server, self.answer(server)?)))
     }
 
-    /// Whether an operator has quarantined it, or deleted its rows.
+    /// Whether an operator has quarantined the server or deleted its rows.
     pub(super) fn is_given_up(&self, server: &ServerAddress) -> bool {
         self.domain.member(server).is_none()
             || self.state.roles.get(server) == Some(&Assignment::latched(Reason::Operator))
@@ -159,7 +159,7 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// Why a server must be neither acker nor writer.
+    /// Why a server must be neither a synchronous replica nor the writer.
     pub(super) fn objection(&self, server: &ServerAddress) -> Option<&'static str> {
         self.exemption(server).or_else(|| {
             let member = self.domain.member(server)?;
@@ -178,7 +178,7 @@ impl<'a> Situation<'a> {
             && !self.is_given_up(server)
     }
 
-    /// How far a server has come, for an operator.
+    /// A server's position, as a clause for the operator.
     pub(super) fn describe_position(&self, server: &ServerAddress) -> String {
         let seen = self
             .sightings
@@ -210,7 +210,7 @@ pub(super) fn entry(
     }
 }
 
-/// `a:5432, b:5432`.
+/// Formats `a:5432, b:5432`.
 pub(super) fn names<'a>(servers: impl IntoIterator<Item = &'a ServerAddress>) -> String {
     let names: Vec<_> = servers.into_iter().map(ToString::to_string).collect();
     names.join(", ")

@@ -1,4 +1,4 @@
-//! What the log holds about the protection of a managed domain, and about its promotion.
+//! The state in the Raft log about a managed domain's protection and promotion.
 
 use std::collections::BTreeSet;
 
@@ -12,33 +12,35 @@ pub const SWITCHED_OVER: Assignment = Assignment::latched(Reason::Switchover);
 /// The executor's columns of `failover_state`. The default is an unprotected domain.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Promotion {
-    /// Every acknowledged write is on an acker, and the writer acknowledges no other.
+    /// Every acknowledged write is on a synchronous replica, and the writer acknowledges only such
+    /// writes.
     pub protected: bool,
-    /// Every replica that may confirm commits.
+    /// The synchronous replicas: every replica that may confirm commits.
     pub ackers: BTreeSet<ServerAddress>,
-    /// `None` = no promotion is under way.
+    /// The current step; `None` if no promotion is under way.
     pub step: Option<Step>,
     /// The writer that the promotion replaces.
     pub old_writer: Option<ServerAddress>,
     /// The next writer, once an operator or the executor has chosen it.
     pub target: Option<ServerAddress>,
-    /// What the next writer must have: what the target had applied when it was chosen, or what an
-    /// acker had when the commits stalled or the cluster went back.
+    /// The position that the next writer must have. This is the target's applied position when the
+    /// target was chosen, or a synchronous replica's position when commits stalled or the promotion
+    /// was abandoned.
     pub position: Option<Position>,
-    /// An operator began the promotion, so it goes on in a frozen domain.
+    /// An operator began the promotion, so it continues in a frozen domain.
     pub by_operator: bool,
     /// The operator accepts the loss of acknowledged writes.
     pub forced: bool,
 }
 
 words! {
-    /// How far a promotion has come.
+    /// The steps of a promotion.
     Step {
         /// A switchover waits for the work on the old writer.
         Drain = "drain",
-        /// The ackers are cut off from the old writer, and apply what they have.
+        /// The synchronous replicas are cut off from the old writer, and apply their backlog.
         Revoke = "revoke",
-        /// The target is made the primary, and gets its ackers.
+        /// The target becomes the primary, and gets its synchronous replicas.
         Promote = "promote",
     }
 }

@@ -1,5 +1,5 @@
-//! The steps of a promotion. Each begins with a log entry, and a new holder runs the stored one
-//! again.
+//! The steps of a promotion. Each step begins with a log entry, and a new leader repeats the stored
+//! step.
 //!
 //! ```text
 //! switchover ─► drain ─► revoke ─► promote ─► open
@@ -23,7 +23,7 @@ use super::{blockers, succession};
 use crate::decide::Action;
 use crate::{Assignment, Reason, Role};
 
-/// The work of a round, and what keeps the step from ending.
+/// The work of a round, and the obstacle that keeps the step from ending.
 pub(super) type Progress = (Option<Work>, Option<Hindrance>);
 
 /// The role of the old writer of a failover.
@@ -47,7 +47,7 @@ fn wait(server: &ServerAddress, why: &'static str) -> Option<Hindrance> {
     Some(Hindrance::Waits(server.clone(), why))
 }
 
-/// Begins a failover if the writer is lost; `None` = it is not.
+/// Begins a failover if the writer is lost; `None` if the writer is not lost.
 pub(super) fn begin(
     situation: &Situation<'_>,
     memory: &mut Memory,
@@ -59,7 +59,8 @@ pub(super) fn begin(
         // A writer that answers still needs its upkeep.
         Loss::CutOff | Loss::Full if !is_due || !situation.is_automatic() => return None,
         _ if !is_due => return Some((None, None)),
-        // Nobody could take its place, and a writer that keeps its role needs no executor to return.
+        // No replica could take over, and a writer that keeps its role can return without the
+        // executor.
         Loss::Down if !situation.promotion().protected => {
             return Some((None, choice::witnesses(situation).err()));
         }
@@ -75,7 +76,7 @@ pub(super) fn begin(
     }))
 }
 
-/// Step `revoke` without a target.
+/// The entry for step `revoke` without a target.
 pub(super) fn fail_over(situation: &Situation<'_>, writer: &ServerAddress, what: &str) -> Entry {
     let promotion = Promotion {
         step: Some(Step::Revoke),
@@ -91,8 +92,9 @@ pub(super) fn fail_over(situation: &Situation<'_>, writer: &ServerAddress, what:
     }
 }
 
-/// Step `promote` with the old writer as the target. Until that is `known` to have every
-/// acknowledged write, the domain stays protected, so that another server can still be promoted.
+/// The entry for step `promote` with the old writer as the target. Until the old writer is `known`
+/// to have every acknowledged write, the domain stays protected, so that another server can still
+/// be promoted.
 pub(super) fn go_back(
     situation: &Situation<'_>,
     old: &ServerAddress,
@@ -116,7 +118,7 @@ pub(super) fn go_back(
     )
 }
 
-/// Goes on with the stored step.
+/// Continues the stored step.
 pub(super) fn advance(situation: &Situation<'_>, memory: &mut Memory, step: Step) -> Progress {
     let promotion = situation.promotion();
     let (work, hindrance) = match (step, &promotion.old_writer, &promotion.target) {
@@ -128,7 +130,7 @@ pub(super) fn advance(situation: &Situation<'_>, memory: &mut Memory, step: Step
         }
         (_, old, _) => replace(situation, memory, old.as_ref()),
     };
-    // The end of a session would not help a promotion that is refused, or that goes on anyway.
+    // Ending sessions would not help a promotion that is refused, or that advances anyway.
     let is_waiting = matches!(hindrance, Some(Hindrance::Waits(..)))
         && work.as_ref().is_none_or(|work| work.entry.is_none());
     let ending = blockers::end(situation, memory, memory.outage(situation.now));
@@ -163,7 +165,8 @@ fn drain(situation: &Situation<'_>, memory: &Memory, old: &ServerAddress) -> Pro
     (work, wait(old, "has not stopped writes"))
 }
 
-/// Turns a switchover into a failover if the old writer is down, or gives it up.
+/// Turns a switchover into a failover if the old writer is down, or abandons a switchover that is
+/// refused or late.
 fn end_switchover(
     situation: &Situation<'_>,
     memory: &Memory,
@@ -190,7 +193,8 @@ fn end_switchover(
     Some(go_back(situation, old, &why, true))
 }
 
-/// Step `revoke` of a switchover. The target is cut off last, when it has all that the others have.
+/// Runs step `revoke` of a switchover. The target is cut off last, once it has everything that the
+/// other replicas have.
 fn switch_over(
     situation: &Situation<'_>,
     memory: &Memory,
@@ -201,7 +205,7 @@ fn switch_over(
         Ok(choice) => return commit(begin_promote(situation, &choice)),
         Err(hindrance) => hindrance,
     };
-    // Replicas whose blockers are ended get the timeout once more.
+    // The timeout doubles for replicas whose blocking sessions are being ended.
     let age = memory.age(situation.now);
     let is_helped = !memory.ended.is_empty() || blockers::end(situation, memory, age).is_some();
     let is_late = age > situation.timeout * if is_helped { 2 } else { 1 };
@@ -216,7 +220,8 @@ fn switch_over(
             .filter(|acker| *acker != target);
         let is_next = others.all(|acker| situation.answer(acker).is_some_and(|own| own.is_revoked))
             && !situation.answer(target)?.is_revoked;
-        // The old writer was inspected last, so it has all that the others have received.
+        // The old writer was inspected last, so its position covers everything that the replicas
+        // have received.
         let position = situation.answer(old).filter(|_| is_next)?.applied.clone();
         memory.in_turn(
             [Operation::Await(position), Operation::Revoke].map(|one| (target.clone(), one)),
@@ -229,7 +234,7 @@ fn switch_over(
     )
 }
 
-/// Step `revoke` of a failover. It asks nothing of the old writer.
+/// Runs step `revoke` of a failover, which needs no cooperation from the old writer.
 fn replace(situation: &Situation<'_>, memory: &Memory, old: Option<&ServerAddress>) -> Progress {
     let choice = choice::choose(situation);
     let is_refused = matches!(choice, Err(Hindrance::Refused(..)))
@@ -269,7 +274,8 @@ fn is_whole(situation: &Situation<'_>, old: &Inspection) -> bool {
     !old.may_lack_commits && ackers.all(|acker| !acker.is_writable && acker.is_covered_by(old))
 }
 
-/// Step `revoke` of `PROMOTE … FORCE`. Replicas that answer get the timeout to be cut off.
+/// Runs step `revoke` of `PROMOTE … FORCE`. The step waits up to the timeout for the replicas that
+/// answer to be cut off.
 fn force(situation: &Situation<'_>, memory: &Memory, target: &ServerAddress) -> Progress {
     let work = revoke(situation, memory, None);
     let Some(own) = situation.answer(target) else {
@@ -308,7 +314,7 @@ fn revoke(situation: &Situation<'_>, memory: &Memory, but: Option<&ServerAddress
     memory.at_once(servers.map(|server| (server.clone(), Operation::Revoke)))
 }
 
-/// After this entry the old writer is never opened again.
+/// The entry for step `promote`. After this entry, the promotion cannot go back to the old writer.
 fn begin_promote(situation: &Situation<'_>, choice: &Choice<'_>) -> Entry {
     let (before, target, position) = (
         situation.promotion(),
@@ -397,14 +403,14 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     }
     let is_late = memory.age(situation.now) > situation.timeout;
     let (now, timeout) = (situation.now, situation.timeout);
-    // An acker whose blockers are being ended will confirm soon.
+    // A synchronous replica whose blocking sessions are being ended will confirm soon.
     let is_hopeless = memory.note(target, Topic::Writable, now) > timeout
         && (memory.ended_at).is_none_or(|ended_at| now - ended_at > timeout)
         && blockers::end(situation, memory, timeout).is_none();
     let upkeep = Upkeep::new(situation, memory, target, own);
     let must_open = upkeep.must_open_first();
     let opens_anyway = must_open || is_hopeless || is_late && upkeep.can_commit_unprotected();
-    // Nothing would attach them after the opening.
+    // Without automatic decisions, nothing would attach the other replicas after the opening.
     let others = upkeep.attach_others().filter(|_| !situation.is_automatic());
     if others.is_some() {
         return (others, None);
@@ -424,8 +430,8 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     )
 }
 
-/// A standby with a slow archive streams from itself once it is revoked, and takes long to change
-/// its source. Such standbys therefore follow the target while that is still being promoted.
+/// Attaches slow standbys to the target while the target is still being promoted. A revoked standby
+/// with a slow archive streams from itself, and takes long to change its source.
 fn early_attachments(
     situation: &Situation<'_>,
     target: &ServerAddress,

@@ -1,27 +1,31 @@
 //! Replaces a target that is lost in step `promote`.
 //!
-//! No node has sent the target a write, but it may be a primary already, and have acknowledged the
-//! writes of direct clients. It is therefore replaced like a protected writer, by step `revoke`,
-//! which is sound because the ackers have every acknowledged write:
+//! No node has sent the target a write, but the target may be a primary already, and may have
+//! acknowledged the writes of direct clients. The target is therefore replaced like a protected
+//! writer, by step `revoke`. That is sound because the synchronous replicas have every acknowledged
+//! write:
 //!
-//! 1. Those of the old writer end at the logged position, and an acker has reached that.
-//! 2. The target requires the ackers before it is writable. While the step lasts, that requirement
-//!    is never lifted, no acker is removed, and no relay log with the target's commits is emptied.
-//!    Where one of these is due, the target is opened unprotected first (`upkeep/opening.rs`).
+//! 1. The old writer's writes end at the logged position, and a synchronous replica has reached
+//!    that position.
+//! 2. The target requires confirmations before it becomes writable. While the step lasts, that
+//!    requirement is never lifted, no synchronous replica is removed, and no relay log with the
+//!    target's commits is emptied. If any such change is due, the target is first opened
+//!    unprotected (`upkeep/opening.rs`).
 
 use quorumsql_types::ServerAddress;
 
 use super::{Entry, Situation, choice, steps};
 use crate::Position;
 
-/// Step `revoke` with `target` as the old writer, if that loses nothing. `what` has happened to it.
+/// The entry for step `revoke` with `target` as the old writer, if that loses nothing. `what` is a
+/// clause that says what has happened to the target.
 pub(super) fn replace(
     situation: &Situation<'_>,
     target: &ServerAddress,
     what: &str,
 ) -> Option<Entry> {
     let promotion = situation.promotion();
-    // In a frozen domain, standbys that are no ackers may have followed the target to its timeline.
+    // In a frozen domain, asynchronous standbys may have followed the target to its timeline.
     if promotion.forced || !situation.is_automatic() || situation.state.downtimes.contains(target) {
         return None;
     }
@@ -39,8 +43,8 @@ pub(super) fn replace(
     Some(entry)
 }
 
-/// The position to log when going back: the most that an acker has received. `None` = the ackers may
-/// lack acknowledged writes.
+/// The position to log when going back: the furthest that a synchronous replica has received.
+/// `None` if the synchronous replicas may lack acknowledged writes.
 pub(super) fn position_for_going_back(situation: &Situation<'_>) -> Option<Position> {
     let ackers = choice::witnesses(situation).ok()?;
     let mut positions = ackers.iter().map(|(_, own)| &own.received);

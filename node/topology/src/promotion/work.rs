@@ -1,4 +1,4 @@
-//! What the rules ask of the executor: operations on servers, and entries for the log.
+//! The work that the rules give the executor: operations on servers, and entries for the Raft log.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,59 +12,62 @@ use crate::{Assignment, DomainState, Phase, Position, Reason};
 /// The result of one round of the rules.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Next {
-    /// What to do; `None` = wait.
+    /// The work to do; `None` means wait.
     pub work: Option<Work>,
     /// Everything that needs attention now.
     pub alerts: Vec<Alert>,
-    /// What the writer's death would lead to; `None` = there is no writer to rehearse it on.
+    /// The predicted result of the writer's failure; `None` without a working writer.
     pub rehearsal: Option<Rehearsal>,
 }
 
-/// Stages run one after the other, and the operations of a stage at once. A failure ends the work
-/// after its stage. The entry is committed if all have succeeded.
+/// The work of one round. Stages run in order, and the operations of a stage run concurrently. A
+/// failure ends the work after its stage. The entry is committed only if all operations have
+/// succeeded.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Work {
     /// The operations, each with its server.
     pub stages: Vec<Vec<(ServerAddress, Operation)>>,
-    /// What to commit after the stages.
+    /// The entry to commit after the stages.
     pub entry: Option<Entry>,
     /// Operations that follow the entry at once, without a new inspection.
     pub afterwards: Vec<(ServerAddress, Operation)>,
 }
 
-/// A change of one server. Each can be repeated, also after it was interrupted.
+/// A change of one server. Every operation can be repeated, also after an interruption.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// Makes it read-only, and fails if a commit still waits. Nothing on PostgreSQL.
+    /// Makes the server read-only, and fails if a commit still waits. Does nothing on PostgreSQL.
     StopWrites,
-    /// Cuts it off from its source, and lets it apply what it has. It does not wait for that: an
-    /// inspection brings the proof.
+    /// Cuts the replica off from its source, and lets it apply its backlog. The operation does not
+    /// wait for the result; a later inspection brings the proof.
     Revoke,
-    /// Waits until it has applied this position.
+    /// Waits until the replica has applied this position.
     Await(Position),
-    /// Makes commits wait for one of these ackers, also if there is none; `None` ends the waiting.
-    /// Afterwards no other standby of PostgreSQL can confirm.
+    /// Makes commits wait for one of these replicas, even if the set is empty; `None` ends the
+    /// waiting. On PostgreSQL, no other standby can confirm afterwards.
     Require(Option<BTreeSet<ServerAddress>>),
-    /// Makes it a primary without a source. [`Self::Require`] comes before it takes writes.
+    /// Makes the server a primary without a source. The operation applies [`Self::Require`] before
+    /// the server takes writes.
     Promote(Option<BTreeSet<ServerAddress>>),
-    /// Makes it a read-only replica.
+    /// Makes the server a read-only replica.
     Attach {
-        /// Its new source.
+        /// The new source.
         source: ServerAddress,
         /// Whether MySQL and MariaDB get the semi-sync flag. A standby always gets its name.
         confirms: bool,
-        /// The source's history. It fails if, once stopped, the server has applied anything else.
+        /// The source's history. The operation fails if the server, once stopped, has applied
+        /// anything outside this history.
         within: Option<Position>,
     },
     /// MySQL and MariaDB: clears the semi-sync flag and restarts a running IO thread.
     Dismiss,
-    /// MySQL and MariaDB: ends the connections of its replicas, of which the living return.
+    /// MySQL and MariaDB: ends the connections of the server's replicas. Live replicas reconnect.
     Disconnect,
     /// Ends these clients' sessions, as far as the server allows.
     EndSessions(Vec<u64>),
-    /// Waits until one of these ackers has confirmed all that it has committed so far.
+    /// Waits until one of these replicas has confirmed all of the server's commits so far.
     Barrier(BTreeSet<ServerAddress>),
-    /// PostgreSQL: changes its replication slots.
+    /// PostgreSQL: changes the server's replication slots.
     Slots(super::SlotChange),
 }
 
@@ -87,22 +90,23 @@ impl fmt::Display for Operation {
     }
 }
 
-/// One log entry of the executor.
+/// A log entry of the executor.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// Its name in the history.
+    /// The entry's name in the failover history.
     pub action: Action,
-    /// Why it is made.
+    /// The reason for the entry.
     pub reason: Reason,
-    /// One sentence for the operator.
+    /// A sentence for the operator.
     pub summary: String,
     /// The roles that change.
     pub roles: Vec<(ServerAddress, Assignment)>,
     /// The executor's state afterwards.
     pub promotion: Promotion,
-    /// It begins a failover.
+    /// The entry begins a failover, and so counts against `failover-openings_max`.
     pub counts_as_opening: bool,
-    /// It opens a writer while the old one may still acknowledge writes.
+    /// The entry must wait for the fence, because it opens a writer while the old writer may still
+    /// acknowledge writes.
     pub after_fence: bool,
 }
 
@@ -128,7 +132,7 @@ impl Entry {
         }
     }
 
-    /// The entry as a plan, with the observations of the `automatic` one as its evidence.
+    /// The entry as a plan, with the observations of the `automatic` plan as evidence.
     pub fn plan(&self, state: &DomainState, automatic: &Plan) -> Plan {
         let mut plan = Plan {
             decision: Some(self.decision(state)),

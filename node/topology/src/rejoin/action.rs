@@ -1,4 +1,4 @@
-//! What the service does next on its host.
+//! Chooses the next action of the service on a database host.
 
 use super::Standing;
 
@@ -14,25 +14,25 @@ pub enum LocalServer {
     Primary,
     /// The server does not run.
     Down {
-        /// No shutdown has ended it, so nobody has stopped it on purpose.
+        /// The server ended without a shutdown, so nobody has stopped it on purpose.
         has_crashed: bool,
-        /// Its last commits must be discarded before it starts.
+        /// The server's last commits must be discarded before the server starts.
         needs_discard: bool,
     },
 }
 
-/// All that the service knows.
+/// The service's knowledge of its host and of the cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct HostView {
-    /// Observed before the cluster was asked.
+    /// The server's state, observed before the cluster was asked.
     pub server: LocalServer,
     /// The service has begun to bring the server back, perhaps in an earlier process.
     pub has_begun: bool,
-    /// `None` = no quorum has answered.
+    /// The cluster's answer; `None` if no quorum has answered.
     pub standing: Option<Standing>,
 }
 
-/// One step of the service.
+/// A step of the service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HostAction {
     /// Stops PostgreSQL; kills MySQL and MariaDB, whose shutdown could acknowledge waiting commits.
@@ -41,11 +41,11 @@ pub enum HostAction {
     Discard,
     /// Starts the server.
     Start,
-    /// Forgets that the service has begun: the server runs as it should.
+    /// Clears the mark that the service has begun, because the server runs correctly.
     Finish,
 }
 
-/// What the service does now; `None` = nothing. Each action needs a new answer of the cluster.
+/// The service's next action, if any. Each action needs a new answer from the cluster.
 pub fn next_action(view: HostView) -> Option<HostAction> {
     use LocalServer::{Attachable, Down, Primary};
     match (view.server, view.standing) {
@@ -70,7 +70,7 @@ pub fn next_action(view: HostView) -> Option<HostAction> {
 }
 
 /// Whether the start of a server should wait for the cluster. Only MariaDB's first start after a
-/// crash can drop commits, and it may do so only once the server is replaced.
+/// crash can drop commits, and dropping is allowed only once the server is replaced.
 pub fn start_waits(view: HostView, is_mariadb: bool) -> bool {
     let needs_discard = matches!(
         view.server,

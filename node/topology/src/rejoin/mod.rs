@@ -1,10 +1,10 @@
-//! When the service on a database host may bring a former primary back.
+//! Decides when the service on a database host may bring a former primary back.
 //!
-//! A node works out the server's [`Standing`] from the committed roles and their history. The
-//! service adds what it sees on its host, and [`next_action`] decides.
+//! A node derives the server's [`Standing`] from the committed roles and their history. The service
+//! adds the state of its host, and [`next_action`] decides.
 //!
-//! **The service discards only commits that no client was told of.** Each writer that was opened
-//! since the server's last use has every acknowledged write, or the service does nothing.
+//! **The service discards only commits that were never acknowledged.** The service acts only if
+//! each writer that was opened since the server's last use has every acknowledged write.
 
 mod action;
 mod standing;

@@ -1,4 +1,4 @@
-//! What the cluster says about one server to the service on its host.
+//! The cluster's answer about one server to the service on that server's host.
 
 use quorumsql_types::ServerAddress;
 
@@ -8,13 +8,13 @@ use crate::{Assignment, Domain, DomainState, Reason, words};
 words! {
     /// Whether a server is a former primary that may be brought back.
     Standing {
-        /// Another server is the open writer, and has every write that this one acknowledged.
+        /// Another server is the open writer, and has every write that this server acknowledged.
         Replaced = "replaced",
         /// A promotion is under way, or will begin if this server is down.
         Replaceable = "replaceable",
         /// The cluster cannot take writes without this server.
         Needed = "needed",
-        /// The server is a reader or an acker.
+        /// The server is a reader or a synchronous replica.
         Replica = "replica",
         /// An operator has turned automatic changes off for the server or its domain.
         Exempt = "exempt",
@@ -26,21 +26,21 @@ words! {
 /// A committed change of roles, from the history.
 #[derive(Clone, Copy, Debug)]
 pub struct PastDecision {
-    /// `None` = a word of a later build.
+    /// The decision's action; `None` if only a later build knows the word.
     pub action: Option<Action>,
-    /// `None` = a word of a later build.
+    /// The decision's reason; `None` if only a later build knows the word.
     pub reason: Option<Reason>,
     /// A server got the writer role.
     pub adds_writer: bool,
     /// The server in question was the writer before.
     pub was_writer: bool,
-    /// Whether the server in question got traffic afterwards. `None` = the evidence leaves the
-    /// server out, which it does first to those whose roles stay.
+    /// Whether the server in question got traffic afterwards. `None` if the evidence omits the
+    /// server; oversized evidence first omits the servers whose roles stay.
     pub serves: Option<bool>,
 }
 
-/// The standing of `server`, with its reason for an operator. `history` has the newest decision
-/// first. `is_refused`: the alert `promotion_refused` is raised.
+/// The standing of `server`, with a reason for the operator. `history` has the newest decision
+/// first. `is_refused` means that the alert `promotion_refused` is raised.
 pub fn standing(
     domain: &Domain,
     state: &DomainState,
@@ -93,8 +93,8 @@ fn exemption(domain: &Domain, state: &DomainState, server: &ServerAddress) -> Op
     })
 }
 
-/// Goes back to the decision that took the server out of use. That must be a step of a promotion,
-/// and each opening since must have come with the executor's proof.
+/// Searches back to the decision that took the server out of use. That decision must be a step of a
+/// promotion, and each later opening must have come with the executor's proof.
 fn check_history(history: impl IntoIterator<Item = PastDecision>) -> Result<(), &'static str> {
     let mut is_deposed = false;
     for past in history {
@@ -120,7 +120,7 @@ fn check_opening(past: PastDecision) -> Result<(), &'static str> {
         (Some(Action::Open), Some(Reason::Operator)) => {
             Err("FORCE was used since its last use, so it may have writes that the writer lacks")
         }
-        // A restored cluster opens the writer that it finds, without adding one.
+        // A restored cluster opens its existing writer without adding a writer.
         (action, _) if past.adds_writer || action == Some(Action::Open) => {
             Err("a writer was opened without a promotion since its last use")
         }
@@ -138,8 +138,8 @@ mod tests {
         CheckType, DomainId, DomainKind, DomainMember, Executor, Phase, Policy, PromotionRule, Role,
     };
 
-    /// `action reason` of each decision, the oldest first. `+` = the server serves afterwards,
-    /// `?` = the evidence leaves it out, `w` = it was the writer.
+    /// Parses `action reason` for each decision, the oldest first. `+` = the server serves
+    /// afterwards, `?` = the evidence omits the server, `w` = the server was the writer.
     fn history(text: &str) -> Vec<PastDecision> {
         let past = |entry: &str| {
             let words: Vec<_> = entry.split(' ').collect();

@@ -1,7 +1,7 @@
-//! The sessions that a replica's applier, or a statement of the executor, waits for.
+//! Finds the sessions that a replica's applier, or a statement of the executor, waits for.
 //!
 //! `PROCESS` shows who waits and for which kind of lock, but not who holds the lock: a backup's
-//! session looks like any idle one. So the suspects are ordered by likelihood.
+//! session looks like any idle session. So the suspects are ordered by likelihood.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -20,11 +20,13 @@ use crate::executor::error::{ER_LOCK_WAIT_TIMEOUT, ExecutorError};
 
 const ER_XAER_RMERR: u16 = 1401;
 
-/// InnoDB renews its list of transactions only after 100 ms without a reader.
+/// The shortest time between two searches for blockers. InnoDB refreshes its list of transactions
+/// only after 100 ms without a reader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(150);
-/// For how long a refused statement counts as a sign of a lock. The executor tries again sooner.
+/// How long a lock conflict counts as a sign of a blocker. The executor retries the statement
+/// sooner than that.
 const LOCKOUT_AGE: Duration = Duration::from_secs(2);
-/// How long the end of killed sessions is awaited.
+/// How long the executor waits for killed sessions to end.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// A session that has been in one state for fewer seconds is probably a pool's or a monitor's.
 const MIN_SECONDS: u64 = 2;
@@ -50,7 +52,7 @@ enum Lock {
     Global,
 }
 
-/// What a session of the executor remembers of locks.
+/// The state of an executor session's search for blockers.
 #[derive(Default)]
 pub(super) struct LockWatch {
     /// When the last operation failed because of a lock.
@@ -90,7 +92,8 @@ impl Mysql {
         Ok(hold)
     }
 
-    /// Without `PROCESS`, only the channel shows a state, and only that of one applier.
+    /// The kind of lock that an applier waits for. Without `PROCESS`, only the channel shows a
+    /// state, and only for one applier.
     async fn awaited_lock(
         &mut self,
         channel: Option<&Channel>,
@@ -139,7 +142,8 @@ impl Mysql {
         self.connection.execute(super::sessions::STOP).await
     }
 
-    /// A session that the executor may not end stays in the next inspection, and the alert names it.
+    /// Kills the given sessions. A session that the executor may not end stays in the next
+    /// inspection, and the alert names that session.
     pub(super) async fn end_blockers(&mut self, ids: &[u64]) -> Result<(), ExecutorError> {
         for &id in ids {
             let kill = MysqlCommand::kill_connection_sql(id);

@@ -1,5 +1,6 @@
-//! Scheduled events do not follow the writer: a replica has them disabled, and a former primary
-//! keeps them enabled. The executor can neither see nor alter events, so it names the scheduler.
+//! Reports a running event scheduler. Scheduled events do not follow the writer: a replica has its
+//! events disabled, and a former primary keeps them enabled. The executor can neither see nor alter
+//! events, so it reports the scheduler instead.
 
 use quorumsql_topology::promotion::{Lack, LackKind};
 
@@ -8,7 +9,7 @@ use super::inspection::Variables;
 
 pub(super) const SCHEDULER: &str = "event_scheduler";
 
-/// The reminder of a scheduler that runs, and could run an event.
+/// The reminder for a scheduler that is on and could run an event.
 pub(super) fn running_scheduler(variables: &Variables, dialect: Dialect) -> Option<Lack> {
     if !variables.values.is_on(SCHEDULER) {
         return None;

@@ -1,8 +1,8 @@
-//! The account's other connections: those of former holders, of barriers and of replicas.
+//! Handles the account's other connections: sessions of former leaders, barriers and replicas.
 //!
-//! A paused holder must not begin a barrier later, when the server may be a replica. So a new holder
-//! kills a barrier's idle connection, and the server closes it after one idle second. A barrier
-//! that has begun keeps waiting for a replica, killed or not.
+//! A paused leader must not begin a barrier later, when the server may be a replica. So a new
+//! leader kills a barrier's idle connection, and the server closes such a connection after one idle
+//! second. A barrier that has begun keeps waiting for a replica, killed or not.
 
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_wire::sql::MysqlCommand;
@@ -11,7 +11,8 @@ use super::Mysql;
 use crate::executor::connection::{Connection, pause};
 use crate::executor::error::{ExecutorError, error_code};
 
-/// The most barriers that may wait on a server. An abandoned one stays until a replica confirms.
+/// The most barriers that may wait on a server. An abandoned barrier stays until a replica
+/// confirms.
 const MAX_BARRIERS: usize = 8;
 
 const ER_NO_SUCH_THREAD: u16 = 1094;
@@ -106,13 +107,14 @@ impl Mysql {
             ));
         }
         self.check_no_read_lock(&mut own).await?;
-        // A former holder has lost its main session, so it fails here and logs nothing.
+        // A former leader has lost its main session, so it fails here and writes nothing to the
+        // binary log.
         self.check_waiting().await?;
         own.execute(statement).await?;
         self.check_waiting().await
     }
 
-    /// A barrier proves nothing on a server that does not wait.
+    /// Fails unless commits wait for a replica. Otherwise a barrier proves nothing.
     async fn check_waiting(&mut self) -> Result<(), ExecutorError> {
         if self.status().await?.is_waiting() {
             return Ok(());

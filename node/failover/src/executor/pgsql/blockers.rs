@@ -9,10 +9,10 @@ use crate::executor::error::ExecutorError;
 /// The most suspects that are read.
 const MAX_SUSPECTS: usize = 256;
 
-/// How long the end of one session is awaited, in milliseconds.
+/// How long the executor waits for one session to end, in milliseconds.
 const PATIENCE_MS: u32 = 20;
 
-/// The rank and the condition of the holders of the lock that replay waits for.
+/// The SQL for the rank and the condition of the sessions that hold the lock that replay waits for.
 const LOCK_HOLDERS: [&str; 2] = [
     "0",
     "pid IN (SELECT held.pid FROM pg_locks AS held \
@@ -21,15 +21,16 @@ const LOCK_HOLDERS: [&str; 2] = [
      WHERE held.granted AND NOT wanted.granted AND startup.backend_type = 'startup')",
 ];
 
-/// The server does not say whose snapshot or buffer pin is in the way. Within a database the oldest
-/// snapshot conflicts first. A short query ends by itself.
+/// The SQL for the rank and the condition of sessions with old snapshots. The server does not say
+/// whose snapshot or buffer pin is in the way, but within a database the oldest snapshot conflicts
+/// first. Short queries are left to finish.
 const OLD_SNAPSHOTS: [&str; 2] = [
     "dense_rank() OVER (ORDER BY age(backend_xmin) DESC)",
     "backend_xmin IS NOT NULL AND coalesce(xact_start, backend_start) < now() - interval '1 s'",
 ];
 
 impl Pgsql {
-    /// What holds up the startup process, by its wait in `state`.
+    /// Finds the blockers of the startup process, from its wait event in `state`.
     pub(super) async fn hold(&mut self, state: &Row) -> Result<Option<Hold>, ExecutorError> {
         let wait = (state.text("startup_wait_type"), state.text("startup_wait"));
         let [rank, condition] = match wait {
@@ -61,8 +62,8 @@ impl Pgsql {
     }
 }
 
-/// Leaves out the sessions that follow a superuser's in the same database: replay would still wait
-/// for the superuser after their end.
+/// Converts the rows to blockers. Sessions that follow a superuser's session in the same database
+/// are left out, because replay would still wait for the superuser.
 fn suspects(rows: &[Row]) -> Result<Vec<Blocker>, ExecutorError> {
     let (mut suspects, mut hopeless) = (Vec::new(), Vec::new());
     for row in rows {

@@ -12,7 +12,7 @@ use super::{Pgsql, wal};
 use crate::executor::connection::Row;
 use crate::executor::error::ExecutorError;
 
-/// The WAL receiver's `conninfo` has its password masked.
+/// Reads the replication state. The server masks the password in the WAL receiver's `conninfo`.
 const STATE: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
     current_setting('primary_conninfo') AS conninfo, \
     current_setting('synchronous_standby_names') AS standby_names, \
@@ -28,12 +28,13 @@ const POSITIONS: &str = "SELECT in_recovery, pg_last_wal_receive_lsn() - '0/0' A
     CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END \
     - '0/0' AS applied FROM pg_is_in_recovery() AS in_recovery";
 
-/// PostgreSQL ignores case when it compares the names of standbys.
+/// Lists the connected standbys. Names are in lower case, because PostgreSQL ignores case when it
+/// compares them.
 const STANDBYS: &str = "SELECT lower(application_name) AS name, client_addr, state, \
     sync_priority > 0 AS is_listed, flush_lsn - '0/0' AS flushed \
     FROM pg_stat_replication WHERE state <> 'backup'";
 
-/// How far a server has come, as LSNs.
+/// A server's positions, as LSNs.
 pub(super) struct Progress {
     pub(super) in_recovery: bool,
     pub(super) applied: u64,
@@ -59,7 +60,7 @@ impl Pgsql {
         &mut self,
         known: &BTreeSet<ServerAddress>,
     ) -> Result<Inspection, ExecutorError> {
-        // The positions are read after the state, so those of a revoked standby are final.
+        // The positions are read after the state, so that they are final for a revoked standby.
         let (state, mut progress) = loop {
             let state = self.connection.row(STATE).await?;
             let progress = self.progress().await?;
@@ -117,7 +118,7 @@ impl Pgsql {
         })
     }
 
-    /// Judges a standby's backlog, and takes a torn record off `progress`.
+    /// Determines a standby's backlog, and removes a torn record from `progress`.
     async fn backlog(
         &mut self,
         state: &Row,
@@ -173,7 +174,7 @@ fn waiting(state: &Row, standbys: &[Row], known: &BTreeSet<ServerAddress>) -> Wa
     if !matches!(level, "on" | "remote_apply") {
         return Waiting::Otherwise(format!("synchronous_commit is {level}"));
     }
-    // A copy of a standby has the standby's name, and confirms in its place.
+    // A clone of a standby has the same name, and could confirm instead of the standby.
     let mut clients = BTreeMap::new();
     for standby in standbys.iter().filter(|standby| standby.is_on("is_listed")) {
         let (name, client) = (standby.text("name"), standby.text("client_addr"));

@@ -29,8 +29,8 @@ const SETUP: &str = "BEGIN; SET statement_timeout = 0; SET lock_timeout = 0; \
     SELECT set_config(name, '0', false) FROM pg_settings \
     WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
 
-/// The other sessions that an executor may have opened. Each has the name of a probe until its
-/// first statement. Replication and `pg_rewind` have other names.
+/// The other sessions that an executor may have opened. Such a session has the monitor's name until
+/// its first statement. Replication and `pg_rewind` have other names.
 const OTHER_SESSIONS: &str = "FROM pg_stat_activity \
     WHERE usename = session_user AND pid <> pg_backend_pid() AND backend_type = 'client backend' \
     AND application_name IN ('quorumsql-executor', 'quorumsql-monitor')";
@@ -39,8 +39,8 @@ const OTHER_SESSIONS: &str = "FROM pg_stat_activity \
 pub(crate) struct Pgsql {
     connection: Connection,
     login: Login,
-    /// The server's processes have been told of every `ALTER SYSTEM`. A former holder may have been
-    /// stopped before its reload.
+    /// The server's processes have been told of every `ALTER SYSTEM`. False in a new session,
+    /// because a former leader may have been stopped before its reload.
     is_reloaded: bool,
 }
 

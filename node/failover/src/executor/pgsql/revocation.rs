@@ -1,15 +1,16 @@
-//! Cuts a standby off from its primary, and proves that it stays so.
+//! Cuts a standby off from its primary, and proves that the standby stays cut off.
 //!
-//! Only the startup process starts a WAL receiver, with the `primary_conninfo` that it has read
-//! last (`WaitForWALToBecomeAvailable` in `xlogrecovery.c`). The absence of a receiver proves
-//! nothing: after a `restore_command` the process starts one with the old setting, however long ago
-//! the reload was. But it reads the configuration after two of its waits, before any such start.
-//! So once the reload has been signalled, either of these states is a proof:
+//! Only the startup process starts a WAL receiver, with the `primary_conninfo` that the process has
+//! read last (`WaitForWALToBecomeAvailable` in `xlogrecovery.c`). The absence of a receiver proves
+//! nothing: after a `restore_command`, the process starts a receiver with the old setting, however
+//! long ago the reload was. But after two of its waits, the process reads the configuration before
+//! starting any receiver. So once the reload has been signalled, either of these states is a proof:
 //!
-//! - The process sleeps because no source has WAL, and there is no receiver. It skips that sleep
-//!   while its calls of the archive take longer than `wal_retrieve_retry_interval`.
+//! - The process sleeps because no source has WAL, and there is no receiver. The process skips that
+//!   sleep while calls of the archive take longer than `wal_retrieve_retry_interval`.
 //! - The process waits for a receiver that streams from the standby itself. The executor arranges
-//!   that when the archive is slow. Such a receiver only gets bytes that the standby has.
+//!   this state when the archive is slow. Such a receiver only gets bytes that the standby already
+//!   has.
 
 use std::time::{Duration, Instant};
 
@@ -18,16 +19,17 @@ use super::{Pgsql, connection_settings, settings};
 use crate::executor::connection::{Row, pause};
 use crate::executor::error::ExecutorError;
 
-/// The startup process sleeps here when no source has WAL. It has ended the WAL receiver before.
+/// The wait event of the startup process when no source has WAL. The process has ended the WAL
+/// receiver before this wait.
 pub(super) const NO_SOURCE: &str = "RecoveryRetrieveRetryInterval";
-/// The startup process waits here for the WAL receiver.
+/// The wait event of the startup process while it waits for the WAL receiver.
 pub(super) const AWAITS_STREAM: &str = "RecoveryWalStream";
 const AWAITS_ARCHIVE: &str = "RestoreCommand";
 
 /// An archive is slow if it still keeps the startup process busy after this time.
 const ARCHIVE_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Has no row on a standby without an archive.
+/// Reads the startup process's wait event. Returns no row on a standby without an archive.
 const STARTUP_WAIT: &str = "SELECT wait_event FROM pg_stat_activity \
     WHERE backend_type = 'startup' AND current_setting('restore_command') <> ''";
 
@@ -44,7 +46,8 @@ impl Pgsql {
         let (login, own) = (&self.login, &self.login.server.address);
         let options = connection_settings::with_kept(&login.replication_options, &conninfo)?;
         let conninfo = settings::conninfo(own, own, &login.account, &options)?;
-        // The standby has no slot for itself. Attaching it names the slot again.
+        // The standby has no slot for streaming from itself. A later attachment sets the slot name
+        // again.
         (self.set(&[("primary_slot_name", ""), (CONNINFO, &conninfo)])).await
     }
 

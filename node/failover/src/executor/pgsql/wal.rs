@@ -1,9 +1,9 @@
-//! Whether a standby has received the whole of its next WAL record.
+//! Checks whether a standby has received the whole of its next WAL record.
 //!
-//! A standby that waits for WAL may be ahead in receiving for two reasons. Its source died in the
-//! middle of a record, so the rest can never be replayed. Or its WAL receiver ended during a
-//! backlog, and it sleeps for `wal_retrieve_retry_interval` before it looks into `pg_wal`. Only the
-//! length in the record's header tells these apart.
+//! A standby that waits for WAL may have received more than it has replayed, for two reasons.
+//! Either the source died in the middle of a record, so the rest can never be replayed. Or the WAL
+//! receiver ended during a backlog, and the standby sleeps for `wal_retrieve_retry_interval` before
+//! looking into `pg_wal`. Only the length in the record's header tells the two cases apart.
 
 use crate::executor::connection::Connection;
 use crate::executor::error::ExecutorError;
@@ -11,9 +11,10 @@ use crate::executor::error::ExecutorError;
 const SHORT_PAGE_HEADER: u64 = 24;
 /// The header of a segment's first page.
 const LONG_PAGE_HEADER: u64 = 40;
-/// The shortest record.
+/// The size of a record's header, and so of the shortest record.
 const RECORD_HEADER: u64 = 24;
-/// The high byte of the number with which every page begins. Its place gives the byte order.
+/// The high byte of the magic number with which every page begins. The byte's position gives the
+/// byte order.
 const PAGE_MAGIC: u8 = 0xD1;
 
 const SIZES: &str = "SELECT current_setting('wal_block_size') AS page, setting AS segment \
@@ -52,7 +53,7 @@ pub(super) async fn is_torn(
         format!("pg_read_binary_file('pg_wal/' || name, {offset}, {length}, true)")
     };
     let (magic, length) = (read(offset - offset % layout.page, 2), read(offset, 4));
-    // The segment of the highest timeline begins with a copy of the older ones.
+    // The segment of the highest timeline begins with a copy of the older timelines' WAL.
     let sql = format!(
         "SELECT encode({magic} || {length}, 'hex') AS head FROM pg_ls_waldir() \
          WHERE name LIKE '________{high:08X}{low:08X}' ORDER BY name COLLATE \"C\" DESC LIMIT 1"
@@ -84,7 +85,7 @@ impl Layout {
         }
     }
 
-    /// Where a record of `length` bytes ends, with the page headers in between.
+    /// The LSN at which a record of `length` bytes ends, including the page headers in between.
     fn end(self, start: u64, mut length: u64) -> u64 {
         let mut lsn = start;
         while length > 0 {

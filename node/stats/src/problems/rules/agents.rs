@@ -4,7 +4,7 @@ use crate::mcp::{LoginFault, TargetState};
 use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject};
 use crate::problems::observations::{Observations, PoolState};
 
-/// The most targets, and the most endpoints, that are listed. One outage can take all with it.
+/// The most targets, and the most endpoints, that are listed. A single outage can affect them all.
 const MAX_LISTED: usize = 20;
 
 /// `others` are this node's findings about hostgroups, servers and pools.

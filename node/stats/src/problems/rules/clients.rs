@@ -1,4 +1,5 @@
-//! What clients suffer: full pools, refused logins, failing statements and open breakers.
+//! The problems that clients meet: full pools, refused logins, failing statements and open
+//! breakers.
 
 use std::time::Duration;
 
@@ -17,11 +18,11 @@ use crate::problems::observations::{
 };
 use crate::resources::certificates::CertificateUse;
 
-/// So many failures within the window are no accident. libpq tries a mistyped password twice.
+/// This many failures within the window are no accident. libpq tries a mistyped password twice.
 const REPEATED: u64 = 3;
-/// So many failures within the window are a program's, not a person's.
+/// This many failures within the window come from a program, and not from a person.
 const MANY: u64 = 10;
-/// A server's death or a change of the writer explains the errors of so long a time.
+/// How long a server's death or a change of the writer explains errors.
 const EVENT_WINDOW: Duration = WINDOW.saturating_add(Duration::from_secs(5));
 
 /// `others` are this node's findings about nodes, domains and servers.
@@ -85,7 +86,7 @@ fn pools(seen: &Observations, recently: &str) -> Vec<Finding> {
     all
 }
 
-/// The problem of the password for want of which the pool's logins fail, if any.
+/// The problem of the unreadable password that makes the pool's logins fail, if any.
 fn unreadable_password(seen: &Observations, pool: &PoolState) -> Vec<Cause> {
     if pool.refused == 0 || pool.last_failure.kind != LoginFailureKind::UnreadablePassword {
         return Vec::new();
@@ -98,7 +99,8 @@ fn unreadable_passwords(seen: &Observations, protocol: Protocol) -> Vec<Cause> {
     Vec::from_iter(pools.flat_map(|pool| unreadable_password(seen, pool)))
 }
 
-/// The problems that the leader may have with the writers of a protocol, or with one of them.
+/// The stall problems that the leader may report for all writers of a protocol, or for one
+/// `writer`.
 fn stalls(seen: &Observations, protocol: Protocol, writer: Option<HostgroupId>) -> Vec<Cause> {
     let ids = seen.domains.iter().map(|domain| domain.id);
     ids.filter(|id| id.protocol == protocol && writer.is_none_or(|writer| writer == id.writer))
@@ -106,7 +108,7 @@ fn stalls(seen: &Observations, protocol: Protocol, writer: Option<HostgroupId>) 
         .collect()
 }
 
-/// The findings among `own` by which sound statements fail, the likeliest first.
+/// The findings among `own` that make valid statements fail, the likeliest first.
 fn causes_of_outages(seen: &Observations, own: &[&Finding]) -> Vec<Cause> {
     let age = |finding: &Finding| match &finding.subject {
         Subject::Server(protocol, address) => {
@@ -131,7 +133,7 @@ fn causes_of_outages(seen: &Observations, own: &[&Finding]) -> Vec<Cause> {
 fn causes_of_refusals(seen: &Observations, protocol: Protocol, own: &[&Finding]) -> Vec<Cause> {
     let pools = seen.pools.iter().filter(|pool| pool.protocol == protocol);
     let by_servers: u64 = pools.map(|pool| pool.refused).sum();
-    // A PostgreSQL client's login waits for a server's, and fails with it.
+    // A PostgreSQL client's login waits for a login to a server, and fails with that login.
     let is_by_servers = protocol == Protocol::Pgsql
         && 4 * by_servers >= 3 * seen.clients[protocol.index()].refused_logins;
     let refusals = (own.iter()).filter(|it| is_by_servers && it.kind == Kind::ServerLoginsRefused);
@@ -152,7 +154,8 @@ fn causes_of_refusals(seen: &Observations, protocol: Protocol, own: &[&Finding])
     causes
 }
 
-/// One wrong password is refused by every server, and one full server in all its hostgroups.
+/// The causes of a server's refusals. Pools with an equal error are grouped, because every server
+/// refuses the same wrong password, and a full server refuses in all its hostgroups.
 fn causes_of_server_refusals(seen: &Observations, pool: &PoolState) -> Vec<Cause> {
     let certificate = match pool.protocol {
         Protocol::Mysql => CertificateUse::MysqlP2s,
@@ -186,7 +189,8 @@ fn subject(pool: &PoolState) -> Subject {
     Subject::Pool(pool.protocol, pool.hostgroup, pool.address.clone())
 }
 
-/// A queue that moves is a warning. One that stands still, or in which clients time out, is critical.
+/// The finding for a full pool. A moving queue is a warning. A queue that stands still, or in which
+/// clients time out, is critical.
 fn full_pool(pool: &PoolState, node: &str) -> Option<Finding> {
     let has_failures = pool.failed_waits > 0 && pool.used >= pool.max_connections;
     if pool.queued == 0 && !has_failures {
@@ -284,7 +288,8 @@ fn refused_by_server(pool: &PoolState, recently: &str) -> Option<Finding> {
     })
 }
 
-/// Wrong passwords are never critical: they are the clients' own errors, and anybody can cause them.
+/// The finding for logins that the node refuses. Wrong passwords are never critical, because they
+/// are the clients' own errors and anybody can cause them.
 fn refused_by_node(
     protocol: Protocol,
     clients: &ClientActivity,
@@ -325,8 +330,9 @@ fn refused_by_node(
     })
 }
 
-/// Sound statements that fail are critical from one in twenty. Lost connections count only if the
-/// node `sees_fault`, because a healthy server also ends connections for their clients' own errors.
+/// The finding for valid statements that fail, which is critical from one in twenty. Lost
+/// connections count only if the node `sees_fault`, because a healthy server also ends connections
+/// for a client's own errors.
 fn unserved(
     protocol: Protocol,
     clients: &ClientActivity,

@@ -1,4 +1,5 @@
-//! What will harm clients if nobody acts: certificates, disks, descriptors, clocks and DNS.
+//! The problems that will harm clients if nobody acts: certificates, disks, descriptors, clocks and
+//! DNS.
 
 use quorumsql_descriptors::Share;
 
@@ -10,16 +11,18 @@ use crate::resources::certificates::{CertificateUse, Expiry};
 use crate::servers::ServerState;
 
 const DAY_S: i64 = 86_400;
-/// Automatic renewals of 90-day certificates happen at 30 days, so they raise nothing.
+/// The remaining validity below which a certificate is reported. Automatic renewals of 90-day
+/// certificates happen at 30 days, and so raise nothing.
 const CERTIFICATE_WARNING_S: i64 = 21 * DAY_S;
 const MIB: u64 = 1 << 20;
-/// A disk with so much room is not low, however large it is.
+/// A disk with this much free space is never low, however large the disk is.
 const AMPLE_DISK: u64 = 5 << 30;
-/// What the Raft log and SQLite's journal need beside a snapshot's copy of the state.
+/// The space that the Raft log and SQLite's journal need, besides a snapshot's copy of the state.
 const DISK_RESERVE: u64 = 8 * MIB;
-/// An answer takes at most 2 s, so a measured offset is wrong by at most 1 s.
+/// The tolerated clock offset. An answer takes at most 2 s, so a measured offset is wrong by at
+/// most 1 s.
 const MAX_SKEW_MS: u64 = 2000;
-/// The names whose errors a cause gives.
+/// The most host names whose errors a finding lists.
 const MAX_NAMED: usize = 5;
 
 pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
@@ -103,7 +106,7 @@ fn disk(seen: &Observations) -> Option<Finding> {
         action: "Free some space on that disk, or enlarge it. Delete nothing from the data \
                  directory but query logs and dumps."
             .into(),
-        // The full disk has struck, and making room is no longer the whole remedy.
+        // If the full disk has already stopped consensus, making room is not the whole remedy.
         causes: Vec::from_iter(is_critical.then(|| trouble(node, "consensus_stopped"))),
         ..Finding::new(Kind::DiskLow, severity(is_critical), own(node))
     })
@@ -115,7 +118,7 @@ fn fills_descriptors(seen: &Observations, percent: u64) -> bool {
     both.is_some_and(|(open, limit)| open * 100 / Share::Client.ceiling(limit).max(1) >= percent)
 }
 
-/// The problem of this node's descriptors, if they are used up.
+/// The problem of this node's descriptors, if none are left.
 pub(super) fn lack_of_descriptors(seen: &Observations) -> Option<Cause> {
     fills_descriptors(seen, 97).then(|| Cause::new(Kind::DescriptorsLow, own(&seen.node)))
 }
@@ -153,7 +156,8 @@ fn descriptors(seen: &Observations) -> Option<Finding> {
     })
 }
 
-/// All nodes compare themselves with the median clock, so only the odd one reports.
+/// The finding for clock skew. Each node compares its clock with the median, so only the deviating
+/// node reports.
 fn clock(seen: &Observations) -> Option<Finding> {
     let (node, offsets) = (&seen.node.name, &seen.peers.clock_offsets_ms);
     let mut clocks = Vec::from_iter(offsets.iter().map(|(name, ms)| (*ms, name)));
@@ -181,7 +185,8 @@ pub(super) fn unresolved(seen: &Observations, server: &ServerState) -> Option<Ca
     is_cause.then(|| Cause::new(Kind::DnsFailing, Subject::Names))
 }
 
-/// Container platforms withdraw the name of a host that has died, which is no fault of DNS.
+/// The problem of the dead host that has this name, if any. Container platforms withdraw the name
+/// of a dead host, which is no fault of DNS.
 fn dead_host(seen: &Observations, name: &str) -> Option<Cause> {
     let mut lost = seen
         .node

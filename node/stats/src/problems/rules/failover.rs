@@ -14,7 +14,7 @@ use crate::problems::observations::{DomainState, Observations};
 
 /// How long a change of the writer stays in the list.
 const RECENT_MS: u64 = 10 * 60 * 1000;
-/// Stands between what is wrong and what to do in the message of an alert.
+/// The separator between the fault and the remedy in an alert's message.
 const ADVICE: &str = " To do: ";
 
 /// The alerts of a writer that answers no writes.
@@ -52,7 +52,7 @@ fn kind_of(alert: AlertKind) -> Kind {
     }
 }
 
-/// The problem that the leader makes of an alert.
+/// Identifies the problem that the leader reports for an alert.
 pub(super) fn alert_of(domain: DomainId, alert: AlertKind) -> Cause {
     Cause::new(kind_of(alert), subject(domain)).named(alert.as_str())
 }
@@ -128,7 +128,7 @@ fn undecided(domain: &DomainState) -> Option<Finding> {
     })
 }
 
-/// One finding for all of a domain's alerts of one name.
+/// Combines a domain's alerts of one name into one finding.
 fn alert(
     seen: &Observations,
     domain: &DomainState,
@@ -202,7 +202,8 @@ fn faults_of(
     kinds.iter().flat_map(of_kind).collect()
 }
 
-/// What explains the alerts of one kind, and whether they know the remedy better than their cause.
+/// The possible causes of the alerts of one kind, and whether the alerts' remedy replaces the
+/// cause's remedy.
 fn causes(
     seen: &Observations,
     domain: &DomainState,
@@ -213,7 +214,7 @@ fn causes(
     let no_writer = vec![Cause::new(Kind::NoWriter, subject(domain.id))];
     let others = |kinds: &[Alert]| Vec::from_iter(kinds.iter().map(|it| alert_of(domain.id, *it)));
     let of_any = |kinds: &[Kind]| faults_of(seen, domain, kinds, |_| true);
-    // One server's fault does not explain the alert of another.
+    // A fault of one server does not explain the alert of another server.
     let of_own = |kinds: &[Kind]| {
         faults_of(seen, domain, kinds, |server| {
             alerts.iter().any(|it| it.server == server)
@@ -270,8 +271,8 @@ fn causes(
     }
 }
 
-/// The severity, the harm and the remedy of an alert. `None` for those that each node finds by
-/// itself, so that they are listed without a leader too.
+/// The severity, the harm and the remedy of an alert. `None` for conditions that each node detects
+/// locally, so that these are also listed without a leader.
 #[rustfmt::skip]
 fn judge(kind: AlertKind) -> Option<(Severity, &'static str, &'static str)> {
     use AlertKind as Alert;

@@ -9,7 +9,7 @@ use crate::problems::finding::{Cause, Finding, Kind, Subject, prefix};
 use crate::problems::observations::{DomainState, EmptyHostgroup, Observations, Purpose};
 use crate::servers::{Exclusion, ServerState};
 
-/// The servers whose state a cause describes.
+/// The most servers whose state a finding describes.
 const MAX_NAMED: usize = 5;
 
 pub(super) fn findings(seen: &Observations) -> impl Iterator<Item = Finding> {
@@ -93,7 +93,7 @@ fn state(server: &ServerState) -> String {
     format!("{} {why}", server.address)
 }
 
-/// `domain` is set for the writer hostgroup of a domain.
+/// The remedy for an empty hostgroup. `domain` is set for the writer hostgroup of a domain.
 fn action(servers: &[&ServerState], domain: Option<&DomainState>) -> String {
     if servers.is_empty() {
         return "Add a server to the hostgroup, or point the users and rules that name it at \
@@ -149,7 +149,7 @@ fn action(servers: &[&ServerState], domain: Option<&DomainState>) -> String {
     format!("{remedy} FAILOVER EVALUATE {hostgroup} gives the details.")
 }
 
-/// The command that takes back what an operator has done to a server.
+/// The command that undoes an operator's exclusion of a server.
 pub(super) fn undo_exclusion(server: &ServerState) -> Option<String> {
     let (address, prefix) = (&server.address, prefix(server.protocol));
     Some(match server.exclusion.as_ref()? {

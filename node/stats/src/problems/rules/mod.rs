@@ -1,4 +1,4 @@
-//! Decides what is a problem and how bad it is. Pure.
+//! The pure rules that define the problems and their severity.
 
 mod agents;
 mod clients;

@@ -11,7 +11,7 @@ use crate::problems::finding::{Cause, Finding, Kind, Subject};
 use crate::problems::observations::{NodeState, Observations};
 use crate::resources::certificates::CertificateUse;
 
-/// The names of a [`Kind::NodeCutOff`]: what the node is cut off from.
+/// The names of a [`Kind::NodeCutOff`], which say what the node is cut off from.
 const FROM_QUORUM: &str = "quorum";
 pub(super) const FROM_SERVERS: &str = "servers";
 
@@ -27,7 +27,7 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     all
 }
 
-/// The problem that keeps this node from following the cluster, if it has one.
+/// The problem that keeps this node from following the cluster, if any.
 pub(super) fn isolation(seen: &Observations) -> Option<Cause> {
     match seen.node.consensus_stopped {
         Some(_) => Some(trouble(&seen.node, "consensus_stopped")),
@@ -39,7 +39,7 @@ pub(super) fn trouble(node: &NodeState, name: &str) -> Cause {
     Cause::new(Kind::NodeTrouble, own(node)).named(name)
 }
 
-/// A node that misses the quorum blames the cluster only if nothing points at the node itself.
+/// The finding for a missing quorum. The cluster is blamed only if nothing points at this node.
 fn lack_of_quorum(seen: &Observations) -> Option<Finding> {
     let (node, name) = (&seen.node, &seen.node.name);
     let (reachable, voters, needed) = (node.voters_reachable, node.voters, node.voters / 2 + 1);

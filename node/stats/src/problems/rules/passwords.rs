@@ -6,7 +6,7 @@ use quorumsql_servers::passwords::UnreadablePassword;
 use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject};
 use crate::problems::observations::Observations;
 
-/// The most references that are listed. A lost mount can take thousands with it.
+/// The most references that are listed. A lost mount can affect thousands of references.
 const MAX_LISTED: usize = 20;
 
 fn listed(seen: &Observations) -> impl Iterator<Item = &UnreadablePassword> {

@@ -13,9 +13,9 @@ use crate::problems::finding::{Cause, Finding, Kind, Subject, product};
 use crate::problems::observations::Observations;
 use crate::servers::{Exclusion, ServerState};
 
-/// A replica without a `max_replication_lag` lags if it is further behind.
+/// The lag above which a replica without a `max_replication_lag` is reported.
 const DEFAULT_MAX_LAG: Duration = Duration::from_secs(10);
-/// The servers whose errors a cause gives.
+/// The most servers whose errors a finding lists.
 const MAX_NAMED: usize = 5;
 
 /// The alerts that say why a server is no working replica of the writer.
@@ -33,7 +33,7 @@ pub(super) fn findings(seen: &Observations) -> impl Iterator<Item = Finding> {
     each.chain(cut_off(seen))
 }
 
-/// At most one finding for each server: the one that explains the others.
+/// The single finding for a server: the condition that explains the server's other conditions.
 fn finding(seen: &Observations, server: &ServerState) -> Option<Finding> {
     // Without a writer no replica can follow.
     let lacks_writer = server.domain.is_some_and(|id| seen.lacks_writer(id));
@@ -63,7 +63,7 @@ fn finding(seen: &Observations, server: &ServerState) -> Option<Finding> {
     Some(finding)
 }
 
-/// The problem by which a server is silent although nothing may be wrong with the server.
+/// The problem on this node that makes a possibly healthy server look silent.
 pub(super) fn own_fault(seen: &Observations, server: &ServerState) -> Option<Cause> {
     let cut_off = || Cause::new(Kind::NodeCutOff, own(&seen.node)).named(FROM_SERVERS);
     unresolved(seen, server).or_else(|| witness(seen, server).map(|_| cut_off()))
@@ -134,7 +134,7 @@ fn down(seen: &Observations, server: &ServerState) -> Finding {
     }
 }
 
-/// What a replica's state means for the clients that read.
+/// The effect of a replica's state on the clients that read.
 fn harm(server: &ServerState) -> &'static str {
     match server.exclusion {
         Some(Exclusion::Lag(_) | Exclusion::Shunned(_)) => "it gets no reads",

@@ -164,7 +164,7 @@ const fn seconds(count: u64) -> Option<Duration> {
     Some(Duration::from_secs(count))
 }
 
-/// The list of a node that has seen the same for a minute.
+/// The problems of a node whose observations have not changed for a minute.
 fn problems(seen: &Observations) -> Vec<Problem> {
     let (mut tracker, start) = (Tracker::default(), Instant::now());
     tracker.update(findings(seen), "n", start, 0);
@@ -261,7 +261,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         // A client's own error.
         (|it| (it.clients[1].outages, it.clients[1].lost) = (9, 9), ""),
         (|it| (it.clients[1].outages, it.clients[1].lost) = (50, 50), "warning statements_failing"),
-        // One cause.
+        // Several findings with one cause.
         (|it| { kill_primary(it); (it.clients[1].outages, it.clients[1].lost) = (9, 9); }, "critical no_writer: statements_failing server_down"),
         (|it| { kill_primary(it); empty(it, 20, Purpose::Destination); raise(it, "promotion_refused"); }, "critical no_writer: failover_alert no_server server_down"),
         (|it| { fail_over(it); advise(it, "needs_rejoin", "a:5432", ""); raise(it, "unprotected"); }, "warning server_down: failover_alert failover_alert writer_changed"),
@@ -285,7 +285,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| (it.node.has_leader, it.peers.quorum_on) = (false, Some("x".into())), "critical node_cut_off"),
         (|it| (it.node.has_leader, it.node.voters, it.node.awaits_finalize) = (false, 0, true), ""),
         (|it| { kill_primary(it); it.peers.reached.insert((Protocol::Pgsql, address("a")), "x".into()); }, "critical node_cut_off: no_writer server_down"),
-        // Decay.
+        // Future harm.
         (|it| it.expiries = vec![(CertificateUse::Server, 22 * 86_400)], ""),
         (|it| it.expiries = vec![(CertificateUse::Server, 20 * 86_400)], "warning certificate_expiring"),
         (|it| (it.expiries, it.pools[0].refused) = (vec![(CertificateUse::PgsqlP2s, -1)], 1), "critical certificate_expiring: server_logins_refused"),

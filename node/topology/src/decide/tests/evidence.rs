@@ -1,4 +1,4 @@
-//! What stops writes and what does not, and what operators are told of it.
+//! The evidence that stops writes or lets them continue, and the alerts about that evidence.
 
 use super::{AlertKind, Flavour, Phase, Stage, command, request};
 
@@ -13,7 +13,7 @@ fn a_cleared_position_is_judged_by_what_came_before() {
         "a down at=9, b rw at=? logged=8 => !no_writable_server !stale_data".into(),
         // The replica kept up, and applied the rest between two checks
         format!("a ro at=9, b rw at=? => {MOVED} !diverged"),
-        // It was stopped, or made no progress
+        // The replica was stopped, or made no progress
         "a at=9, b applying=0 =>
          a ro, b rw at=? => !no_writable_server !stale_data"
             .into(),
@@ -21,7 +21,7 @@ fn a_cleared_position_is_judged_by_what_came_before() {
          =>
          a ro, b rw at=? => !no_writable_server !stale_data"
             .into(),
-        // It was catching up: a switchover waits for that, a failover may not
+        // The replica was catching up: a switchover waits for that, a failover may not
         format!(
             "a at=9 =>
              b at=6 =>
@@ -31,11 +31,11 @@ fn a_cleared_position_is_judged_by_what_came_before() {
          b at=6 =>
          a down, b rw at=? => !no_writable_server !stale_data"
             .into(),
-        // It came back from a restart without its data
+        // The replica came back from a restart without its data
         "b down =>
          a down, b up rw at=? => !no_writable_server !stale_data"
             .into(),
-        // It was cleared long before the writer stopped
+        // The position was cleared long before the writer stopped
         "b at=? =>
          set later=1 =>
          a down, b rw => !no_writable_server !stale_data"
@@ -95,7 +95,7 @@ fn a_local_override_is_evidence() {
     const HELD: &str = "b rw overridden=100, c from=- => close operator: a quarantined two_writable*, \
         b reader two_writable !no_writable_server !ambiguous_writer !two_writable";
     for script in [
-        // The hold outlasts the override and the holder, and ends with the old primary's writes
+        // The hold outlasts the override and the leader, and ends with the old primary's writes
         format!(
             "{HELD}
              b overridden=000, set new_holder => !no_writable_server !ambiguous_writer !two_writable
@@ -128,7 +128,8 @@ fn a_replica_that_is_dead_stopped_or_mistyped_raises_an_alert() {
         (Flavour::Mysql, "c applying=0", "!replica_stopped"),
         (Flavour::Pgsql, "c from=-", "!replica_stopped"),
         (Flavour::Galera, "c down", "!replica_down"),
-        // Somebody knows; the monitor may not see; shared storage
+        // No alert for planned work, for replication that the monitor may not see, or on shared
+        // storage
         (Flavour::Mysql, "c down downtime", ""),
         (Flavour::Mysql, "c down offline_soft", ""),
         (Flavour::Mysql, "c from=?", ""),

@@ -32,7 +32,7 @@ fn galera() {
         "a down, bc view=8 size=2 => move writer_down: a offline writer_down, b writer follow_database
          a up =>
          => place stale_view: a offline stale_view",
-        // Nor if it wakes up before the others were seen in their new view
+        // Nor does a writer that wakes up before the others were seen in their new view
         "a down => move writer_down: a offline writer_down, b writer follow_database
          a up, bc age=500 =>
          bc age=0 view=8 size=2 =>
@@ -50,7 +50,7 @@ fn galera() {
         // Members that reject queries are no last resort
         "abc rejects => close rejects_queries: a offline rejects_queries, b offline rejects_queries, c offline rejects_queries \
             !no_writable_server",
-        // Desynced members are
+        // Desynced members are a last resort
         "a desync => move desynced: a offline desynced, b writer follow_database
          c state=2 donor_rejects => place donor: c offline donor
          b desync => place last_resort: b writer last_resort !last_resort
@@ -146,7 +146,7 @@ fn the_rules_of_the_pxc_scheduler_handler() {
 #[test]
 fn operators_name_the_writer_of_galera() {
     for script in [
-        // Their choice outlasts fail_back
+        // The operator's choice outlasts fail_back
         "set fail_back=1, b state=2 =>
          SWITCHOVER b => refused donor
          SWITCHOVER c => move switchover: a backup surplus_writer, c writer switchover

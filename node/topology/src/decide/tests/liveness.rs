@@ -1,5 +1,5 @@
-//! The other direction: when nothing acknowledged is missing and one server is writable, it is
-//! opened. Managers move the primary of a pair at random, in every way that loses nothing.
+//! Liveness: a single writable server is opened whenever no acknowledged write is missing. A
+//! simulated failover manager moves the primary at random, in every way that loses nothing.
 
 use super::properties::Dice;
 use super::{Flavour, Stage, address};
@@ -8,7 +8,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The default of `failover-openings_max`.
 const BUDGET: usize = 5;
 
-/// The databases, and a holder that watches them.
+/// The databases, and a leader that watches them.
 struct Drill {
     stage: Stage,
     flavour: Flavour,
@@ -22,7 +22,7 @@ struct Drill {
 
 impl Drill {
     fn step(&mut self, given: &str) {
-        // As the log does, though one opening earlier.
+        // Block the domain as the state machine does, though one opening earlier.
         self.stage.state.blocked = self.stage.openings >= BUDGET;
         let outcome = self.stage.step(given);
         self.story += &format!("\n{given} => {outcome}");
@@ -35,7 +35,7 @@ impl Drill {
         self.step(&format!("abc at={at} acked=?"));
     }
 
-    /// How the primary ends. Failures stay within the budget.
+    /// Picks the way in which the primary ends. Failures stay within the budget.
     fn end_of_primary(&mut self) -> String {
         let (at, next) = (self.position, self.position + 1);
         let ways = "read_only shutdown offline_mode crash waiting_commit";

@@ -1,5 +1,5 @@
-//! Names that move. The servers a, b and c begin as the machines A, B and C. A node withholds its
-//! writes by itself when a name has led it to another machine.
+//! Host names that move. The servers a, b and c begin as the machines A, B and C. A node withholds
+//! writes on its own when a name has led to another machine.
 
 use super::{Flavour, Stage};
 

@@ -1,10 +1,12 @@
-//! Tables of cases. Each is a script for a domain of the servers a, b and c (weights 3, 2, 1), observed by three nodes:
+//! Scripted cases. Each script runs on a domain of the servers a, b and c (weights 3, 2, 1),
+//! observed by three nodes:
 //!
 //! ```text
 //! a ro, b rw => move follow_database: a quarantined diverged, b writer follow_database !diverged
 //! ```
-//! On the left is what changes before one round of a second (`observed` has the words), or an operator's command. On the right are the
-//! decisions of that round, joined by `|`, and the alerts after it. `*` marks a latch, `fence` an opening that waits for the fence.
+//! The left side has the changes before a round of one second (`observed` defines the words), or an
+//! operator's command. The right side has the decisions of that round, joined by `|`, and then the
+//! alerts. `*` marks a latch, and `fence` an opening that waits for the fence.
 
 mod evidence;
 mod groups;
@@ -31,7 +33,7 @@ enum Flavour {
     Group,
 }
 
-/// A holder that commits whatever is decided.
+/// A simulated leader that commits every decision.
 #[derive(Clone)]
 struct Stage {
     domain: Domain,
@@ -52,7 +54,7 @@ fn address(name: &str) -> ServerAddress {
 }
 
 impl Stage {
-    /// Healthy servers, of which a is the primary, about which nothing is decided.
+    /// A domain of healthy servers with the primary a, before any decision.
     fn new(flavour: Flavour) -> Self {
         let group = Group {
             backup: HostgroupId(30),
@@ -117,7 +119,7 @@ impl Stage {
         }
     }
 
-    /// The same after a has been opened.
+    /// Like [`Self::new`], after a has become the writer.
     fn open(flavour: Flavour) -> Self {
         let mut stage = Self::new(flavour);
         assert!(stage.step("").starts_with("open follow_database: a writer"));
@@ -272,7 +274,7 @@ impl Stage {
         plan
     }
 
-    /// What the plan says about one server.
+    /// The plan's entry for one server.
     fn candidate(&mut self, name: &str) -> WriterCandidate {
         self.plan()
             .candidates

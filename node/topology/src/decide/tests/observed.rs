@@ -1,4 +1,4 @@
-//! A scripted server, and what the nodes observe of it.
+//! A scripted server, and the nodes' observations of that server.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ impl Observed {
         }
     }
 
-    /// Does what a node does with the holder's word.
+    /// Applies the leader's admission as a node would.
     pub(super) fn admit(&mut self, admission: &Admission) {
         let node = admission.node as usize - 1;
         let flag = if admission.admitted { "0" } else { "1" };

@@ -57,7 +57,7 @@ fn mysql_pairs() {
          => !two_writable
          => quarantine two_writable: b quarantined two_writable* !two_writable
          a ro => !no_writable_server !two_writable",
-        // The same in a switchover done in the wrong order
+        // A second writable server during a switchover in the wrong order
         "b rw => quarantine two_writable: b quarantined two_writable !two_writable
          a ro from=b => move follow_database: a reader follow_database, b writer follow_database",
         // Two successors; the loser was seen writable
@@ -67,17 +67,19 @@ fn mysql_pairs() {
         "a down at=6, b rw => !no_writable_server !stale_data
          b at=? => note 0-1-6 !no_writable_server !stale_data
          b at=6 => move writer_down: a offline writer_down*, b writer follow_database",
-        // That check outlasts the old writer's role and row, and MariaDB's own writes do not count
+        // The check for missing transactions outlasts the old writer's role and row, and MariaDB's
+        // own writes do not count
         "a down at=6, b rw replicated=5 => !no_writable_server !stale_data
          b at=9 => note 0-1-6 !no_writable_server !stale_data
          QUARANTINE a => close operator: a quarantined operator* !no_writable_server !stale_data
          set delete=a new_holder => place configured: a deleted !no_writable_server !stale_data
          b replicated=6 => open follow_database: b writer follow_database",
-        // … and a restart of the nodes that saw most, or of all, even before the promotion
+        // The check also outlasts a restart of the nodes that saw most, or of all nodes, even
+        // before the promotion
         "a down at=7 => !no_writable_server
          a at=6 => note 0-1-7 !no_writable_server
          set new_holder, a at=?, b rw at=6 => !no_writable_server !stale_data",
-        // … unless the last writer had them from this server
+        // Transactions are not missing if the last writer replicated them from this server
         "a down, b rw id=1 replicated=1 => move writer_down: a offline writer_down*, b writer follow_database",
         // A writer that refuses clients stays until another server is writable
         "a votes=sss =>
@@ -94,7 +96,7 @@ fn mysql_pairs() {
         "a ro from=b votes=ull, b rw => !no_writable_server !up_unknown
          set nodes=1, a confirmed=0 => !no_writable_server
          a confirmed => move follow_database: a reader follow_database, b writer follow_database",
-        // Servers of whose replication nothing can be seen
+        // Servers whose replication is invisible to the monitor
         "abc at=? from=-, a ro, b rw => move follow_database: a reader follow_database, b writer follow_database",
         // A server that the configuration bars
         "a down, b rw offline_soft, c rw rule=must_not => !no_writable_server",
@@ -120,10 +122,11 @@ fn postgresql() {
          a ro from=alias timeline=2 at=4 => quarantine diverged: a quarantined diverged* !diverged
          => !diverged
          a at=6, b at=7 => place follow_database: a reader follow_database",
-        // The writer's timeline, seen in recovery after the writer was opened
+        // A successor on the writer's timeline that was seen in recovery after the writer was
+        // opened
         "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
          b down, c rw timeline=2 => move writer_down: b offline writer_down*, c writer follow_database",
-        // … and not seen
+        // A successor on the writer's timeline that was not seen in recovery
         "ac down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
          b down, c up rw timeline=2 => !no_writable_server !ambiguous_writer",
         // A standby is promoted beside a healthy writer
@@ -154,10 +157,10 @@ fn postgresql() {
 #[test]
 fn a_writer_that_may_still_write_is_fenced_first() {
     for script in [
-        // Down is no proof
+        // A writer that is down may still take writes
         "set minority_policy=fence_writes, a down, b rw => close writer_down: a offline writer_down \
             | fence open follow_database: a offline writer_down*, b writer follow_database",
-        // Read-only is, but only from a new probe
+        // A read-only writer needs no fence, but only a new probe proves that
         "set minority_policy=fence_writes, a ro from=b age=500, b rw => !no_writable_server
          a age=0 => move follow_database: a reader follow_database, b writer follow_database",
     ] {

@@ -1,4 +1,4 @@
-//! What holds whatever the servers do.
+//! Properties that hold whatever the servers do.
 
 use std::time::Duration;
 
@@ -127,7 +127,7 @@ fn random_faults_never_give_two_writers_and_decisions_come_to_rest() {
     }
 }
 
-/// No alert names a command that would be refused.
+/// Asserts that no alert advises a command that would be refused.
 fn assert_advice_is_accepted(stage: &mut Stage, story: &str) {
     let plan = stage.plan();
     for alert in plan.alerts.iter().filter(|_| plan.decision.is_none()) {
@@ -147,7 +147,7 @@ fn assert_advice_is_accepted(stage: &mut Stage, story: &str) {
     }
 }
 
-/// Judges once and commits; whether there was a decision.
+/// Evaluates once and commits. Returns whether there was a decision.
 fn checked_decision(stage: &mut Stage, story: &mut String) -> bool {
     stage.now += Duration::from_millis(10);
     let Some(decision) = stage.plan().decision else {

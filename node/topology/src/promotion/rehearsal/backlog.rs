@@ -1,4 +1,5 @@
-//! Times how long each acker takes to apply what it has received. A failover waits that long.
+//! Measures how long each synchronous replica takes to apply its backlog. A failover waits that
+//! long.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -9,23 +10,23 @@ use super::{Cause, Effect, Problem};
 use crate::Position;
 use crate::promotion::{Backlog, Inspection, Memory, Situation, blockers};
 
-/// A standby can hold the first part of a WAL record for many seconds, because the primary flushes
-/// whole pages. Fewer bytes than these are therefore no backlog.
+/// The smallest WAL backlog that counts. A standby can hold the first part of a record for many
+/// seconds, because the primary flushes whole pages.
 const MIN_WAL_BYTES: u64 = 1 << 20;
 
-/// The measurement that is under way for each acker with a backlog.
+/// The running measurement for each synchronous replica with a backlog.
 pub(in crate::promotion) type Backlogs = BTreeMap<ServerAddress, Measurement>;
 
 #[derive(Clone, Debug)]
 pub(in crate::promotion) struct Measurement {
-    /// The position that the acker had received at `began`.
+    /// The position that the replica had received at `began`.
     received: Position,
     began: Instant,
-    /// The measurement before this one exceeded the timeout.
+    /// The previous measurement exceeded the timeout.
     was_slow: bool,
 }
 
-/// One problem for each acker that needs longer than the timeout.
+/// Returns a problem for each synchronous replica that needs longer than the timeout.
 pub(super) fn problems(situation: &Situation<'_>, memory: &mut Memory) -> Vec<Problem> {
     let (mut before, mut problems) = (std::mem::take(&mut memory.backlogs), Vec::new());
     let is_overdue = |one: &Measurement| situation.now - one.began > situation.timeout;

@@ -1,4 +1,4 @@
-//! Errant transactions: those that a MySQL or MariaDB replica has and the writer lacks.
+//! Finds errant transactions, which a MySQL or MariaDB replica has and the writer lacks.
 
 use quorumsql_types::ServerAddress;
 
@@ -16,7 +16,8 @@ const MYSQL_REMEDY: &str = "read them in its binary log. If they changed no data
 const MARIADB_REMEDY: &str = "read them in its binary log. If they changed no data, as FLUSH does, \
     run on the replica: RESET MASTER; START SLAVE SQL_THREAD. Otherwise rebuild the replica";
 
-/// One problem for each replica with errant transactions. `writer` was inspected after the replicas.
+/// Returns a problem for each replica with errant transactions. `writer` was inspected after the
+/// replicas.
 pub(super) fn problems(
     situation: &Situation<'_>,
     memory: &Memory,
@@ -29,7 +30,8 @@ pub(super) fn problems(
             && !situation.is_given_up(server)
     });
     let errant = replicas.filter_map(|(server, replica)| {
-        // The writer has had a whole round to show what the replica had in the last one.
+        // Only transactions from the previous round count, so that the writer has had a whole round
+        // to show them.
         let earlier = memory.earlier.get(server)?.as_ref().ok()?;
         earlier.applied.beyond(&own.history)?;
         let gtids = replica.applied.beyond(&own.history)?;
@@ -42,7 +44,8 @@ pub(super) fn problems(
             gtids.replace_range(end.., "…");
         }
         let problem = format!("it has errant transactions, which the writer lacks ({gtids})");
-        // The next commit stops a MariaDB replica, and forks two ackers if it reaches only the other.
+        // The next commit stops a MariaDB replica. It also forks two synchronous replicas if only
+        // the other replica receives the commit.
         let ackers = &situation.promotion().ackers;
         let effect = if ackers.contains(server) && (ackers.len() > 1 || replica.origin.is_some()) {
             Effect::Refused

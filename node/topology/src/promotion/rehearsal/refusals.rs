@@ -18,7 +18,8 @@ pub(super) fn add(
     let mut state = situation.state.clone();
     state.promotion.step = Some(Step::Revoke);
     state.promotion.old_writer = Some(writer.clone());
-    // Any one acker may be the only one that receives the last commit.
+    // Any single synchronous replica may be the only one that receives the last commit, so try
+    // each.
     let ackers = &situation.promotion().ackers;
     let cases = ackers.iter().map(Some).chain([None]);
     let refusal = cases.take(ackers.len().max(1)).find_map(|furthest| {
@@ -36,7 +37,7 @@ pub(super) fn add(
     if let Some((server, why)) = refusal {
         let is_cause = |problem: &&mut Problem| match (&server, &problem.server) {
             (Some(named), Some(errant)) => named == errant,
-            // The ackers have forked.
+            // The histories of the synchronous replicas have forked.
             (None, Some(errant)) => situation.promotion().protected && ackers.contains(errant),
             (_, None) => false,
         };
@@ -50,7 +51,7 @@ pub(super) fn add(
     problems.extend(suspension(situation, writer));
 }
 
-/// The inspections once the writer is dead and the replicas have applied what they can.
+/// Predicts the inspections after the writer has died and the replicas have applied their backlog.
 ///
 /// The replicas were inspected at different moments, so their positions cannot be compared with
 /// each other. The writer was inspected last, so `furthest` is given the writer's position.
@@ -81,7 +82,7 @@ fn after_revoke(
     inspections
 }
 
-/// The refusal `why`, which names `server`, with its remedy.
+/// Builds the problem, with its remedy, for the refusal `why` that names `server`.
 fn explain(situation: &Situation<'_>, server: Option<ServerAddress>, mut why: String) -> Problem {
     let promotion = situation.promotion();
     let acker = server.as_ref().filter(|one| promotion.ackers.contains(one));
@@ -98,7 +99,7 @@ fn explain(situation: &Situation<'_>, server: Option<ServerAddress>, mut why: St
             "repair its replication, or rebuild it".into()
         }
         Some((acker, Some(_))) if situation.objection(acker).is_some() => {
-            // The choice's own words have positions, which change in every round.
+            // The refusal's own text contains positions, which change in every round.
             let objection = situation.objection(acker).unwrap_or_default();
             why = format!("it may be the only replica with the last writes, but {objection}");
             "add a replica that can take its place".into()

@@ -1,4 +1,4 @@
-//! Ackers whose replay is paused or blocked.
+//! Finds synchronous replicas whose replay is paused or blocked.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::{Cause, Effect, Problem};
 use crate::promotion::memory::Topic;
 use crate::promotion::{Hold, Memory, Situation, blockers};
 
-/// Replay often waits for a query for a moment.
+/// How long replay must be held up to count. Replay often waits briefly for a query.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) fn problems(situation: &Situation<'_>, memory: &mut Memory) -> Vec<Problem> {

@@ -1,5 +1,5 @@
-//! The slots that a failover would lose because of the state of an acker. A slot that no promotion
-//! can keep is a lack of its server.
+//! Finds the slots that a failover would lose because of the state of a synchronous replica. A slot
+//! that no promotion can keep is reported as a lack of its server instead.
 
 use quorumsql_types::ServerAddress;
 
@@ -23,7 +23,7 @@ pub(super) fn problems(
         let (cause, effect) = (Cause::Slot, Effect::Degraded);
         problems.push(Problem::new(server, cause, effect, problem, remedy));
     };
-    // The executor mends these conditions within a few rounds, unless its statements fail.
+    // The executor fixes these conditions within a few rounds, unless its statements fail.
     let mut lasts = |server| memory.note(server, Topic::Slot, situation.now) >= situation.timeout;
     let ackers = &situation.promotion().ackers;
     let originals: Vec<_> = (own.slots.failover().filter(|_| own.slots.may_copy)).collect();

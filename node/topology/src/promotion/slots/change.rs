@@ -13,10 +13,10 @@ use crate::promotion::situation::names;
 /// broken connection, which must not let a promotion pass the change.
 const ATTEMPTS: u32 = 3;
 
-/// The pause after the last of those failures, and between two advances.
+/// The pause after `ATTEMPTS` failures, and between two advances.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// A change of one server's slots or of its settings for them. Each can be repeated.
+/// A change of one server's slots or slot settings. Every change can be repeated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SlotChange {
     /// Drops these slots, unless they are in use. Only a standby drops a logical slot.
@@ -30,13 +30,14 @@ pub enum SlotChange {
     Use(bool),
     /// Sets `synchronized_standby_slots` to the slots of these members.
     Await(BTreeSet<ServerAddress>),
-    /// Turns on the settings with which a standby copies failover slots, or resets those that the
-    /// executor has turned on.
+    /// Turns on the settings with which a standby copies failover slots, or resets the settings
+    /// that the executor has turned on.
     Copy(bool),
 }
 
 impl SlotChange {
-    /// Whether the change only lets WAL go. A freeze must not fill a disk, so these changes go on.
+    /// Whether the change only releases WAL. Such changes continue in a frozen domain, because a
+    /// freeze must not fill a disk.
     pub(super) fn frees_wal(&self) -> bool {
         matches!(self, Self::Drop(_) | Self::Advance(_))
     }
@@ -74,7 +75,7 @@ struct Attempt {
 }
 
 impl Attempts {
-    /// Takes the result of a change, and returns whether the change has begun to fail.
+    /// Records the result of a change, and returns whether the change has just begun to fail.
     pub(in crate::promotion) fn on_done(
         &mut self,
         server: &ServerAddress,

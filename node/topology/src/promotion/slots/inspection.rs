@@ -1,11 +1,11 @@
-//! What the executor reads of a PostgreSQL server's replication slots.
+//! The state of a PostgreSQL server's replication slots, as the executor reads it.
 
 use std::collections::BTreeSet;
 
 use quorumsql_types::ServerAddress;
 
-/// The slots of one server, and its settings for them. The default is a server without slots, as
-/// MySQL and MariaDB are.
+/// The slots and slot settings of one server. The default has no slots, and stands for MySQL and
+/// MariaDB.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Slots {
     /// The rows of `pg_replication_slots`.
@@ -22,20 +22,20 @@ pub struct Slots {
     pub may_copy: bool,
     /// `primary_slot_name`.
     pub used: UsedSlot,
-    /// The members in `synchronized_standby_slots`; `None` = the list has another slot.
+    /// The members in `synchronized_standby_slots`; `None` if the list has a slot of no member.
     pub awaited: Option<BTreeSet<ServerAddress>>,
     /// All settings with which a standby copies failover slots are on.
     pub is_copying: bool,
-    /// One of those settings is on because the executor has set it.
+    /// The executor has turned on at least one of the settings for copying.
     pub has_copy_settings: bool,
 }
 
-/// One replication slot.
+/// A replication slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Slot {
     /// `slot_name`.
     pub name: String,
-    /// Whom the slot serves.
+    /// The slot's type and owner.
     pub kind: SlotKind,
     /// A process uses the slot.
     pub is_active: bool,
@@ -49,12 +49,12 @@ pub struct Slot {
     pub restart: Option<u64>,
 }
 
-/// Whom a slot serves.
+/// The type and owner of a slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SlotKind {
     /// The executor's physical slot for this member.
     Member(ServerAddress),
-    /// The executor's physical slot for a server that is no member any more.
+    /// The executor's physical slot for a server that has left the domain.
     Orphan,
     /// A user's physical slot.
     Physical,
@@ -62,7 +62,7 @@ pub enum SlotKind {
     Logical,
     /// A logical slot with `failover`.
     Failover {
-        /// The slot was copied from a primary. It keeps this mark after a promotion.
+        /// The slot was copied from a primary. The mark stays after a promotion.
         is_synced: bool,
     },
 }
@@ -75,7 +75,7 @@ pub enum UsedSlot {
     None,
     /// The executor's slot for this standby.
     Own,
-    /// A user's slot, or the slot of the standby that this one was cloned from.
+    /// A user's slot, or the slot of the standby that this server was cloned from.
     Other,
 }
 

@@ -1,21 +1,24 @@
-//! The replication slots of a PostgreSQL domain.
+//! Maintains the replication slots of a PostgreSQL domain.
 //!
 //! The primary has a physical slot for each other member. Each standby has those slots too, moved
-//! forward by the executor, so that the members' WAL outlasts a promotion. From version 17 the
-//! ackers copy the logical slots that have `failover`.
+//! forward by the executor, so that the members' WAL outlasts a promotion. From version 17, the
+//! synchronous standbys copy the logical slots that have `failover`.
 //!
 //! **Whatever a consumer of such a slot has received is on every writer that is opened later
 //! without `FORCE`.** The consumer gets a change only when all members in
-//! `synchronized_standby_slots` have it, and the longest acker is promoted. So it is enough that the
-//! list has only ackers, and is not empty while commits wait for one:
+//! `synchronized_standby_slots` have the change, and the most advanced synchronous standby is
+//! promoted. So it is enough that the list has only synchronous standbys, and is not empty while
+//! commits wait for a standby:
 //!
 //! 1. The list changes just before `synchronous_standby_names` does, also on a target before its
-//!    promotion. An acker therefore enters the list after the log, and leaves it before.
-//! 2. The list is in force before every barrier. An acker then has what consumers have received
-//!    from an unprotected writer, or on the word of an acker that is being removed.
+//!    promotion. A standby therefore enters the list after the Raft log has added it, and leaves
+//!    the list before the Raft log removes it.
+//! 2. The list is in force before every barrier. After the barrier, a synchronous standby has
+//!    everything that consumers received from an unprotected writer, or on the confirmation of a
+//!    standby that is being removed.
 //!
-//! The other rules know nothing of slots: [`amend`] puts these changes into their work. A change
-//! that keeps failing is left out, so no failover waits for it.
+//! The other rules know nothing of slots: [`amend`] adds these changes to their work. A change that
+//! keeps failing is left out, so that no failover waits for it.
 
 mod change;
 mod inspection;
@@ -41,7 +44,8 @@ const MAX_NAMED: usize = 50;
 
 type Members = BTreeSet<ServerAddress>;
 
-/// `work` with the changes of slots that must come first. Without work, the upkeep of slots.
+/// Adds the slot changes that must precede `work`. Without work, returns the routine upkeep of
+/// slots.
 pub(super) fn amend(
     situation: &Situation<'_>,
     memory: &Memory,
@@ -87,8 +91,9 @@ fn is_spent(server: &Inspection, slot: &Slot) -> bool {
     slot.is_lost || !slot.is_active && slot.restart.is_some_and(|restart| behind(restart) > cap)
 }
 
-/// The members that consumers wait for while commits wait for one of `ackers`. An acker without a
-/// slot would hold the consumers for ever, and is listed only if the list would be empty otherwise.
+/// The members that consumers wait for while commits wait for one of `ackers`. A standby without a
+/// slot would block the consumers for ever, so it is listed only if the list would otherwise be
+/// empty.
 fn to_await(ackers: &Members, with_slot: &Members) -> Members {
     let listed = ackers & with_slot;
     if listed.is_empty() {
@@ -110,7 +115,7 @@ fn unless_empty<T>(items: Vec<T>, change: fn(Vec<T>) -> SlotChange) -> Option<Sl
     (!items.is_empty()).then(|| change(items))
 }
 
-/// One round's view of the slots.
+/// The slot rules, with the input of one round.
 struct Rules<'a> {
     situation: &'a Situation<'a>,
     attempts: &'a Attempts,
@@ -125,7 +130,7 @@ impl Rules<'_> {
         (may_act || change.frees_wal()) && self.attempts.is_due(server, change, self.situation.now)
     }
 
-    /// Puts the changes that an operation relies on in stages before the operation.
+    /// Inserts the slot changes that an operation relies on as stages before the operation.
     fn with_prerequisites(&self, mut work: Work) -> Work {
         let (mut pending, with_slot) = self.member_slots_of_primary();
         let (mut ackers, mut awaited) = (self.confirmers(), self.own.slots.awaited.clone());
@@ -193,7 +198,8 @@ impl Rules<'_> {
         })
     }
 
-    /// The members for which the primary's commits wait; `None` = the other rules must mend that.
+    /// The members for which the primary's commits wait; `None` if the other rules must first
+    /// correct that setting.
     fn confirmers(&self) -> Option<Members> {
         match &self.own.waiting {
             Waiting::For(named) => Some(named & &self.situation.promotion().ackers),
@@ -202,7 +208,8 @@ impl Rules<'_> {
         }
     }
 
-    /// The change that makes consumers wait for `ackers`, where they wait for `awaited`.
+    /// The change that makes consumers wait for `ackers`, if they now wait for a different list,
+    /// `awaited`.
     fn awaiting(
         &self,
         ackers: Option<&Members>,
@@ -287,7 +294,8 @@ impl Rules<'_> {
         standby: &Inspection,
     ) -> Vec<SlotChange> {
         let slots = &standby.slots;
-        // Only the executor moves these slots, so the server must bound them for when none runs.
+        // Only the executor advances these slots, so the server must limit their WAL for times when
+        // no executor runs.
         let keeps = slots.may_keep && slots.wal_limit.is_some();
         let needed_from = |member: &ServerAddress| {
             if !keeps || member == server {
@@ -301,7 +309,8 @@ impl Rules<'_> {
         };
         let follows = standby.receives_from(self.primary);
         let dropped = dropping(standby, |slot| match &slot.kind {
-            // A slot has an xmin only from the server's time as a primary, and never loses it.
+            // A slot has an xmin only from the server's time as a primary, and never loses the
+            // xmin.
             SlotKind::Member(member) => {
                 needed_from(member).is_none()
                     || slot.restart.is_none()
@@ -309,7 +318,8 @@ impl Rules<'_> {
                     || slot.is_lost
             }
             SlotKind::Orphan => true,
-            // Only a primary creates such a slot. It would stop the copying of all failover slots.
+            // Only a primary creates such a slot. On a standby, the slot would stop the copying of
+            // all failover slots.
             SlotKind::Failover { is_synced: false } => slots.may_copy && follows,
             SlotKind::Failover { is_synced: true } | SlotKind::Physical | SlotKind::Logical => {
                 false
@@ -329,7 +339,7 @@ impl Rules<'_> {
                 _ => {}
             }
         }
-        // The copies of failover slots come first.
+        // Free slots are reserved for the copies of failover slots first.
         let uncopied = (self.own.slots.failover()).filter(|one| slots.named(&one.name).is_none());
         created.truncate(slots.free.saturating_sub(uncopied.count()));
         let changes = [
@@ -340,8 +350,8 @@ impl Rules<'_> {
         changes.into_iter().flatten().collect()
     }
 
-    /// Makes an acker copy failover slots while there are any. Only the copying can drop a standby's
-    /// copies, so it goes on until they are gone.
+    /// Makes a synchronous standby copy failover slots while there are any. Only the copying can
+    /// drop a standby's copies, so it continues until the copies are gone.
     fn copying(&self, server: &ServerAddress, standby: &Inspection) -> Option<SlotChange> {
         let slots = &standby.slots;
         let has_original = self.own.slots.failover().next().is_some();

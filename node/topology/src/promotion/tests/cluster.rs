@@ -1,4 +1,5 @@
-//! A simulated holder. It does one small thing at a time, so that anything can happen in between.
+//! A simulated leader that takes one small step at a time, so that any event can fall between two
+//! steps.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that one tick takes.
 const TICK: Duration = Duration::from_millis(25);
 
-/// What the holder has yet to do in its round.
+/// A step that is left in the leader's round.
 #[derive(Clone, Debug)]
 enum Task {
     Inspect(usize),
@@ -36,7 +37,7 @@ pub(super) struct Cluster {
     pub(super) servers: Servers,
     /// Servers that no node reaches.
     pub(super) unreached: BTreeSet<usize>,
-    /// Servers that only the holder's node reaches.
+    /// Servers that only the leader reaches.
     pub(super) contested: BTreeSet<usize>,
     /// Servers that announce their shutdowns.
     pub(super) announcing: BTreeSet<usize>,
@@ -50,7 +51,7 @@ pub(super) struct Cluster {
     inspections: Inspections,
     /// The inspections of the last complete round.
     findings: Inspections,
-    /// The run of each server that the holder has a session with.
+    /// The `run` of each server at the time when the leader opened its session.
     sessions: BTreeMap<usize, u64>,
     memory: Memory,
     now: Instant,
@@ -137,7 +138,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Another node takes the lock, with nothing but the log.
+    /// Simulates a new leader, which has nothing but the Raft log.
     pub(super) fn change_holder(&mut self) {
         (self.tasks, self.memory, self.sessions, self.findings) = Default::default();
     }
@@ -161,7 +162,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends the holder's round, as any change of the log does.
+    /// Ends the leader's round, as any change of the Raft log does.
     pub(super) fn interrupt(&mut self) {
         self.tasks.clear();
     }
@@ -174,7 +175,7 @@ impl Cluster {
             .push(format!("{}: {}", entry.action, entry.summary));
     }
 
-    /// The holder does its next small thing.
+    /// Runs the leader's next small step.
     pub(super) fn tick(&mut self) {
         self.now += TICK;
         match self.tasks.pop_front() {
@@ -289,7 +290,7 @@ impl Cluster {
         }
     }
 
-    /// Whether a writer takes writes although it lacks an acknowledged or a consumed one.
+    /// Whether a writer takes writes although it lacks an acknowledged or consumed commit.
     pub(super) fn has_lost_writes(&self) -> bool {
         let writer = self.writer().map(|at| &self.servers.all[at]);
         writer.is_some_and(|writer| {

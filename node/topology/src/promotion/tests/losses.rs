@@ -7,7 +7,7 @@ use super::protected;
 use crate::decide::AlertKind;
 use crate::promotion::Step;
 
-/// Lets the holder work, without any replication, until `is_done`.
+/// Lets the leader work, without any replication, until `is_done`.
 fn tick_until(cluster: &mut Cluster, is_done: fn(&Cluster) -> bool) {
     for _ in 0..1000 {
         if is_done(cluster) {

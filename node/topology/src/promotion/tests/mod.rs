@@ -1,4 +1,5 @@
-//! The rules against simulated servers: chosen incidents here, and random ones in `model`.
+//! Tests the rules against simulated servers: chosen incidents here, and random incidents in
+//! `model`.
 
 mod blockers;
 mod cluster;

@@ -1,5 +1,5 @@
-//! The invariant under random writes, confirmations, cuts, crashes, commands and changes of the
-//! holder. A failure prints its seed and the log.
+//! Checks the invariant under random writes, confirmations, network cuts, crashes, commands and
+//! changes of the leader. A failure prints its seed and the log.
 
 use quorumsql_types::Protocol;
 
@@ -57,7 +57,8 @@ fn simulate(seed: u64, mutate: fn(&mut Servers)) -> Result<Cluster, Box<Cluster>
     Ok(cluster)
 }
 
-/// Step `promote` is too short for other disturbances to meet it often. Returns whether it is on.
+/// Crashes or cuts off the target in step `promote`, which is too short for other disturbances to
+/// hit often. Returns whether that step is running.
 fn lose_target(cluster: &mut Cluster, random: &mut Random) -> bool {
     let promotion = &cluster.state.promotion;
     let Some(target) =
@@ -116,7 +117,7 @@ fn disturb(cluster: &mut Cluster, random: &mut Random, at: usize) {
     }
 }
 
-/// What the alerts tell an operator to do with a server that cannot follow the writer.
+/// Rebuilds a server that cannot follow the writer, as the alerts advise.
 fn rejoin(cluster: &mut Cluster, at: usize) {
     let Some(writer) = cluster.writer().filter(|writer| *writer != at) else {
         return;

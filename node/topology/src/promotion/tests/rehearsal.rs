@@ -1,4 +1,4 @@
-//! The rehearsal foretells what the writer's death then brings.
+//! The rehearsal predicts the outcome of the writer's failure.
 
 use quorumsql_types::Protocol::{Mysql, Pgsql};
 
@@ -19,8 +19,8 @@ impl Cluster {
         rehearsal.result().to_owned() + &problems.collect::<String>()
     }
 
-    /// Whether step `revoke` goes on although the old writer is back with all that any server has,
-    /// errant transactions aside.
+    /// Whether step `revoke` continues although the old writer is back with every commit of every
+    /// server, apart from errant transactions.
     pub(super) fn keeps_whole_writer_out(&self) -> bool {
         let promotion = &self.state.promotion;
         let Some(old) = promotion.old_writer.as_ref().map(index) else {
@@ -124,7 +124,7 @@ fn errant_transactions_do_not_hide_that_a_writer_has_lost_commits() {
     cluster.servers.write_errant(1);
     cluster.servers.write_errant(2);
     cluster.servers.crash(0);
-    // As if it had been restored from a backup.
+    // Simulate a restore from a backup.
     cluster.servers.all[0].log.truncate(1);
     cluster.servers.start(0, false);
     cluster.pass(5);

@@ -14,14 +14,14 @@ pub(super) type Commit = (usize, u64);
 #[derive(Clone, Debug)]
 pub(super) struct Server {
     pub(super) is_up: bool,
-    /// Counts its starts.
+    /// The number of the server's starts.
     pub(super) run: u64,
     pub(super) is_writable: bool,
     pub(super) log: Vec<Commit>,
-    /// The commits in `log` and `relay` that it has passed without taking their rows.
+    /// The commits in `log` and `relay` whose rows the server has skipped.
     pub(super) skipped: BTreeSet<Commit>,
-    /// The last errant transaction of each server. As in MySQL, they are apart from the history in
-    /// `log`, and reach the replicas of a server that has them.
+    /// The last errant transaction of each server. As in MySQL, errant transactions are separate
+    /// from the history in `log`, and reach the replicas of a server that has them.
     errants: BTreeMap<usize, u64>,
     /// Received and not applied.
     pub(super) relay: Vec<Commit>,
@@ -35,18 +35,18 @@ pub(super) struct Server {
     waiting: Waiting,
     was_required: bool,
     has_truncated: bool,
-    /// The commits at the end of `log` that wait, each with its place in it.
+    /// The waiting commits at the end of `log`, each with its position.
     pending: Vec<(usize, Commit)>,
     /// The longest prefix of `log` that a replica has confirmed.
     pub(super) confirmed: usize,
-    /// It says that it is revoked, whatever it does.
+    /// The server reports being revoked, whether or not it still receives.
     pretends: bool,
     pub(super) slots: super::simulated_slots::ServerSlots,
     /// Keeps the server from applying.
     pub(super) hold: Option<Hold>,
     /// A standby's WAL receiver outlasts `Revoke` until replay goes on.
     lingers: bool,
-    /// Its disk has no room for commits of its own.
+    /// The disk has no room for the server's own commits.
     pub(super) is_full: bool,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Servers {
     /// Servers that reach no other.
     pub(super) isolated: BTreeSet<usize>,
     pub(super) acknowledged: BTreeSet<Commit>,
-    /// The mutant: `Revoke` does nothing.
+    /// A deliberate bug: `Revoke` does nothing.
     pub(super) skips_revoke: bool,
     pub(super) slots: super::simulated_slots::Domain,
     commits: u64,
@@ -145,7 +145,8 @@ impl Servers {
         }
     }
 
-    /// `position` with the errant transactions of a server, each origin in a domain of its own.
+    /// Extends `position` by a server's errant transactions, with a separate replication domain for
+    /// each origin.
     fn with_errants(&self, at: usize, position: Position) -> Position {
         let Position::GtidList(text) = position else {
             return position;
@@ -264,8 +265,9 @@ impl Servers {
         self.crash(at);
     }
 
-    /// With `truncates`, MariaDB drops the commits that waited, and one that did not. The option
-    /// stays until the server is attached: a start without it would hide the loss.
+    /// Starts a server. With `truncates`, MariaDB drops the waiting commits and one acknowledged
+    /// commit. The option stays until the server is attached, because a start without the option
+    /// would hide the loss.
     pub(super) fn start(&mut self, at: usize, truncates: bool) {
         let server = &mut self.all[at];
         if std::mem::replace(&mut server.is_up, true) {

@@ -8,18 +8,18 @@ use crate::promotion::{Slot, SlotChange, SlotKind, Slots, UsedSlot};
 /// The name of the failover slot.
 const CAPTURE: &str = "capture";
 
-/// What is the same for all servers.
+/// The slot state that all servers share.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Domain {
     /// The executor has the grants for slots.
     pub(super) is_granted: bool,
     /// `max_slot_wal_keep_size`, in commits.
     pub(super) wal_limit: Option<u64>,
-    /// The consumer reads from every primary that has the failover slot.
+    /// The commits that the consumer has read, from any primary that has the failover slot.
     pub(super) consumed: Vec<Commit>,
     /// Every change of a slot fails.
     pub(super) is_refusing: bool,
-    /// The mutant: consumers ignore `synchronized_standby_slots`.
+    /// A deliberate bug: consumers ignore `synchronized_standby_slots`.
     pub(super) skips_await: bool,
 }
 

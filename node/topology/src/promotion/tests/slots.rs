@@ -1,4 +1,4 @@
-//! Chosen incidents with replication slots. `model` has the random ones.
+//! Chosen incidents with replication slots. `model` has the random incidents.
 
 use quorumsql_types::Protocol::Pgsql;
 

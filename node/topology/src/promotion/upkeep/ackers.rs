@@ -1,4 +1,5 @@
-//! Adds, attaches and removes ackers, so that every replica that can confirm is in the log.
+//! Adds, attaches and removes synchronous replicas, so that the Raft log lists every replica that
+//! can confirm.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +12,9 @@ use crate::promotion::situation::{entry, names};
 use crate::promotion::{Gap, Inspection, Operation, Promotion, Waiting, Work};
 
 impl Upkeep<'_> {
-    /// Makes the ackers confirm. That empties a relay log, so in a protected domain another acker
-    /// must first have all that this one may have confirmed before a restart. A standby keeps its WAL.
+    /// Makes the listed replicas confirm. Attaching empties a relay log, so in a protected domain
+    /// another synchronous replica must first have everything that this replica may have confirmed
+    /// before a restart. A PostgreSQL standby keeps its WAL.
     pub(super) fn attach_ackers(&self) -> Option<Work> {
         let mut due = self.promotion.ackers.iter().filter_map(|acker| {
             let replica = self
@@ -36,7 +38,8 @@ impl Upkeep<'_> {
         })
     }
 
-    /// Whether a replica has shown that it can follow the writer, or can do so only as an acker.
+    /// Whether a replica has shown that it can follow the writer, or can follow only as a
+    /// synchronous replica.
     fn is_addable(&self, server: &ServerAddress, replica: &Inspection) -> bool {
         let follows =
             (replica.link_to(self.writer)).is_some_and(|link| link.is_running && link.is_receiving);
@@ -47,8 +50,9 @@ impl Upkeep<'_> {
                 || replica.gap(self.own).is_some())
     }
 
-    /// A replica is logged before it can confirm. It gets its flag at once, because an acker
-    /// without one would keep a failover from happening.
+    /// Adds synchronous replicas. The Raft log lists a replica before the replica can confirm. The
+    /// semi-sync flag follows at once, because a listed replica without the flag would prevent a
+    /// failover.
     pub(super) fn add(&self) -> Option<Work> {
         let new: Vec<_> = (self
             .others()
@@ -74,7 +78,8 @@ impl Upkeep<'_> {
         })
     }
 
-    /// The silent replicas that may have the semi-sync flag from before the first acker.
+    /// The silent replicas that may still have the semi-sync flag from before the first synchronous
+    /// replica was listed.
     fn unknown_flags(&self) -> impl Iterator<Item = &ServerAddress> {
         let situation = self.situation;
         situation.members().filter(move |server| {
@@ -86,7 +91,7 @@ impl Upkeep<'_> {
         })
     }
 
-    /// The operation that makes a replica confirm, unless it does.
+    /// The operation that makes a replica confirm; `None` if the replica already does.
     pub(super) fn enlistment(&self, replica: &Inspection) -> Option<Operation> {
         if replica.receives_from(self.writer) && !replica.is_writable && !replica.confirms {
             return Some(Operation::Attach {
@@ -98,8 +103,9 @@ impl Upkeep<'_> {
         self.attachment(replica, true)
     }
 
-    /// An acker leaves the log when it can no longer confirm, and another has all that it has
-    /// confirmed. The first barrier shows that commits will go on without it.
+    /// Removes a synchronous replica. The replica leaves the Raft log only when it cannot confirm
+    /// any more, and another replica has everything that it confirmed. The first barrier shows that
+    /// commits will continue without the replica.
     pub(super) fn remove(&self, acker: &ServerAddress) -> Option<Work> {
         let (situation, protected) = (self.situation, self.promotion.protected);
         let gap = situation
@@ -124,7 +130,7 @@ impl Upkeep<'_> {
         } else if situation.answer(acker).is_some() {
             Some((acker.clone(), Operation::Dismiss))
         } else if !situation.is(acker, |one| one.is_gone) && !situation.is_given_up(acker) {
-            // It may still reach the writer, and confirm.
+            // The silent replica may still reach the writer, and confirm.
             return None;
         } else if self.own.confirmers > self.known_confirmers() {
             // The writer notices the end of a silent replica only after minutes.
@@ -132,7 +138,7 @@ impl Upkeep<'_> {
         } else {
             None
         };
-        // Without its flag it must not go on fetching.
+        // A replica with a gap must not keep fetching without the semi-sync flag.
         let stop = gap.map(|_| (acker.clone(), Operation::Revoke));
         let barrier = protected.then(|| self.on_writer(Operation::Barrier(ackers.clone())));
         let promotion = Promotion {

@@ -1,12 +1,14 @@
-//! Keeps a domain protected while its writer answers. This file decides what the writer's commits
-//! wait for, and when the domain counts as protected.
+//! Keeps a domain protected while its writer answers. This file decides which replicas the writer's
+//! commits wait for, and when the domain counts as protected.
 //!
-//! While no replica confirms, commits wait, so the ackers still have every acknowledged write. With
-//! `min_copies` = 2 a PostgreSQL domain therefore stays protected: a backend that is ended during
-//! the wait sends its client nothing more (`SyncRepWaitForLSN`). The shutdown of MySQL and MariaDB
-//! ends the wait with success. MariaDB closes a session's socket when it kills the session, but the
-//! kill of a group's leader commits for the sessions that are killed later (`kill_thread_phase_1`,
-//! `commit_trx`). Nobody can tell such a shutdown from a crash, so their protection ends.
+//! While no replica confirms, commits wait, so the synchronous replicas still have every
+//! acknowledged write. With `min_copies` = 2, a PostgreSQL domain therefore stays protected: a
+//! backend that is ended during the wait sends its client nothing more (`SyncRepWaitForLSN`).
+//!
+//! MySQL and MariaDB lose their protection in such a stall, because their shutdown ends the wait
+//! with success, and nobody can tell such a shutdown from a crash. MariaDB closes a session's
+//! socket when it kills the session, but killing the leader of a commit group commits for the
+//! sessions that are killed later (`kill_thread_phase_1`, `commit_trx`).
 
 mod ackers;
 mod opening;
@@ -23,29 +25,30 @@ use super::{Backlog, Gap, Inspection, Memory, Operation, Promotion, Situation, W
 use crate::decide::Action;
 use crate::{Position, Reason};
 
-/// For how long an attached standby may get no WAL before it counts as diverged. It tries every
-/// five seconds.
+/// How long an attached standby may get no WAL before it counts as diverged. A standby retries
+/// every five seconds.
 const TIME_TO_STREAM: Duration = Duration::from_secs(12);
 
-/// After this time, the confirmation of a commit that a replica has received is not on its way.
+/// How long the confirmation of a received commit may take. After this time, no confirmation will
+/// come.
 const TIME_TO_CONFIRM: Duration = Duration::from_millis(250);
 
-/// One round of upkeep.
+/// The upkeep rules, with the input of one round.
 pub(super) struct Upkeep<'a> {
     situation: &'a Situation<'a>,
     memory: &'a Memory,
     promotion: &'a Promotion,
     writer: &'a ServerAddress,
     own: &'a Inspection,
-    /// For how long no acker has been connected, or no waiting commit has ended.
+    /// How long no synchronous replica has been connected, or no waiting commit has ended.
     stall: Duration,
-    /// The ackers that have not been well for the timeout.
+    /// The synchronous replicas that have not kept receiving and confirming for the timeout.
     overdue: BTreeSet<&'a ServerAddress>,
     /// The attached standbys that cannot stream.
     stranded: BTreeSet<&'a ServerAddress>,
 }
 
-/// Whether a replica confirms the commits of `writer`, and could take its place.
+/// Whether a replica confirms the commits of `writer`, and could replace that writer.
 fn is_well(replica: &Inspection, writer: &ServerAddress) -> bool {
     let is_stuck = matches!(replica.backlog, Backlog::Stuck(_));
     replica.receives_from(writer)
@@ -55,12 +58,13 @@ fn is_well(replica: &Inspection, writer: &ServerAddress) -> bool {
         && !is_stuck
 }
 
-/// Whether a replica has what `writer` had in the last round.
+/// Whether a replica has received the position that `writer` had in the last round.
 fn keeps_up(replica: &Inspection, writer: &ServerAddress, memory: &Memory) -> bool {
     matches!(memory.earlier.get(writer), Some(Ok(earlier)) if replica.received.contains(&earlier.applied))
 }
 
-/// Whether no acker is connected to `writer`, or no waiting commit has ended since the last round.
+/// Whether no synchronous replica is connected to `writer`, or no waiting commit has ended since
+/// the last round.
 pub(super) fn is_stalled(own: &Inspection, writer: &ServerAddress, memory: &Memory) -> bool {
     let is_still = matches!(memory.earlier.get(writer), Some(Ok(earlier)) if earlier.confirmations == own.confirmations);
     own.waiting != Waiting::Off && (own.confirmers == 0 || own.commits_wait && is_still)
@@ -147,7 +151,7 @@ impl<'a> Upkeep<'a> {
             .or_else(|| self.quarantine_diverged())
     }
 
-    /// Whether commits would end although the domain cannot become protected.
+    /// Whether commits would complete although the domain cannot become protected.
     pub(super) fn can_commit_unprotected(&self) -> bool {
         let confirms_unapplied = |acker| {
             self.situation.answer(acker).is_some_and(|replica| {
@@ -161,14 +165,16 @@ impl<'a> Upkeep<'a> {
     }
 
     fn must_unprotect(&self) -> bool {
-        // A writer that the nodes are losing is better replaced, which takes the protection.
+        // A writer that the nodes are losing should rather be replaced, and a replacement needs the
+        // protection.
         let is_healthy = self.situation.is(self.writer, |one| one.is_healthy);
         let patience = self.situation.timeout * if is_healthy { 1 } else { 3 };
         self.promotion.protected
             && (self.weakness().is_some() || self.stall >= patience && !self.outlasts_stalls())
     }
 
-    /// Whether the ackers stay, and protect, while none of them confirms.
+    /// Whether the synchronous replicas stay listed, and the domain protected, while no replica
+    /// confirms.
     fn outlasts_stalls(&self) -> bool {
         let situation = self.situation;
         situation.is_pgsql()
@@ -176,7 +182,8 @@ impl<'a> Upkeep<'a> {
             && (self.promotion.ackers.iter()).any(|acker| situation.objection(acker).is_none())
     }
 
-    /// Logs how far the ackers had come. They may be away for long, and return from an old backup.
+    /// Logs the position of the synchronous replicas during a stall. The replicas may be away for
+    /// long, and return from an old backup.
     fn log_stall(&self) -> Option<Work> {
         let position = self.memory.replayed.as_ref()?;
         let is_logged = (self.promotion.position.as_ref()).is_some_and(|it| it.contains(position));
@@ -194,13 +201,14 @@ impl<'a> Upkeep<'a> {
         Some(entry(Action::Protect, Reason::Upkeep, summary, promotion).into())
     }
 
-    /// Why commits are unsafe, or do not end.
+    /// Why commits are unsafe, or do not complete.
     pub(super) fn danger(&self) -> Option<String> {
         let stall = || format!("no replica confirms the commits of {}", self.writer);
         self.weakness().or_else(|| self.is_stalled().then(stall))
     }
 
-    /// An acker that would keep a failover from happening, and cannot be removed.
+    /// A synchronous replica that does not answer, and so would prevent a failover and cannot be
+    /// removed.
     pub(super) fn missing_acker(&self) -> Option<&'a ServerAddress> {
         self.overdue
             .iter()
@@ -213,7 +221,7 @@ impl<'a> Upkeep<'a> {
         self.stall >= self.situation.timeout
     }
 
-    /// Why the writer may acknowledge a commit that no acker has.
+    /// Why the writer may acknowledge a commit that no registered synchronous replica has.
     pub(super) fn weakness(&self) -> Option<String> {
         let (writer, ackers) = (self.writer, &self.promotion.ackers);
         if let Some(lack) = self.own.lacks.iter().find(|lack| lack.blocks()) {
@@ -239,7 +247,7 @@ impl<'a> Upkeep<'a> {
         })
     }
 
-    /// The semi-synchronous replicas that are no ackers.
+    /// The semi-synchronous replicas that the Raft log does not list.
     fn unregistered_confirmers(&self) -> impl Iterator<Item = &'a ServerAddress> {
         let confirms =
             |replica: &Inspection| replica.confirms && replica.receives_from(self.writer);
@@ -249,7 +257,7 @@ impl<'a> Upkeep<'a> {
         others.map(|(server, _)| server)
     }
 
-    /// The ackers that confirm.
+    /// The synchronous replicas that confirm and keep up.
     fn well(&self) -> impl Iterator<Item = (&'a ServerAddress, &'a Inspection)> {
         let answers = self
             .promotion
@@ -263,7 +271,7 @@ impl<'a> Upkeep<'a> {
         })
     }
 
-    /// The members that answer, and are neither writer nor acker.
+    /// The members that answer, and are neither the writer nor synchronous replicas.
     fn others(&self) -> impl Iterator<Item = (&'a ServerAddress, &'a Inspection)> {
         let is_other = |server: &ServerAddress| {
             server != self.writer && !self.promotion.ackers.contains(server)
@@ -277,15 +285,17 @@ impl<'a> Upkeep<'a> {
         (self.writer.clone(), operation)
     }
 
-    /// The operation that makes a read-only server a replica, if it has nothing that the writer
-    /// lacks. One that is connecting is left to it, unless its settings may be outdated.
+    /// The operation that makes a read-only server a replica, if the server has nothing that the
+    /// writer lacks. A replica that is already connecting is left alone, unless its settings may be
+    /// outdated.
     fn attachment(&self, replica: &Inspection, confirms: bool) -> Option<Operation> {
         let is_linked = replica.link_to(self.writer).is_some_and(|link| {
             link.is_receiving
                 || link.is_running && link.error.is_none() && !self.situation.is_pgsql()
         });
         let can_follow = replica.can_follow(self.own);
-        // An acker with errant transactions goes on where it was cut off from this same writer.
+        // A synchronous replica with errant transactions resumes where it was cut off from this
+        // same writer.
         let resumes = confirms
             && replica.link_to(self.writer).is_some()
             && replica.gap(self.own).is_none()
@@ -301,7 +311,8 @@ impl<'a> Upkeep<'a> {
         })
     }
 
-    /// With `min_copies` = 1, commits go on without a replica once the log says so.
+    /// With `min_copies` = 1, lets commits continue without a replica once the Raft log marks the
+    /// domain as unprotected.
     fn end_waiting(&self) -> Option<Work> {
         let is_ours = matches!(self.own.waiting, Waiting::ForAny | Waiting::For(_));
         let is_due = !self.promotion.protected
@@ -312,7 +323,8 @@ impl<'a> Upkeep<'a> {
             .at_once(is_due.then(|| self.on_writer(Operation::Require(None))))
     }
 
-    /// Makes the writer wait for its ackers. Where it did not, one of them must keep up.
+    /// Makes the writer wait for its synchronous replicas. A writer that has not been waiting
+    /// starts only when a replica keeps up.
     fn require(&self) -> Option<Work> {
         let ackers = &self.promotion.ackers;
         let is_due = match &self.own.waiting {
@@ -327,8 +339,8 @@ impl<'a> Upkeep<'a> {
             .at_once(is_due.then(|| self.on_writer(Operation::Require(Some(ackers.clone())))))
     }
 
-    /// Ends the wait of commits that an acker fetched before it could confirm. It never will, and
-    /// MariaDB logs no barrier behind two groups of them.
+    /// Releases the commits that a replica fetched before it could confirm. The replica will never
+    /// confirm them, and MariaDB logs no barrier behind two groups of such commits.
     fn free_commits(&self) -> Option<Work> {
         let is_due = !self.promotion.protected
             && self.own.waiting == Waiting::ForAny
@@ -342,7 +354,8 @@ impl<'a> Upkeep<'a> {
         self.memory.in_turn(again, None).filter(|_| is_due)
     }
 
-    /// After the barrier an acker has all that was acknowledged while the domain was unprotected.
+    /// Marks the domain as protected. After the barrier, a synchronous replica has every write that
+    /// was acknowledged while the domain was unprotected.
     fn protect(&self) -> Option<Work> {
         if self.promotion.protected || self.weakness().is_some() || self.well().next().is_none() {
             return None;

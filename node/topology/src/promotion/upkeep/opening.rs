@@ -1,4 +1,5 @@
-//! The part of upkeep that is done in step `promote`. It keeps what `succession` relies on.
+//! The part of upkeep that runs in step `promote`. These rules keep the conditions that
+//! `succession` relies on.
 
 use quorumsql_types::ServerAddress;
 

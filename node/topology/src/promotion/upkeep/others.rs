@@ -1,4 +1,5 @@
-//! The members that are neither writer nor acker: they follow the writer, or serve no reads.
+//! Keeps the asynchronous replicas attached to the writer, and takes a replica that cannot follow
+//! out of use.
 
 use super::Upkeep;
 use crate::decide::Action;
@@ -7,7 +8,7 @@ use crate::promotion::{Entry, Operation, Work};
 use crate::{Assignment, Reason, Role};
 
 impl Upkeep<'_> {
-    /// Brings the other members to the writer, without letting them confirm.
+    /// Attaches the other members to the writer, without letting them confirm.
     pub(in crate::promotion) fn attach_others(&self) -> Option<Work> {
         let situation = self.situation;
         let unregistered: Vec<_> = self.unregistered_confirmers().collect();
@@ -36,7 +37,7 @@ impl Upkeep<'_> {
             }))
     }
 
-    /// A reader that cannot follow the writer would serve old rows for ever.
+    /// Quarantines a reader that cannot follow the writer, and would serve old rows for ever.
     pub(super) fn quarantine_diverged(&self) -> Option<Work> {
         let (server, _) = self.others().find(|(server, replica)| {
             let role = self.situation.state.roles.get(*server);

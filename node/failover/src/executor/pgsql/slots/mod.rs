@@ -1,4 +1,4 @@
-//! Reads a PostgreSQL server's replication slots, and its settings for them.
+//! Reads a PostgreSQL server's replication slots and slot settings.
 
 mod changes;
 mod requirements;
@@ -23,18 +23,20 @@ const FEEDBACK: &str = "hot_standby_feedback";
 /// The parameters that failover slots need. Physical slots need only the first.
 const PARAMETERS: [&str; 4] = [SLOT_NAME, SYNC, AWAITED, FEEDBACK];
 
-/// The executor's spelling of `on`. `ALTER SYSTEM` stores a value as it is written, so any holder
-/// can tell the executor's settings from an operator's, and resets only the former.
+/// The executor's spelling of `on`. `ALTER SYSTEM` stores a value as written, so any leader can
+/// tell the executor's settings from an operator's, and resets only the executor's.
 const ON: &str = "YES";
 
-/// The columns `failover` and `synced` exist only from version 17 on.
+/// Lists the slots. `failover` and `synced` are read through JSON, because the columns exist only
+/// from version 17 on.
 const SLOTS: &str = "SELECT slot_name, slot_type, active, temporary, wal_status, \
     restart_lsn - '0/0' AS restart, xmin IS NOT NULL OR catalog_xmin IS NOT NULL AS has_xmin, \
     (to_jsonb(slot) ->> 'failover')::boolean AS failover, \
     (to_jsonb(slot) ->> 'synced')::boolean AS synced \
     FROM pg_replication_slots AS slot ORDER BY slot_name";
 
-/// Any role may run this. A row is missing where the version lacks the parameter.
+/// Reads the slot settings, which any role may do. A row is missing if the version lacks the
+/// parameter.
 const SETTINGS: &str = "SELECT name, setting, source = 'command line' AS is_fixed, \
     has_parameter_privilege(name, 'ALTER SYSTEM') AS is_granted FROM pg_settings WHERE name IN (\
     'hot_standby_feedback', 'max_replication_slots', 'max_slot_wal_keep_size', 'primary_conninfo', \
@@ -64,7 +66,7 @@ impl Settings {
 }
 
 impl Pgsql {
-    /// Members' slots are looked up among `known`.
+    /// Reads the slots. The members' slots are looked up among `known`.
     pub(super) async fn slots(
         &mut self,
         known: &BTreeSet<ServerAddress>,
