@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use quorumsql_ai_tool::{Arguments, Circumstance, ErrorCode, ToolError, cut, now_us};
+use quorumsql_ai_tool::{Arguments, ErrorCode, ToolError, cut, now_us};
 use quorumsql_proto::ai;
 use serde_json::{Map, Value, json};
 use tokio::sync::broadcast;
@@ -467,7 +467,7 @@ fn reply(call_id: String, outcome: Result<Output, ToolError>) -> Reply {
             }
             let mut output = Output::own(error.to_json());
             output.untrusted = matches!(error.code, ErrorCode::BackendError | ErrorCode::NotFound)
-                || error.circumstance == Some(Circumstance::ListsCandidates);
+                || error.details.contains_key("candidates");
             (output, Some(error))
         }
     };

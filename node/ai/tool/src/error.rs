@@ -86,17 +86,6 @@ impl ErrorCode {
     }
 }
 
-/// A fact about a failure on which the worker itself acts. Clients see the fact in the details.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Circumstance {
-    /// The failure came while a connection to the target was opened.
-    WhileConnecting,
-    /// The error lists table names from the database, so its text is untrusted.
-    ListsCandidates,
-    /// The statement has changed its session in a way that no read does.
-    ChangedSession,
-}
-
 /// The error of a tool call, or of a statement on a target.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 #[error("{}: {message}", code.name())]
@@ -111,8 +100,6 @@ pub struct ToolError {
     pub retryable: bool,
     /// Facts for programs, such as `errno` or `rule_id`.
     pub details: Map<String, Value>,
-    /// Set by [`Self::circumstance`].
-    pub circumstance: Option<Circumstance>,
 }
 
 impl ToolError {
@@ -124,7 +111,6 @@ impl ToolError {
             hint: None,
             retryable: code.is_retryable(),
             details: Map::new(),
-            circumstance: None,
         }
     }
 
@@ -174,17 +160,6 @@ impl ToolError {
     pub fn detail(mut self, key: &str, value: impl Into<Value>) -> Self {
         self.details.insert(key.into(), value.into());
         self
-    }
-
-    /// Records a circumstance, and adds `value` to the details under the circumstance's key.
-    pub fn circumstance(mut self, circumstance: Circumstance, value: impl Into<Value>) -> Self {
-        self.circumstance = Some(circumstance);
-        let key = match circumstance {
-            Circumstance::WhileConnecting => "while_connecting",
-            Circumstance::ListsCandidates => "candidates",
-            Circumstance::ChangedSession => "security",
-        };
-        self.detail(key, value)
     }
 
     /// The error number, if a MySQL server has reported this error.
