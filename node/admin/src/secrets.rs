@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorumsql_sql::engine::EngineError;
-use quorumsql_sql::lexer::tokens;
+use quorumsql_sql::lexer::{sqlite_tokens, tokens};
 use quorumsql_store::command::Channel;
 use quorumsql_store::revisions::MASK;
-use quorumsql_store::sqlname::{self, replicated_name, rewrite_qualified};
+use quorumsql_store::sqlname::{replicated_name, rewrite_qualified};
 use quorumsql_store::tables::{Schema, is_secret_variable};
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
@@ -109,9 +109,9 @@ pub(super) fn check_write(connection: &mut Connection, sql: &str) -> Result<(), 
     // SQLite does not tell the authoriser about the columns of these joins.
     let is_join =
         |word: &str| word.eq_ignore_ascii_case("USING") || word.eq_ignore_ascii_case("NATURAL");
-    if sqlname::tokens(&sql)
+    if sqlite_tokens(&sql)
         .into_iter()
-        .any(|token| is_join(sql[token.range].trim_start_matches('\u{feff}')))
+        .any(|token| is_join(token.text.trim_start_matches('\u{feff}')))
     {
         return Err(refusal("join by USING or NATURAL"));
     }

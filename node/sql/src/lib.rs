@@ -11,7 +11,6 @@
 pub mod database;
 pub mod engine;
 pub mod functions;
-pub mod lexer;
 pub mod listener;
 mod mysql;
 mod pgsql;
@@ -29,3 +28,4 @@ pub use database::{
     Session, SqlError, StatementResult, Status, Value,
 };
 pub use listener::{ServeOptions, serve};
+pub use quorumsql_store::lexer;

@@ -19,7 +19,7 @@
 //! | [`failover`], [`feeds`], [`mcp_tokens`], [`pauses`] | replicated state that has no layers |
 //! | [`discovery`] | the level of discovery, and the mark of its rows |
 //! | [`invalid_rows`] | finds the rows of a module that a check refuses |
-//! | [`sqlname`], [`sqlfn`], [`sqlite_message`] | helpers for SQLite's dialect |
+//! | [`lexer`], [`sqlname`], [`sqlfn`], [`sqlite_message`] | helpers for SQLite's dialect |
 #![forbid(unsafe_code)]
 
 pub mod busy;
@@ -29,6 +29,7 @@ pub mod failover;
 pub mod feeds;
 pub mod integer;
 pub mod invalid_rows;
+pub mod lexer;
 pub mod mcp_tokens;
 pub mod meta;
 pub mod pauses;

@@ -1,141 +1,20 @@
 //! Rewrites qualified names such as `disk.mysql_servers` to the physical tables behind them.
 //!
-//! A tokenizer for SQLite's literals, quoted identifiers and comments finds the names. The rest of
-//! the statement stays byte for byte as it was written.
+//! The rest of the statement stays byte for byte as it was written.
 
 use std::ops::Range;
 
 use crate::command::Layer;
+use crate::lexer::{Kind, Token, sqlite_tokens};
 use crate::tables::Schema;
 
-/// The kind of a [`Token`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TokenKind {
-    /// Blanks and comments.
-    Space,
-    /// A bare word: name or keyword.
-    Word,
-    /// `"name"`, `` `name` `` or `[name]`. A double-quoted text may be a string as well: SQLite
-    /// decides by context.
-    Quoted,
-    /// `'text'`, `x'00'`.
-    Literal,
-    /// A number or a parameter.
-    Number,
-    /// One byte of anything else.
-    Other,
-}
-
-/// A piece of a statement. A statement's tokens follow one another without gaps.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Token {
-    /// The token's kind.
-    pub kind: TokenKind,
-    /// The token's bytes within the statement.
-    pub range: Range<usize>,
-}
-
-/// Splits a statement into tokens. An unterminated literal or comment extends to the end; SQLite
-/// reports the error later.
-#[must_use]
-pub fn tokens(sql: &str) -> Vec<Token> {
-    let bytes = sql.as_bytes();
-    let mut found = Vec::new();
-    let mut start = 0;
-    while start < bytes.len() {
-        let (kind, end) = next(bytes, start);
-        found.push(Token {
-            kind,
-            range: start..end,
-        });
-        start = end;
-    }
-    found
-}
-
-fn next(bytes: &[u8], start: usize) -> (TokenKind, usize) {
-    let rest = &bytes[start..];
-    let until = |position: Option<usize>, extra: usize| {
-        position.map_or(bytes.len(), |found| start + found + extra)
+/// The name that a token stands for. `None` for other tokens, and if the closing quote is missing.
+fn name_of(token: &Token<'_>) -> Option<String> {
+    let is_name = match token.text.as_bytes() {
+        [b'"', .., b'"'] | [b'`', .., b'`'] | [b'[', .., b']'] => true,
+        _ => token.kind == Kind::Word,
     };
-    match rest[0] {
-        b' ' | b'\t' | b'\n' | b'\r' | 0x0c => (
-            TokenKind::Space,
-            until(
-                rest.iter()
-                    .position(|byte| !matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0c)),
-                0,
-            ),
-        ),
-        b'-' if rest.starts_with(b"--") => (
-            TokenKind::Space,
-            until(rest.iter().position(|byte| *byte == b'\n'), 1),
-        ),
-        b'/' if rest.starts_with(b"/*") => (
-            TokenKind::Space,
-            until(rest[2..].windows(2).position(|pair| pair == b"*/"), 4),
-        ),
-        b'\'' => (TokenKind::Literal, quoted(bytes, start, b'\'')),
-        b'x' | b'X' if rest.get(1) == Some(&b'\'') => {
-            (TokenKind::Literal, quoted(bytes, start + 1, b'\''))
-        }
-        quote @ (b'"' | b'`') => (TokenKind::Quoted, quoted(bytes, start, quote)),
-        b'[' => (
-            TokenKind::Quoted,
-            until(rest.iter().position(|byte| *byte == b']'), 1),
-        ),
-        byte if is_name(byte) && !byte.is_ascii_digit() => (
-            TokenKind::Word,
-            until(rest.iter().position(|byte| !is_name(*byte)), 0),
-        ),
-        byte if byte.is_ascii_digit() || matches!(byte, b'?' | b':' | b'@' | b'#') => {
-            let end = rest[1..]
-                .iter()
-                .position(|byte| !is_name(*byte) && *byte != b'.')
-                .map(|found| found + 1);
-            (TokenKind::Number, until(end, 0))
-        }
-        _ => (TokenKind::Other, start + 1),
-    }
-}
-
-fn is_name(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'$' || byte >= 0x80
-}
-
-/// Finds the end of a quoted text, in which a doubled quote stands for one quote.
-fn quoted(bytes: &[u8], start: usize, quote: u8) -> usize {
-    let mut position = start + 1;
-    while position < bytes.len() {
-        if bytes[position] == quote {
-            if bytes.get(position + 1) != Some(&quote) {
-                return position + 1;
-            }
-            position += 1;
-        }
-        position += 1;
-    }
-    bytes.len()
-}
-
-/// The name that a `Word` or `Quoted` token stands for.
-#[must_use]
-pub fn name_of(sql: &str, token: &Token) -> Option<String> {
-    let text = &sql[token.range.clone()];
-    match token.kind {
-        TokenKind::Word => Some(text.to_string()),
-        TokenKind::Quoted => {
-            let quote = text.chars().next()?;
-            let close = if quote == '[' { ']' } else { quote };
-            let inner = text.strip_prefix(quote)?.strip_suffix(close)?;
-            Some(if quote == '[' {
-                inner.to_string()
-            } else {
-                inner.replace(&format!("{quote}{quote}"), &quote.to_string())
-            })
-        }
-        _ => None,
-    }
+    is_name.then(|| token.unquoted())
 }
 
 /// Replaces each `schema.name` for which `resolve(schema, name)` returns a new name. `resolve` gets
@@ -145,26 +24,15 @@ pub fn name_of(sql: &str, token: &Token) -> Option<String> {
 /// `t.column` is renamed too, as if a database `disk` existed.
 #[must_use]
 pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<String>) -> String {
-    let tokens = tokens(sql);
-    let significant: Vec<usize> = (0..tokens.len())
-        .filter(|position| tokens[*position].kind != TokenKind::Space)
-        .collect();
-    let is_dot = |position: usize| {
-        significant
-            .get(position)
-            .is_some_and(|token| &sql[tokens[*token].range.clone()] == ".")
-    };
-    let name = |position: usize| {
-        significant
-            .get(position)
-            .and_then(|token| name_of(sql, &tokens[*token]))
-    };
+    let tokens = sqlite_tokens(sql);
+    let is_dot = |position: usize| tokens.get(position).is_some_and(|token| token.is_sign('.'));
+    let name = |position: usize| tokens.get(position).and_then(name_of);
     let mut edits: Vec<(Range<usize>, String)> = Vec::new();
     let mut renamed: Vec<(String, String)> = Vec::new();
     let mut kept: Vec<String> = Vec::new();
     let mut columns: Vec<(usize, String)> = Vec::new();
     let mut position = 0;
-    while position < significant.len() {
+    while position < tokens.len() {
         let Some(first) = name(position) else {
             position += 1;
             continue;
@@ -177,8 +45,7 @@ pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<Strin
         };
         match replacement {
             Some((new, old)) => {
-                let range = tokens[significant[position]].range.start
-                    ..tokens[significant[position + 2]].range.end;
+                let range = tokens[position].start..tokens[position + 2].end();
                 edits.push((range, new.clone()));
                 if new.eq_ignore_ascii_case(&old) {
                     kept.push(old.to_ascii_lowercase());
@@ -201,7 +68,7 @@ pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<Strin
         if let Some((_, new)) = renamed.iter().find(|(old, _)| *old == table)
             && !kept.contains(&table)
         {
-            edits.push((tokens[significant[position]].range.clone(), new.clone()));
+            edits.push((tokens[position].start..tokens[position].end(), new.clone()));
         }
     }
     apply_edits(sql, edits)
@@ -288,38 +155,14 @@ mod tests {
                 "SELECT * FROM disk.no_such, main.sqlite_master",
                 "SELECT * FROM disk.no_such, main.sqlite_master",
             ),
+            (
+                "SELECT #a FROM disk.mysql_users, disk.[mysql_usersx",
+                "SELECT #a FROM disk_mysql_users, disk.[mysql_usersx",
+            ),
             ("SELECT 1.5, ?1, :a, 'open", "SELECT 1.5, ?1, :a, 'open"),
         ];
         for (sql, expected) in cases {
             assert_eq!(rewrite_qualified(sql, replicated_name), expected);
-        }
-    }
-
-    #[test]
-    fn tokens_cover_every_byte_of_any_text() {
-        for sql in [
-            "",
-            "a",
-            "'",
-            "''",
-            "'''",
-            "[x",
-            "\"ä\"\"b\"",
-            "/* x",
-            "/*/",
-            "-- y",
-            "x'0",
-            "ä.ö",
-            "1e5.x",
-            "\u{0}\u{7f}€",
-        ] {
-            let mut position = 0;
-            for token in tokens(sql) {
-                assert_eq!(token.range.start, position, "{sql:?}");
-                assert!(sql.is_char_boundary(token.range.end), "{sql:?}");
-                position = token.range.end;
-            }
-            assert_eq!(position, sql.len(), "{sql:?}");
         }
     }
 }

@@ -1,13 +1,24 @@
-//! Words, strings and signs of a statement: just enough to split packets, to recognise commands, and to rewrite names.
+//! The tokenizer for SQLite's SQL: enough to split a query into statements, to recognise commands
+//! and to rewrite names.
 //!
-//! SQLite's rules of quoting apply (a backslash is an ordinary character, quotes are doubled); comments are skipped.
+//! A quote inside a string or name is doubled, and a backslash is an ordinary character. Blanks and
+//! comments yield no token. An unterminated string, name or comment extends to the end of the text.
 
-/// What a token is.
+/// The rules for `#`, `@`, `:` and `$`, on which clients and SQLite disagree.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Syntax {
+    /// `#` begins a comment, `@@name` is a variable, and `::` is a cast.
+    Client,
+    /// `#`, `@` and `:` begin parameters.
+    Sqlite,
+}
+
+/// The kind of a [`Token`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Identifier or keyword.
+    /// An unquoted identifier or a keyword.
     Word,
-    /// Number.
+    /// Digits, and any letters directly after the digits.
     Number,
     /// `'…'`.
     String,
@@ -19,33 +30,33 @@ pub enum Kind {
     SystemVariable,
     /// `?`, `?1`, `$1`, `:name`, `@name`.
     Parameter,
-    /// One other character.
+    /// Any other single character.
     Sign,
 }
 
-/// A token and where it stands.
+/// A token and its position in the statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Token<'a> {
-    /// What it is.
+    /// The token's kind.
     pub kind: Kind,
-    /// As written.
+    /// The text as written, including any quotes.
     pub text: &'a str,
-    /// Offset in the statement.
+    /// The byte offset in the statement.
     pub start: usize,
 }
 
 impl Token<'_> {
-    /// Whether it is this keyword, in any case.
+    /// Whether the token is the keyword `word`, in any letter case.
     pub fn is(&self, word: &str) -> bool {
         self.kind == Kind::Word && self.text.eq_ignore_ascii_case(word)
     }
 
-    /// Whether it is this sign.
+    /// Whether the token is the character `sign`.
     pub fn is_sign(&self, sign: char) -> bool {
         self.kind == Kind::Sign && self.text.starts_with(sign)
     }
 
-    /// Offset after it.
+    /// The byte offset after the token.
     pub fn end(&self) -> usize {
         self.start + self.text.len()
     }
@@ -72,14 +83,25 @@ impl Token<'_> {
         }
     }
 
-    /// Whether it can be an identifier.
+    /// Whether the token can be an identifier.
     pub fn is_name(&self) -> bool {
         matches!(self.kind, Kind::Word | Kind::DoubleQuoted | Kind::Name)
     }
 }
 
-/// The tokens of a statement or of several; what is unterminated ends with the text.
+/// Tokenizes `sql` as a MySQL or PostgreSQL client means the text, with `#` comments, `@@variables`
+/// and `::` casts.
 pub fn tokens(sql: &str) -> Vec<Token<'_>> {
+    scan(sql, Syntax::Client)
+}
+
+/// Tokenizes `sql` as SQLite will read the text. SQLite has no `#` comments, so a check that must
+/// see every word that SQLite executes uses this function.
+pub fn sqlite_tokens(sql: &str) -> Vec<Token<'_>> {
+    scan(sql, Syntax::Sqlite)
+}
+
+fn scan(sql: &str, syntax: Syntax) -> Vec<Token<'_>> {
     let bytes = sql.as_bytes();
     let mut found = Vec::new();
     let mut at = 0;
@@ -93,6 +115,21 @@ pub fn tokens(sql: &str) -> Vec<Token<'_>> {
             b'-' if bytes.get(at + 1) == Some(&b'-') => {
                 at = find(bytes, at, b"\n");
                 continue;
+            }
+            b'0'..=b'9' | b'?' | b':' | b'@' | b'#' if syntax == Syntax::Sqlite => {
+                at = run(bytes, at + 1);
+                while bytes.get(at) == Some(&b'.') {
+                    at = run(bytes, at + 1);
+                }
+                if bytes[start].is_ascii_digit() {
+                    Kind::Number
+                } else {
+                    Kind::Parameter
+                }
+            }
+            b'$' if syntax == Syntax::Sqlite => {
+                at = run(bytes, at + 1);
+                Kind::Word
             }
             b'#' => {
                 at = find(bytes, at, b"\n");
@@ -145,7 +182,8 @@ pub fn tokens(sql: &str) -> Vec<Token<'_>> {
     found
 }
 
-/// Splits a packet at its top-level semicolons; pieces without a token are left out.
+/// Splits a client's query at the semicolons outside quotes and comments. Empty statements are left
+/// out.
 pub fn statements(sql: &str) -> Vec<&str> {
     let mut pieces = Vec::new();
     let mut start = 0;
@@ -178,7 +216,8 @@ fn run(bytes: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// `@@mysql-max_connections`: a dash belongs to the name where a letter follows.
+/// The end of a name such as `@@mysql-max_connections`. A dash or dot before a letter belongs to
+/// the name.
 fn variable_end(bytes: &[u8], mut at: usize) -> usize {
     while at < bytes.len() {
         let joins = matches!(bytes[at], b'-' | b'.')
@@ -191,7 +230,7 @@ fn variable_end(bytes: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// Offset after the next `needle`, or the end.
+/// The offset after the next `needle`, or the end of `bytes`.
 fn find(bytes: &[u8], from: usize, needle: &[u8]) -> usize {
     let rest = bytes.get(from..).unwrap_or_default();
     rest.windows(needle.len())
@@ -251,13 +290,39 @@ mod tests {
     }
 
     #[test]
+    fn sqlite_tokens_cover_everything_but_blanks_and_comments() {
+        for (sql, expected) in [
+            ("", &[][..]),
+            ("a", &["a"]),
+            ("'", &["'"]),
+            ("''", &["''"]),
+            ("'''", &["'''"]),
+            ("[x", &["[x"]),
+            ("\"ä\"\"b\"", &["\"ä\"\"b\""]),
+            ("/* x", &[]),
+            ("/*/", &[]),
+            ("-- y", &[]),
+            ("x'0", &["x", "'0"]),
+            ("ä.ö", &["ä", ".", "ö"]),
+            ("1e5.x", &["1e5.x"]),
+            ("\u{0}\u{7f}€", &["\u{0}", "\u{7f}", "€"]),
+            ("#a USING", &["#a", "USING"]),
+        ] {
+            let found: Vec<_> = sqlite_tokens(sql).iter().map(|token| token.text).collect();
+            assert_eq!(found, expected, "{sql:?}");
+        }
+    }
+
+    #[test]
     fn any_text_is_lexed_without_gaps_in_order() {
         bolero::check!().with_type::<String>().for_each(|sql| {
-            let mut end = 0;
-            for token in tokens(sql) {
-                assert!(token.start >= end && !token.text.is_empty());
-                end = token.end();
-                let _ = token.unquoted();
+            for found in [tokens(sql), sqlite_tokens(sql)] {
+                let mut end = 0;
+                for token in found {
+                    assert!(token.start >= end && !token.text.is_empty());
+                    end = token.end();
+                    let _ = token.unquoted();
+                }
             }
             let _ = statements(sql);
         });
