@@ -53,6 +53,12 @@ pub enum StartError {
     /// Storage failed.
     #[error("storage: {0}")]
     Storage(String),
+    /// The log store reports corrupt data. Unlike [`Self::LogDamaged`], no single entry is known.
+    #[error(
+        "storage: {0}; the log is damaged: remove this member (`quorumsql ctl remove ID` through another node), \
+         set its data directory aside and join it again; a cluster's only voter is helped by `quorumsql raft-rebuild`"
+    )]
+    LogUnreadable(String),
     /// Storage failed for want of room, so the files need no repair.
     #[error(
         "the disk of {directory} is full ({cause}). Make room and start the node again: \
@@ -101,6 +107,7 @@ impl StartError {
             Self::Diverged(_) => EXIT_DIVERGED,
             Self::LogDamaged { .. }
             | Self::Storage(_)
+            | Self::LogUnreadable(_)
             | Self::DiskFull { .. }
             | Self::LogInUse(_) => 74,
             Self::Empty

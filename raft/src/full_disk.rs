@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use crate::{error::StartError, log_store::REMEDY};
+use crate::error::StartError;
 
 /// A disk that does not take this much counts as full.
 const PROBE_BYTES: usize = 4 << 20;
@@ -15,10 +15,12 @@ const PROBE_BYTES: usize = 4 << 20;
 /// Turns a failure of storage into [`StartError::DiskFull`] if `directory` has no room.
 pub(crate) fn explain(directory: &Path, error: StartError) -> StartError {
     match error {
-        StartError::Storage(cause) if is_full(directory) => StartError::DiskFull {
-            directory: directory.display().to_string(),
-            cause: cause.replace(REMEDY, ""),
-        },
+        StartError::Storage(cause) | StartError::LogUnreadable(cause) if is_full(directory) => {
+            StartError::DiskFull {
+                directory: directory.display().to_string(),
+                cause,
+            }
+        }
         other => other,
     }
 }

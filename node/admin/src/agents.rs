@@ -28,6 +28,28 @@ pub struct Proposal {
     pub warnings: Vec<String>,
 }
 
+/// Why a proposal is refused before any of its statements runs.
+#[derive(Debug, thiserror::Error)]
+enum ProposalError {
+    #[error("a proposal has 1 to {MAX_STATEMENTS} statements, and 64 KiB at most")]
+    Size,
+    #[error("a proposal has plain values and conditions only, not `{0}`")]
+    Computes(String),
+    #[error("a proposal has special signs only in '…', and no \\ before a '")]
+    Ambiguous,
+    #[error("a proposal cannot set passwords or other secrets")]
+    Secret,
+    #[error(
+        "a proposal has INSERT, UPDATE and DELETE on configuration tables, \
+         and SET for variables; the LOAD is added"
+    )]
+    NotAChange,
+    #[error("unknown variable {0}")]
+    UnknownVariable(String),
+    #[error("{0} is no configuration table")]
+    UnknownTable(String),
+}
+
 impl AdminServer {
     /// Runs a statement that only reads, for the MCP user `user`.
     ///
@@ -59,7 +81,7 @@ impl AdminServer {
     /// # Errors
     /// They are more than plain changes of rows, or one of them or a LOAD fails.
     pub async fn propose(&self, user: &str, sql: &str) -> Result<Proposal, SqlError> {
-        let (changes, modules) = plan(sql).map_err(handler_error)?;
+        let (changes, modules) = plan(sql).map_err(|error| handler_error(error.to_string()))?;
         let revision = self.database.context.consensus.watch().borrow().revision;
         let mut session = self.database.open_for_agent(user)?;
         session.execute("BEGIN", &[]).await?;
@@ -109,12 +131,10 @@ async fn try_changes(
 }
 
 /// The statements of a proposal without their comments, and the modules that they change.
-fn plan(sql: &str) -> Result<(Vec<String>, BTreeSet<&'static str>), String> {
+fn plan(sql: &str) -> Result<(Vec<String>, BTreeSet<&'static str>), ProposalError> {
     let texts = statements(sql);
     if sql.len() > MAX_PROPOSAL_BYTES || !(1..=MAX_STATEMENTS).contains(&texts.len()) {
-        return Err(format!(
-            "a proposal has 1 to {MAX_STATEMENTS} statements, and 64 KiB at most"
-        ));
+        return Err(ProposalError::Size);
     }
     let (mut changes, mut modules) = (Vec::new(), BTreeSet::new());
     for text in texts {
@@ -143,7 +163,7 @@ fn without_comments(found: &[Token<'_>]) -> String {
 
 /// A proposal runs in the node's process, and then in an admin's client. So it may compute nothing
 /// that could take much time or memory, and has no text that a client would split differently.
-fn check_plain(found: &[Token<'_>]) -> Result<(), String> {
+fn check_plain(found: &[Token<'_>]) -> Result<(), ProposalError> {
     const COMPUTES: [&str; 8] = [
         "SELECT",
         "WITH",
@@ -164,17 +184,14 @@ fn check_plain(found: &[Token<'_>]) -> Result<(), String> {
             && !(is_insert && first_list == Some(at + 1));
         let is_join = token.is("FROM") && at != 1;
         if is_call || is_join || token.is_sign('|') || COMPUTES.iter().any(|word| token.is(word)) {
-            let text = token.text;
-            return Err(format!(
-                "a proposal has plain values and conditions only, not `{text}`"
-            ));
+            return Err(ProposalError::Computes(token.text.into()));
         }
         let is_ambiguous = match token.kind {
             Kind::String => token.text.contains("\\'"),
             _ => token.text.contains(['\\', '[', '$', '#', ';']),
         };
         if is_ambiguous {
-            return Err("a proposal has special signs only in '…', and no \\ before a '".into());
+            return Err(ProposalError::Ambiguous);
         }
     }
     Ok(())
@@ -182,31 +199,24 @@ fn check_plain(found: &[Token<'_>]) -> Result<(), String> {
 
 /// The module that a statement changes. Secrets are refused: whether the diff is empty would tell
 /// whether a guess was right.
-fn module(sql: &str, found: &[Token<'_>]) -> Result<&'static str, String> {
-    const SECRET: &str = "a proposal cannot set passwords or other secrets";
+fn module(sql: &str, found: &[Token<'_>]) -> Result<&'static str, ProposalError> {
     let schema = Schema::newest();
     let (table, key) = match parse(sql) {
         Command::Set(SetCommand::Variable { name, .. }) if is_secret_variable(&name) => {
-            return Err(SECRET.into());
+            return Err(ProposalError::Secret);
         }
         Command::Set(SetCommand::Variable { name, .. } | SetCommand::Unknown(name)) => {
             schema
                 .variable(&name)
-                .ok_or_else(|| format!("unknown variable {name}"))?;
+                .ok_or_else(|| ProposalError::UnknownVariable(name.clone()))?;
             ("global_variables".to_owned(), RaftValue::Text(name))
         }
         Command::Write {
             target: Some((None, table)),
         } if table != "global_variables" => (table, RaftValue::Null),
-        _ => {
-            return Err(
-                "a proposal has INSERT, UPDATE and DELETE on configuration tables, \
-                        and SET for variables; the LOAD is added"
-                    .into(),
-            );
-        }
+        _ => return Err(ProposalError::NotAChange),
     };
-    let unknown = || format!("{table} is no configuration table");
+    let unknown = || ProposalError::UnknownTable(table.clone());
     let description = schema.table(&table).ok_or_else(unknown)?;
     let is_secret = |token: &Token<'_>| {
         let name = token.unquoted();
@@ -217,7 +227,7 @@ fn module(sql: &str, found: &[Token<'_>]) -> Result<&'static str, String> {
                 .any(|one| one.eq_ignore_ascii_case(&name))
     };
     if !description.secrets.is_empty() && found.iter().any(is_secret) {
-        return Err(SECRET.into());
+        return Err(ProposalError::Secret);
     }
     let module = schema.module_of(description, &key).ok_or_else(unknown)?;
     Ok(module.name)
@@ -279,7 +289,7 @@ mod tests {
                 "special signs",
             ),
         ] {
-            let refusal = plan(sql).unwrap_err();
+            let refusal = plan(sql).unwrap_err().to_string();
             assert!(refusal.contains(why), "{sql}: {refusal}");
         }
     }

@@ -9,7 +9,7 @@ use crate::{
     divergence,
     error::StartError,
     identity::{Identity, Layout},
-    log_store::{LogStore, REMEDY},
+    log_store::LogStore,
     machine::Machine,
     network::roster,
     options::{LogStoreKind, RaftOptions},
@@ -56,7 +56,7 @@ pub(super) async fn open_storage(
     // sled panics where its file contradicts itself.
     tokio::task::spawn_blocking(open)
         .await
-        .map_err(|e| StartError::Storage(format!("{}: {e}{REMEDY}", raft.display())))?
+        .map_err(|e| StartError::LogUnreadable(format!("{}: {e}", raft.display())))?
 }
 
 /// How a log names the node to which it belongs.

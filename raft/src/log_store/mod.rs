@@ -33,7 +33,6 @@ use tokio::sync::watch;
 pub(crate) use self::backend::Scanned;
 pub(crate) use self::{
     backend::{Backend, BackendReader, MetaKey},
-    open::REMEDY,
     reader::LogReader,
     writer::{Progress, WriterLoop},
 };

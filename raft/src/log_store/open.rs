@@ -19,10 +19,6 @@ use super::{
 
 const FORMAT: &[u8] = b"1";
 
-/// What to do about a log that cannot be read any more.
-pub(crate) const REMEDY: &str = "; the log is damaged: remove this member (`quorumsql ctl remove ID` through another node), \
-    set its data directory aside and join it again; a cluster's only voter is helped by `quorumsql raft-rebuild`";
-
 impl LogStore {
     /// Opens the log under `raft/`, verifying every entry, or makes it. `owner` must equal what an earlier open wrote.
     pub(crate) fn open(
@@ -248,7 +244,7 @@ fn check_owner(backend: &mut dyn Backend, owner: &str) -> Result<(), StartError>
 
 fn storage(e: io::Error) -> StartError {
     match e.kind() {
-        io::ErrorKind::InvalidData => StartError::Storage(format!("raft log: {e}{REMEDY}")),
+        io::ErrorKind::InvalidData => StartError::LogUnreadable(format!("raft log: {e}")),
         io::ErrorKind::ResourceBusy => StartError::LogInUse(format!("raft log: {e}")),
         _ => StartError::Storage(format!("raft log: {e}")),
     }
@@ -258,6 +254,9 @@ fn storage(e: io::Error) -> StartError {
 fn at(path: &Path, error: StartError) -> StartError {
     match error {
         StartError::Storage(text) => StartError::Storage(format!("{}: {text}", path.display())),
+        StartError::LogUnreadable(text) => {
+            StartError::LogUnreadable(format!("{}: {text}", path.display()))
+        }
         StartError::LogInUse(text) => StartError::LogInUse(format!("{}: {text}", path.display())),
         StartError::LogDamaged { index, reason } => StartError::LogDamaged {
             index,

@@ -48,7 +48,9 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     })
     .await
     {
-        Err(_) | Ok(Err(StartError::Storage(_))) if full_disk::is_full(layout.root()) => {
+        Err(_) | Ok(Err(StartError::Storage(_) | StartError::LogUnreadable(_)))
+            if full_disk::is_full(layout.root()) =>
+        {
             return Err(StartError::DiskFull {
                 directory: layout.root().display().to_string(),
                 cause: "the raft log cannot be opened".into(),
@@ -61,7 +63,7 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
                 "the node is running (its raft log is in use): stop it first".into(),
             ));
         }
-        Ok(Err(StartError::Storage(_))) => {}
+        Ok(Err(StartError::Storage(_) | StartError::LogUnreadable(_))) => {}
         Ok(Err(e)) => return Err(e),
         Ok(Ok(Some(()))) => {
             return Err(StartError::Options(

@@ -70,7 +70,7 @@ pub(super) fn rollback(cursor: &mut Cursor<'_>) -> Command {
         || cursor.accept_all(&["ROLLBACK", "CONFIG", "TO"]))
         && let Some(revision) = revision(cursor)
         && let Some(modules) = modules(cursor)
-        && let Ok(Command::Copy(load)) = layers::options(cursor, CopyCommand::load(modules))
+        && let Ok(load) = layers::options(cursor, CopyCommand::load(modules))
     {
         return Command::RollbackConfig(revision, load);
     }

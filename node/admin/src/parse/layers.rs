@@ -111,13 +111,11 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         to,
         ..CopyCommand::load(modules)
     };
-    options(cursor, command).unwrap_or_else(|refusal| {
-        if refusal.is_empty() {
-            syntax()
-        } else {
-            Command::Refused(refusal)
-        }
-    })
+    match options(cursor, command) {
+        Ok(command) => Command::Copy(command),
+        Err(OptionError::Unknown) => syntax(),
+        Err(OptionError::Invalid(why)) => refused(why),
+    }
 }
 
 fn unknown_module(name: &str) -> Option<Command> {
@@ -164,17 +162,25 @@ fn direction(load: bool, towards: bool, layer: &str) -> Option<(Layer, Layer)> {
     }
 }
 
-/// An empty refusal is a syntax error.
+/// Why the options of a LOAD or SAVE are refused.
+pub(super) enum OptionError {
+    /// The word is not an option, which clients see as a syntax error.
+    Unknown,
+    /// A known option is misused, as the text explains.
+    Invalid(&'static str),
+}
+
+/// Reads the rest of the statement as options of `command`.
 pub(super) fn options(
     cursor: &mut Cursor<'_>,
     mut command: CopyCommand,
-) -> Result<Command, String> {
+) -> Result<CopyCommand, OptionError> {
     while !cursor.at_end() {
         if cursor.accept_all(&["IF", "REVISION"]) {
             let number = cursor
                 .next()
                 .and_then(|token| token.text.parse().ok())
-                .ok_or("IF REVISION needs a number")?;
+                .ok_or(OptionError::Invalid("IF REVISION needs a number"))?;
             command.if_revision = Some(number);
         } else if cursor.accept_all(&["DRY", "RUN"]) {
             command.dry_run = true;
@@ -184,22 +190,24 @@ pub(super) fn options(
             let text = cursor
                 .next()
                 .filter(|token| matches!(token.kind, Kind::String | Kind::DoubleQuoted))
-                .ok_or("COMMENT needs a quoted text")?;
+                .ok_or(OptionError::Invalid("COMMENT needs a quoted text"))?;
             command.comment = text.unquoted();
         } else if cursor.accept_all(&["WAIT", "ALL"]) {
             let given: Option<u32> = cursor.peek().and_then(|token| token.text.parse().ok());
             cursor.at += usize::from(given.is_some());
             command.wait_all = Some(Duration::from_millis(given.unwrap_or(WAIT_ALL_MS).into()));
         } else {
-            return Err(String::new());
+            return Err(OptionError::Unknown);
         }
     }
     if command.to != Layer::Runtime
         && (command.if_revision.is_some() || command.dry_run || command.force)
     {
-        return Err("IF REVISION, DRY RUN and FORCE belong to LOAD … TO RUNTIME".into());
+        return Err(OptionError::Invalid(
+            "IF REVISION, DRY RUN and FORCE belong to LOAD … TO RUNTIME",
+        ));
     }
-    Ok(Command::Copy(command))
+    Ok(command)
 }
 
 #[cfg(test)]

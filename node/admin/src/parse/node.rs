@@ -84,9 +84,7 @@ fn local_override(cursor: &mut Cursor<'_>) -> Option<NodeCommand> {
             server: server(cursor).filter(|_| cursor.at_end())?,
         }
     } else {
-        let (name, value) = assignment(cursor)
-            .ok()
-            .filter(|(_, value)| is_one_value(value))?;
+        let (name, value) = assignment(cursor).filter(|(_, value)| is_one_value(value))?;
         LocalChange::Variable {
             name,
             value: literal(&value),

@@ -98,8 +98,9 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         return connection(cursor);
     }
     while cursor.accept("GLOBAL") || cursor.accept("SESSION") || cursor.accept("LOCAL") {}
+    let first_word = cursor.peek().map_or("", |token| token.text);
     match assignment(cursor) {
-        Ok((name, value)) if is_ours(&name) => {
+        Some((name, value)) if is_ours(&name) => {
             if name == "mysql-init_connect" {
                 return refused(
                     "ERROR: Global variable 'mysql-init_connect' is not configurable using SET command. You must run UPDATE global_variables",
@@ -113,9 +114,10 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
                 value: literal(&value),
             })
         }
-        Ok((name, _)) | Err(name) if is_client_word(&name) => Command::Ignored,
-        Ok((name, _)) => Command::Set(SetCommand::Unknown(name)),
-        Err(_) => refused(USAGE),
+        Some((name, _)) if is_client_word(&name) => Command::Ignored,
+        Some((name, _)) => Command::Set(SetCommand::Unknown(name)),
+        None if is_client_word(first_word) => Command::Ignored,
+        None => refused(USAGE),
     }
 }
 
@@ -124,7 +126,7 @@ fn node(cursor: &mut Cursor<'_>) -> Command {
         return refused("SET NODE needs a node id and name=value");
     };
     match assignment(cursor) {
-        Ok((name, value)) if is_ours(&name) && is_one_value(&value) => {
+        Some((name, value)) if is_ours(&name) && is_one_value(&value) => {
             let value = if value.eq_ignore_ascii_case("DEFAULT") {
                 None
             } else {
@@ -144,10 +146,10 @@ fn node(cursor: &mut Cursor<'_>) -> Command {
 
 fn connection(cursor: &mut Cursor<'_>) -> Command {
     match assignment(cursor) {
-        Ok((name, value)) if name == "read_level" => {
+        Some((name, value)) if name == "read_level" => {
             Command::Set(SetCommand::ReadLevel(literal(&value).to_ascii_lowercase()))
         }
-        Ok((name, value)) if name == "read_after" => literal(&value).parse().map_or_else(
+        Some((name, value)) if name == "read_after" => literal(&value).parse().map_or_else(
             |_| refused("read_after is a log index"),
             |index| Command::Set(SetCommand::ReadAfter(index)),
         ),
@@ -157,12 +159,9 @@ fn connection(cursor: &mut Cursor<'_>) -> Command {
     }
 }
 
-/// `name = value`, `name := value`, `name TO value`; an error is the first word of what has no sign.
-pub(super) fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String), String> {
-    let Some(first) = cursor.peek() else {
-        return Err(String::new());
-    };
-    let start = first.start;
+/// Reads `name = value`, `name := value` or `name TO value`, and returns the name and the value.
+pub(super) fn assignment(cursor: &mut Cursor<'_>) -> Option<(String, String)> {
+    let start = cursor.peek()?.start;
     while let Some(token) = cursor.next() {
         let sign = token.is_sign('=')
             || (token.is("TO") && token.start > start)
@@ -170,10 +169,10 @@ pub(super) fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String), St
         if sign {
             let name = cursor.sql.get(start..token.start).unwrap_or("").trim();
             cursor.accept_sign('=');
-            return Ok((plain_name(name), cursor.rest().to_owned()));
+            return Some((plain_name(name), cursor.rest().to_owned()));
         }
     }
-    Err(first.text.to_owned())
+    None
 }
 
 /// Not nothing, and not `1, other = 2` or `'a', NAMES utf8`. A list without quotes (`ANSI,NO_ZERO_DATE`) is one value.
