@@ -1,8 +1,8 @@
-//! Work that waits for files and SQLite, kept off the threads that answer peers.
+//! Runs file and SQLite work off the thread that answers peers.
 
 use std::io;
 
-/// Runs `work` where it may block. An error says that it panicked, or that the runtime has ended.
+/// Runs `work` on a thread that may block. Fails if `work` panicked or the runtime has ended.
 pub(crate) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {

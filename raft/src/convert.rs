@@ -17,7 +17,7 @@ use crate::type_config::{
     Entry, LogId, Member, Membership, Payload, StoredMembership, TypeConfig, Vote, log_id, term_of,
 };
 
-/// A message lacks a required field, or contradicts itself.
+/// A message lacks a required field, or is inconsistent.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed {0}")]
 pub(crate) struct Malformed(pub(crate) &'static str);
@@ -171,8 +171,7 @@ pub(crate) fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
         pb::entry::Payload::Membership(membership) => {
             EntryPayload::Membership(membership_from(membership)?)
         }
-        // The log keeps entries in memory. A slice would keep its whole receive buffer, 8 KiB or
-        // more.
+        // The log keeps entries in memory, and a slice would keep the whole receive buffer of 8 KiB or more.
         pb::entry::Payload::Data(data) => EntryPayload::Normal(Payload(data.to_vec().into())),
     };
     Ok(Entry { log_id, payload })
@@ -215,7 +214,7 @@ pub(crate) fn append_request_from(
     })
 }
 
-/// The first and the last log id that an answer to `request` can name. An answer on the wire leaves them out.
+/// The first and the last log id that the answer to an append request can name. The answer on the wire omits both.
 #[derive(Clone, Copy)]
 pub(crate) struct AppendRange {
     previous: Option<LogId>,
@@ -281,10 +280,10 @@ pub(crate) fn vote_request_to(request: &VoteRequest<TypeConfig>) -> pb::VoteRequ
     }
 }
 
-/// `own` is the vote of the node that is asked.
+/// Decodes a vote request. `own` is the current vote of the node that is asked.
 ///
-/// The message says that a leader has handed over, but not which one. It is the only leader of the term before the candidate's, so
-/// the transfer overrides the lease of that leader and of no other.
+/// The message marks a leadership transfer, but does not name the old leader. That leader must be the leader of the
+/// term before the candidate's, so the transfer overrides no other leader's lease.
 pub(crate) fn vote_request_from(
     request: &pb::VoteRequest,
     own: Vote,

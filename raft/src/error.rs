@@ -1,4 +1,4 @@
-//! Why a node does not start.
+//! The errors that keep a node from starting.
 
 /// Exit code of a node whose tables a majority contradicts.
 pub(crate) const EXIT_DIVERGED: u8 = 79;
@@ -6,29 +6,29 @@ pub(crate) const EXIT_DIVERGED: u8 = 79;
 /// Why `init`, `join` or `start` failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// `run` on a directory that belongs to no cluster: a node that lost its disk must not become a new cluster.
+    /// `run` found a directory that belongs to no cluster. A node that lost its disk must not become a new cluster.
     #[error(
         "data directory is empty: run quorumsql init for a new cluster, or quorumsql join to enter one; \
          a member that has lost its disk takes its old place with quorumsql join --replace ID \
          (ask another node: quorumsql ctl status for the ID, quorumsql token create for a token)"
     )]
     Empty,
-    /// `init` or `join` on a directory that belongs to a cluster.
+    /// `init` or `join` found a directory that belongs to a cluster.
     #[error(
         "data directory already belongs to node {node_id} of cluster {cluster_id}, and is left as it is. \
          To add nodes to that cluster, see docs/start/three-nodes.md (a single node needs quorumsql init --advertise HOST). \
          To give up this node and its configuration, stop it and move the directory aside"
     )]
     Formed {
-        /// Cluster of the directory.
+        /// The cluster that the directory belongs to.
         cluster_id: String,
-        /// Node of the directory.
+        /// The node that the directory belongs to.
         node_id: u64,
     },
     /// `identity`, log and state disagree.
     #[error("identity of this data directory: {0}")]
     Identity(String),
-    /// The node was removed, or its id belongs to another data directory: peers do not listen to it.
+    /// The node was removed, has lost its log, or shares its id with another data directory.
     #[error("{0}")]
     Removed(String),
     /// The log is damaged before its end.
@@ -38,7 +38,7 @@ pub enum StartError {
     LogDamaged {
         /// First damaged entry.
         index: u64,
-        /// What is wrong with it.
+        /// The kind of damage.
         reason: String,
     },
     /// The cluster has gone on to a feature level that this build does not know.
@@ -47,7 +47,7 @@ pub enum StartError {
     /// An option that this build does not offer, or a value that cannot be right.
     #[error("{0}")]
     Options(String),
-    /// The tables of this node are not those of its cluster.
+    /// This node's tables differ from the cluster's.
     #[error("configuration diverged: {0}")]
     Diverged(String),
     /// Storage failed.
@@ -59,7 +59,7 @@ pub enum StartError {
          set its data directory aside and join it again; a cluster's only voter is helped by `quorumsql raft-rebuild`"
     )]
     LogUnreadable(String),
-    /// Storage failed for want of room, so the files need no repair.
+    /// Storage failed because the disk is full, so the files need no repair.
     #[error(
         "the disk of {directory} is full ({cause}). Make room and start the node again: \
          it has lost nothing, and need not be replaced"
@@ -67,7 +67,7 @@ pub enum StartError {
     DiskFull {
         /// The data directory.
         directory: String,
-        /// What has failed.
+        /// The failed operation and its error.
         cause: String,
     },
     /// Another process holds the log.
@@ -81,13 +81,13 @@ pub enum StartError {
         /// Error of the system.
         reason: String,
     },
-    /// Certificates or keys.
+    /// A certificate or key is missing or unusable.
     #[error("peer tls: {0}")]
     Tls(String),
     /// The cluster refused, or could not be asked.
     #[error("join: {0}")]
     Join(String),
-    /// The file is no backup, or not as it was written.
+    /// The file is not a backup, or is damaged.
     #[error("{0}")]
     Backup(String),
     /// openraft did not start.
@@ -100,8 +100,8 @@ impl StartError {
         Self::Storage(cause.to_string())
     }
 
-    /// The process's exit code: 74 (EX_IOERR) for storage, 78 (EX_CONFIG) for what an operator must decide, 79 for tables
-    /// that differ from the cluster's, else 1.
+    /// The process's exit code: 74 (EX_IOERR) for storage, 78 (EX_CONFIG) where an operator must decide, 79 for
+    /// diverged tables, and else 1.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Diverged(_) => EXIT_DIVERGED,

@@ -9,7 +9,7 @@ use std::{
 
 use crate::error::StartError;
 
-/// A disk that does not take this much counts as full.
+/// A disk counts as full if a file of this size cannot be written.
 const PROBE_BYTES: usize = 4 << 20;
 
 /// Turns a failure of storage into [`StartError::DiskFull`] if `directory` has no room.
@@ -25,7 +25,7 @@ pub(crate) fn explain(directory: &Path, error: StartError) -> StartError {
     }
 }
 
-/// Writes a file, because the free blocks say nothing of quotas and inodes.
+/// Probes the disk by writing a file, because the count of free blocks ignores quotas and inodes.
 pub(crate) fn is_full(directory: &Path) -> bool {
     let path = directory.join("room-probe");
     let written = File::create(&path).and_then(|mut file| file.write_all(&vec![1; PROBE_BYTES]));

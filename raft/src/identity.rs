@@ -1,6 +1,7 @@
-//! Who this node is: the `identity` file and the layout of the data directory.
+//! The `identity` file and the layout of the data directory.
 //!
-//! The file is written once, by `init` or `join`, and never changed. A data directory that has none belongs to no cluster.
+//! `init` or `join` writes the file once, and nothing changes the file later. A data directory without the file belongs
+//! to no cluster.
 
 use std::{
     fs,
@@ -12,22 +13,22 @@ use std::{
 use crate::error::StartError;
 use crate::own_file;
 
-/// Cluster and node of a data directory.
+/// The cluster and node that a data directory belongs to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// UUID of the cluster.
     pub cluster_id: String,
-    /// Log index of the node's allocation (1 for the first node); never reused.
+    /// The log index of the entry that added the node (1 for the first node). Ids are never reused.
     pub node_id: u64,
-    /// 1…127, carried by connection ids on the wire; free again when the node is removed.
+    /// A number from 1 to 127 that identifies the node inside connection ids. A removed node's slot is reused.
     pub slot: u8,
     /// Name from the bootstrap file.
     pub name: String,
-    /// Random per data directory: a node that lost its disk and comes back with another one is recognised by it.
+    /// A random id of the data directory, which exposes a node that comes back with another disk.
     pub incarnation: String,
 }
 
-/// Where the parts of a data directory are.
+/// The paths inside a data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     root: PathBuf,
@@ -48,29 +49,29 @@ impl Layout {
         self.root.join("identity")
     }
 
-    /// Where either log store keeps its files.
+    /// The directory of the log store, whether sled or SQLite.
     pub(crate) fn raft(&self) -> PathBuf {
         self.root.join("raft")
     }
 
-    /// Whether a log was ever made here, of either kind.
+    /// Whether a log of either kind exists.
     fn has_log(&self) -> bool {
         ["log", "log.sqlite"]
             .iter()
             .any(|name| self.raft().join(name).exists())
     }
 
-    /// Says why this directory's node is no member any more.
+    /// The file that records why this node is no longer a member.
     pub(crate) fn removed(&self) -> PathBuf {
         self.root.join("removed")
     }
 
-    /// Exists while the node creates or joins a cluster by its seeds.
+    /// The marker file that exists while the node creates or joins a cluster through the seeds.
     pub(crate) fn forming(&self) -> PathBuf {
         self.root.join("forming")
     }
 
-    /// Of whom this node was told when it joined.
+    /// The file that lists the members from the answer to this node's join.
     pub(crate) fn introductions(&self) -> PathBuf {
         self.root.join("introductions")
     }
@@ -87,13 +88,13 @@ impl Layout {
         self.root.join("tls")
     }
 
-    /// Creates the directories that a node needs. What is in them (accounts, keys) is for the node's user alone.
+    /// Creates the node's directories, accessible only to the node's user, because accounts and keys are stored there.
     pub(crate) fn create(&self) -> io::Result<()> {
         let new = !self.root.exists();
         for directory in [self.root.clone(), self.raft(), self.snapshots(), self.tls()] {
             fs::create_dir_all(directory)?;
         }
-        // What is made durable in them later must not lose its directory.
+        // The directory entries must be durable too, or a crash could lose synced files.
         own_file::open(self.root())?.sync_all()?;
         if let Some(parent) = self
             .root
@@ -105,7 +106,8 @@ impl Layout {
         self.make_private().map(drop)
     }
 
-    /// Takes the directory from everybody but its owner: tables, log and snapshots hold passwords. Tells whether others had access.
+    /// Restricts the directory to its owner, because tables, log and snapshots hold passwords. Returns whether other
+    /// users had access.
     pub(crate) fn make_private(&self) -> io::Result<bool> {
         let others = fs::metadata(&self.root)?.permissions().mode() & 0o077 != 0;
         if others {
@@ -114,14 +116,13 @@ impl Layout {
         Ok(others)
     }
 
-    /// Whether nothing of a cluster is in the directory yet.
+    /// Whether the directory has no identity, log or state yet.
     pub(crate) fn is_empty(&self) -> bool {
         !self.identity().exists() && !self.has_log() && !self.state().exists()
     }
 }
 
 impl Identity {
-    /// Reads the `identity` file.
     pub(crate) fn read(layout: &Layout) -> Result<Self, StartError> {
         let text = match own_file::read_to_string(layout.identity()) {
             Ok(text) => text,
@@ -147,7 +148,7 @@ impl Identity {
         })
     }
 
-    /// Writes the file: first beside, then renamed, so that it is whole or absent.
+    /// Writes the `identity` file atomically, through a temporary file and a rename.
     pub(crate) fn write(&self, layout: &Layout) -> io::Result<()> {
         let target = layout.identity();
         let beside = target.with_extension("new");

@@ -1,4 +1,4 @@
-//! The state machine as openraft drives it: waits, threads and snapshots around the pure [`StateMachine`].
+//! Adapts the pure [`StateMachine`] to openraft, and adds the waits, threads and snapshots.
 
 use std::{io, sync::Arc};
 
@@ -27,20 +27,20 @@ use crate::{
 /// openraft with this crate's types and state machine.
 pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
-/// Entries of one SQLite transaction.
+/// The most entries that are applied in one SQLite transaction.
 const BATCH: usize = 256;
 
-/// Clones are one machine.
+/// openraft's state machine. Clones share one state.
 #[derive(Clone)]
 pub(crate) struct Machine {
     state: Arc<StateMachine>,
     snapshots: Arc<Snapshots>,
-    /// Apply waits until the own log holds the entries durably (R2). `None` only where there is no log, in the storage suite.
+    /// Apply waits until this node's log holds the entries durably (R2). `None` only in tests.
     log: Option<watch::Receiver<Progress>>,
-    /// An entry that is not applied: the simulation must notice.
+    /// The index of an entry to skip, as a fault that the simulation must detect.
     #[cfg(test)]
     skipped: Option<u64>,
-    /// Who judges when an entry contradicts the tables; `None` = nobody, then apply fails.
+    /// Resolves entries that contradict the tables; with `None`, such an entry fails apply.
     divergence: Option<Divergence>,
 }
 
@@ -65,7 +65,7 @@ impl Machine {
         self.skipped = Some(index);
     }
 
-    /// With somebody to judge contradictions, and to end the process when this build does not understand an entry.
+    /// Lets `divergence` resolve contradictions, and end the process on an entry that this build cannot decode.
     pub(crate) fn judged_by(self, divergence: Divergence) -> Self {
         Self {
             divergence: Some(divergence),
@@ -77,10 +77,11 @@ impl Machine {
         &self.snapshots
     }
 
-    /// What is applied, and the membership in it.
+    /// The last applied log id, and the applied membership.
     pub(crate) fn applied(&self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let applied = self.state.applied();
-        // A cluster's first entry is (0, 0), a membership; without one nothing is applied.
+        // A cluster's first entry is a membership at (0, 0), so (0, 0) without a membership means that nothing is
+        // applied.
         let some = applied.term != 0 || applied.index != 0 || !applied.membership.is_empty();
         Ok((
             some.then(|| log_id(applied.term, applied.index)),
@@ -88,7 +89,7 @@ impl Machine {
         ))
     }
 
-    /// Builds a snapshot and makes it the current one.
+    /// Builds a snapshot, which becomes the current snapshot.
     pub(crate) async fn snapshot(&self) -> io::Result<Snapshot> {
         let (state, snapshots) = (self.state.clone(), self.snapshots.clone());
         let built = move || {
@@ -116,7 +117,8 @@ impl Machine {
 }
 
 impl Machine {
-    /// Applies a batch; an entry that contradicts this node's tables only after a majority of voters has found them right.
+    /// Applies a batch. An entry that contradicts this node's tables is applied only after a majority of voters has
+    /// confirmed the tables.
     async fn apply_rows(&self, mut rows: Vec<ApplyEntry>) -> io::Result<Vec<ApplyResult>> {
         let (mut results, mut judged) = (Vec::with_capacity(rows.len()), None);
         loop {
@@ -130,7 +132,7 @@ impl Machine {
                 }
                 Err(e) => return Err(self.leave_if_undecodable(e)),
             };
-            // What comes before the entry is beyond doubt.
+            // The entries before the contradicting entry are not in doubt.
             let rest = rows.split_off(
                 rows.iter()
                     .position(|row| row.index == index)
@@ -165,7 +167,7 @@ impl Machine {
         blocking::run(move || span.in_scope(work)).await
     }
 
-    /// An entry that this build can't understand ends the process: to skip it would let this node differ from the others.
+    /// Ends the process if this build cannot decode an entry. Skipping the entry would make this node diverge.
     fn leave_if_undecodable(&self, e: StorageError) -> io::Error {
         if let Some(divergence) = self.divergence.as_ref().filter(|_| e.is_undecodable()) {
             divergence.leave(EXIT_UNDECODABLE, e.to_string());
@@ -275,7 +277,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
 
 pub(crate) fn to_apply(entry: &Entry) -> ApplyEntry {
     let payload = match &entry.payload {
-        // Position (0, 0) with no membership means "nothing applied": an empty membership tells it apart.
+        // (0, 0) without a membership means "nothing applied", so a blank entry there stores an empty membership.
         EntryPayload::Blank if entry.log_id == log_id(0, 0) => {
             Payload::Membership(convert::encode_membership(&StoredMembership::default()))
         }

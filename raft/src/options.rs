@@ -7,25 +7,25 @@ use crate::{error::StartError, network::seeds::Seeds};
 /// The storage engine of the Raft log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum LogStoreKind {
-    /// A sled database, with the added syncs that make it durable.
+    /// A sled database, with the added syncs that durability needs.
     #[default]
     Sled,
-    /// One SQLite file.
+    /// A single SQLite file.
     Sqlite,
 }
 
-/// Raft's timings. They must be the same on all members.
+/// Raft's timings, which must be the same on all members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timings {
-    /// The interval of the leader's heartbeats, and the time that their answers may take. openraft
-    /// wakes five times in each interval.
+    /// The interval between the leader's heartbeats, which is also the timeout for a heartbeat's
+    /// answer.
     pub heartbeat: Duration,
     /// The shortest election timeout. The timeout starts when the leader lease has ended.
     pub election_min: Duration,
-    /// Longest election timeout; also the leader lease.
+    /// The longest election timeout, which is also the length of the leader lease.
     pub election_max: Duration,
-    /// The longest time that one flush of the log may take. A slower flush stops this node's
-    /// consensus.
+    /// The time limit of one flush of the log or one commit of `state.db`. A slower disk stops this
+    /// node's consensus.
     pub storage_timeout: Duration,
 }
 

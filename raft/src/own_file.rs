@@ -1,4 +1,4 @@
-//! Reads what this crate has written: the data directory, and backups.
+//! Reads the files that this crate has written: the data directory, and backups.
 #![expect(clippy::disallowed_methods, reason = "no user gives us these files")]
 
 use std::io::Read as _;
@@ -12,18 +12,16 @@ pub(crate) fn open(path: impl AsRef<Path>) -> io::Result<fs::File> {
     fs::File::open(path)
 }
 
-/// All bytes of a file.
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     fs::read(path)
 }
 
-/// The whole text of a file, as it is.
 pub(crate) fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     fs::read_to_string(path)
 }
 
-/// A file of `tls/`, which an operator may have replaced or appended to. The limit is that of
-/// `node/host`, which this crate cannot use.
+/// Reads a file of `tls/`, which an operator may have edited, and drops byte order marks. The size
+/// limit repeats the limit of `node/host`, which this crate cannot use.
 pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
     let mut pem = String::new();
     open(path)?

@@ -1,13 +1,14 @@
-//! The tokio runtime of consensus. It has its own thread, so that a data plane that uses every core
-//! cannot delay a leader's heartbeats.
+//! The tokio runtime of consensus. A separate thread keeps a data plane that uses every core from
+//! delaying a leader's heartbeats.
 
 use tokio::runtime::{Builder, Runtime};
 
 use crate::error::StartError;
 
 pub(crate) fn own_runtime() -> Result<Runtime, StartError> {
-    // One thread is enough, because the log, the proposer, blocking reads and apply have their own.
-    // A second one would wake at every heartbeat, for a third of an idle node's wake-ups and CPU.
+    // A single thread is enough: the log, the proposer, blocking reads and apply run on other
+    // threads. A second thread would wake at every heartbeat, and cost a third of an idle node's
+    // wake-ups and CPU.
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("consensus")

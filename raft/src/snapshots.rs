@@ -1,10 +1,10 @@
-//! Snapshot files under `snapshots/`: the current one, those on their way in, and what is beside them.
+//! The snapshot files under `snapshots/`.
 //!
-//! A snapshot is `<name>.db` with `<name>.head` (a `SnapshotHeader`) beside it; it exists once its head does. A received file is
-//! named anew for each transfer, so that a leader that was paused never writes into the file of its successor.
+//! A snapshot is a copy of `state.db`, after which the log is purged. Members write snapshots at different times. A
+//! node that lags too far receives the leader's snapshot as a stream.
 //!
-//! A snapshot is a copy of `state.db`, after which the log is purged. Members write theirs at
-//! different times. A node that lags too far receives the leader's snapshot as a stream.
+//! Each `<name>.db` has a `<name>.head` with a `SnapshotHeader`, and counts only once the head exists. Each transfer
+//! writes to a new name, so that a paused leader never writes into the file of its successor.
 
 use std::{
     fs::{self, File},
@@ -27,9 +27,9 @@ use crate::{
     type_config::{Snapshot, SnapshotData, SnapshotMeta, log_id, or_zero, term_of},
 };
 
-/// Snapshots that are kept.
+/// The number of snapshots that are kept.
 const KEPT: usize = 2;
-/// A received snapshot may be this large.
+/// The size limit of a received snapshot.
 const MAX_BYTES: u64 = 16 << 30;
 
 pub(crate) struct Snapshots {
@@ -38,7 +38,7 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Finds the newest whole snapshot and removes what earlier transfers left behind.
+    /// Finds the newest complete snapshot, and removes the leftovers of earlier transfers.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let mut newest: Option<Snapshot> = None;
@@ -146,7 +146,7 @@ impl Snapshots {
         Ok(snapshot)
     }
 
-    /// Keeps the newest; a file that is open somewhere stays readable there.
+    /// Removes all but the newest snapshots. A removed file stays readable through open descriptors.
     fn remove_old(&self) -> io::Result<()> {
         let mut heads = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
@@ -201,7 +201,7 @@ impl Snapshots {
 
 const INCOMING: &str = "incoming-";
 
-/// A snapshot on its way in; dropped before it is whole, its file goes.
+/// A snapshot that is being received. Dropping an incomplete snapshot removes the file.
 pub(crate) struct Incoming {
     path: PathBuf,
     file: Option<File>,
@@ -254,7 +254,7 @@ impl Drop for Incoming {
     }
 }
 
-/// What is sent before the bytes, and stored beside them.
+/// The header that is sent before a snapshot's bytes, and stored in the `.head` file.
 pub(crate) fn header(snapshot: &Snapshot) -> pb::SnapshotHeader {
     pb::SnapshotHeader {
         vote: None,

@@ -1,11 +1,11 @@
-//! The status of the cluster and of this node's log, as consensus reports it.
+//! The status of the cluster and of this node's log.
 
-/// A member as this node knows it.
+/// This node's view of a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberStatus {
     /// The member's id.
     pub node_id: u64,
-    /// The member's slot, which identifies it inside connection ids.
+    /// The number that identifies the member inside connection ids.
     pub slot: u8,
     /// The member's name.
     pub name: String,
@@ -32,7 +32,7 @@ pub struct MemberStatus {
     pub last_error: String,
 }
 
-/// The cluster as this node sees it.
+/// This node's view of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterStatus {
     /// The cluster's UUID.
@@ -51,15 +51,16 @@ pub struct ClusterStatus {
     pub applied_index: u64,
     /// The cluster's feature level. A build may know a higher one; see `upgrade_obstacle`.
     pub feature_level: u32,
-    /// Why the cluster cannot be upgraded to the feature level of this node's build, if it cannot.
+    /// The reason why the cluster cannot be upgraded to the feature level of this node's build, if
+    /// any.
     pub upgrade_obstacle: Option<String>,
     /// All members, by node id.
     pub members: Vec<MemberStatus>,
     /// Age of the last contact with a leader that has a quorum; `None` = never since the start.
     pub leader_contact_ms: Option<u64>,
-    /// The error with which writes are refused at present, if they are.
+    /// The error with which writes are refused at present, if any.
     pub read_only_reason: Option<String>,
-    /// Why this node no longer takes part in consensus, if it has stopped.
+    /// The reason why this node's consensus has stopped, if it has.
     pub consensus_stopped: Option<String>,
     /// This node's tables differ from the majority's, or no version of the tables has a majority.
     pub config_diverged: bool,

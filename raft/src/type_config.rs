@@ -1,4 +1,4 @@
-//! openraft's types as this crate instantiates them. Nothing of this is stored or sent: see [`crate::convert`].
+//! This crate's instances of openraft's types. These types are never stored or sent directly; see [`crate::convert`].
 
 use std::{fmt, fs::File, path::PathBuf, sync::Arc};
 
@@ -8,7 +8,7 @@ use quorumsql_store::state_machine::ApplyResult;
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
-    /// Node ids and terms are `u64`; one leader a term.
+    /// Node ids and terms are `u64`, and each term has at most one leader.
     pub(crate) TypeConfig:
         D = Payload,
         R = ApplyAnswer,
@@ -20,7 +20,7 @@ openraft::declare_raft_types!(
 
 #[cfg(not(test))]
 type Runtime = openraft::TokioRuntime;
-/// Tokio too, but the simulation seeds its random numbers and kills its tasks.
+/// Tokio, wrapped so that the simulation can seed random numbers and kill tasks.
 #[cfg(test)]
 type Runtime = crate::tests::sim::runtime::Runtime;
 
@@ -35,7 +35,7 @@ pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
 /// An encoded `quorumsql.log.v1.LogEntry`.
 ///
-/// openraft demands the serde traits; the bytes never pass through them.
+/// openraft requires the serde traits, but the bytes are never serialised with serde.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(from = "()", into = "()")]
 pub(crate) struct Payload(pub(crate) Bytes);
@@ -62,18 +62,18 @@ impl fmt::Display for Payload {
     }
 }
 
-/// What apply answers to the proposer; `None` for entries without data.
+/// The result of apply for the proposer; `None` for entries without data.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ApplyAnswer(pub(crate) Option<ApplyResult>);
 
-/// How a member is dialled. Everything else about it is a row of `cluster_nodes`.
+/// A member's address and name in Raft's membership. All other facts are in `cluster_nodes`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Member {
     pub(crate) raft_addr: String,
     pub(crate) name: String,
 }
 
-/// A snapshot file that is open: what a later snapshot renames or deletes does not change it.
+/// An open snapshot file, which stays readable when a later snapshot renames or deletes the path.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotData {
     pub(crate) file: Arc<File>,
@@ -82,7 +82,6 @@ pub(crate) struct SnapshotData {
     pub(crate) sha256: [u8; 32],
 }
 
-/// The log id of `(term, index)`.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(term.into(), index)
 }

@@ -1,5 +1,5 @@
-//! What the tools of the MCP server may do with the admin interface: read, and try a change.
-//! Their sessions see secrets masked, and commit nothing.
+//! The MCP server's access to the admin interface: reads, and trial runs of changes. These sessions
+//! see secrets masked, and commit nothing.
 
 use std::collections::BTreeSet;
 
@@ -16,15 +16,15 @@ use crate::session::{AdminSession, only_reads};
 const MAX_PROPOSAL_BYTES: usize = 64 << 10;
 const MAX_STATEMENTS: usize = 100;
 
-/// A change that was tried.
+/// The result of a change that was tried and rolled back.
 pub struct Proposal {
-    /// What would change in RUNTIME, as `SHOW CONFIG DIFF` shows it.
+    /// The change that RUNTIME would get, in the form of `SHOW CONFIG DIFF`.
     pub diff: Rows,
     /// The transaction that makes the change.
     pub sql: String,
-    /// The cluster's revision when it was tried.
+    /// The cluster's revision at the time of the trial.
     pub revision: u64,
-    /// Those of its statements.
+    /// The warnings of the statements and LOADs.
     pub warnings: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ impl AdminServer {
     /// Runs a statement that only reads, for the MCP user `user`.
     ///
     /// # Errors
-    /// 1227 for any other statement, else that of the statement.
+    /// 1227 if the statement does more than read, or else the statement's own error.
     pub async fn read_for_agent(
         &self,
         user: &str,
@@ -76,10 +76,11 @@ impl AdminServer {
         Ok(rows(session.execute(sql, params).await?))
     }
 
-    /// Tries the statements `sql` and the LOADs of their modules in a transaction that is rolled back.
+    /// Tries the statements in `sql`, and a LOAD of each changed module, in a transaction that is
+    /// rolled back.
     ///
     /// # Errors
-    /// They are more than plain changes of rows, or one of them or a LOAD fails.
+    /// A statement is not a plain change of rows, or a statement or LOAD fails.
     pub async fn propose(&self, user: &str, sql: &str) -> Result<Proposal, SqlError> {
         let (changes, modules) = plan(sql).map_err(|error| handler_error(error.to_string()))?;
         let revision = self.database.context.consensus.watch().borrow().revision;
@@ -130,7 +131,7 @@ async fn try_changes(
     Ok((diff, warnings))
 }
 
-/// The statements of a proposal without their comments, and the modules that they change.
+/// Returns the statements of a proposal without comments, and the changed modules.
 fn plan(sql: &str) -> Result<(Vec<String>, BTreeSet<&'static str>), ProposalError> {
     let texts = statements(sql);
     if sql.len() > MAX_PROPOSAL_BYTES || !(1..=MAX_STATEMENTS).contains(&texts.len()) {
@@ -161,8 +162,8 @@ fn without_comments(found: &[Token<'_>]) -> String {
     text
 }
 
-/// A proposal runs in the node's process, and then in an admin's client. So it may compute nothing
-/// that could take much time or memory, and has no text that a client would split differently.
+/// Refuses expressions that could take much time or memory, and text that a client would split
+/// differently. A proposal runs first in the node's process, and later in an admin's client.
 fn check_plain(found: &[Token<'_>]) -> Result<(), ProposalError> {
     const COMPUTES: [&str; 8] = [
         "SELECT",
@@ -197,8 +198,8 @@ fn check_plain(found: &[Token<'_>]) -> Result<(), ProposalError> {
     Ok(())
 }
 
-/// The module that a statement changes. Secrets are refused: whether the diff is empty would tell
-/// whether a guess was right.
+/// The module that a statement changes. Secrets are refused, because an empty diff would confirm a
+/// guess.
 fn module(sql: &str, found: &[Token<'_>]) -> Result<&'static str, ProposalError> {
     let schema = Schema::newest();
     let (table, key) = match parse(sql) {

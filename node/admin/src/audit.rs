@@ -1,7 +1,7 @@
-//! `admin_audit`: who logged in, changed or tried what, and from where.
+//! `admin_audit`: who logged in, who changed or tried which statement, and from where.
 //!
-//! Changes come from the replicated state and are the same on all nodes. The other events stay on
-//! the node where they happened, so the table asks all members for them.
+//! Changes come from the replicated state and are the same on all nodes. Other events are kept only by the node that
+//! saw the event, so a read of the table asks all members.
 
 use quorumsql_raft::Draft;
 use quorumsql_stats::Statistics;
@@ -9,7 +9,6 @@ use quorumsql_stats::audit::AuditRecord;
 use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 
-/// The columns of `admin_audit`.
 pub(super) const COLUMNS: &str = "time VARCHAR NOT NULL , event VARCHAR NOT NULL , username VARCHAR NOT NULL , client_addr VARCHAR NOT NULL , \
     node_id INT NOT NULL , channel VARCHAR NOT NULL , statement VARCHAR NOT NULL , result VARCHAR NOT NULL , comment VARCHAR NOT NULL , \
     log_index INT , revision INT";

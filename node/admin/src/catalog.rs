@@ -1,4 +1,4 @@
-//! As much of PostgreSQL's catalog as psql's `\d` family and its completion read.
+//! Emulates the part of PostgreSQL's catalog that psql's `\d` commands and tab completion read.
 
 use std::collections::HashSet;
 
@@ -6,11 +6,11 @@ use quorumsql_sql::engine::EngineError;
 use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
 
-/// First oid of a table; attributes and types need stable numbers only within a statement.
+/// The oid of the first table. Oids need to be stable only within one statement.
 const FIRST_OID: i64 = 16_384;
 
-/// Catalog tables with the columns that psql and drivers name most. Most of them stay empty.
-/// `read::catalog_gaps` stands in for the rest of the catalog.
+/// Catalog tables with the columns that psql and drivers name most. Most tables stay empty. `read::catalog_gaps` stands
+/// in for the rest of the catalog.
 const TABLES: [(&str, &str); 25] = [
     (
         "pg_namespace",
@@ -110,7 +110,7 @@ pub(crate) fn has_table(name: &str) -> bool {
     TABLES.iter().any(|(table, _)| *table == name)
 }
 
-/// What `\df` lists: names and arguments of the functions that the admin ports add to SQLite. All return text.
+/// The names and arguments of the functions that the admin ports add to SQLite, for `\df`. All return text.
 const FUNCTIONS: [(&str, &str); 3] = [
     ("caching_sha2_password", "password text [, salt text]"),
     ("from_unixtime", "seconds bigint"),
@@ -121,15 +121,12 @@ const FUNCTIONS: [(&str, &str); 3] = [
 pub(crate) struct Relation {
     pub(crate) schema: &'static str,
     pub(crate) name: String,
-    /// Its CREATE TABLE.
+    /// The CREATE TABLE statement.
     pub(crate) definition: String,
 }
 
-/// Makes the catalog in the attached schema `pg_catalog`, and fills it for the statement `sql`. Of several `tables` with one name, the
-/// first answers to the bare name.
-///
-/// # Errors
-/// SQLite's.
+/// Creates the catalog in the attached schema `pg_catalog`, with the rows that the statement `sql` needs. If several
+/// `tables` share a name, only the first is visible without a schema.
 pub(crate) fn create(
     connection: &Connection,
     tables: &[Relation],
@@ -188,7 +185,7 @@ fn add_class(connection: &Connection, oid: i64, table: &Relation) -> Result<(), 
     Ok(())
 }
 
-/// SQLite reads the definition, in the empty database `scratch`.
+/// Adds a table's columns. SQLite parses the definition in the empty database `scratch`.
 fn add_columns(
     connection: &Connection,
     scratch: &Connection,
@@ -224,7 +221,7 @@ fn add_columns(
     Ok(())
 }
 
-/// Functions of `pg_catalog`, reduced to what these tables can say.
+/// Registers simplified versions of the functions of `pg_catalog`.
 fn functions(connection: &Connection, visible: HashSet<i64>) -> Result<(), EngineError> {
     let flags = FunctionFlags::SQLITE_UTF8;
     connection.create_scalar_function("pg_table_is_visible", 1, flags, move |call| {

@@ -1,14 +1,15 @@
-//! Keeps statements from SQLite that would overflow the stack, which ends the process.
+//! Refuses statements that would overflow SQLite's stack and so end the process.
 //!
-//! SQLite limits the depth of each expression as it is written. But it then merges subqueries into each other, and their depths add up.
-//! Every level needs a word or an operator, so the number of these bounds the sum.
+//! SQLite limits the depth of each expression as written, but then merges subqueries, whose depths add up. Every level
+//! needs a word or an operator, so the count of words and operators bounds the total depth.
 
 use quorumsql_sql::SqlError;
 use quorumsql_sql::lexer::{Kind, tokens};
 
 use super::error::handler_error;
 
-/// Words and operators of a statement with subqueries. A stack of 2 MiB holds this many levels, and overflows before 9,000.
+/// The most words and operators of a statement with subqueries. A stack of 2 MiB holds this many levels, and overflows
+/// before 9,000.
 const MAX_TERMS: usize = 2000;
 
 /// Refuses a statement that could be too deep.
@@ -40,7 +41,8 @@ pub(super) fn check(sql: &str) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// The text without strings and comments. `None` if SQLite may find them elsewhere: it reads `#a`, `$a(')` and `:::a(')` as parameters.
+/// The text without strings and comments. `None` if SQLite might tokenize the text differently: SQLite reads `#a`,
+/// `$a(')` and `:::a(')` as parameters.
 fn without_literals(sql: &str) -> Option<String> {
     let (mut code, mut end) = (String::new(), 0);
     for token in tokens(sql) {

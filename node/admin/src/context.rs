@@ -1,4 +1,4 @@
-//! What all admin sessions of this process share.
+//! The state that all admin sessions of this process share.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,40 +21,40 @@ use super::readers::IdleReaders;
 use super::running::{Owner, Running};
 use super::variables::{Layered, effective};
 
-/// Longest run of a reading statement.
+/// The time limit of a reading statement.
 const READ_TIME: std::time::Duration = std::time::Duration::from_secs(60);
 
-/// Variables of RUNTIME as they are in force here, and the runtime index of which they are.
+/// The variables in force on this node, as of `runtime_index`.
 #[derive(Debug, Default)]
 struct CachedVariables {
     runtime_index: u64,
     values: Arc<BTreeMap<String, String>>,
 }
 
-/// Handles of the rest of the node.
+/// The handles through which admin sessions reach the rest of the node.
 pub struct Context {
-    /// Writes, barriers, connections to the tables.
+    /// Takes writes, and gives access to the replicated tables.
     pub consensus: Consensus,
-    /// Counters.
+    /// The source of counters, sessions and the configuration in force.
     pub dataplane: DataPlane,
-    /// This node's facts.
+    /// The state and commands of this node that are not replicated.
     pub facts: Arc<dyn LocalTables>,
     /// `[node] import_dir`.
     pub import_dir: PathBuf,
-    /// Statements that read now.
+    /// The reading statements that run now.
     pub(crate) running: Running,
-    /// Open transactions.
+    /// The open transactions.
     pub(crate) drafts: Drafts,
     /// Changes that are under way.
     pub(crate) progress: RunningChanges,
-    /// Logins and commands on this node.
+    /// Records logins and commands on this node.
     pub audit: Audit,
     readers: IdleReaders,
     variables: Mutex<Option<CachedVariables>>,
 }
 
 impl Context {
-    /// Nothing is read yet.
+    /// Creates the context without reading any table.
     pub fn new(
         consensus: Consensus,
         dataplane: DataPlane,
@@ -75,7 +75,7 @@ impl Context {
         }
     }
 
-    /// Who a client is, for history and audit.
+    /// The client's identity for history and audit.
     pub fn origin(&self, login: &Login) -> Origin {
         let channel = match login.face {
             Face::Mysql => Channel::Mysql,
@@ -89,11 +89,8 @@ impl Context {
         }
     }
 
-    /// Runs `work` with a read-only connection on a blocking thread; interrupted when the future is dropped, and when
-    /// `owner` asks for it.
-    ///
-    /// # Errors
-    /// SQLite's, in the words of the admin interface.
+    /// Runs `work` with a read-only connection on a blocking thread. Dropping the future interrupts `work`, and so does
+    /// a KILL or cancel request for `owner`.
     pub async fn read<T: Send + 'static>(
         self: &Arc<Self>,
         owner: Option<Owner>,
@@ -102,7 +99,7 @@ impl Context {
         self.read_in(None, owner, work).await
     }
 
-    /// As [`Self::read`], on the tables of a transaction if there is one.
+    /// Like [`Self::read`], but on the tables of the transaction `draft` if there is one.
     pub(crate) async fn read_in<T: Send + 'static>(
         self: &Arc<Self>,
         draft: Option<DraftReader>,
@@ -143,7 +140,8 @@ impl Context {
         }
     }
 
-    /// Values in force on this node: RUNTIME, overrides of this node, its own facts. Read again when RUNTIME has changed.
+    /// The variables in force on this node: RUNTIME, then the node's overrides and own values. Cached until RUNTIME
+    /// changes.
     pub async fn variables(self: &Arc<Self>) -> Result<Arc<BTreeMap<String, String>>, SqlError> {
         let runtime_index = self.consensus.watch().borrow().runtime_index;
         if let Some(cached) = self

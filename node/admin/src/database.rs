@@ -1,4 +1,4 @@
-//! Who may log in on the admin ports, and with which session.
+//! Authenticates the clients of the admin ports, and opens their sessions.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,12 +22,11 @@ pub(crate) struct AdminDatabase {
 }
 
 impl AdminDatabase {
-    /// Over the handles of this node.
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 
-    /// gRPC has the dialect of the MySQL port.
+    /// Opens the session of a gRPC call, which uses the SQL dialect of the MySQL port.
     pub(super) fn open_grpc(
         &self,
         user: String,
@@ -50,7 +49,8 @@ impl AdminDatabase {
         .through_grpc())
     }
 
-    /// A session for a tool of the MCP server. Its worker calls by gRPC, so secrets are masked.
+    /// Opens a session for a tool of the MCP server. The AI worker calls by gRPC, so secrets are
+    /// masked.
     pub(super) fn open_for_agent(&self, user: &str) -> Result<AdminSession, SqlError> {
         let peer = std::net::Ipv4Addr::LOCALHOST.into();
         self.open_grpc(format!("mcp:{user}"), Audience::Admin, peer)
@@ -86,7 +86,7 @@ impl Database for AdminDatabase {
     async fn account(&self, login: &Login) -> Result<Account, SqlError> {
         let values = self.context.variables().await?;
         let is_local = login.peer.is_loopback();
-        // Everybody knows these names, whether or not there are such accounts.
+        // These names are well known, so the refusal does not reveal whether the accounts exist.
         if matches!(login.user.as_str(), "admin" | "stats") && !is_local {
             return Err(SqlError::new(
                 1040,
@@ -148,14 +148,15 @@ fn log_login(context: &Context, login: &Login, refusal: Option<&str>) {
         .audit_admin_login(protocol, who, client, refusal);
 }
 
-/// The lists in force, admin first; the monitor's user may read statistics.
+/// Finds a user's rights and secret. The admin list takes precedence; the monitor's user may read
+/// statistics.
 fn find(values: &BTreeMap<String, String>, user: &str) -> Option<(Audience, String)> {
     let listed = |name: &str| {
         credentials(value_or_default(values, name))
             .find(|(known, _)| *known == user)
             .map(|(_, secret)| secret.to_owned())
     };
-    // A reference replaces the stored password, which may well be the default.
+    // With a password reference, the stored password is unused and may still be the default.
     let is_stored = value_or_default(values, "mysql-monitor_password_ref").is_empty();
     let monitor = || {
         (is_stored && value_or_default(values, "mysql-monitor_username") == user)

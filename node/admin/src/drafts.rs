@@ -1,4 +1,4 @@
-//! The open transactions of this node. Each has a copy of the tables in memory, so their number is limited.
+//! The open transactions of this node. Each has a copy of the tables in memory, so the number is limited.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -10,22 +10,21 @@ use quorumsql_store::command::Rejection;
 
 use super::error::{handler_error, rejection};
 
-/// Transactions that have written something.
+/// The most open transactions that have written something.
 const MAX_DRAFTS: usize = 8;
-/// A transaction that was idle for this long is rolled back when another one needs its place.
+/// A transaction that has been idle this long is rolled back when another transaction needs a slot.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 
-/// All of them.
 #[derive(Default)]
 pub(crate) struct Drafts(Mutex<Vec<Weak<Mutex<DraftSlot>>>>);
 
 struct DraftSlot {
-    /// `None` = not copied yet, or rolled back to make room.
+    /// `None` = the tables are not copied yet, or the transaction was rolled back to free the slot.
     draft: Option<Draft>,
     used: Instant,
 }
 
-/// One of them. Dropping all clones rolls it back and frees its place.
+/// An open transaction. Dropping the last clone rolls the transaction back and frees the slot.
 #[derive(Clone)]
 pub(crate) struct OpenDraft(Arc<Mutex<DraftSlot>>);
 
@@ -86,7 +85,7 @@ impl OpenDraft {
             .await
     }
 
-    /// As [`Self::run`], for the last time.
+    /// Like [`Self::run`], but consumes the draft.
     pub(crate) async fn finish<T: Send + 'static>(
         self,
         work: impl FnOnce(Draft) -> Result<T, Rejection> + Send + 'static,

@@ -1,29 +1,28 @@
-//! Errors of the admin interface in both dialects.
+//! The errors of the admin interface, with codes for both protocols.
 
 use quorumsql_sql::SqlError;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_store::command::{Rejection, RejectionKind};
 use quorumsql_store::sqlite_message::SqliteMessage;
 
-/// What every text of an admin error begins with.
 const PREFIX: &str = Rejection::ADMIN_PREFIX;
 
-/// An error of the command layer.
+/// An error of an admin command, as opposed to SQL.
 pub(crate) fn handler_error(text: impl AsRef<str>) -> SqlError {
     SqlError::new(1045, "28000", "P0001", format!("{PREFIX}{}", text.as_ref()))
 }
 
-/// An error with SQLite's text.
+/// An error of SQL, usually with SQLite's message.
 pub(crate) fn sql_error(text: impl AsRef<str>) -> SqlError {
     SqlError::new(1045, "28000", "28000", format!("{PREFIX}{}", text.as_ref()))
 }
 
-/// SQLite's words for a statement that begins with nothing it knows.
+/// A syntax error in SQLite's wording, for a statement that is neither SQL nor a command.
 pub(crate) fn syntax_error(near: &str) -> SqlError {
     sql_error(format!("near \"{near}\": syntax error"))
 }
 
-/// An error of a statement that ran here.
+/// Converts the error of a statement that ran on this node.
 pub(crate) fn engine_error(error: &EngineError) -> SqlError {
     match error {
         EngineError::Locked => SqlError::new(1205, "HY000", "55P03", error.to_string()),
@@ -41,14 +40,15 @@ pub(crate) fn engine_error(error: &EngineError) -> SqlError {
     }
 }
 
-/// SQLite's error in the message of an admin error, whether it arose here or on the leader.
+/// Classifies the SQLite error inside an admin error's message, whether from this node or from the
+/// leader.
 pub(crate) fn sqlite_message(message: &str) -> SqliteMessage<'_> {
     message
         .strip_prefix(PREFIX)
         .map_or(SqliteMessage::Other, SqliteMessage::parse)
 }
 
-/// A refusal of consensus.
+/// Converts a refusal by the leader or by consensus.
 pub(crate) fn rejection(rejection: Rejection) -> SqlError {
     SqlError {
         mysql_code: rejection.mysql_code,

@@ -1,4 +1,4 @@
-//! EXPLAIN RULES: what would become of a statement on this node.
+//! `EXPLAIN RULES`: shows how this node would handle a statement.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,13 +12,12 @@ use rusqlite::types::Value;
 use super::parse::ExplainCommand;
 use super::variables::value_or_default;
 
-/// Columns of the answer.
 pub(crate) const COLUMNS: [&str; 6] = ["step", "kind", "rule_id", "result", "detail", "effect"];
 
-/// Asks the data plane. What the command leaves out is a client on this host at this node's first traffic port.
+/// Asks the data plane. Omitted options default to a client on this host at the node's first traffic port.
 ///
 /// # Errors
-/// A user, or an address, that no session of this node can have.
+/// The user is unknown, or an address is not an IP address.
 pub(crate) fn explain(
     dataplane: &DataPlane,
     command: ExplainCommand,
@@ -93,7 +92,7 @@ fn row(step: ExplainStep, number: i64) -> Vec<Value> {
     ]
 }
 
-/// The port of the first of `*-interfaces`; 0 if that is a Unix socket.
+/// The port of the first address in `*-interfaces`; 0 for a Unix socket.
 fn first_port(protocol: Protocol, variables: &BTreeMap<String, String>) -> u16 {
     let name = match protocol {
         Protocol::Mysql => "mysql-interfaces",

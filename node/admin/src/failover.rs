@@ -1,4 +1,4 @@
-//! Carries out `FAILOVER …` and `SHOW FAILOVER …`: the SQL face of [`quorumsql_failover::operator`].
+//! Carries out `FAILOVER …` and `SHOW FAILOVER …` through [`quorumsql_failover::operator`].
 
 use quorumsql_config::Protocol;
 use quorumsql_failover::command::CommandError;
@@ -25,7 +25,7 @@ pub(super) fn describe(command: &FailoverCommand) -> Rows {
     }
 }
 
-/// The caller has checked the account's rights.
+/// Carries out `command`. The caller has checked the account's rights.
 pub(super) async fn carry_out(
     operator: &Operator,
     mut command: FailoverCommand,
@@ -81,7 +81,7 @@ fn rows<R: DisplayRow>(rows: impl IntoIterator<Item = R>) -> Rows {
     )
 }
 
-/// Alerts become warnings.
+/// The rows of `plans`, with the alerts as warnings.
 fn plan_rows(plans: &[Plan]) -> Rows {
     let notices = plans
         .iter()
@@ -94,7 +94,7 @@ fn plan_rows(plans: &[Plan]) -> Rows {
     }
 }
 
-/// The codes are those of other writes on the admin ports.
+/// Gives a failed command the same error codes as other writes on the admin ports.
 fn sql_error(error: CommandError) -> SqlError {
     match error {
         CommandError::Invalid(_) | CommandError::NotFound(_) | CommandError::Refused { .. } => {

@@ -1,4 +1,4 @@
-//! How fresh the tables must be that a statement reads.
+//! Decides how fresh the tables must be for a statement.
 
 use quorumsql_sql::lexer::{Kind, Token, tokens};
 use quorumsql_store::command::ReadLevel;
@@ -6,9 +6,10 @@ use quorumsql_store::command::ReadLevel;
 /// Prefix that makes one statement linearizable.
 const LINEARIZABLE: &str = "/* linearizable */";
 
-/// The level for a statement on a connection with the level `own`; `None` = it reads no table.
+/// The read level for a statement on a connection with the level `own`; `None` = no table is read.
 ///
-/// What this node observes (`stats_*`, `monitor.*`) is local whatever the level.
+/// This node's observations (`stats_*`, `monitor.*`) are read locally, unless the statement has the prefix
+/// [`LINEARIZABLE`].
 pub(super) fn demanded(sql: &str, own: ReadLevel) -> Option<ReadLevel> {
     let found = tokens(sql);
     let reads = |token: &Token<'_>| {
@@ -31,8 +32,8 @@ pub(super) fn demanded(sql: &str, own: ReadLevel) -> Option<ReadLevel> {
     })
 }
 
-/// Whether every name after FROM, JOIN or a comma is that of a table of observations. A column after a comma makes it `false`, which
-/// is only slower.
+/// Whether every name after FROM, JOIN or a comma is a table of observations. A column after a comma gives `false`,
+/// which only makes the read slower.
 fn only_observations(found: &[Token<'_>]) -> bool {
     let mut from = false;
     let mut names = found.windows(2).filter_map(|pair| {

@@ -1,23 +1,23 @@
 //! The admin interface: SQL over the replicated tables, commands, this node's statistics.
 //!
 //! ```text
-//! sql_server face ─► session ─► parse ─► write, LOAD, SAVE, SET ─► Consensus::submit ─► leader, log, quorum, applied here
+//! node/sql client ─► session ─► parse ─► write, LOAD, SAVE, SET ─► Consensus::submit ─► leader, log, quorum, applied here
 //!                                  └───► SELECT, SHOW ─► Consensus::barrier ─► read (per-statement tables, authoriser)
 //! ```
 //! 1. `node/sql` accepts the client in either protocol. The gRPC services `Config` and `Sql` open
 //!    admin sessions too.
-//! 2. `parse` turns the text into a typed command, and `session` carries it out.
+//! 2. `parse` turns the text into a typed command, which `session` carries out.
 //! 3. A SELECT (`read`) first asks Raft for a linearizable read, or warns that there is no leader.
-//!    `tables` fills the `runtime_*` and `stats_*` tables that it names, and SQLite runs it.
+//!    `tables` fills the `runtime_*` and `stats_*` tables that are named, and SQLite runs the SELECT.
 //! 4. A change goes to the leader as a request. The client gets its answer when a quorum has the
-//!    entry, this node has applied it, and the new configuration is in force here.
+//!    entry, this node has applied the entry, and the new configuration is in force here.
 //!
-//! A transaction runs on a draft, a private copy of the tables on the client's node. At COMMIT the
-//! leader looks for conflicts and proposes all steps as one entry. `ROLLBACK CONFIG`, `ctl apply`,
-//! imports and `LOAD … FROM CONFIG` are such transactions.
+//! A transaction runs on a draft, a private copy of the tables on the client's node. At COMMIT the leader looks for
+//! conflicts and proposes all steps as one entry. `ROLLBACK CONFIG`, `ctl apply`, imports and `LOAD … FROM CONFIG` are
+//! such transactions.
 //!
-//! PgBouncer's `PAUSE` commits a row of `node_overrides` for all nodes, and then asks the members
-//! until none has a connection to the database.
+//! PgBouncer's `PAUSE` commits a row of `node_overrides` for all nodes, and then asks the members until none has a
+//! connection to the database.
 #![forbid(unsafe_code)]
 
 mod agents;
@@ -72,14 +72,14 @@ pub use parse::check_syntax;
 pub use read::{Audience, sandbox};
 pub use session::{AdminSession, ChangeSet, CommitReport, ConfigError, StagedEdits};
 
-/// The admin interface of this node. Cheap to clone; all clones are one.
+/// The admin interface of this node. Clones share all state.
 #[derive(Clone)]
 pub struct AdminServer {
     database: Arc<AdminDatabase>,
 }
 
 impl AdminServer {
-    /// Nothing is served yet.
+    /// Creates the interface. Clients are served by [`Self::serve_mysql`] and [`Self::serve_pgsql`].
     pub fn new(
         consensus: Consensus,
         dataplane: DataPlane,
@@ -103,22 +103,22 @@ impl AdminServer {
         self.database.open_grpc(user, audience, peer)
     }
 
-    /// The statistics of this node, which ask the other members too.
+    /// The statistics of this node, which can also query the other members.
     pub fn statistics(&self) -> &quorumsql_stats::Statistics {
         self.database.context.facts.statistics()
     }
 
-    /// Where logins are recorded.
+    /// The audit log, in which other ports record their logins too.
     pub fn audit(&self) -> Audit {
         self.database.context.audit.clone()
     }
 
-    /// Serves the MySQL face until the future is dropped, which ends its sessions.
+    /// Serves MySQL clients until the future is dropped, which ends all sessions.
     pub async fn serve_mysql(&self, listener: TcpListener, options: ServeOptions) {
         serve(Face::Mysql, listener, Arc::clone(&self.database), options).await;
     }
 
-    /// Serves the PostgreSQL face until the future is dropped, which ends its sessions.
+    /// Serves PostgreSQL clients until the future is dropped, which ends all sessions.
     pub async fn serve_pgsql(&self, listener: TcpListener, options: ServeOptions) {
         serve(Face::Pgsql, listener, Arc::clone(&self.database), options).await;
     }

@@ -1,4 +1,4 @@
-//! What this node knows besides the replicated tables: given by `node::runtime`, the monitor and the process.
+//! The state of this node that is not replicated. The runtime, the monitor and the process provide this state.
 
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::lifecycle::Lifecycle;
@@ -6,21 +6,21 @@ use quorumsql_proto::ai::{RuleQuestion, RuleStep};
 use quorumsql_sql::Value;
 use quorumsql_stats::Statistics;
 
-/// Facts of this node for the admin interface. Methods are called on blocking threads and must not wait.
+/// The admin interface's view of the running node. Methods are called on blocking threads and must not wait.
 pub trait LocalTables: Send + Sync + 'static {
-    /// Rows, in column order, of a `runtime_*` table as they are in force on this node (roles and observations
-    /// applied); `None` = the committed base rows are in force as they are.
+    /// The rows of a `runtime_*` table as in force on this node, with roles and observations applied. `None` = the
+    /// committed rows are in force unchanged.
     fn effective(&self, table: &str) -> Option<Vec<Vec<Value>>> {
         let _ = table;
         None
     }
 
-    /// Variables whose value is decided by this node and not by rows (`mysql-threads`, `mysql-interfaces` …).
+    /// The variables that this node decides instead of the tables, such as `mysql-threads` and `mysql-interfaces`.
     fn variables(&self) -> Vec<(String, String)> {
         Vec::new()
     }
 
-    /// What a LOAD of these modules should warn of, now that it is in force.
+    /// The warnings for a LOAD of `modules` that has just taken effect.
     fn load_warnings(&self, modules: &[String]) -> Vec<String> {
         let _ = modules;
         Vec::new()
@@ -32,17 +32,17 @@ pub trait LocalTables: Send + Sync + 'static {
     /// The source of `stats`, `monitor` and `stats_history`.
     fn statistics(&self) -> &Statistics;
 
-    /// The text of `/metrics`. This one waits, for the workers.
+    /// The text of `/metrics`. As an exception, this method waits for the workers.
     fn metrics(&self) -> String {
         String::new()
     }
 
-    /// What answers `FAILOVER …` and `SHOW FAILOVER …`.
+    /// The handler of `FAILOVER …` and `SHOW FAILOVER …`.
     fn operator(&self) -> Option<&Operator> {
         None
     }
 
-    /// What the MCP rules in force say of a call.
+    /// Shows how the MCP rules in force would handle a call.
     ///
     /// # Errors
     /// The question names something that does not exist.
@@ -51,7 +51,7 @@ pub trait LocalTables: Send + Sync + 'static {
         Err("this is no running node".into())
     }
 
-    /// What takes `PROXYSQL PAUSE` and its relatives.
+    /// The handler of `PROXYSQL PAUSE`, `RESUME`, `START`, `STOP` and `RESTART`.
     fn lifecycle(&self) -> Option<&Lifecycle> {
         None
     }
@@ -59,12 +59,12 @@ pub trait LocalTables: Send + Sync + 'static {
     /// Reads the files of certificates and keys again.
     ///
     /// # Errors
-    /// Why they cannot be used; the former ones stay in use.
+    /// The files cannot be used. The previous certificates stay in use.
     fn reload_tls(&self) -> Result<(), String>;
 
-    /// Opens the files of logs anew.
+    /// Reopens the log files, as after a rotation.
     fn reopen_logs(&self);
 
-    /// Ends this process in order (`PROXYSQL SHUTDOWN`).
+    /// Shuts this process down cleanly (`PROXYSQL SHUTDOWN`).
     fn shut_down(&self);
 }

@@ -1,4 +1,4 @@
-//! Secrets do not enter history or logs.
+//! Masks secrets in statements and errors, before history or logs see the text.
 
 use quorumsql_sql::lexer::{Kind, tokens};
 use quorumsql_store::sqlite_message::SqliteMessage;
@@ -6,7 +6,7 @@ use quorumsql_store::tables::Schema;
 
 use crate::error::{sql_error, sqlite_message};
 
-/// Names that say that a literal beside them may be a secret; so do the names of tables with secret columns.
+/// Parts of names that suggest a secret in the statement. The names of tables with secret columns count too.
 const SUSPECT: [&str; 6] = [
     "password",
     "credentials",
@@ -15,7 +15,7 @@ const SUSPECT: [&str; 6] = [
     "secret",
     "global_variables",
 ];
-/// History keeps no more of a statement.
+/// The most characters of a statement that history keeps.
 const MASKED_CHARS: usize = 4096;
 
 /// Whether the text names anything that holds secrets.
@@ -29,7 +29,8 @@ pub(crate) fn is_suspect(sql: &str) -> bool {
     tables.chain(SUSPECT).any(|word| lower.contains(word))
 }
 
-/// A valid statement for history: if it names anything secret, it loses its literals and comments, because any may be one.
+/// The form of a valid statement that history stores. A statement that names anything secret loses all literals and
+/// comments, because any could hold the secret.
 pub(crate) fn masked(sql: &str) -> String {
     let start = first_chars(sql, MASKED_CHARS);
     if !is_suspect(sql) {
@@ -54,7 +55,8 @@ pub(crate) fn masked(sql: &str) -> String {
     out
 }
 
-/// The first words of a statement, up to where values can begin. For one that may be wrong: a secret may lack its quotes there.
+/// The first words of a statement, up to where values can begin. Safe for an invalid statement, in which a secret may
+/// lack its quotes.
 pub(crate) fn outline(sql: &str) -> String {
     let found = tokens(first_chars(sql, 256));
     let mut out = String::new();
@@ -73,7 +75,7 @@ pub(crate) fn outline(sql: &str) -> String {
     out
 }
 
-/// SQLite's error for a wrong statement quotes a token of it. If the statement names anything secret, a value loses that quotation.
+/// Masks the value that SQLite's error quotes, if the statement names anything secret.
 pub(crate) fn masked_error(sql: &str, mut message: String) -> String {
     if !is_suspect(sql) {
         return message;

@@ -1,4 +1,5 @@
-//! The warnings of `LOAD PROXYSQL SERVERS TO RUNTIME`: tools connect to every row, and take a member that refuses them for dead.
+//! The warnings of `LOAD PROXYSQL SERVERS TO RUNTIME`. Tools connect to every listed member, and consider an
+//! unreachable admin port dead.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use quorumsql_store::state_machine::{AdminPort, admin_ports};
 
 use super::context::Context;
 
-/// Only when the module is named: admin ports are on loopback by default, and every `LOAD ALL` would warn.
+/// Warns only for a LOAD of this module alone: admin ports are on loopback by default, so every `LOAD ALL` would warn.
 pub(super) async fn warnings(context: &Arc<Context>, loaded: &[String]) -> Vec<String> {
     if loaded != ["PROXYSQL SERVERS"] {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Helps with a wrong statement: SQL gets its position, anything else the nearest command.
+//! Adds help to a syntax error: the position for SQL, and the nearest command for anything else.
 
 use quorumsql_sql::SqlError;
 use quorumsql_sql::lexer::tokens;
@@ -10,7 +10,7 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use super::error::sqlite_message;
 use super::parse::{Command, parse};
 
-/// Commands, or their first words, besides LOAD and SAVE of modules.
+/// The commands, or their first words, other than LOAD and SAVE of modules.
 const COMMANDS: &str = "SELECT, INSERT INTO, REPLACE INTO, UPDATE, DELETE FROM, BEGIN, START TRANSACTION, COMMIT, ROLLBACK, ROLLBACK CONFIG TO, \
     SET name = value, DESCRIBE table, EXPLAIN RULES, FAILOVER, KILL CONNECTION, TRUNCATE, PURGE, LOGENTRY, SIGNAL MYSQL THREADS, \
     PULL VERSION MYSQL SERVERS, CHECKSUM MYSQL SERVERS, CHECKSUM MYSQL USERS, CHECKSUM MYSQL QUERY RULES, CHECKSUM MYSQL VARIABLES, \
@@ -37,8 +37,8 @@ const COPIES: [(&str, &str); 11] = [
     ("SAVE", "FROM MEMORY"),
     ("LOAD", "FROM RUNTIME"),
 ];
-/// The verb that was typed, the verb that was meant, and the layer. By its letters alone, such a
-/// statement is nearest to the opposite copy, which would overwrite the staged changes.
+/// The verb that was typed, the verb that was meant, and the layer. By spelling alone, such a statement is nearest to
+/// the opposite copy, which would overwrite the staged changes.
 const CONFUSED_VERBS: [(&str, &str, &str); 2] =
     [("SAVE", "LOAD", "TO RUNTIME"), ("LOAD", "SAVE", "TO DISK")];
 /// Words that people type for the module `ALL`.
@@ -46,7 +46,7 @@ const WORDS_FOR_ALL: [&str; 3] = ["CONFIG", "CONFIGURATION", "EVERYTHING"];
 /// Bytes of a statement that are compared; no command is longer.
 const COMPARED: usize = 48;
 
-/// Adds to `error` if it is a syntax error in `sql`.
+/// Adds help to `error` if the error is a syntax error in `sql`.
 pub(super) fn explained(sql: &str, mut error: SqlError) -> SqlError {
     let message = sqlite_message(&error.message);
     if let SqliteMessage::SyntaxNear(_) | SqliteMessage::UnrecognizedToken(_) = message {
@@ -59,7 +59,7 @@ pub(super) fn explained(sql: &str, mut error: SqlError) -> SqlError {
     error
 }
 
-/// Where the table or column that does not exist is named, if that is done once.
+/// The position of the unknown table or column in `sql`, if the name occurs exactly once.
 pub(super) fn position_of_name(sql: &str, message: &str) -> Option<String> {
     let (SqliteMessage::NoSuchTable(name) | SqliteMessage::NoSuchColumn(name)) =
         sqlite_message(message)
@@ -78,7 +78,8 @@ pub(super) fn position_of_name(sql: &str, message: &str) -> Option<String> {
     }
 }
 
-/// The statement that failed was a rewritten one, perhaps on another node: SQLite parses the client's own text once more.
+/// The position of a syntax error. The failed statement was rewritten, perhaps on another node, so SQLite parses the
+/// client's own text again.
 fn position(sql: &str, message: SqliteMessage<'_>) -> Option<String> {
     let mut connection = Connection::open_in_memory().ok()?;
     forbid_pragmas(&mut connection).ok()?;
@@ -100,7 +101,7 @@ fn line_and_column(before: &str) -> String {
     )
 }
 
-/// A PRAGMA acts while it is parsed, and some act on the whole process.
+/// Denies PRAGMA, which acts during parsing and can affect the whole process.
 fn forbid_pragmas(connection: &mut Connection) -> rusqlite::Result<()> {
     connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
         AuthAction::Pragma { .. } => Authorization::Deny,
@@ -108,7 +109,7 @@ fn forbid_pragmas(connection: &mut Connection) -> rusqlite::Result<()> {
     }))
 }
 
-/// A command, and a text that stands for it: its own, or a common mistake.
+/// A command, and a text that suggests the command: the right spelling, or a common mistake.
 struct Spelling {
     text: String,
     command: String,
@@ -134,8 +135,8 @@ fn spellings() -> Vec<Spelling> {
     copies.chain(others).collect()
 }
 
-/// The first command that the statement is the beginning of, else the one of which it has most
-/// letters right. A LOAD or SAVE always gets one of its kind, however far that is.
+/// The first command that begins with the statement, or else the command with the closest spelling. A LOAD or SAVE
+/// always gets a LOAD or SAVE, however distant.
 fn nearest(sql: &str) -> Option<String> {
     let words = tokens(sql);
     let typed: Vec<u8> = words

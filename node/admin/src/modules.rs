@@ -1,16 +1,17 @@
-//! Revision and hash of each module's RUNTIME layer, as gRPC shows them; the same values as in `stats_cluster_config`.
+//! The revision and hash of each module's RUNTIME layer, for gRPC. `stats_cluster_config` has the same values.
 
 use quorumsql_store::state_machine::module_layers;
 use rusqlite::Connection;
 
-/// One module.
+/// The state of one module's RUNTIME layer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ModuleState {
     /// Name as in tables, e.g. `mysql_servers`.
     pub name: String,
-    /// The revision that changed it last; 0 = never.
+    /// The revision that last changed the module; 0 = never changed.
     pub revision: u64,
-    /// Running hashes of its tables, joined by `-`; equal at equal applied index on all nodes.
+    /// The running hashes of the module's tables, joined by `-`. All nodes have the same value at the same applied
+    /// index.
     pub hash: String,
 }
 

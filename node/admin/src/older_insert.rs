@@ -3,7 +3,8 @@
 use quorumsql_sql::lexer::{Token, tokens};
 use quorumsql_store::tables::Schema;
 
-/// `sql` with a column list, if it has none and its rows fit the table as an earlier level had it.
+/// Adds a column list to an INSERT that has none, if the rows fit the table of an earlier feature
+/// level.
 pub(crate) fn with_column_list(schema: &Schema, table: &str, sql: &str) -> Option<String> {
     let width = schema.table(table)?.columns.len();
     let layouts = (0..schema.version).filter_map(|level| Schema::at(level).table(table));

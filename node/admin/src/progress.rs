@@ -10,7 +10,6 @@ use quorumsql_store::tables::Schema;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension};
 
-/// The columns of the answer.
 pub(super) const COLUMNS: [&str; 7] = [
     "user",
     "client_addr",
@@ -25,7 +24,6 @@ pub(super) const COLUMNS: [&str; 7] = [
 #[derive(Default)]
 pub(crate) struct RunningChanges(Mutex<Vec<Weak<RunningChange>>>);
 
-/// One of them.
 pub(super) struct RunningChange {
     id: RequestId,
     origin: Origin,
@@ -34,7 +32,7 @@ pub(super) struct RunningChange {
 }
 
 impl RunningChanges {
-    /// Lists a change for as long as the result is held.
+    /// Lists a change until the returned value is dropped.
     pub(super) fn start(
         &self,
         id: RequestId,
@@ -53,7 +51,7 @@ impl RunningChanges {
         change
     }
 
-    /// Oldest first.
+    /// The rows of `SHOW CONFIG PROGRESS`, oldest first.
     pub(super) fn rows(&self, connection: &Connection) -> rusqlite::Result<Vec<Vec<Value>>> {
         let changes: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
         changes
@@ -89,7 +87,7 @@ impl RunningChange {
         Ok(texts.into_iter().chain([done.into(), all.into()]).collect())
     }
 
-    /// How many of its parts this node has, and how many there are.
+    /// The number of the change's parts that this node has received, and the total number.
     fn parts(&self, connection: &Connection) -> rusqlite::Result<Option<(i64, i64)>> {
         if Schema::of(connection)?.version < Draft::LEVEL {
             return Ok(None);

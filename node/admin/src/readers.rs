@@ -1,13 +1,14 @@
-//! Read-only connections between two statements. A new one parses the whole schema, which costs more than most statements do.
+//! Keeps read-only connections for reuse. A new connection parses the whole schema, which costs more than most
+//! statements do.
 
 use parking_lot::Mutex;
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthContext, Authorization};
 
-/// Connections that are kept.
+/// The most idle connections.
 const KEPT: usize = 4;
 
-/// Connections that hold nothing of the statements that used them.
+/// Idle connections, cleaned of everything that earlier statements created.
 #[derive(Default)]
 pub(super) struct IdleReaders(Mutex<Vec<Connection>>);
 
@@ -16,7 +17,7 @@ impl IdleReaders {
         self.0.lock().pop()
     }
 
-    /// Keeps a connection whose statement succeeded, if it can be cleaned.
+    /// Keeps a connection whose statement succeeded, unless the connection cannot be cleaned.
     pub(super) fn release(&self, mut connection: Connection) {
         if clean(&mut connection) == Ok(true) {
             let mut idle = self.0.lock();
@@ -27,7 +28,8 @@ impl IdleReaders {
     }
 }
 
-/// Removes the tables that were made for a statement. ROLLBACK would do that too, but makes SQLite parse the schema again.
+/// Removes the per-statement tables, and returns whether the connection is reusable. ROLLBACK would remove the tables
+/// too, but makes SQLite parse the schema again.
 fn clean(connection: &mut Connection) -> rusqlite::Result<bool> {
     connection.authorizer(None::<fn(AuthContext<'_>) -> Authorization>)?;
     if !connection.is_autocommit() {
@@ -42,7 +44,7 @@ fn clean(connection: &mut Connection) -> rusqlite::Result<bool> {
     steps
         .iter()
         .try_for_each(|step| connection.execute_batch(step))?;
-    // PostgreSQL's catalog also replaces functions.
+    // The emulated PostgreSQL catalog also replaces functions, which cannot be undone.
     Ok(!steps.iter().any(|step| step.contains("pg_catalog")))
 }
 

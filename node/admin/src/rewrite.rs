@@ -1,4 +1,4 @@
-//! What SQLite cannot say: `@@name`, `main.runtime_t`, and PostgreSQL's casts and operators in catalog queries.
+//! Rewrites the syntax that SQLite lacks: `@@name`, `main.runtime_t`, and PostgreSQL's casts and catalog operators.
 
 use quorumsql_sql::Face;
 use quorumsql_sql::engine::EngineError;
@@ -12,16 +12,15 @@ use super::tables::{TableSchema, virtual_tables};
 /// A statement for SQLite.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Rewritten {
-    /// Its text.
     pub(crate) sql: String,
-    /// It asks for nothing but one variable, which does not exist: no row.
+    /// The statement selects only one variable, which is unknown, so the result must have no row.
     pub(crate) nothing: bool,
 }
 
 /// A table without rows. `\d+` calls the elements of an array `x`.
 pub(crate) const NO_ROWS: &str = "(SELECT NULL AS x WHERE 0)";
 
-/// Tables that users see in `main` and that are made in TEMP.
+/// Whether users see the table in `main` although the table is created in TEMP.
 fn is_made_in_temp(name: &str) -> bool {
     virtual_tables(Schema::newest())
         .iter()
@@ -62,7 +61,7 @@ pub(crate) fn statement(
     }
 }
 
-/// For stats accounts, whose `main` is the schema `stats`.
+/// Rewrites `main.t` to `stats.t`, because a stats account's `main` is the schema `stats`.
 pub(crate) fn main_as_stats(sql: &str) -> String {
     let mut out = sql.to_owned();
     for name in tokens(sql)
@@ -93,7 +92,7 @@ impl<'a> Rewriter<'a> {
         self.found.get(self.at + offset)
     }
 
-    /// Puts `text` in the place of the next `count` tokens.
+    /// Replaces the next `count` tokens by `text`.
     fn replace(&mut self, count: usize, text: &str) -> bool {
         let (Some(first), Some(last)) = (self.token(0), self.token(count.saturating_sub(1))) else {
             return false;
@@ -105,7 +104,7 @@ impl<'a> Rewriter<'a> {
         true
     }
 
-    /// `@@name` becomes a literal, and keeps its name as a column.
+    /// Replaces `@@name` by the value. A result column keeps `@@name` as heading.
     fn variable(&mut self, value: impl Fn(&str) -> Option<String>) -> bool {
         let Some(token) = self
             .token(0)
@@ -163,7 +162,7 @@ impl<'a> Rewriter<'a> {
         self.replace(count, "")
     }
 
-    /// Tokens from the parenthesis at `offset` to the one that closes it.
+    /// The number of tokens from the opening parenthesis at `offset` through the closing parenthesis.
     fn call_length(&self, offset: usize) -> Option<usize> {
         parenthesized(self.found.get(self.at + offset..)?)
     }
@@ -193,7 +192,7 @@ impl<'a> Rewriter<'a> {
         Some(self.replace(length, &table))
     }
 
-    /// The forms in which psql asks the catalog.
+    /// Rewrites the PostgreSQL syntax that psql's catalog queries use.
     fn catalog(&mut self) -> bool {
         let sign =
             |offset: usize, sign: char| self.token(offset).is_some_and(|token| token.is_sign(sign));
@@ -229,7 +228,8 @@ impl<'a> Rewriter<'a> {
         if is_subscript {
             return self.replace(1, "");
         }
-        // ARRAY(SELECT …) and = ANY (…): there is at most one element in what is asked here.
+        // ARRAY(SELECT …) and = ANY (…) can become plain subqueries, because these arrays have at most one element
+        // here.
         if (word(0, "array") || word(0, "any")) && sign(1, '(') {
             return self.replace(1, "");
         }
@@ -245,7 +245,7 @@ impl<'a> Rewriter<'a> {
             .filter(|token| word(0, "LIKE") && token.kind == Kind::String)
             && !word(2 + prefix, "ESCAPE")
         {
-            // Completion asks for 'mysql\_s%'; SQLite has no escape character unless it is given one.
+            // Tab completion asks for 'mysql\_s%', and SQLite's LIKE has no default escape character.
             let pattern = if prefix == 1 {
                 pattern.text.replace(r"\\", r"\")
             } else {
@@ -264,7 +264,7 @@ impl<'a> Rewriter<'a> {
     }
 }
 
-/// The number of tokens from the parenthesis with which `found` begins to the one that closes it.
+/// The number of tokens from the opening parenthesis at the start of `found` through the closing parenthesis.
 pub(crate) fn parenthesized(found: &[Token<'_>]) -> Option<usize> {
     found.first().filter(|token| token.is_sign('('))?;
     let mut depth = 0_usize;
@@ -275,8 +275,8 @@ pub(crate) fn parenthesized(found: &[Token<'_>]) -> Option<usize> {
     Some(last + 1)
 }
 
-/// Functions whose value is put into a write before it leaves this node: the leader does not have them, and clear passwords
-/// and clocks do not belong into the log.
+/// Functions that are evaluated before a write leaves this node. The leader lacks some of these functions, and neither
+/// clear passwords nor clock readings belong in the log.
 const EVALUATED: [&str; 7] = [
     "mysql_native_password",
     "caching_sha2_password",
@@ -287,10 +287,7 @@ const EVALUATED: [&str; 7] = [
     "current_user",
 ];
 
-/// Calls of [`EVALUATED`] with literal arguments become their values.
-///
-/// # Errors
-/// SQLite's.
+/// Replaces calls of [`EVALUATED`] that have only literal arguments by the results.
 pub(crate) fn evaluate_functions(sql: &str, client: &ClientFacts) -> Result<String, EngineError> {
     let found = tokens(sql);
     let calls: Vec<(usize, usize)> = (0..found.len())
@@ -316,7 +313,7 @@ pub(crate) fn evaluate_functions(sql: &str, client: &ClientFacts) -> Result<Stri
     Ok(out)
 }
 
-/// The end of a call that begins at token `at`.
+/// The end offset of a call of [`EVALUATED`] with literal arguments that begins at token `at`.
 fn call_of(found: &[Token<'_>], at: usize) -> Option<usize> {
     EVALUATED.iter().find(|name| found[at].is(name))?;
     found.get(at + 1).filter(|token| token.is_sign('('))?;
@@ -347,7 +344,7 @@ pub(crate) fn numbered_parameters(sql: &str) -> String {
     out
 }
 
-/// A command (not SQL) with its parameters written into it as quoted texts; `value` gives them by position, from 0.
+/// Substitutes the parameters of an admin command as quoted strings. `value` takes the position, from 0.
 pub(crate) fn with_parameters(sql: &str, mut value: impl FnMut(usize) -> String) -> String {
     let (mut out, mut copied, mut count) = (String::new(), 0, 0);
     for token in tokens(sql)
@@ -376,7 +373,7 @@ pub(crate) fn with_parameters(sql: &str, mut value: impl FnMut(usize) -> String)
     out + &sql[copied..]
 }
 
-/// More than any command has; keeps a long value from being repeated without end.
+/// No command has this many parameters. The limit keeps a long value from being copied without bound.
 const MAX_COMMAND_PARAMETERS: usize = 8;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Statements that read at the same time: bounded, and none keeps the others out or runs after it was told to stop.
+//! Limits the number of concurrent reading statements, and interrupts statements on request or to make room.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,14 +9,14 @@ use quorumsql_sql::Face;
 use quorumsql_sql::engine::Cancel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Statements that read at the same time.
+/// The most concurrent reading statements.
 const READERS: usize = 16;
-/// While others wait for a place, the one that has run longest is interrupted if it has run this long.
+/// While statements wait for a slot, the oldest statement is interrupted after running this long.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Between two looks of one that waits.
+/// How often a waiting statement tries to make room.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Whose statement it is: the connection's number on its listener.
+/// The connection that runs a statement: the protocol, and the connection's number on the listener.
 pub(crate) type Owner = (Face, u32);
 
 /// All statements that run now.
@@ -28,13 +28,13 @@ pub(crate) struct Running {
 
 #[derive(Debug)]
 struct Entry {
-    /// `None` = it has no place.
+    /// The time at which the statement got a slot; `None` = the statement needs no slot.
     since: Option<Instant>,
     owner: Option<Owner>,
     cancelled: Arc<AtomicBool>,
 }
 
-/// A statement's place; it is interrupted when this is dropped.
+/// A running statement's slot. Dropping the permit interrupts the statement.
 pub(crate) struct RunPermit<'a> {
     running: &'a Running,
     cancel: Cancel,
@@ -51,7 +51,7 @@ impl Default for Running {
 }
 
 impl Running {
-    /// Waits for a place; `None` = the server is shutting down.
+    /// Waits for a slot; `None` = the server is shutting down.
     pub(crate) async fn enter(&self, owner: Option<Owner>) -> Option<RunPermit<'_>> {
         let permit = loop {
             match tokio::time::timeout(LOOK, Arc::clone(&self.places).acquire_owned()).await {
@@ -62,7 +62,7 @@ impl Running {
         Some(self.add(owner, Some(permit)))
     }
 
-    /// For a command that only waits: it takes no place, and `owner` can interrupt it.
+    /// Registers a command that only waits. The command takes no slot, but `owner` can interrupt the wait.
     pub(crate) fn wait(&self, owner: Option<Owner>) -> RunPermit<'_> {
         self.add(owner, None)
     }
@@ -81,7 +81,7 @@ impl Running {
         }
     }
 
-    /// Interrupts what `owner` runs; `false` = nothing.
+    /// Interrupts the statement of `owner`; `false` = no statement runs.
     pub(crate) fn interrupt(&self, owner: Owner) -> bool {
         let list = self.list.lock();
         let mut found = list.iter().filter(|entry| entry.owner == Some(owner));
@@ -107,12 +107,12 @@ impl Running {
 }
 
 impl RunPermit<'_> {
-    /// For the statement's connection.
+    /// The interrupt flag for the statement's SQLite connection.
     pub(crate) fn flag(&self) -> Arc<AtomicBool> {
         self.cancel.flag()
     }
 
-    /// Held by the thread that runs the statement: whoever waits gets the place when the thread is free, not before.
+    /// Takes the slot for the thread that runs the statement, so that the slot is free only when the thread is.
     pub(crate) fn take_permit(&mut self) -> Option<OwnedSemaphorePermit> {
         self.permit.take()
     }

@@ -1,7 +1,7 @@
 //! Hides passwords from every channel but the two SQL ports.
 //!
-//! Statements read copies of the tables in which secrets are masked, so that no expression can show
-//! one. Writes run on the stored tables, so they may not read secrets at all.
+//! Statements read copies of the tables in which secrets are masked, so that no expression can reveal a secret. Writes
+//! run on the stored tables, and so may not read secrets at all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,17 +18,16 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
 use super::read::opened_tables;
 
-/// What a session sees of passwords.
+/// Whether a session sees passwords.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Secrets {
-    /// As they are stored: tools on the admin ports compare them.
+    /// Passwords are shown as stored, because tools on the admin ports compare passwords.
     Shown,
     Masked,
 }
 
 impl Secrets {
-    /// What the sessions of `channel` see. The match has no wildcard, so that whoever adds a channel
-    /// must decide.
+    /// The rule for the sessions of `channel`. The match has no wildcard, so that a new channel forces a decision.
     pub(super) fn of(channel: Channel) -> Self {
         match channel {
             Channel::Mysql | Channel::Pgsql => Self::Shown,
@@ -36,7 +35,7 @@ impl Secrets {
         }
     }
 
-    /// `values` as the session may see them.
+    /// Masks the secret variables in `values`, if the session may not see secrets.
     pub(super) fn of_variables(
         self,
         mut values: BTreeMap<String, String>,
@@ -49,7 +48,8 @@ impl Secrets {
     }
 }
 
-/// Masks the `tables` that `sql` reads, once they are filled. A stored table gets a copy in TEMP, which the returned statement reads.
+/// Masks the secrets in the filled `tables` that `sql` reads. A stored table gets a masked copy in TEMP, and the
+/// returned statement reads that copy.
 pub(super) fn mask_tables(
     connection: &Connection,
     tables: &[String],
@@ -98,7 +98,8 @@ pub(super) fn mask_tables(
     }
 }
 
-/// Refuses a write that reads a secret: it could copy it to a column that is shown, or quote it in an error. Nothing is run here.
+/// Refuses a write that reads a secret, which the write could copy to a visible column or quote in an error. The write
+/// is only compiled, not run.
 pub(super) fn check_write(connection: &mut Connection, sql: &str) -> Result<(), EngineError> {
     let refusal = |what: &str| {
         EngineError::Sql(format!(
@@ -141,7 +142,7 @@ pub(super) fn check_write(connection: &mut Connection, sql: &str) -> Result<(), 
     }
 }
 
-/// What `action` does that could reveal a secret.
+/// Describes how `action` could reveal a secret; `None` if the action is safe.
 fn revealing(action: &AuthAction<'_>) -> Option<String> {
     match *action {
         AuthAction::Read {
@@ -162,13 +163,13 @@ fn revealing(action: &AuthAction<'_>) -> Option<String> {
             column_name: "variable_name",
             ..
         } => Some("rename a variable".into()),
-        // It would act while it is compiled.
+        // A PRAGMA would act during compilation.
         AuthAction::Pragma { .. } => Some("use PRAGMA".into()),
         _ => None,
     }
 }
 
-/// What follows SET in the UPDATE that masks a table; `None` if it has no secrets.
+/// The SET clause of the UPDATE that masks a table; `None` if the table has no secrets.
 fn masking_update(schema: &Schema, table: &str) -> Option<String> {
     let table = table.to_ascii_lowercase();
     let masked = |column: &&str| format!("{column} = iif({column} <> '', '{MASK}', {column})");

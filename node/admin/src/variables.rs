@@ -1,4 +1,5 @@
-//! Values of variables: replicated rows, overrides of this node, this node's own facts; and those that only clients ask for.
+//! The values of variables: replicated rows, this node's overrides and own values, and the MySQL session variables that
+//! drivers ask for.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +9,16 @@ use rusqlite::Connection;
 
 use super::context::Context;
 
-/// From which rows values are read; overrides have no layers.
+/// The layer from which values are read. Overrides apply to both layers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Layered {
-    /// `global_variables`: what `SET` has changed and `LOAD` has not yet.
+    /// `global_variables`, including values that are set but not loaded yet.
     Memory,
     /// Committed RUNTIME.
     Runtime,
 }
 
-/// All variables with their values on this node.
-///
-/// # Errors
-/// SQLite's.
+/// All variables with the values that apply on this node.
 pub(crate) fn effective(
     context: &Context,
     connection: &Connection,
@@ -41,10 +39,7 @@ pub(crate) fn effective(
     Ok(values)
 }
 
-/// Variables whose row in MEMORY says something else than what is in force: `name` → the value in force.
-///
-/// # Errors
-/// SQLite's.
+/// Maps each variable whose MEMORY value differs from RUNTIME to the value in force.
 pub(crate) fn staged(connection: &Connection) -> Result<BTreeMap<String, String>, EngineError> {
     let (memory, mut runtime) = (
         rows(connection, "global_variables")?,
@@ -94,14 +89,14 @@ pub(crate) fn is_read_only(values: &BTreeMap<String, String>) -> bool {
     is_on(values, READ_ONLY)
 }
 
-/// For a variable that is off by default.
+/// Whether a boolean variable is on. A missing variable counts as off.
 pub(crate) fn is_on(values: &BTreeMap<String, String>, name: &str) -> bool {
     values
         .get(name)
         .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
 }
 
-/// A duration in milliseconds.
+/// Reads a variable that holds milliseconds.
 pub(crate) fn milliseconds(values: &BTreeMap<String, String>, name: &str) -> std::time::Duration {
     std::time::Duration::from_millis(
         value_or_default(values, name)
@@ -111,7 +106,7 @@ pub(crate) fn milliseconds(values: &BTreeMap<String, String>, name: &str) -> std
     )
 }
 
-/// What to tell someone who sets a variable that is decided by this node's bootstrap file; the rows then change nothing.
+/// The warning for setting a variable that the bootstrap file decides, so that the stored value has no effect.
 pub(crate) fn decided_by_the_bootstrap_file(name: &str) -> Option<String> {
     let key = match name {
         "mysql-threads" | "pgsql-threads" => "node.threads",
@@ -124,7 +119,7 @@ pub(crate) fn decided_by_the_bootstrap_file(name: &str) -> Option<String> {
     ))
 }
 
-/// Session variables of MySQL and MariaDB that drivers ask for, and what is answered.
+/// The session variables of MySQL and MariaDB that drivers ask for, with fixed answers.
 const CLIENT_VARIABLES: [(&str, &str); 49] = [
     ("auto_increment_increment", "1"),
     ("autocommit", "1"),
@@ -210,7 +205,7 @@ pub(crate) fn client_variable(
     }
 }
 
-/// `global.x`, `session.x` and `local.x` are `x`; names are in lower case.
+/// Strips `@@` and a scope such as `global.` from a name, and converts to lower case.
 pub(crate) fn plain_name(name: &str) -> String {
     let name = name.trim_start_matches('@').to_ascii_lowercase();
     ["global.", "session.", "local."]

@@ -1,4 +1,4 @@
-//! The warning of a LOAD that puts MariaDB and MySQL behind one greeting.
+//! Warns when a LOAD mixes MariaDB and MySQL servers, because clients see only one server version in the greeting.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -9,9 +9,10 @@ use rusqlite::Connection;
 
 use super::context::Context;
 
-/// Modules that decide it.
+/// The modules that can cause the warning.
 const MODULES: [&str; 3] = ["MYSQL SERVERS", "MYSQL USERS", "MYSQL VARIABLES"];
-/// How long a LOAD waits for the monitor to reach servers that are new, once for each. Of slower ones the log tells.
+/// How long a LOAD waits for the monitor to reach a new server, once for each server. Slower servers are reported in
+/// the log only.
 const PATIENCE: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -51,7 +52,8 @@ pub(super) async fn mixed_products(context: &Arc<Context>, loaded: &[String]) ->
     versions.mixed(&servers)
 }
 
-/// The configured rows, because a new server of a domain is in no hostgroup until it has a role.
+/// The servers that are configured in `hostgroups`. The effective rows would not do: a new server of a failover domain
+/// is in no hostgroup until the server has a role.
 fn servers_of(
     connection: &Connection,
     hostgroups: &HashSet<u32>,

@@ -1,4 +1,4 @@
-//! What a database must offer to be served by both faces.
+//! The traits and types that a database implements to be served over the MySQL and PostgreSQL protocols.
 
 use std::fmt;
 use std::future::Future;
@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use quorumsql_wire::{mysql, pgsql};
 pub use rusqlite::types::Value;
 
-/// See [`Session::max_message_bytes`].
+/// The default of [`Session::max_message_bytes`].
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// The protocol that the client speaks.
@@ -20,32 +20,33 @@ pub enum Face {
     Pgsql,
 }
 
-/// Who is logging in, from where.
+/// The user and origin of a login.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Login {
-    /// Protocol.
+    /// The client's protocol.
     pub face: Face,
-    /// User name as sent.
+    /// The user name as the client sent it.
     pub user: String,
-    /// Initial schema or database; empty = none.
+    /// The initial schema or database; empty = none.
     pub database: String,
-    /// Client address.
+    /// The client's address.
     pub peer: IpAddr,
-    /// Number of the connection on this listener.
+    /// The connection's number on its listener.
     pub connection_id: u32,
 }
 
-/// What the faces check a password against. Every name has one, so that strangers cannot tell which users exist.
+/// The secret that a password is checked against. Unknown names get an account too, so that a client cannot find out
+/// which users exist.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Account {
     /// Clear text, `*HEX` (native), `$A$…` (caching_sha2) or `SCRAM-SHA-256$…`; empty = no password.
     pub secret: String,
-    /// Whether there is such a user. Only to be asked once the password is right.
+    /// Whether the user exists. Check this only after the password has been verified.
     pub exists: bool,
 }
 
 impl Account {
-    /// A user's.
+    /// The account of an existing user.
     pub fn of_user(secret: impl Into<String>) -> Self {
         Self {
             secret: secret.into(),
@@ -53,8 +54,8 @@ impl Account {
         }
     }
 
-    /// That of a name which is none, with a password that nobody knows. It looks like the one with the secret `like`, and always the same
-    /// while this process lives.
+    /// The account of an unknown name, with a password that nobody knows. The secret has the same form as `like`, and
+    /// stays the same while this process runs.
     pub fn stand_in(like: &str, login: &Login) -> Self {
         let secret = match login.face {
             Face::Mysql => mysql::auth::StoredPassword::stand_in(like, &*HIDDEN, &login.user),
@@ -66,17 +67,17 @@ impl Account {
         }
     }
 
-    /// The salt of PostgreSQL's challenge to `user`, where the secret is clear text.
+    /// The salt of PostgreSQL's challenge to `user`, for a secret in clear text.
     pub(crate) fn salt(user: &str) -> Vec<u8> {
         pgsql::scram::Verifier::salt_for(&*HIDDEN, user)
     }
 }
 
-/// What strangers would have to know to tell who exists.
+/// The random key from which the secrets and salts of unknown users are derived.
 static HIDDEN: LazyLock<[u8; 32]> = LazyLock::new(|| {
     let mut secret = [0; 32];
     if let Err(error) = getrandom::fill(&mut secret) {
-        // Logins need fresh randomness and fail by themselves.
+        // Logins need fresh random bytes too, so no login can succeed.
         tracing::error!(%error, "the operating system gives no randomness");
     }
     secret
@@ -88,42 +89,42 @@ impl fmt::Debug for Account {
     }
 }
 
-/// What a listener says before and after login.
+/// The settings that a listener announces to its clients.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Parameters {
     /// Version in the MySQL greeting, or `server_version` of PostgreSQL.
     pub server_version: String,
-    /// MySQL: plugin in the greeting.
+    /// MySQL: the authentication plugin that the greeting names.
     pub default_plugin: String,
     /// PostgreSQL: further `ParameterStatus` pairs.
     pub pgsql: Vec<(String, String)>,
-    /// TLS is not offered by a listener that does not demand it.
+    /// Whether to stop offering TLS. A listener that requires TLS offers TLS regardless.
     pub plain: bool,
-    /// First words of the texts of failed MySQL logins: `ProxySQL Error: ` or nothing.
+    /// The prefix of MySQL's "Access denied" messages: `ProxySQL Error: ` or empty.
     pub access_denied_prefix: &'static str,
 }
 
-/// Flags of the wire that a session decides.
+/// The session state that the protocols report to the client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Status {
     /// A transaction is open.
     pub in_transaction: bool,
     /// PostgreSQL: the open transaction has failed.
     pub failed: bool,
-    /// MySQL: AUTOCOMMIT.
+    /// MySQL: the AUTOCOMMIT flag.
     pub autocommit: bool,
-    /// Warnings of the last statement.
+    /// The number of warnings of the last statement.
     pub warnings: u16,
 }
 
-/// How a result column goes over the wire.
+/// The type of a result column in MySQL / PostgreSQL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ColumnKind {
     /// VAR_STRING / text.
     Text,
     /// BIGINT / int8.
     Integer,
-    /// INT / int4. SQLite stores 64 bits in any column: the binary form shows the nearest value that fits.
+    /// INT / int4. SQLite stores 64 bits in any column, so the binary format sends the nearest value that fits.
     Int4,
     /// BIGINT / numeric, for whole numbers.
     Numeric,
@@ -136,9 +137,9 @@ pub enum ColumnKind {
 /// A result column.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Column {
-    /// Its name.
+    /// The column's name.
     pub name: String,
-    /// Its type on the wire.
+    /// The column's type in the protocol.
     pub kind: ColumnKind,
 }
 
@@ -155,16 +156,16 @@ impl Column {
 /// A result set.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Rows {
-    /// Columns.
+    /// The columns, in order.
     pub columns: Vec<Column>,
-    /// Rows; each has as many values as there are columns.
+    /// The rows, each with one value for each column.
     pub rows: Vec<Vec<Value>>,
-    /// PostgreSQL notices that go before it.
+    /// PostgreSQL notices that are sent before the rows.
     pub notices: Vec<String>,
 }
 
 impl Rows {
-    /// Rows of text columns.
+    /// A result set whose columns are all text.
     pub fn text(names: &[&str], rows: Vec<Vec<Value>>) -> Self {
         Self {
             columns: names.iter().map(|name| Column::text(*name)).collect(),
@@ -174,44 +175,44 @@ impl Rows {
     }
 }
 
-/// A statement without a result set.
+/// The result of a statement without a result set.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Done {
-    /// Affected rows.
+    /// The number of affected rows.
     pub affected: u64,
-    /// rowid of the last INSERT; 0 = none.
+    /// The rowid of the last INSERT; 0 = none.
     pub last_insert_id: u64,
-    /// Info text of the OK packet.
+    /// The info text of MySQL's OK packet.
     pub info: String,
     /// PostgreSQL command tag, e.g. `INSERT 0 1`; empty = the statement's first word.
     pub tag: String,
-    /// PostgreSQL notices.
+    /// Texts that PostgreSQL clients receive as WARNING.
     pub notices: Vec<String>,
-    /// The message and detail of a PostgreSQL NOTICE, which is no warning.
+    /// The message and detail that PostgreSQL clients receive as NOTICE.
     pub notice: Option<(&'static str, &'static str)>,
     /// The server ends the connection after this answer (`PROXYSQL SHUTDOWN`).
     pub close: bool,
 }
 
-/// What a statement answers.
+/// The result of a statement.
 #[derive(Clone, PartialEq, Debug)]
 pub enum StatementResult {
     /// A result set.
     Rows(Rows),
-    /// None.
+    /// Completion without a result set.
     Done(Done),
 }
 
-/// What is known of a statement before it runs.
+/// The parameters and columns of a statement that has not run yet.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Description {
-    /// Number of parameters.
+    /// The number of parameters.
     pub parameters: usize,
     /// Result columns; `None` = no result set.
     pub columns: Option<Vec<Column>>,
 }
 
-/// An error in both dialects.
+/// An error with its codes in both protocols.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct SqlError {
@@ -221,12 +222,12 @@ pub struct SqlError {
     pub mysql_state: String,
     /// PostgreSQL SQLSTATE.
     pub pgsql_state: String,
-    /// Text.
+    /// The message, the same in both protocols.
     pub message: String,
 }
 
 impl SqlError {
-    /// An error with its codes in both dialects.
+    /// Creates an error from MySQL's number and SQLSTATE, PostgreSQL's SQLSTATE and the message.
     pub fn new(
         mysql_code: u16,
         mysql_state: &str,
@@ -241,7 +242,7 @@ impl SqlError {
         }
     }
 
-    /// The last answer to a client whose message is broken, or longer than [`Session::max_message_bytes`].
+    /// The error that ends a connection whose message is malformed or longer than [`Session::max_message_bytes`].
     pub(crate) fn unreadable(why: &impl fmt::Display) -> Self {
         Self::new(
             1153,
@@ -252,38 +253,38 @@ impl SqlError {
     }
 }
 
-/// A database that both faces can serve.
+/// A database that can be served over both protocols.
 pub trait Database: Send + Sync + 'static {
     /// State of one connection.
     type Session: Session;
 
-    /// What listeners of `face` say about themselves. Called once per connection.
+    /// The settings that listeners of `face` announce. Called during each login.
     fn parameters(&self, face: Face) -> impl Future<Output = Parameters> + Send;
 
-    /// The account to check the password against, be it a user's or one that stands in for it.
+    /// The account to check the password against. An unknown user gets [`Account::stand_in`].
     ///
     /// # Errors
-    /// A refusal that needs no password and tells nothing (`User 'admin' can only connect locally`).
+    /// A refusal that needs no password and reveals no account (`User 'admin' can only connect locally`).
     fn account(&self, login: &Login) -> impl Future<Output = Result<Account, SqlError>> + Send;
 
-    /// The session of a client that has proven who it is.
+    /// Opens the session of an authenticated client.
     ///
     /// # Errors
     /// A refusal (too many sessions).
     fn open(&self, login: Login) -> impl Future<Output = Result<Self::Session, SqlError>> + Send;
 
-    /// A login was refused with this message.
+    /// Reports that a login was refused with `message`.
     fn refused(&self, login: &Login, message: &str) {
         let _ = (login, message);
     }
 
-    /// Ends what PostgreSQL connection `connection_id` runs; who asks has shown its key.
+    /// Cancels the running statement of a PostgreSQL connection. The cancel key has been verified.
     fn cancel(&self, connection_id: u32) {
         let _ = connection_id;
     }
 }
 
-/// One connection's logical state. If a future is dropped (client gone) its statement is interrupted where it is.
+/// The state of one connection. Dropping a method's future, as when the client leaves, interrupts the statement.
 pub trait Session: Send + 'static {
     /// Executes one statement. `params` are bound to `?` in order, or to `$n` by number.
     fn execute(
@@ -292,26 +293,26 @@ pub trait Session: Send + 'static {
         params: &[Value],
     ) -> impl Future<Output = Result<StatementResult, SqlError>> + Send;
 
-    /// Says what a statement takes and returns, without effects.
+    /// Returns the parameters and columns of a statement, without side effects.
     fn describe(&mut self, sql: &str)
     -> impl Future<Output = Result<Description, SqlError>> + Send;
 
-    /// MySQL's COM_INIT_DB.
+    /// Changes the current database (MySQL's COM_INIT_DB).
     ///
     /// # Errors
-    /// No such database.
+    /// The database does not exist.
     fn use_database(&mut self, name: &str) -> Result<(), SqlError>;
 
-    /// Back to the state after login (COM_RESET_CONNECTION, DISCARD ALL).
+    /// Restores the state after login (COM_RESET_CONNECTION, DISCARD ALL).
     ///
     /// # Errors
-    /// Not supported here.
+    /// The database does not support a reset.
     fn reset(&mut self) -> Result<(), SqlError>;
 
-    /// Flags for the next packet.
+    /// The status to report in the next packet.
     fn status(&self) -> Status;
 
-    /// The longest message that its client may send. A longer one ends the connection.
+    /// The longest message that the client may send. A longer message ends the connection.
     fn max_message_bytes(&self) -> usize {
         MAX_MESSAGE_BYTES
     }

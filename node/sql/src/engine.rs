@@ -11,39 +11,39 @@ use rusqlite::{Connection, ErrorCode, Statement};
 
 use super::database::{Column, ColumnKind, Description, Done, Rows, StatementResult, Value};
 
-/// Largest result that is kept for a client, bytes of values.
+/// The largest result that is buffered for a client, counting the bytes of the values.
 const MAX_RESULT_BYTES: usize = 256 * 1024 * 1024;
 
-/// Largest text or blob that a statement may make, bytes.
+/// The largest text or blob that a statement may create.
 const MAX_VALUE_BYTES: i32 = 64 * 1024 * 1024;
 
-/// SQLite instructions between two looks at the clock.
+/// SQLite instructions between two checks of the deadline.
 const PROGRESS_INSTRUCTIONS: i32 = 20_000;
 
-/// Which kinds result columns get.
+/// How the types of result columns are chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ColumnTypes {
-    /// Everything is text (admin ports).
+    /// Every column is text, as on the admin ports.
     Text,
-    /// The declared type, else the storage class of the first row (embedded backend).
+    /// The declared type, or else the storage class in the first row, as in the demo's database.
     Declared,
 }
 
 /// Why a statement failed.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// SQLite's text.
+    /// Any other error, with SQLite's message.
     #[error("{0}")]
     Sql(String),
     /// SQLITE_BUSY or SQLITE_LOCKED.
     #[error("database is locked")]
     Locked,
-    /// A constraint, with SQLite's extended code.
+    /// A constraint is violated.
     #[error("{message}")]
     Constraint {
-        /// SQLite's text.
+        /// SQLite's message.
         message: String,
-        /// Extended result code.
+        /// SQLite's extended result code.
         extended: i32,
     },
     /// The deadline passed, or the client is gone.
@@ -52,15 +52,15 @@ pub enum EngineError {
     /// SQLITE_NOMEM.
     #[error("out of memory")]
     OutOfMemory,
-    /// The result exceeds what is kept.
+    /// The result is too large to be buffered.
     #[error("the result is larger than {MAX_RESULT_BYTES} bytes")]
     TooLarge,
-    /// Fewer or more parameters than the statement has.
+    /// The client sent the wrong number of parameters.
     #[error("the statement has {expected} parameters, {given} were given")]
     Parameters {
-        /// In the statement.
+        /// The number of parameters in the statement.
         expected: usize,
-        /// From the client.
+        /// The number of values that the client sent.
         given: usize,
     },
 }
@@ -93,7 +93,8 @@ impl From<rusqlite::Error> for EngineError {
     }
 }
 
-/// Ends a statement that runs on another thread when it is dropped: a session holds it while it waits.
+/// A guard that, when dropped, interrupts a statement on another thread. A session holds the guard while waiting for
+/// the result.
 #[derive(Debug, Default)]
 pub struct Cancel(Arc<AtomicBool>);
 
@@ -110,10 +111,7 @@ impl Drop for Cancel {
     }
 }
 
-/// Interrupts statements of `connection` at the deadline or when `cancelled` is set, and bounds the values they make.
-///
-/// # Errors
-/// SQLite's.
+/// Interrupts the statements of `connection` after `time` or when `cancelled` is set, and limits the size of values.
 pub fn limit(
     connection: &mut Connection,
     time: Duration,
@@ -128,13 +126,13 @@ pub fn limit(
     Ok(())
 }
 
-/// Fails if a statement of `connection` would be interrupted now. For work that takes place outside of SQLite.
+/// Fails if a statement of `connection` would be interrupted now. Lets work outside SQLite obey [`limit`].
 pub fn check_interrupt(connection: &Connection) -> Result<(), EngineError> {
     let long_enough = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n LIMIT ?1) SELECT count(*) FROM n";
     Ok(connection.query_row(long_enough, [PROGRESS_INSTRUCTIONS / 2], |_| Ok(()))?)
 }
 
-/// As [`run`], for a statement that reads; all columns are text.
+/// Runs a statement that must return rows. All columns are text.
 pub fn query_rows(
     connection: &Connection,
     sql: &str,
@@ -147,9 +145,6 @@ pub fn query_rows(
 }
 
 /// Runs the first statement of `sql`.
-///
-/// # Errors
-/// As [`EngineError`].
 pub fn run(
     connection: &Connection,
     sql: &str,
@@ -198,10 +193,7 @@ pub fn run(
     }))
 }
 
-/// Parameters and columns of the first statement of `sql`, without running it.
-///
-/// # Errors
-/// As [`EngineError`].
+/// Returns the parameters and columns of the first statement of `sql`, which is not run.
 pub fn describe(
     connection: &Connection,
     sql: &str,
@@ -221,11 +213,8 @@ pub fn describe(
     })
 }
 
-/// As [`describe`], and a read whose column types are not declared is run with a `sample` for each parameter (its number
-/// from 1 is given), so that its first row tells them.
-///
-/// # Errors
-/// As [`EngineError`].
+/// Like [`describe`], but runs a read-only statement with undeclared column types, and takes the types from the first
+/// row. `sample` gives a value for each parameter number, counted from 1.
 pub fn describe_by_running(
     connection: &Connection,
     sql: &str,
@@ -333,7 +322,7 @@ fn declared_kinds(statement: &Statement<'_>) -> Vec<Option<ColumnKind>> {
         .collect()
 }
 
-/// `$3` and `?3` count by their number, `?` by position.
+/// The highest parameter number. `$3` and `?3` count by number, `?` by position.
 fn parameter_count(statement: &Statement<'_>) -> usize {
     (1..=statement.parameter_count())
         .map(|at| parameter_number(statement, at))

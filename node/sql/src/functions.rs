@@ -6,27 +6,24 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Result};
 
-/// Facts of a connection that functions tell.
+/// The values that functions such as `user()` and `database()` return for one connection.
 #[derive(Clone, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct ClientFacts {
-    /// Current schema or database.
+    /// The current schema or database.
     pub database: String,
-    /// User name.
+    /// The client's user name.
     pub user: String,
-    /// Client address.
+    /// The client's address.
     pub host: String,
     /// Answer of `version()`.
     pub version: String,
-    /// Connection id.
+    /// Answer of `connection_id()` and `pg_backend_pid()`.
     pub connection_id: u32,
     /// Answer of `last_insert_id()`.
     pub last_insert_id: i64,
 }
 
-/// Registers them all.
-///
-/// # Errors
-/// SQLite's.
+/// Registers all functions of this module on `connection`.
 pub fn register(connection: &Connection, facts: &ClientFacts) -> Result<()> {
     register_client(connection, facts)?;
     sqlfn::register(connection)?;
@@ -74,7 +71,8 @@ fn register_time(connection: &Connection) -> Result<()> {
     connection.create_scalar_function("unix_timestamp", 0, FunctionFlags::SQLITE_UTF8, |_| {
         Ok(unix_seconds())
     })?;
-    // This server's clock is UTC, so that the difference of NOW() and UTC_TIMESTAMP() is none.
+    // Clients ask for TIMEDIFF(NOW(), UTC_TIMESTAMP()), which is zero because this server runs in
+    // UTC.
     connection.create_scalar_function("timediff", 2, FunctionFlags::SQLITE_UTF8, |_| {
         Ok("00:00:00".to_owned())
     })

@@ -1,11 +1,11 @@
-//! One SQL-over-SQLite server with a MySQL and a PostgreSQL face.
+//! A SQL server over SQLite that speaks the MySQL and PostgreSQL protocols. A [`Face`] is one of the two protocols.
 //!
-//! A [`Database`] says who may log in and opens a [`Session`] per connection; a session executes one statement at a
-//! time. The faces (`mysql`, `pgsql`) do the dialogues, split packets with several statements, keep prepared
-//! statements, and encode [`StatementResult`]s. They know nothing of what is stored. [`engine`] runs statements on a rusqlite
-//! connection for the sessions. The admin ports and the demo's embedded backend are two `Database`s.
+//! A [`Database`] decides who may log in and opens a [`Session`] for each connection. A session executes one statement
+//! at a time, usually through [`engine`]. The modules `mysql` and `pgsql` handle logins, queries with several
+//! statements, prepared statements and the encoding of results, and know nothing of the stored data. The admin ports
+//! and the demo's embedded backend each implement `Database`.
 //!
-//! Not here: transactions across statements (a session's own business), cursors, COPY, LOAD DATA.
+//! Transactions are left to the sessions. Cursors, COPY and LOAD DATA are not supported.
 #![forbid(unsafe_code)]
 
 pub mod database;

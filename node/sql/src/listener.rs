@@ -1,4 +1,4 @@
-//! Accepts clients of one face and runs their dialogues.
+//! Accepts the clients of one protocol, and serves each client in a separate task.
 
 use std::io;
 use std::net::IpAddr;
@@ -17,22 +17,20 @@ use tokio::task::JoinSet;
 
 use super::database::{Database, Face, Parameters};
 
-/// Returns the TLS settings that are current for clients of a face, so that a reload needs no new
-/// listener.
+/// Returns the current TLS settings for a protocol's clients, so that a reload needs no new listener.
 pub type CurrentTls = Arc<dyn Fn(Face) -> Arc<ClientTls> + Send + Sync>;
 
-/// How a listener serves.
+/// The TLS options of a listener.
 #[derive(Clone, Default)]
 pub struct ServeOptions {
-    /// Offered to clients; `None` = plain text only.
+    /// The TLS settings that are offered to clients; `None` = plain text only.
     pub tls: Option<CurrentTls>,
     /// Clients that do not use TLS are refused.
     pub require_tls: bool,
 }
 
 impl ServeOptions {
-    /// The TLS settings for a new client, unless the database wants no TLS and the listener does
-    /// not demand it.
+    /// The TLS settings for a new client. `None` if the database disables TLS and the listener does not require TLS.
     pub(crate) fn offered_tls(
         &self,
         face: Face,
@@ -46,22 +44,22 @@ impl ServeOptions {
     }
 }
 
-/// Sessions of one listener, pending logins included; more are refused.
+/// The most sessions of one listener, including pending logins. Further clients are refused.
 const MAX_SESSIONS: usize = 1536;
-/// Clients of one listener that have not logged in; the oldest is closed for a further one.
+/// The most pending logins of one listener. A further client closes the oldest pending login.
 const MAX_PENDING_LOGINS: usize = 512;
 
 /// Time that a client has to log in.
 pub(crate) const LOGIN_TIME: Duration = Duration::from_secs(10);
-/// Time from a client's last word to its refusal, longer than any check takes: it does not tell what was checked.
+/// The time from a client's password to the refusal. No check takes this long, so the timing reveals nothing.
 pub(crate) const REFUSAL_TIME: Duration = Duration::from_millis(200);
 
-/// Wait after an error of `accept` (descriptors used up).
+/// The pause after a failed `accept`, as when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Time between two log lines of it.
+/// The shortest time between two log lines about a failed `accept`.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
 
-/// Serves until the future is dropped, which ends its sessions too.
+/// Serves clients until the future is dropped, which also ends all sessions.
 pub async fn serve<D: Database>(
     face: Face,
     listener: TcpListener,
@@ -120,7 +118,7 @@ pub async fn serve<D: Database>(
                         "too many clients have not logged in: the oldest is closed"
                     );
                 }
-                // A connection that was given up frees its descriptor only when its task runs.
+                // An evicted connection frees its descriptor only when its task runs.
                 tokio::task::yield_now().await;
             }
             Err(error) => {
@@ -134,32 +132,29 @@ pub async fn serve<D: Database>(
     }
 }
 
-/// What the logins of one listener have in common.
+/// The state that all logins of one listener share.
 #[derive(Debug, Default)]
 pub(crate) struct Logins {
-    /// Checks passwords.
+    /// Runs the expensive password checks.
     pub(crate) hashing: Hashing,
-    /// Tells who was not let in.
+    /// Logs refused logins.
     pub(crate) refusals: RefusalLog,
 }
 
 /// A client before login.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    /// When its listener started.
+    /// The start of the listener, for the uptime.
     pub(crate) serving_since: Instant,
-    /// Where it is.
     pub(crate) peer: IpAddr,
-    /// Its number on this listener.
     pub(crate) connection_id: u32,
-    /// Of its listener.
     pub(crate) logins: Arc<Logins>,
-    /// There is no room for its session, and its login says so.
+    /// Whether the listener is full, so that the login must answer "too many connections".
     pub(crate) is_surplus: bool,
 }
 
 impl Client {
-    /// Takes a step of its login: elsewhere, in its turn, if it `is_dear`.
+    /// Runs one step of the login. An expensive step (`is_dear`) is queued for the hashing threads.
     pub(crate) async fn step<T: Send + 'static>(
         &self,
         is_dear: bool,

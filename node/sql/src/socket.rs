@@ -1,4 +1,4 @@
-//! A client's socket, plain or TLS, with the bytes that have arrived and are not yet read.
+//! A client's socket, with or without TLS and compression, and its receive buffer.
 
 use std::io;
 use std::pin::Pin;
@@ -10,13 +10,13 @@ use quorumsql_wire::mysql::compression::Frames;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Bytes that may wait while a statement runs; a client that sends more is read later.
+/// The most bytes that are buffered while a statement runs. Further input is read afterwards.
 const PIPELINE_BYTES: usize = 1024 * 1024;
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// A stream of which the first bytes have been read already.
+/// A stream that first replays bytes that were already read.
 struct Prefixed {
     prefix: BytesMut,
     stream: Box<dyn Stream>,
@@ -55,26 +55,24 @@ impl AsyncWrite for Prefixed {
     }
 }
 
-/// MySQL's compression, with the bytes that it has not decoded yet.
+/// The state of MySQL's compression, and the received bytes that are not decompressed yet.
 struct Compressed {
     frames: Frames,
     arrived: BytesMut,
 }
 
-/// See the module.
 pub(crate) struct Socket {
     stream: Box<dyn Stream>,
-    /// Arrived and not yet read.
+    /// Received bytes that are not consumed yet.
     pub(crate) arrived: BytesMut,
     compressed: Option<Box<Compressed>>,
-    /// Encrypted.
+    /// Whether the connection uses TLS.
     pub(crate) secure: bool,
-    /// The client has named the protocol that it means inside TLS, and it is ours.
+    /// Whether the TLS handshake negotiated our ALPN protocol name.
     pub(crate) named: bool,
 }
 
 impl Socket {
-    /// A plain socket.
     pub(crate) fn new(stream: TcpStream) -> Self {
         Self {
             stream: Box::new(stream),
@@ -85,11 +83,8 @@ impl Socket {
         }
     }
 
-    /// The same client after a TLS handshake. What has arrived is the beginning of the handshake: a MySQL client does not
-    /// wait for an answer to its request.
-    ///
-    /// # Errors
-    /// A handshake that fails.
+    /// Performs the TLS handshake. Buffered bytes belong to the handshake, because a MySQL client does not wait for an
+    /// answer to its SSL request.
     pub(crate) async fn upgrade(self, config: Arc<rustls::ServerConfig>) -> io::Result<Self> {
         let stream = Prefixed {
             prefix: self.arrived,
@@ -108,7 +103,7 @@ impl Socket {
         })
     }
 
-    /// Everything that is sent from now on, and that has not been read yet, is in these frames.
+    /// Turns compression on, for all later output and all input that is not consumed yet.
     pub(crate) fn compress(&mut self, frames: Frames) {
         let arrived = self.arrived.split();
         self.compressed = Some(Box::new(Compressed { frames, arrived }));
@@ -117,7 +112,8 @@ impl Socket {
     /// Waits for more bytes.
     ///
     /// # Errors
-    /// `UnexpectedEof` when the client has closed; `ConnectionAborted` for a frame that lies, of which the client has been told.
+    /// `UnexpectedEof` if the client has closed. `ConnectionAborted` for a malformed compressed frame, after the client
+    /// has been sent an error.
     pub(crate) async fn fill(&mut self) -> io::Result<()> {
         while let Some(compressed) = &mut self.compressed {
             let mut bytes = Vec::new();
@@ -139,7 +135,7 @@ impl Socket {
         self.receive().await
     }
 
-    /// Where bytes are put as they come.
+    /// The stream, and the buffer that receives the stream's raw bytes.
     fn inbox(&mut self) -> (&mut Box<dyn Stream>, &mut BytesMut) {
         let compressed = self.compressed.as_mut().map(|it| &mut it.arrived);
         (&mut self.stream, compressed.unwrap_or(&mut self.arrived))
@@ -165,10 +161,7 @@ impl Socket {
         Ok(())
     }
 
-    /// Runs `work`, and drops it when the client closes before it is done.
-    ///
-    /// # Errors
-    /// The client is gone.
+    /// Runs `work`. If the client disconnects first, drops `work` and fails.
     pub(crate) async fn while_connected<T>(
         &mut self,
         work: impl Future<Output = T>,

@@ -1,4 +1,4 @@
-//! Both faces over loopback in front of one plain in-memory database, asked by real drivers.
+//! Tests both protocols with real drivers against one in-memory database.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,8 @@ use super::{
     StatementResult, Status, Value, serve,
 };
 
-/// One in-memory database; users `demo:demo` and `hashed` with a native hash of `secret`.
+/// An in-memory database. User `demo` has the password `demo`, and `hashed` has a native hash of
+/// `secret`.
 struct Plain(Arc<Mutex<Connection>>);
 
 struct PlainSession(Arc<Mutex<Connection>>);
@@ -97,7 +98,7 @@ async fn served_with(face: Face, options: ServeOptions) -> SocketAddr {
     connection
         .execute_batch("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT, r REAL, b BLOB); INSERT INTO t VALUES (1, 'one', 1.5, x'00ff'), (2, NULL, NULL, NULL)")
         .unwrap();
-    // Answers to what drivers ask at login.
+    // Drivers call these functions at login.
     super::functions::register(&connection, &super::functions::ClientFacts::default()).unwrap();
     tokio::spawn(serve(
         face,

@@ -1,4 +1,4 @@
-//! Values between SQLite and the wire.
+//! Converts values between SQLite and the two protocols.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ pub fn text(value: &Value) -> Option<Cow<'_, [u8]>> {
     }
 }
 
-/// The shortest digits that are read back as the same number, always with a point or an exponent, as SQLite prints REAL.
+/// Formats a REAL as SQLite does: the shortest digits that round-trip, always with a point or an exponent.
 pub(crate) fn real_text(number: f64) -> String {
     if !number.is_finite() {
         return if number.is_nan() {
@@ -44,7 +44,7 @@ pub(crate) fn real_text(number: f64) -> String {
     }
 }
 
-/// What a column of this kind can carry in a binary form: SQLite lets any value into any column.
+/// Converts `value` to the column's type for the binary formats. SQLite allows any value in any column.
 pub(crate) fn as_kind(value: &Value, kind: ColumnKind) -> Cow<'_, Value> {
     let kind = if matches!(kind, ColumnKind::Int4 | ColumnKind::Numeric) {
         ColumnKind::Integer
@@ -75,7 +75,7 @@ pub(crate) fn as_kind(value: &Value, kind: ColumnKind) -> Cow<'_, Value> {
     }
 }
 
-/// Bytes of a client: text where they are UTF-8.
+/// Converts a client's bytes to text if the bytes are UTF-8, and else to a blob.
 pub(crate) fn from_bytes(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::Text(text.into()),

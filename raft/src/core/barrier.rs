@@ -1,4 +1,4 @@
-//! Reads of configuration: as fresh as their level demands.
+//! The read barrier, which makes a read of the configuration as fresh as the read level demands.
 
 use std::time::{Duration, Instant};
 
@@ -60,7 +60,7 @@ impl Core {
         }
     }
 
-    /// Asks the leader for its read index, again until the time is over, and waits until it is applied here.
+    /// Gets a read index from the leader, retrying until `timeout`, and waits until this node has applied the index.
     async fn linearize(&self, timeout: Duration) -> Result<(), String> {
         let deadline = Instant::now() + timeout;
         let mut back_off = FIRST_BACK_OFF;

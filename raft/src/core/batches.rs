@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use quorumsql_proto::peer::{BatchAnswer, BatchCall};
 
 /// Stores and serves batch files for the member with the given id. The handler runs on the
-/// consensus thread, so it must do its disk I/O on another thread.
+/// consensus thread, so disk I/O must move to another thread.
 pub type BatchHandler = Box<
     dyn Fn(u64, BatchCall) -> BoxFuture<'static, Result<BatchAnswer, tonic::Status>> + Send + Sync,
 >;

@@ -1,4 +1,4 @@
-//! `stats_cluster_config` of the other nodes, asked for when somebody looks or waits for them.
+//! Fetches the other nodes' configuration state, for `stats_cluster_config` and `WAIT ALL`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,13 +8,14 @@ use tokio::task::JoinSet;
 
 use super::{Core, ms};
 
-/// Modules in layers of one answer; there are less than a hundred.
+/// The most pairs of module and layer that are read from one answer. A real answer has fewer than a
+/// hundred.
 const MAX_LAYERS: usize = 1024;
-/// Between two questions to a member that is waited for.
+/// The interval at which a member is polled during a wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Core {
-    /// What this node tells the others.
+    /// This node's configuration state, as sent to other members.
     pub(crate) fn config_state(&self) -> rusqlite::Result<pb::ConfigState> {
         let (applied_index, layers) = self.query(config_state)?;
         let contact = self.leader_contact(&self.metrics()).map(|(_, age)| ms(age));
@@ -68,7 +69,8 @@ impl Core {
             .collect()
     }
 
-    /// `None` if the member does not answer, or cannot build one of `modules`.
+    /// The index up to which changes are in force on a member. `None` if the member does not
+    /// answer, or cannot put one of `modules` in force.
     async fn live_index_of(&self, id: u64, address: &str, modules: &[String]) -> Option<u64> {
         let state = if id == self.identity.node_id {
             self.config_state().ok()?

@@ -1,5 +1,5 @@
-//! What failover needs of a running node: whether it still leads, a way into the log that is never forwarded, and calls between
-//! members. The calls are passed on as they are: `node` knows what they say.
+//! The services of consensus that failover uses: confirmed leadership, proposals that are never forwarded, and calls
+//! between members. The calls are opaque here; `node/failover` defines the content.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use quorumsql_store::failover::ProposalError;
 use super::Core;
 use crate::proposer::CommandAnswer;
 
-/// For one entry.
+/// The time limit for committing one entry.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Answers the failover calls of the member with the given id; `None` = it cannot. It runs on the thread of consensus, so it must
-/// leave all work to another.
+/// Answers a failover call from the member with the given id; `None` = the call is not understood. The handler runs on
+/// the consensus thread, so all work must move to another thread.
 pub type FailoverHandler =
     Box<dyn Fn(u64, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
 
@@ -28,12 +28,12 @@ impl Core {
         let (_, age) = self.leader_contact(&metrics)?;
         let leads =
             self.leads(&metrics) && metrics.current_term == term && self.stopped.borrow().is_none();
-        // Followers vote for nobody else during the leader lease.
+        // Followers vote for no other node during the leader lease, which lasts `election_max`.
         let recent = age < self.options.timings.election_max.mul_f64(0.8);
         (leads && recent && self.ceded_term.load(Ordering::SeqCst) < term).then_some(age)
     }
 
-    /// Proposes an entry if this node leads, and returns its index when it is applied here.
+    /// Proposes an entry if this node leads. Returns the index once the entry is applied here.
     pub(crate) async fn propose_here(&self, actor: String, op: Op) -> Result<u64, ProposalError> {
         let client = random_id().map_err(ProposalError::Refused)?;
         let origin = Origin {

@@ -1,5 +1,5 @@
 //! Resolves a suspected divergence: asks the voters for their root hashes, and acts on the
-//! majority's verdict.
+//! majority's decision.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use crate::error::EXIT_DIVERGED;
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(250);
-/// If no majority has formed after this time, the verdict is that there is none.
+/// The time after which an inquiry without a majority ends in [`Verdict::NoMajority`].
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 10 });
 /// The most table hashes that are read from one answer. A real answer has about thirty.
 const MAX_PARTS: usize = 1024;
@@ -83,8 +83,8 @@ async fn judge(core: &Arc<Core>, at: u64, reason: &str) -> Result<(), String> {
     judged
 }
 
-/// Asks the voters in rounds until their answers decide. Each question also reports this node's
-/// root to the voter.
+/// Asks the voters in rounds until the answers decide. Each question also reports this node's root
+/// to the voter.
 async fn ask_voters(core: &Arc<Core>, own: &OwnHashes) -> (Verdict, Contradictions) {
     let end = Instant::now() + VERDICT_TIMEOUT;
     let (mut roots, mut contradictions) = (BTreeMap::new(), Contradictions::new());
@@ -232,7 +232,7 @@ async fn keep_copy(core: &Arc<Core>, index: u64) {
 }
 
 /// Answers a peer's question about this node's root. If the roots differ, this node starts an
-/// inquiry of its own.
+/// inquiry too.
 pub(crate) fn answer(core: &Core, peer: u64, question: &pb::TablesAt) -> pb::TablesAtAnswer {
     let (Some(theirs), Some(own)) = (
         root_from(&question.root),

@@ -1,4 +1,4 @@
-//! Requests of clients to end what runs in a session of another node. They are passed on as they are: what a session is, `node` knows.
+//! Forwards KILL and cancel requests to the node that has the session. The requests are opaque to consensus.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use quorumsql_proto::peer as pb;
 
 use super::Core;
 
-/// For one request.
+/// The time limit of one forwarded request.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Carries out what other members pass on.
+/// Carries out a KILL or cancel request that another member has forwarded.
 pub type KillHandler =
     Box<dyn Fn(pb::KillRequest) -> BoxFuture<'static, pb::KillAnswer> + Send + Sync>;
 
@@ -36,7 +36,8 @@ impl Core {
         join_all(calls).await.into_iter().flatten().collect()
     }
 
-    /// Passes a request on to the member in `slot`. A build that does not know it answers so, which is as good as no session.
+    /// Forwards a request to the member in `slot`. Any failure, as with a build that lacks the call, counts as "no
+    /// session".
     pub(crate) async fn kill_at(&self, slot: u8, request: pb::KillRequest) -> pb::KillOutcome {
         let members = self.status().members;
         let Some(member) = members

@@ -1,4 +1,4 @@
-//! Follows openraft's and the log's state: who leads, and whether this node can still take part.
+//! Background tasks that follow openraft and the storage: who leads, and whether this node can still take part.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,27 +8,27 @@ use super::Core;
 use crate::own_file;
 use crate::{blocking, machine::Raft, proposer::Proposer};
 
-/// A log larger than this is cut by a snapshot, however few entries it has.
+/// The log size that triggers a snapshot, however few entries the log has.
 const SNAPSHOT_BYTES: usize = 64 << 20;
-/// Entries that fill about a sixth of the WAL between two checkpoints.
+/// Entries between two syncs of the WAL of `state.db`: about a sixth of the WAL between two checkpoints.
 const FLUSH_ENTRIES: u64 = 10;
-/// How often disks and the log's size are looked at.
+/// How often the disks and the log's size are checked.
 const TICK: Duration = Duration::from_millis(500);
 
-/// Who leads whom, as far as this node knows.
+/// The leader and the members, as far as this node knows.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Leadership {
     /// The current term.
     pub term: u64,
-    /// Its leader, who may have lost the quorum since.
+    /// The leader of the term, which may have lost the quorum since.
     pub leader: Option<u64>,
-    /// Node ids in ascending order.
+    /// The voters' ids in ascending order.
     pub voters: Vec<u64>,
-    /// Voters and learners in ascending order.
+    /// The ids of voters and learners in ascending order.
     pub members: Vec<u64>,
 }
 
-/// Keeps [`Leadership`] up to date. When openraft has ended, nobody leads this node.
+/// Keeps [`Leadership`] up to date. After openraft has ended, the leader is `None`.
 pub(crate) async fn publish(core: Arc<Core>) {
     let mut metrics = core.raft.server_metrics();
     loop {
@@ -47,9 +47,9 @@ pub(crate) async fn publish(core: Arc<Core>) {
     }
 }
 
-/// Keeps the proposer up to date until openraft ends, which ends this node's part in consensus.
+/// Keeps the proposer up to date until openraft ends, and then stops consensus on this node.
 pub(crate) async fn run(core: Arc<Core>) {
-    // A regular shutdown ends openraft too, but aborts this task before.
+    // A regular shutdown ends openraft too, but aborts this task first.
     let own = core.identity.node_id;
     let reason = follow(&core.raft, own, &core.proposer, |age| {
         core.contact.led(own, age)
@@ -58,8 +58,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     core.stop(&reason);
 }
 
-/// Tells the proposer when this node leads, `quorum` how long ago a quorum answered it then, and logs changes of leader, until
-/// openraft ends; says why it did.
+/// Tells the proposer when this node leads, and logs changes of leader. While this node leads, `quorum` gets the age of
+/// the last acknowledgement by a quorum. Returns the reason why openraft ended.
 pub(crate) async fn follow(
     raft: &Raft,
     node_id: u64,
@@ -69,7 +69,7 @@ pub(crate) async fn follow(
     let mut metrics = raft.metrics();
     let mut seen = (0, None, false);
     loop {
-        // The metrics change at every heartbeat, so they are not copied.
+        // The metrics change at every heartbeat, so a copy each time would be costly.
         let current @ (term, leader, leads) = {
             let now = metrics.borrow_watched();
             if let Err(fatal) = &now.running_state {
@@ -94,7 +94,7 @@ pub(crate) async fn follow(
     }
 }
 
-/// Stops consensus when a disk fails, or takes too long over a durable point of the log or a commit of `state.db`.
+/// Stops consensus when a disk fails, or when a flush of the log or a commit of `state.db` takes too long.
 pub(crate) async fn watch_storage(core: Arc<Core>) {
     let (mut progress, mut state) = (core.log.progress(), core.state.failure());
     let mut tick = tokio::time::interval(TICK);
@@ -112,7 +112,8 @@ pub(crate) async fn watch_storage(core: Arc<Core>) {
             }
             _ = tick.tick() => {}
         }
-        // Each look adds one tick at most: time in which the whole process was frozen says nothing about the disk.
+        // Each check adds at most one tick, because time in which the whole process was frozen says nothing about the
+        // disk.
         flushing = core.log.busy_for().min(flushing + TICK);
         committing = core.state.committing_for().min(committing + TICK);
         if flushing > limit {
@@ -131,7 +132,8 @@ pub(crate) async fn watch_storage(core: Arc<Core>) {
     core.stop(&reason);
 }
 
-/// Sends the WAL of `state.db` to the disk in small steps. Its checkpoint is part of a commit, and would wait 20 ms for all of it.
+/// Syncs the WAL of `state.db` in small steps. Otherwise a checkpoint, which runs inside a commit, would wait 20 ms for
+/// the whole WAL.
 pub(crate) async fn flush_ahead(core: Arc<Core>) {
     let (mut applied, mut flushed) = (core.state.watch(), 0);
     while let Ok(index) = applied
@@ -140,13 +142,13 @@ pub(crate) async fn flush_ahead(core: Arc<Core>) {
         .map(|applied| applied.index)
     {
         let wal = format!("{}-wal", core.state.path().display());
-        // An error is told to SQLite's own descriptor as well.
+        // The kernel also reports an error on SQLite's own descriptor, so the result can be ignored here.
         drop(blocking::run(move || own_file::open(wal)?.sync_data()).await);
         flushed = index;
     }
 }
 
-/// Bounds the log by size: a snapshot at 64 MiB, and what a snapshot holds is purged down to the newest 32 MiB.
+/// Bounds the log's size: triggers a snapshot at 64 MiB, and purges snapshotted entries down to the newest 32 MiB.
 pub(crate) async fn bound_log(core: Arc<Core>) {
     let mut tick = tokio::time::interval(TICK);
     let mut asked_at_bytes = 0;

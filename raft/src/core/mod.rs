@@ -1,4 +1,4 @@
-//! Everything of consensus that runs: storage, openraft, proposer, peers, and the tasks around them.
+//! The running parts of consensus: storage, openraft, the proposer, the peers and the background tasks.
 //!
 //! ```text
 //!   Consensus ─► Core ─┬─ submit: leader? proposer.execute : ForwardSql to the leader
@@ -7,7 +7,8 @@
 //!                      ├─ peer_port ◄── peers ──► network::client
 //!                      └─ tasks: leadership, storage watch, members (learners, promotion), reports
 //! ```
-//! All of it lives on a tokio runtime of its own: a data plane that uses every core must not cost a leader its heartbeat.
+//! All parts run on a separate tokio runtime, so that a data plane that uses every core cannot delay a leader's
+//! heartbeats.
 
 mod barrier;
 mod batches;
@@ -73,7 +74,7 @@ use crate::{
     type_config::Metrics,
 };
 
-/// Consensus of this node.
+/// The state that all tasks of consensus share.
 pub(crate) struct Core {
     pub(crate) identity: Identity,
     pub(crate) options: RaftOptions,
@@ -87,36 +88,35 @@ pub(crate) struct Core {
     pub(crate) proposer: Proposer,
     pub(crate) contact: Contact,
     pub(crate) reports: Reports,
-    /// `runtime_index` whose objects are live here; `None` = nobody builds such objects in this process.
+    /// The `runtime_index` that is in force on this node; `None` = this process has no runtime to wait for.
     pub(crate) live: watch::Sender<Option<u64>>,
-    /// The modules for which `live` does not hold, because this node cannot build them.
+    /// The modules that are not in force at `live`, because this node cannot build the committed rows.
     pub(crate) unbuilt_modules: parking_lot::Mutex<Vec<String>>,
-    /// Set = no part in consensus any more, and why.
+    /// The reason why this node has stopped taking part in consensus.
     pub(crate) stopped: watch::Sender<Option<String>>,
-    /// What becomes of doubts about this node's tables.
+    /// The queue and state of suspected differences between this node's tables and a peer's.
     pub(crate) divergence: Divergence,
-    /// One change of membership at a time.
+    /// Serialises changes of membership.
     pub(crate) membership_turn: tokio::sync::Mutex<()>,
-    /// One rotation of this node's key at a time.
+    /// Serialises rotations of this node's key.
     pub(crate) rotation_turn: tokio::sync::Mutex<()>,
-    /// One join at a time.
+    /// Serialises joins.
     pub(crate) join_turn: tokio::sync::Mutex<()>,
-    /// Reads `cluster_nodes` and `join_tokens`.
+    /// The cached read-only connection of [`Self::query`].
     rows: Mutex<Option<rusqlite::Connection>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
-    /// Rows of `cluster_nodes`.
+    /// The cached rows of `cluster_nodes`.
     pub(crate) roster: Arc<Roster>,
-    /// It is no member any more, and peers do not listen to it.
+    /// Set once this node knows that it is no longer a member, so that peers refuse its calls.
     pub(crate) expelled: AtomicBool,
-    /// Who was turned away at the peer port.
+    /// Logs the callers that the peer port refuses.
     pub(crate) refusals: Arc<Refusals>,
-    /// Joins that may wait for their turn.
+    /// Limits the joins that wait for `join_turn`.
     pub(crate) joins: Semaphore,
     /// Ends sessions for other members.
     pub(crate) killer: OnceLock<KillHandler>,
     /// Answers the failover calls of other members.
     pub(crate) failover: OnceLock<FailoverHandler>,
-    /// Who leads whom.
     pub(crate) leadership: watch::Sender<Leadership>,
     /// The last term in which this node began to hand leadership over.
     pub(crate) ceded_term: AtomicU64,
@@ -128,7 +128,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Nodes of the membership that is applied here.
+    /// The node ids in the membership that is applied here.
     fn applied_members(&self) -> Vec<u64> {
         let membership = crate::convert::decode_membership(&self.state.applied().membership);
         membership
@@ -149,7 +149,7 @@ impl Core {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Ends this node's part in consensus for good; the process and its data plane go on.
+    /// Stops consensus on this node until a restart. The process and the data plane go on.
     pub(crate) fn stop(&self, reason: &str) {
         let first = self.stopped.send_if_modified(|stopped| {
             let first = stopped.is_none();
@@ -169,13 +169,13 @@ impl Core {
         }
     }
 
-    /// Hands leadership over if this node has it, and lets others have it from now on.
+    /// Transfers leadership if this node leads, and stops standing for election.
     pub(crate) async fn stand_down(&self) {
         self.raft.runtime_config().elect(false);
         membership::transfer::before_stop(self).await;
     }
 
-    /// Hands leadership over if this node has it, then ends everything in order.
+    /// Transfers leadership if this node leads, then stops the tasks, openraft and the log.
     pub(crate) async fn shutdown(&self) {
         self.stand_down().await;
         self.proposer.lead(None);
@@ -190,7 +190,7 @@ impl Core {
                 tracing::debug!(error = %e, "log writer had stopped before");
             }
         };
-        // A disk that hangs must not keep the process.
+        // A hanging disk must not keep the process from exiting.
         if tokio::time::timeout(self.options.timings.storage_timeout, end)
             .await
             .is_err()
@@ -199,12 +199,12 @@ impl Core {
         }
     }
 
-    /// By which the others know this node.
+    /// The hash of the key by which peers recognise this node.
     pub(crate) fn key(&self) -> KeyHash {
         self.tls.key()
     }
 
-    /// Keys of the voters, this node's first: through any of them a node may join.
+    /// The voters' keys, with this node's key first. A new node may join through any of these members.
     pub(crate) fn voters_keys(&self) -> Vec<KeyHash> {
         let rows = self.roster.rows();
         let others = rows
@@ -232,12 +232,10 @@ impl Core {
     }
 }
 
-/// Time left until `deadline`.
 pub(crate) fn left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-/// Whole milliseconds of `duration`.
 pub(crate) fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -14,7 +14,7 @@ use crate::{
     type_config::{Payload, TypeConfig},
 };
 
-/// The proposer's way into openraft.
+/// The implementation of [`Log`] on openraft.
 pub(crate) struct RaftLog {
     pub(crate) raft: Raft,
 }
@@ -79,7 +79,7 @@ fn propose_error(e: ClientWriteError<TypeConfig>) -> ProposeError {
             leader: forward.leader_id,
         },
         ClientWriteError::LogEntryDiscarded(_) => ProposeError::Discarded,
-        // Refused before anything was appended.
+        // openraft gives these errors before appending anything.
         ClientWriteError::PreconditionFailed(_) | ClientWriteError::ChangeMembershipError(_) => {
             ProposeError::NotLeader { leader: None }
         }

@@ -1,7 +1,8 @@
-//! What nodes say of themselves once or twice a second, and which of them answer.
+//! Status reports, which nodes exchange once or twice a second, and the record of which peers answer.
 //!
-//! Every node reports to every voter: so each can tell whether a quorum answers, with or without a leader. The leader's answers
-//! carry the reports of all others, so that followers know everybody. A learner is called only while it is silent, to learn why.
+//! Every node reports to every voter, so each node can tell whether a quorum answers, even without a leader. The
+//! leader's answers carry the reports of all other nodes, so that followers know every member. A silent learner is
+//! called too, to find out the cause.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,17 +24,17 @@ use crate::{network::client::explain, type_config::Metrics};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A peer that takes longer to answer does not count as reachable.
 const TIMEOUT: Duration = Duration::from_millis(1000);
-/// An answer older than this says nothing any more.
+/// The age at which an answer stops counting.
 const FRESH: Duration = Duration::from_millis(2500);
-/// Reports that are kept; members are never that many.
+/// The most reports that are kept, far more than a cluster has members.
 const MAX_REPORTS: usize = 1024;
-/// Lines in the log for one outage of a peer.
+/// The most log lines for one outage of a peer.
 const MAX_FAILURES: usize = 8;
-/// A node that has joined, and has heard of no leader for this long, says so in its log.
+/// A node that has joined logs a warning after this long without a leader.
 const FIRST_CONTACT: Duration = Duration::from_secs(10);
 const PROTOCOL: u32 = 1;
 
-/// When this node last heard from which leader.
+/// This node's last contact with a leader.
 pub(crate) struct Contact {
     started: Instant,
     messages: AtomicU64,
@@ -49,13 +50,14 @@ impl Contact {
         }
     }
 
-    /// A message of a leader was accepted.
+    /// Records that a message from `leader` was accepted.
     pub(crate) fn heard(&self, leader: u64) {
         self.messages.fetch_add(1, Ordering::Relaxed);
         *self.last.lock() = Some((leader, Instant::now()));
     }
 
-    /// This node led, and a quorum answered it this long ago: once it has stepped down, that was its last contact with a leader.
+    /// Records that a quorum acknowledged this node as leader `age` ago. After a step-down, that time counts as the
+    /// last contact with a leader.
     pub(crate) fn led(&self, own: u64, age: Duration) {
         let Some(at) = Instant::now().checked_sub(age) else {
             return;
@@ -66,22 +68,22 @@ impl Contact {
         }
     }
 
-    /// Messages of leaders, heartbeats among them, that were accepted since the start.
+    /// The number of messages from leaders, including heartbeats, that were accepted since the start.
     pub(crate) fn messages(&self) -> u64 {
         self.messages.load(Ordering::Relaxed)
     }
 
-    /// Last leader and the age of the contact.
+    /// The last leader, and the age of the contact.
     pub(crate) fn last(&self) -> Option<(u64, Duration)> {
         self.last.lock().map(|(leader, at)| (leader, at.elapsed()))
     }
 
-    /// Since when this node runs.
+    /// The time since this node started.
     pub(crate) fn age(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// For how long no leader has been heard.
+    /// The time since the last contact with a leader, or else since the start.
     pub(crate) fn silent_for(&self) -> Duration {
         self.last()
             .map_or_else(|| self.started.elapsed(), |(_, age)| age)
@@ -98,20 +100,19 @@ pub(crate) struct Reports {
 struct PeerRecord {
     report: Option<(pb::NodeReport, Instant)>,
     last_call: Option<Call>,
-    /// The reasons that were logged since its last answer.
+    /// The reasons for failures that were logged since the peer's last answer.
     failures: BTreeSet<String>,
-    /// Why the last call has failed; empty if it has not.
+    /// The error of the last call; empty after a success.
     last_error: String,
 }
 
-/// How the last call to a peer ended, and when.
+/// The outcome of the last call to a peer.
 #[derive(Clone, Copy)]
 enum Call {
     Answered(Instant),
     Failed,
 }
 
-/// What is known of a node: its last report with age.
 #[derive(Clone)]
 pub(crate) struct LastReport {
     pub(crate) report: pb::NodeReport,
@@ -119,7 +120,7 @@ pub(crate) struct LastReport {
 }
 
 impl Reports {
-    /// A node reported here, or another passed its report on; the newest counts.
+    /// Stores a report, whether received directly or passed on by the leader. The newest report wins.
     pub(crate) fn told(&self, report: pb::NodeReport) {
         let Some(at) =
             Instant::now().checked_sub(Duration::from_millis(report.age_ms.min(86_400_000)))
@@ -140,8 +141,8 @@ impl Reports {
         }
     }
 
-    /// A call ended; the log says when a peer answers again, and each reason why it does not: one that was down may come back with
-    /// a wrong certificate.
+    /// Records the outcome of a call. Logs a peer's recovery, and each distinct cause of failure: a peer that was down
+    /// may come back with a wrong certificate.
     fn called(&self, id: u64, call: Call, reason: &str) {
         let mut peers = self.peers.lock();
         let known = peers.entry(id).or_default();
@@ -170,19 +171,19 @@ impl Reports {
         })
     }
 
-    /// Why the last call to a peer has failed; empty if it has not.
+    /// The error of the last call to a peer; empty after a success.
     pub(crate) fn last_error(&self, id: u64) -> String {
         let peers = self.peers.lock();
         let known = peers.get(&id);
         known.map_or_else(String::new, |known| known.last_error.clone())
     }
 
-    /// Whether a learner is worth a call: it does not report, or the last call to it has failed.
+    /// Whether a learner should be called: the learner sends no reports, or the last call failed.
     fn is_in_doubt(&self, id: u64) -> bool {
         self.seen(id).is_none_or(|seen| seen.age >= FRESH) || !self.last_error(id).is_empty()
     }
 
-    /// Whether a peer answers and takes part; one that was never called gets the benefit of the doubt.
+    /// Whether a peer answers and takes part in consensus. A peer that was never called counts as reachable.
     pub(crate) fn reachable(&self, id: u64) -> bool {
         let peers = self.peers.lock();
         let Some(known) = peers.get(&id) else {
@@ -201,7 +202,8 @@ impl Reports {
         }
     }
 
-    /// Only voters are called regularly. How the calls to a learner ended must not count when it is promoted.
+    /// Forgets the calls to learners. Only voters are called regularly, so an old outcome must not count after a
+    /// promotion.
     fn forget_calls(&self, to: impl Iterator<Item = u64>) {
         let mut peers = self.peers.lock();
         for id in to {
@@ -209,7 +211,7 @@ impl Reports {
         }
     }
 
-    /// All reports with their age, to be passed on.
+    /// All reports with current ages, for the leader to pass on.
     fn all(&self) -> Vec<pb::NodeReport> {
         let age_ms = |at: &Instant| ms(at.elapsed());
         let peers = self.peers.lock();
@@ -243,7 +245,7 @@ impl Core {
         }
     }
 
-    /// Own report first; those of all others too if this node leads.
+    /// The answer to a report: this node's report, and on the leader also the reports of all other nodes.
     pub(crate) fn report_answer(&self) -> pb::ReportAnswer {
         let own = self.report();
         let others = if own.role() == pb::Role::Leader {
@@ -267,8 +269,8 @@ fn role(metrics: &Metrics) -> pb::Role {
     }
 }
 
-/// Reports to every voter, each at its own pace: one that hangs does not delay the others. A node that is no member any more has
-/// been told so once and asks no further.
+/// Reports to every voter in a separate task, so that a hanging peer delays no other peer. Ends when this node is no
+/// longer a member.
 pub(super) async fn run(core: Arc<Core>) {
     let busy: Arc<Mutex<BTreeSet<u64>>> = Arc::default();
     let mut tick = tokio::time::interval(INTERVAL);
@@ -338,7 +340,7 @@ impl Core {
                 self.reports.called(id, Call::Answered(Instant::now()), "");
             }
             Ok(Err(status)) => {
-                // A learner's tables may be of a time long past, so its word expels nobody.
+                // A learner's tables may be far behind, so only a voter's refusal can expel this node.
                 if is_voter {
                     self.heed(&status);
                 }

@@ -37,8 +37,8 @@ use super::{
 pub(crate) type ServePeers = fn(Arc<Core>, TcpListener) -> JoinHandle<()>;
 
 impl Core {
-    /// Opens storage in the order of rules R1–R4 and starts everything. Without `serve` the peer
-    /// port stays closed, as it must while a new cluster is created.
+    /// Opens storage in the order of rules R1–R4 and starts everything. Without `serve` the peer port stays closed, as
+    /// is required while a new cluster is created.
     pub(crate) async fn start(
         options: RaftOptions,
         identity: Identity,
@@ -158,7 +158,7 @@ pub(crate) async fn listen(address: &str) -> Result<TcpListener, StartError> {
     TcpListener::bind(address).await.map_err(failed)
 }
 
-/// openraft's settings.
+/// Builds and validates openraft's settings.
 pub(crate) fn config(
     cluster_id: &str,
     node_id: u64,
@@ -170,17 +170,18 @@ pub(crate) fn config(
         election_timeout_min: ms(timings.election_min),
         election_timeout_max: ms(timings.election_max),
         enable_pre_vote: Some(true),
-        // A restarted leader would campaign at once and without a pre-vote, and so could depose its successor.
+        // A restarted leader would campaign at once, without a pre-vote, and could depose its successor.
         enable_leader_restore: Some(false),
-        // Without it, a leader that reaches only one member keeps the others from electing a new
-        // one. It must be at least the lease plus the longest election timeout.
+        // Without this pause, a leader that reaches only one member keeps the others from electing a new leader.
+        // openraft demands at least the lease plus the longest election timeout.
         quorum_loss_probe_interval: Some(2 * ms(timings.election_max)),
-        // Only the simulated network obeys it. `snapshot_sender` waits for as long as a transfer makes progress.
+        // Only the simulated network uses this timeout. `snapshot_sender` waits as long as a transfer makes progress.
         install_snapshot_timeout: 30_000,
         max_payload_entries: 256,
-        // Members take turns: while one writes its snapshot, the others are a quorum whose disks have nothing else to do.
+        // Members write snapshots at different indexes, so that the disks of a quorum stay free meanwhile.
         snapshot_policy: SnapshotPolicy::LogsSinceLast(10_000 - 2_000 * (node_id % 3)),
-        // Must exceed the distance between two snapshots.
+        // Has no effect here: openraft uses this value only in a blocking `add_learner`, which this crate never calls.
+        // A follower gets a snapshot whenever the entries that it needs are purged.
         replication_lag_threshold: 20_000,
         max_in_snapshot_log_to_keep: 10_000,
         backoff: Some("100ms 200ms 400ms ...1s".into()),

@@ -1,4 +1,4 @@
-//! Questions about the sessions and counters of another node. They are passed on as they are; `node` defines them.
+//! Requests for the sessions and counters of another node. The content is opaque here; `node/stats` defines the format.
 
 use futures::future::BoxFuture;
 use quorumsql_proto::peer as pb;

@@ -1,4 +1,4 @@
-//! The cluster as this node sees it, and whether it can accept writes now.
+//! This node's view of the cluster, and whether writes can be accepted now.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use crate::{
     type_config::Metrics,
 };
 
-/// Without a leader for this long, writes are refused at once instead of waiting for one.
+/// After this long without a leader, writes are refused at once instead of waiting for an election.
 const LEADER_SILENCE: Duration = Duration::from_secs(3);
-/// While a leader (on the leader: a quorum) was heard within this time, slow answers of other peers prove nothing.
+/// Writes are tried if a leader (on the leader: a quorum) was heard within this time, however slow the other peers are.
 const LEADER_FRESH: Duration = Duration::from_secs(1);
 
 impl Core {
@@ -25,7 +25,7 @@ impl Core {
             && metrics.current_leader == Some(self.identity.node_id)
     }
 
-    /// Age of the last contact with a leader, and that leader.
+    /// The last leader, and the age of the last contact with that leader.
     pub(crate) fn leader_contact(&self, metrics: &Metrics) -> Option<(u64, Duration)> {
         let own = self.identity.node_id;
         if !self.leads(metrics) {
@@ -44,7 +44,8 @@ impl Core {
             .map(|acked| (own, acked.elapsed()))
     }
 
-    /// Voters, those that answer (this node included), and whether those are a quorum of every configuration.
+    /// The number of voters, the number that answer (including this node), and whether the answering voters are a
+    /// majority of every configuration.
     fn quorum(&self, metrics: &Metrics) -> (usize, usize, bool) {
         let answers = |id: &u64| *id == self.identity.node_id || self.reports.reachable(*id);
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
@@ -57,7 +58,7 @@ impl Core {
         (voters.len(), reachable, quorate)
     }
 
-    /// Why a write would be refused now; `None` = it may be tried.
+    /// The reason why a write would be refused now; `None` = a write may be tried.
     pub(crate) fn read_only_reason(&self, metrics: &Metrics) -> Option<String> {
         if let Some(reason) = &*self.stopped.borrow() {
             return Some(format!(
@@ -89,7 +90,7 @@ impl Core {
         ))
     }
 
-    /// Why a node that has joined has no tables yet.
+    /// The message of a node that has joined but has received no tables yet.
     pub(super) fn awaits_leader(&self) -> String {
         format!(
             "this node has joined, and waits for the leader's first entries at {}; \
@@ -98,7 +99,7 @@ impl Core {
         )
     }
 
-    /// The whole view; reads `cluster_nodes`.
+    /// Builds the cluster's status. Reads `cluster_nodes`.
     pub(crate) fn status(&self) -> ClusterStatus {
         let metrics = self.metrics();
         let (voters, voters_reachable, _) = self.quorum(&metrics);
@@ -131,7 +132,7 @@ impl Core {
         }
     }
 
-    /// The leader, if it was heard lately.
+    /// The leader, unless the leader has been silent for too long.
     fn heard_leader(&self, metrics: &Metrics) -> Option<u64> {
         let fresh = self
             .leader_contact(metrics)
@@ -200,13 +201,14 @@ impl Core {
     }
 }
 
-/// Whether a write is worth trying. A leader does not judge itself by the clock: on a busy machine, and before the first answer of
-/// a peer that has just become a voter, the last quorum that openraft tells of is long ago, and a write would succeed.
+/// Whether a write is worth trying. A leader that reaches a quorum ignores `silent`: on a busy machine, or before a new
+/// voter's first answer, openraft reports an old acknowledgement although a write would succeed.
 fn may_be_tried(leads: bool, quorate: bool, silent: Duration) -> bool {
     silent < LEADER_FRESH || quorate && (leads || silent < LEADER_SILENCE)
 }
 
-/// `contact` = age of the last contact, `None` for this node itself. What a silent node is, nobody knows.
+/// The role to show for a member. `contact` is the age of the last contact, or `None` for this node. A silent member is
+/// `unreachable`, whatever its last report said.
 fn role_name(
     leads: bool,
     voter: bool,
@@ -223,7 +225,8 @@ fn role_name(
     }
 }
 
-/// Why writes are refused. Voters that answer can still be too slow to elect a leader, which needs another remedy.
+/// The message for a refused write. Voters that answer may still be too slow to elect a leader, which needs other
+/// advice.
 fn refusal(
     (voters, reachable, quorate): (usize, usize, bool),
     node: u64,

@@ -1,5 +1,4 @@
-//! Opens the log, the state and the snapshots of a data directory, and checks that they belong
-//! together.
+//! Opens the log, the state and the snapshots of a data directory, and checks that all belong to the same node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +15,7 @@ use crate::{
     snapshots::Snapshots,
 };
 
-/// A connection that cannot change `state.db`; its TEMP tables can be written.
+/// Opens a read-only connection to `state.db`. TEMP tables can still be written.
 pub(crate) fn open_reader(layout: &Layout) -> rusqlite::Result<rusqlite::Connection> {
     let flags = rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY
         | rusqlite::OpenFlags::SQLITE_OPEN_NO_MUTEX
@@ -53,13 +52,13 @@ pub(super) async fn open_storage(
         check_cluster(&layout, &cluster_id)?;
         Ok((log, Arc::new(state), Arc::new(snapshots)))
     };
-    // sled panics where its file contradicts itself.
+    // sled panics on an inconsistent file.
     tokio::task::spawn_blocking(open)
         .await
         .map_err(|e| StartError::LogUnreadable(format!("{}: {e}", raft.display())))?
 }
 
-/// How a log names the node to which it belongs.
+/// The text by which a log records the node that owns the log.
 pub(crate) fn owner(identity: &Identity) -> String {
     format!(
         "cluster {} node {} incarnation {}",
@@ -67,7 +66,7 @@ pub(crate) fn owner(identity: &Identity) -> String {
     )
 }
 
-/// Makes the log of a new node: a node that has an identity and no log has lost its disk.
+/// Creates the log of a new node. A later start takes an identity without a log for a lost disk.
 pub(crate) async fn create_log(
     layout: &Layout,
     kind: LogStoreKind,
@@ -79,7 +78,8 @@ pub(crate) async fn create_log(
     log.close().await.map_err(StartError::storage)
 }
 
-/// The rows must be those of the cluster of the `identity` file; a node that has applied nothing yet has none.
+/// Checks that `state.db` belongs to the cluster in the `identity` file. A node that has applied nothing has no cluster
+/// id yet.
 fn check_cluster(layout: &Layout, expected: &str) -> Result<(), StartError> {
     let read = |connection: rusqlite::Connection| {
         connection.query_row("SELECT cluster_id FROM raft_meta", [], |row| row.get(0))
@@ -95,7 +95,8 @@ fn check_cluster(layout: &Layout, expected: &str) -> Result<(), StartError> {
     )))
 }
 
-/// R4: openraft purges its log up to what is applied, which is allowed only up to a snapshot.
+/// Writes a snapshot if the state is ahead of the log (R4). openraft purges the log up to the applied index, which is
+/// allowed only up to a snapshot.
 pub(crate) async fn snapshot_if_ahead(machine: &Machine, log: &LogStore) -> Result<(), StartError> {
     let (applied, _) = machine.applied().map_err(StartError::storage)?;
     if applied > log.last()
@@ -110,8 +111,8 @@ pub(crate) async fn snapshot_if_ahead(machine: &Machine, log: &LogStore) -> Resu
     Ok(())
 }
 
-/// A term is in the log before any of its entries is applied. A node whose log has lost that term
-/// could vote in it a second time, which is harmless only for the sole voter.
+/// Refuses a log whose term is older than the applied state. Such a node has lost its vote and could vote twice in one
+/// term, which is harmless only for the sole voter.
 pub(super) fn refuse_lost_vote(
     log: &LogStore,
     state: &StateMachine,

@@ -1,8 +1,9 @@
-//! Writes from any node: here if this node leads, else at the leader, one hop away.
+//! Executes a write on this node if this node leads, and otherwise forwards the write to the leader.
 //!
-//! *Not leader* and a lost lease are tried again until the deadline. After a broken connection, a lost leader or an unknown outcome
-//! the leader is asked what became of the request; only what it does not know is sent again, with the same request id: the
-//! proposer and apply answer an id that they know from `request_ids`, so nothing is executed twice.
+//! "Not leader" and an expired lease are retried until the deadline. After a broken connection, a lost leader or an
+//! unknown outcome, the node first asks the leader for the request's outcome. Only a request that the leader has not
+//! applied is sent again, with the same id. The proposer and apply look each id up in `request_ids`, so nothing is
+//! executed twice.
 
 use std::time::{Duration, Instant};
 
@@ -31,13 +32,13 @@ enum Attempt {
         leader: u64,
         address: String,
     },
-    /// It may have been executed.
+    /// The request may have been executed.
     Unknown,
-    /// Asked: no entry of it was applied until now.
+    /// The leader was asked, and has not applied the request so far.
     NotApplied,
 }
 
-/// What a writer knows of its request after some attempts.
+/// The knowledge about a request's earlier attempts.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct RequestHistory {
     /// An earlier attempt may have been executed, or may still be.
@@ -45,8 +46,8 @@ pub(crate) struct RequestHistory {
 }
 
 impl RequestHistory {
-    /// The answer, if it decides. A full queue, or a leader that did not come to a repetition, does not undo the first attempt, which
-    /// may wait in the same queue.
+    /// Returns `answer` if the answer is final. A transient refusal, such as a full queue, is not final after an
+    /// uncertain attempt: that attempt may still wait in the same queue.
     pub(crate) fn decide(&mut self, answer: Outcome) -> Option<Outcome> {
         match answer {
             Outcome::Rejected(rejection) if self.maybe_done && rejection.is_transient() => None,
@@ -68,7 +69,7 @@ fn no_answer(request: &Request, started: Instant) -> Outcome {
 }
 
 impl Core {
-    /// One write; see [`crate::Consensus::submit`].
+    /// See [`crate::Consensus::submit`].
     pub(crate) async fn submit(&self, request: Request) -> Outcome {
         if let Op::Sql { text, params, .. } = &request.op {
             let bytes = text.len() + params.iter().map(Value::size).sum::<usize>();
@@ -76,7 +77,7 @@ impl Core {
                 return Outcome::Rejected(Rejection::long_statement(bytes, MAX_STATEMENT_BYTES));
             }
         }
-        // Decided here: a leader of an earlier build would not understand the request.
+        // These checks run here, because a leader of an earlier build would not understand the request.
         if matches!(request.op, Op::FinalizeUpgrade { .. })
             && let Some(reason) = self.status().upgrade_obstacle
         {
@@ -89,7 +90,7 @@ impl Core {
         }
         let started = Instant::now();
         let deadline = started + request.timeout;
-        // Whether to ask what became of it before it is sent again.
+        // `ask`: whether to ask for the request's outcome before sending the request again.
         let (mut known, mut ask) = (RequestHistory::default(), false);
         let mut back_off = FIRST_BACK_OFF;
         loop {
@@ -114,7 +115,7 @@ impl Core {
                     None => ask = true,
                 },
                 Attempt::Unknown => (known.maybe_done, ask) = (true, true),
-                // What is still on its way to a leader has the same request id: it is not executed twice.
+                // An attempt that is still in transit has the same request id, so the write cannot run twice.
                 Attempt::NotApplied => {
                     ask = false;
                     continue;
@@ -202,7 +203,7 @@ impl Core {
         }
     }
 
-    /// Asks the leader what became of a request.
+    /// Asks the leader for the outcome of a request.
     async fn inquire(&self, id: &RequestId, deadline: Instant) -> Attempt {
         let metrics = self.metrics();
         let Some(leader) = metrics.current_leader else {
@@ -238,10 +239,8 @@ impl Core {
         }
     }
 
-    /// On the leader: what became of a request, as of an index that a quorum confirmed after the question. `None` = not applied.
-    ///
-    /// # Errors
-    /// This node does not lead, or cannot tell.
+    /// On the leader: looks up a request's outcome, at a read index that a quorum confirmed after the question. `None`
+    /// = not applied.
     pub(crate) async fn outcome(&self, id: &RequestId) -> Result<Option<Outcome>, String> {
         let index = self.read_index().await?.index;
         self.applied_at_least(index)
@@ -256,8 +255,8 @@ impl Core {
         }))
     }
 
-    /// Waits for the answer to a call to `leader`; `None` = the time is over, or it no longer leads. One that is frozen or cut off may
-    /// never answer, and its successor can.
+    /// Waits for a call to `leader`; `None` = the deadline has passed, or the leader has changed. A frozen or isolated
+    /// leader may never answer, but its successor can.
     pub(super) async fn while_leading<T>(
         &self,
         leader: u64,
@@ -270,18 +269,18 @@ impl Core {
         }
     }
 
-    /// Waits until this node knows another leader than `leader`.
+    /// Waits until the leader that this node knows differs from `leader`.
     pub(super) async fn leader_is_not(&self, leader: Option<u64>) {
         let mut metrics = self.raft.metrics();
         while metrics.borrow_watched().current_leader == leader {
             if metrics.changed().await.is_err() {
-                // openraft has ended: there is no news to come, the caller's deadline decides.
+                // openraft has ended, so the leader will not change; the caller's deadline ends the wait.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// On the leader.
+    /// Executes a request on the leader.
     async fn execute(&self, request: Request) -> ProposerAnswer {
         match request.op {
             Op::ChangeNode { .. } => membership::roles::change(self, request).await,
@@ -295,7 +294,7 @@ impl Core {
         }
     }
 
-    /// A request that another node forwarded: executed here or not at all, never forwarded again.
+    /// Executes a request that another node has forwarded. A request is never forwarded twice.
     pub(crate) async fn execute_forwarded(&self, request: Request) -> pb::ForwardResponse {
         match self.execute(request).await {
             ProposerAnswer::Outcome(outcome) => request::outcome_to(outcome),
@@ -316,7 +315,7 @@ impl Core {
         }
     }
 
-    /// Waits until this node has applied a write and its RUNTIME objects follow it, so that its client reads what it wrote.
+    /// Waits until a committed write is applied and in force on this node, so that the client reads its own write.
     async fn until_live(&self, committed: Committed, deadline: Instant) -> Committed {
         let index = committed.index;
         let mut stopped = self.stopped.subscribe();
@@ -330,7 +329,7 @@ impl Core {
         };
         let live = tokio::select! {
             live = tokio::time::timeout(left(deadline), live) => matches!(live, Ok(Some(()))),
-            // A node that takes no part any more (it may just have been removed) applies nothing.
+            // A node whose consensus has stopped, perhaps by this very removal, applies nothing more.
             _ = stopped.wait_for(Option::is_some) => false,
         };
         let mut warnings = committed.warnings;
@@ -344,7 +343,7 @@ impl Core {
         }
     }
 
-    /// Waits for the index; the `runtime_index` as of then.
+    /// Waits until `index` is applied, and returns the `runtime_index` at that time.
     pub(super) async fn applied_at_least(&self, index: u64) -> Option<u64> {
         let mut applied = self.state.watch();
         let applied = applied

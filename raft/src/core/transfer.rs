@@ -1,4 +1,4 @@
-//! A planned change of leader, asked for at any node.
+//! A planned change of leader, which any node can request.
 
 use std::time::{Duration, Instant};
 
@@ -47,7 +47,7 @@ impl Core {
         }
     }
 
-    /// `None` = nothing was done: try again.
+    /// Forwards the transfer to `leader`. `None` = nothing was done, so the caller may retry.
     async fn ask_for_transfer(
         &self,
         leader: u64,
@@ -86,7 +86,7 @@ impl Core {
         }
     }
 
-    /// Asked by another node: carried out here or not at all.
+    /// Carries out a transfer that another node has forwarded. A transfer is never forwarded twice.
     pub(crate) async fn transfer_forwarded(
         &self,
         question: pb::TransferRequest,

@@ -1,4 +1,4 @@
-//! Requests to close idle connections to a database. They are passed on as they are, like KILL.
+//! Asks the other members to close idle connections to a database. The requests are opaque to consensus.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use quorumsql_proto::peer as pb;
 
 use super::Core;
 
-/// For one request; the sender repeats it.
+/// The time limit of one round of requests; the caller retries.
 const DEADLINE: Duration = Duration::from_secs(1);
 
-/// Carries out what other members ask for, by the name of the database.
+/// Closes this node's idle connections to the named database, on another member's request.
 pub type VacateHandler = Box<dyn Fn(String) -> BoxFuture<'static, ()> + Send + Sync>;
 
 impl Core {
-    /// Asks all other members. If one does not answer, the database server tells the client that connections are left.
+    /// Asks all other members. Failures are ignored: the database server tells the client if connections remain.
     pub(crate) async fn vacate_elsewhere(&self, database: &str) {
         let members = self.status().members;
         let calls = members

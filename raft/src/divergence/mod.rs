@@ -1,5 +1,5 @@
-//! Detects that two nodes have different tables at the same index, and lets the majority decide
-//! which is wrong. A root is one hash over all tables.
+//! Detects that two nodes have different tables at the same index, and lets the majority decide which is wrong. A root
+//! is one hash over all tables.
 //!
 //! ```text
 //!  apply: `expect` or a row contradicts ─┐
@@ -8,12 +8,12 @@
 //!                                                         └─► each voter that is contradicted doubts itself, too
 //! ```
 //!
-//! [`crate::core::inquiry`] asks the voters. An entry that contradicts this node's tables waits for
-//! the verdict:
+//! [`crate::core::inquiry`] asks the voters. An entry that contradicts this node's tables waits for the majority's
+//! decision (the verdict):
 //!
 //! - The majority has this node's root: the leader was wrong, and the entry is applied if it fits.
-//! - The majority has another root: this node saves its tables as `state.db.diverged-<index>` and
-//!   stops consensus. Its process exits with 79 if more than one other voter remains.
+//! - The majority has another root: this node saves its tables as `state.db.diverged-<index>` and stops consensus. The
+//!   process exits with 79 if more than one other voter remains.
 //! - No root has a majority: consensus stops on every node that is asked. The data planes go on.
 
 pub(crate) mod verdict;
@@ -27,10 +27,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::error::StartError;
 
-/// Exit code of a build that does not understand its log.
+/// The exit code of a build that cannot decode an entry of the log.
 pub(crate) const EXIT_UNDECODABLE: u8 = 78;
 
-/// The length of the queue of doubts. Further reports are dropped; their senders repeat them.
+/// The length of the queue of doubts. Further reports are dropped, and the peers repeat the reports.
 const MAX_QUEUED_DOUBTS: usize = 16;
 
 /// Why this process must exit.
@@ -49,7 +49,7 @@ pub(crate) struct Doubt {
     pub(crate) at: u64,
     /// The source and nature of the difference.
     pub(crate) reason: String,
-    /// Receives the verdict if apply is waiting for it. An error is the reason why apply must stop.
+    /// Receives the verdict if apply is waiting. An error is the reason why apply must stop.
     pub(crate) reply: Option<oneshot::Sender<Result<(), String>>>,
 }
 

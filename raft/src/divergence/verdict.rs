@@ -1,20 +1,20 @@
-//! Whose tables are right: a pure function of who has which root.
+//! Decides whose tables are right, as a pure function of the voters' root hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the voters say.
+/// The decision of the majority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
     /// A majority has this node's root.
     Right,
-    /// A majority has this root, which is another one.
+    /// A majority has this different root.
     Wrong(u128),
     /// No root can get a majority any more.
     NoMajority,
 }
 
-/// Counts in every configuration of a joint membership. `roots` holds the voters that have answered, this node included if it votes.
-/// `None` = the others decide.
+/// Looks for a majority in every configuration of a joint membership. `roots` has the voters that have answered,
+/// including this node if it votes. `None` = the missing answers will decide.
 pub(crate) fn decide(
     configurations: &[BTreeSet<u64>],
     own: u128,

@@ -1,4 +1,4 @@
-//! What transactions and large changes need of consensus.
+//! The part of [`Consensus`] that transactions and large changes use.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const ROWS_PER_SECOND: u64 = 5_000;
 const BYTES_PER_SECOND: u64 = 128 << 10;
 
 impl Consensus {
-    /// Starts a transaction on a private copy of this node's tables. Blocks while they are copied.
+    /// Starts a transaction on a private copy of this node's tables. Blocks during the copy.
     ///
     /// # Errors
     /// The cluster's feature level has no transactions, or the tables cannot be copied.
@@ -22,7 +22,7 @@ impl Consensus {
         Draft::open(core.state.path(), core.proposer.validator())
     }
 
-    /// How much longer than a small change `op` may take, by its own size and by that of the tables. Zero for usual sizes.
+    /// The extra timeout for `op`, from the sizes of the change and of the tables. Zero for usual sizes.
     pub fn extra_time(&self, op: &Op) -> Duration {
         let bytes = match op {
             Op::Sql { text, params, .. } => {
@@ -37,7 +37,8 @@ impl Consensus {
         .min(MAX_TIMEOUT)
     }
 
-    /// Waits until the entry at `index`, which has loaded `modules`, is in force on all members. Returns the ids of those that did not confirm it in time.
+    /// Waits until the entry at `index`, which has loaded `modules`, is in force on all members. Returns the ids of the
+    /// members that did not confirm in time.
     pub async fn wait_for_members(
         &self,
         index: u64,

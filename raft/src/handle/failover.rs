@@ -16,13 +16,14 @@ impl Consensus {
         self.inner.core.leadership.subscribe()
     }
 
-    /// How long ago a quorum confirmed this node as the leader of `term`. `None` = it must not act as leader: it is none, it is handing
-    /// over, or the confirmation is older than 0.8 of the leader lease.
+    /// The time since a quorum confirmed this node as the leader of `term`. `None` = this node must not act as leader:
+    /// another node leads, a transfer has begun, or the confirmation is older than 0.8 of the leader lease.
     pub fn confirmed_leader(&self, term: u64) -> Option<Duration> {
         self.inner.core.confirmed_leader(term)
     }
 
-    /// On the leader: takes all locks that it does not hold, in one entry, and returns their token.
+    /// On the leader: takes all failover locks that this node does not hold, in one entry, and returns the fencing
+    /// token.
     ///
     /// # Errors
     /// `Refused` if a lock has a higher token than `expected_token`.
@@ -38,10 +39,11 @@ impl Consensus {
         .await
     }
 
-    /// On the leader: commits a decision. It is never forwarded or sent again. Dropping the future does not undo it.
+    /// On the leader: commits a failover decision, which is never forwarded or retried. Dropping the future does not
+    /// undo the decision.
     ///
     /// # Errors
-    /// It is not known to be in the log. A decision that the log rejected has a receipt.
+    /// The decision is not known to be in the log. A decision that apply has rejected gives a receipt, not an error.
     pub async fn decide(
         &self,
         actor: String,
@@ -52,7 +54,7 @@ impl Consensus {
         self.receipt(&id).ok_or(ProposalError::Unknown)
     }
 
-    /// What this node's audit says of the decision with this id.
+    /// Looks the decision with this id up in this node's `failover_decisions`.
     pub fn receipt(&self, id: &str) -> Option<Receipt> {
         let found = self
             .inner
@@ -74,7 +76,7 @@ impl Consensus {
         .ok()?
     }
 
-    /// Says who answers such calls here. The first call counts.
+    /// Installs the handler for other members' failover calls. Later calls of this method are ignored.
     pub fn answer_failover_by(&self, handler: FailoverHandler) {
         let _ = self.inner.core.failover.set(handler);
     }

@@ -1,4 +1,4 @@
-//! What `node` holds of consensus: one cheap handle, three outcomes, no type of openraft.
+//! [`Consensus`], the handle through which the node uses this crate. The handle exposes no type of openraft.
 
 mod changes;
 mod failover;
@@ -34,8 +34,8 @@ use crate::{
     status::{ClusterStatus, LogStatus},
 };
 
-/// Consensus of this node. Cheap to clone; all clones are one. When the last is dropped without [`Consensus::shutdown`], this node
-/// is gone as if it had been killed.
+/// The handle of this node's consensus. Clones share one instance. Dropping the last clone without
+/// [`Consensus::shutdown`] stops consensus as abruptly as a kill.
 #[derive(Clone)]
 pub struct Consensus {
     inner: Arc<Inner>,
@@ -43,7 +43,7 @@ pub struct Consensus {
 
 struct Inner {
     core: Arc<Core>,
-    /// Own threads: a data plane that uses every core must not cost a leader its heartbeat. `None` after the end.
+    /// The separate runtime of consensus; `None` after shutdown.
     runtime: Mutex<Option<Runtime>>,
     handle: Handle,
 }
@@ -52,7 +52,7 @@ impl Consensus {
     /// Opens the data directory, listens for peers and takes part in the cluster.
     ///
     /// # Errors
-    /// Nothing runs when it fails.
+    /// See [`StartError`]. After an error, no task is left running.
     pub async fn start(
         options: RaftOptions,
         validator: Arc<dyn Validator>,
@@ -92,12 +92,13 @@ impl Consensus {
         }
     }
 
-    /// Who this node is.
+    /// The cluster, id and name of this node.
     pub fn identity(&self) -> Identity {
         self.inner.core.identity.clone()
     }
 
-    /// One write: executed on the leader, exactly once per request id, answered after it is applied and live here.
+    /// Executes a write on the leader, exactly once for each request id. Returns when the write is applied and in force
+    /// on this node.
     ///
     /// Dropping the future does not undo the write.
     pub async fn submit(&self, request: Request) -> Outcome {
@@ -115,7 +116,7 @@ impl Consensus {
     /// Makes a following read of this node's tables as fresh as `level` demands.
     ///
     /// # Errors
-    /// `Linearizable` without a confirming leader.
+    /// The level is `Linearizable`, and no leader has confirmed the read.
     pub async fn barrier(
         &self,
         level: ReadLevel,
@@ -125,10 +126,7 @@ impl Consensus {
         mark.await.unwrap_or_else(|_| Err(ended()))
     }
 
-    /// A read-only connection to the replicated tables; TEMP tables may be written.
-    ///
-    /// # Errors
-    /// Of SQLite.
+    /// Opens a read-only connection to the replicated tables. TEMP tables may be written.
     pub fn reader(&self) -> Result<rusqlite::Connection, rusqlite::Error> {
         core::open_reader(&self.inner.core.layout)
     }
@@ -143,7 +141,8 @@ impl Consensus {
         self.inner.core.state.watch()
     }
 
-    /// Said by `node::runtime` when the objects of this `runtime_index` are swapped in. From the first call on, writes wait for it.
+    /// Reports that the configuration of this `runtime_index` is in force. From the first call on, writes wait for such
+    /// a report.
     pub fn runtime_live(&self, index: u64) {
         self.inner.core.live.send_if_modified(|live| {
             let newer = live.is_none_or(|live| live < index);
@@ -154,12 +153,13 @@ impl Consensus {
         });
     }
 
-    /// Names the modules whose committed rows this node cannot build. Call it before [`Self::runtime_live`].
+    /// Names the modules whose committed rows this node cannot put in force. Must be called before
+    /// [`Self::runtime_live`].
     pub fn set_unbuilt_modules(&self, modules: Vec<String>) {
         *self.inner.core.unbuilt_modules.lock() = modules;
     }
 
-    /// The cluster as this node sees it; never waits for others.
+    /// This node's view of the cluster. Never waits for other nodes.
     pub fn status(&self) -> ClusterStatus {
         self.inner.core.status()
     }
@@ -169,7 +169,8 @@ impl Consensus {
         self.inner.core.log.status()
     }
 
-    /// Waits until this process has to end: it does not understand its log, or a majority contradicts its tables.
+    /// Waits until this process must exit, because the build cannot decode the log or a majority contradicts the
+    /// tables.
     pub async fn must_leave(&self) -> Leave {
         let mut leaving = self.inner.core.divergence.leaving();
         match leaving
@@ -182,10 +183,10 @@ impl Consensus {
         }
     }
 
-    /// A token with which one node may join until `ttl` has passed.
+    /// Creates a token with which one node may join until `ttl` has passed.
     ///
     /// # Errors
-    /// As [`Self::submit`]; an unknown outcome is an error too, its token may be stored but is known to nobody.
+    /// As for [`Self::submit`]. An unknown outcome is an error too: the token may be stored, but nobody has the secret.
     pub async fn create_join_token(
         &self,
         voter: bool,
@@ -220,17 +221,17 @@ impl Consensus {
         }
     }
 
-    /// What all members have in common and strangers cannot know; `None` on a learner that joined
-    /// through an earlier build.
+    /// A secret that all members share and clients cannot know. `None` on a learner that joined through an earlier
+    /// build.
     #[must_use]
     pub fn login_secret(&self) -> Option<String> {
         crate::network::login_secret::load(&self.inner.core.layout)
     }
 
-    /// Makes another voter the leader: `to`, or the one that is furthest. Waits until it leads.
+    /// Transfers leadership to `to`, or else to the voter with the longest log, and waits until another node leads.
     ///
     /// # Errors
-    /// `to` is no voter or does not answer, nobody leads, or the answer did not come in time.
+    /// `to` is not a voter or does not answer, there is no leader, or the time is over.
     pub async fn transfer_leadership(
         &self,
         to: Option<u64>,
@@ -240,7 +241,7 @@ impl Consensus {
         done.await.unwrap_or_else(|_| Err(ended()))
     }
 
-    /// Before a planned stop: this node hands leadership over if it has it, and does not stand for election any more.
+    /// Prepares a planned stop: transfers leadership if this node leads, and stops standing for election.
     pub async fn stand_down(&self) {
         if self
             .spawn(|core| async move { core.stand_down().await })
@@ -251,8 +252,9 @@ impl Consensus {
         }
     }
 
-    /// As [`Self::shutdown`], but waits until nothing here writes to the data directory any more, however long the disk takes: then
-    /// another process may open it. [`Self::reader`] goes on working, and shows what that one applies.
+    /// Like [`Self::shutdown`], but waits until this process has stopped writing to the data directory, however long
+    /// the disk takes. Another process may then open the directory. [`Self::reader`] keeps working, and shows that
+    /// process's changes.
     pub async fn release(&self) {
         let Some(runtime) = self.inner.runtime.lock().take() else {
             return;
@@ -265,7 +267,7 @@ impl Consensus {
                 core.shutdown().await;
                 let _closed_before = core.log.close().await;
             });
-            // This waits for an entry that is being applied.
+            // Dropping the runtime waits for an entry that is being applied.
             drop(runtime);
         });
         if ended.await.is_err() {
@@ -296,7 +298,7 @@ impl Consensus {
         runtime.shutdown_background();
     }
 
-    /// Starts `work` on the runtime of consensus. The task fails if it panics or the runtime ends.
+    /// Starts `work` on the runtime of consensus. The task fails if `work` panics or the runtime ends.
     fn spawn<F>(&self, work: impl FnOnce(Arc<Core>) -> F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
@@ -315,7 +317,7 @@ impl Consensus {
         &self.inner.core
     }
 
-    /// Runs on the threads of consensus and waits.
+    /// Runs `work` on the runtime of consensus, and waits for the result.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -332,5 +334,5 @@ impl Drop for Inner {
     }
 }
 
-/// For `create_join_token`, whose caller gives no deadline.
+/// The timeout of `create_join_token`, whose caller gives no deadline.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Calls between members that bypass the log, and the handlers that answer them on this node.
+//! Calls between members that bypass the log, and this node's handlers for such calls.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,11 +11,11 @@ use super::Consensus;
 use crate::status::MemberStatus;
 
 impl Consensus {
-    /// The configurations of the other nodes, asked for now; one that does not answer within `timeout` is absent. Blocks.
+    /// Fetches the configuration state of the other nodes, omitting nodes that do not answer within `timeout`. Blocks.
     pub fn config_of_peers(&self, timeout: Duration) -> Vec<NodeConfig> {
         let (answer, found) = std::sync::mpsc::sync_channel(1);
         self.spawn(|core| async move {
-            // The caller has gone when the answers took longer than it waits.
+            // The receiver is gone if the caller has timed out.
             let _ = answer.send(core.config_of_peers(timeout).await);
         });
         found.recv_timeout(2 * timeout).unwrap_or_default()
@@ -35,15 +35,15 @@ impl Consensus {
         .await
     }
 
-    /// Says who answers such questions here. The first call counts.
+    /// Installs the handler for [`Self::stats_of`]. Later calls of this method are ignored.
     pub fn stats_by(&self, handler: core::StatsHandler) {
         let _ = self.inner.core.stats_handler.set(handler);
     }
 
-    /// Sends another member a piece of a batch file, or asks it for one.
+    /// Sends a piece of a batch file to another member, or requests a piece.
     ///
     /// # Errors
-    /// The member's own, or it did not answer within `limit`.
+    /// The member returned an error, or did not answer within `limit`.
     pub async fn call_batch(
         &self,
         member: &MemberStatus,
@@ -77,7 +77,7 @@ impl Consensus {
         })?
     }
 
-    /// Says who answers such calls here. The first call counts.
+    /// Installs the handler for [`Self::call_batch`]. Later calls of this method are ignored.
     pub fn batches_by(&self, handler: core::BatchHandler) {
         let _ = self.inner.core.batch_handler.set(handler);
     }
@@ -89,12 +89,12 @@ impl Consensus {
             .await;
     }
 
-    /// Says who closes them here. The first call counts.
+    /// Installs the handler for [`Self::vacate_elsewhere`]. Later calls of this method are ignored.
     pub fn vacate_by(&self, handler: VacateHandler) {
         let _ = self.inner.core.vacate_handler.set(handler);
     }
 
-    /// Passes a client's request to end what runs for another one on to the member in `slot`.
+    /// Forwards a client's KILL or cancel request to the member in `slot`.
     pub async fn kill_at(&self, slot: u8, request: KillRequest) -> KillOutcome {
         let answer = self.spawn(|core| async move { core.kill_at(slot, request).await });
         answer.await.unwrap_or(KillOutcome::NoSession)
@@ -110,7 +110,7 @@ impl Consensus {
         search.await.unwrap_or_default()
     }
 
-    /// Says who carries out such requests here. The first call counts.
+    /// Installs the handler for forwarded KILL and cancel requests. Later calls of this method are ignored.
     pub fn kill_by(&self, handler: KillHandler) {
         let _ = self.inner.core.killer.set(handler);
     }

@@ -9,10 +9,10 @@ use super::{Consensus, ended};
 use crate::{error::StartError, membership::rotation, recovery::backup};
 
 impl Consensus {
-    /// A backup of what is applied here, as a file without a name. Blocks its caller, but no write.
+    /// Writes a backup of the applied state to an unlinked file. Blocks the caller, but no writes.
     ///
     /// # Errors
-    /// Storage fails, or the rows do not have their hashes.
+    /// Storage fails, or the rows do not match the stored hashes.
     pub fn backup(&self) -> Result<File, StartError> {
         let core = &self.inner.core;
         backup::unnamed(
@@ -21,7 +21,7 @@ impl Consensus {
         )
     }
 
-    /// The chain that peers are shown now, and the authorities by which they are judged.
+    /// The certificate chain that this node presents to peers, and the authorities that this node trusts.
     #[must_use]
     pub fn peer_certificates(
         &self,
@@ -32,15 +32,15 @@ impl Consensus {
     /// Reads `ca.pem`, `peer-cert.pem` and `peer-key.pem` again.
     ///
     /// # Errors
-    /// Peers would refuse them; the former ones stay in use.
+    /// Peers would refuse the new files. The previous certificate stays in use.
     pub fn reload_peer_tls(&self) -> Result<(), StartError> {
         self.inner.core.tls.reload()
     }
 
-    /// Gives this node a new key for its peers, and returns the index from which on the old one is refused.
+    /// Gives this node a new peer key, and returns the index from which the old key is refused.
     ///
     /// # Errors
-    /// As [`Self::submit`], or a member does not answer. The node has a key that all accept in any case.
+    /// As for [`Self::submit`], or a member does not answer. Even then, the node keeps a key that all members accept.
     pub async fn rotate_peer_key(&self, origin: Origin) -> Result<u64, Rejection> {
         let done = self.spawn(|core| async move { rotation::rotate(&core, origin).await });
         done.await.unwrap_or_else(|_| Err(ended()))

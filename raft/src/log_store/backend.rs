@@ -1,23 +1,23 @@
-//! What a store must do to hold the log, and how an entry is cut into rows.
+//! The interface of a storage engine for the log, and checksums for stored values.
 //!
-//! All calls that change something come from the one writer thread; a backend never flushes by itself.
+//! Only the writer thread calls the methods that change something. A backend never flushes unasked.
 
 use std::{io, ops::Range, sync::Arc};
 
 /// A key of the small values beside the entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum MetaKey {
-    /// Last vote.
+    /// The last vote.
     Vote,
-    /// Last purged log id.
+    /// The last purged log id.
     Purged,
-    /// Last known committed log id.
+    /// The last log id that is known to be committed.
     Committed,
-    /// Format of the store: 1.
+    /// The version of the store's format: 1.
     Format,
     /// Cluster, node and incarnation to which the log belongs.
     Identity,
-    /// How often the store was made durable.
+    /// The number of flushes so far; see [`super::witness`].
     DurablePoints,
 }
 
@@ -34,11 +34,11 @@ impl MetaKey {
     }
 }
 
-/// An entry found at open.
+/// An entry as read from the backend.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Scanned {
     pub(crate) index: u64,
-    /// The encoded entry, or what is wrong with it.
+    /// The encoded entry, or a description of the damage.
     pub(crate) bytes: Result<Vec<u8>, String>,
 }
 
@@ -52,31 +52,32 @@ impl Scanned {
     }
 }
 
-/// Holds entries by index. Errors are final: the caller stops at the first one.
+/// A storage engine that holds entries by index. The caller stops for good at the first error.
 pub(crate) trait Backend: Send {
     /// Adds entries in order.
     fn append(&mut self, entries: &[(u64, bytes::Bytes)]) -> io::Result<()>;
 
-    /// Removes all entries after `index`, the last one first; `None` removes all.
+    /// Removes all entries after `index`, starting with the last; `None` removes all entries.
     fn truncate_after(&mut self, index: Option<u64>) -> io::Result<()>;
 
-    /// Removes the oldest rows of the entries up to `index`, and says how many: fewer than `most` = none is left. They may come back after
-    /// a crash: the durable `purged` mark hides them.
+    /// Removes at most `most` of the oldest rows up to `index`, and returns the count. A count below `most` means that
+    /// no row is left. Removed rows may reappear after a crash, but stay hidden by the durable `purged` mark.
     fn purge(&mut self, index: u64, most: usize) -> io::Result<usize>;
 
     /// Sets a small value.
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> io::Result<()>;
 
-    /// Makes everything before it durable.
+    /// Makes all earlier writes durable. Messages call such a flush a "durable point".
     fn sync(&mut self) -> io::Result<()>;
 
-    /// Reads a small value; one that fails its checksum is an error.
+    /// Reads a small value. A wrong checksum is an error.
     fn meta(&mut self, key: MetaKey) -> io::Result<Option<Vec<u8>>>;
 
-    /// Shows all entries from `from` on, in order, intact or not, one at a time: a log may be larger than memory should hold.
+    /// Visits all entries from `from` on in order, including damaged entries. Entries come one at a time, because the
+    /// log may not fit in memory.
     fn scan(&mut self, from: u64, visit: &mut dyn FnMut(Scanned)) -> io::Result<()>;
 
-    /// Makes files durable that the store wrote outside of what [`Self::sync`] covers, and counts them: none is expected.
+    /// Syncs and counts the files that [`Self::sync`] does not cover. No such file is expected.
     fn sync_strays(&mut self) -> io::Result<usize> {
         Ok(0)
     }
@@ -91,14 +92,14 @@ pub(crate) trait BackendReader: Send + Sync {
     fn read(&self, range: Range<u64>) -> io::Result<Vec<(u64, Vec<u8>)>>;
 }
 
-/// CRC32 before the value.
+/// Prefixes `value` with its CRC32.
 pub(crate) fn seal(value: &[u8]) -> Vec<u8> {
     let mut sealed = crc32fast::hash(value).to_be_bytes().to_vec();
     sealed.extend_from_slice(value);
     sealed
 }
 
-/// The value, if its CRC32 is right.
+/// Strips the CRC32 that [`seal`] has added; `None` if the checksum is wrong.
 pub(crate) fn unseal(sealed: &[u8]) -> Option<&[u8]> {
     let (crc, value) = sealed.split_first_chunk::<4>()?;
     (crc32fast::hash(value) == u32::from_be_bytes(*crc)).then_some(value)

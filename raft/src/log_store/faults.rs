@@ -1,7 +1,7 @@
-//! A disk that fails when a test says so, in debug builds only.
+//! Injects disk faults for tests, in debug builds only.
 //!
-//! The file `fault` beside the log is looked at before each durable point: `errno 5` makes it fail with EIO, `delay 10000` makes
-//! it last ten seconds, or until the file says something else.
+//! The file `fault` beside the log is read before each flush. `errno 5` fails the flush with EIO. `delay 10000` makes
+//! the flush last ten seconds, or until the file changes.
 
 use std::{
     io,
@@ -14,7 +14,7 @@ use std::{
 use super::backend::{Backend, BackendReader, MetaKey, Scanned};
 use crate::own_file;
 
-/// Processes under test have it; a node of an operator never looks for the file.
+/// The environment variable that enables faults. Without the variable, a node never reads the file.
 const ENABLED: &str = "QUORUMSQL_STORAGE_FAULTS";
 
 /// The backend, with faults if this process is under test.

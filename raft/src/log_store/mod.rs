@@ -1,11 +1,11 @@
-//! The Raft log: entries, vote and commit mark, durable before anybody is told so.
+//! The Raft log: entries, vote and commit mark. Entries and votes are durable before being acknowledged.
 //!
 //! ```text
 //! openraft ─► LogStore ─► in-memory tail (readable at once) ─► queue ─► writer thread ─► Backend (sled | sqlite) ─► disk
-//!                                                                           └─► callbacks, Progress (R2 waits for it)
+//!                                                                           └─► callbacks, Progress (apply waits for it, R2)
 //! ```
-//! Writes of vote and log are strictly ordered: one queue, one thread. The newest 32 MiB are read from memory, older entries from
-//! the backend. Any error is final for this node's part in consensus.
+//! Writes of vote and log are strictly ordered: one queue, one thread. The newest 32 MiB are read from memory, older
+//! entries from the backend. Any error stops consensus on this node.
 
 mod backend;
 #[cfg(debug_assertions)]
@@ -46,7 +46,7 @@ use crate::{
     type_config::{Entry, LogId, TypeConfig, Vote},
 };
 
-/// The log of this node. Clones are one log.
+/// The log of this node. Clones share one log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     shared: Arc<SharedLog>,
@@ -55,18 +55,19 @@ pub(crate) struct LogStore {
 
 struct SharedLog {
     state: Mutex<LogTail>,
-    /// `None` = the log is closed: a reader would keep its files locked.
+    /// Reads the entries that are no longer in memory. `None` after `close`, because a reader would keep the files
+    /// locked.
     older: Mutex<Option<Arc<dyn BackendReader>>>,
     progress: watch::Receiver<Progress>,
 }
 
 impl LogStore {
-    /// How far the log is durable, for R2 and for the supervisor.
+    /// Watches how far the log is durable (for R2), and whether the writer has failed.
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.writer.progress()
     }
 
-    /// For how long the durable point under way has lasted.
+    /// The duration of the flush that is under way; zero if there is none.
     pub(crate) fn busy_for(&self) -> Duration {
         self.writer.busy_for()
     }
@@ -76,7 +77,8 @@ impl LogStore {
         self.shared.state.lock().log_bytes()
     }
 
-    /// Up to which index the log should be purged, given what a snapshot holds: what is older than the newest 32 MiB.
+    /// The index up to which the log should be purged: entries that are in the `snapshot` and older than the newest 32
+    /// MiB.
     pub(crate) fn surplus(&self, snapshot: u64) -> Option<u64> {
         self.shared.state.lock().surplus(snapshot)
     }
@@ -155,7 +157,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .await
     }
 
-    /// Never beyond what the log holds (R3): the mark is not flushed with the entries that it names.
+    /// Caps the commit mark at the end of the log (R3), because the mark is not flushed together with the entries.
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
         let state = self.shared.state.lock();
         Ok(state.committed.min(state.last))

@@ -1,4 +1,4 @@
-//! Opens or creates the log, checks whose it is, and verifies its entries.
+//! Opens or creates the log, checks the owner, and verifies the entries.
 
 use std::{
     io,
@@ -20,7 +20,7 @@ use super::{
 const FORMAT: &[u8] = b"1";
 
 impl LogStore {
-    /// Opens the log under `raft/`, verifying every entry, or makes it. `owner` must equal what an earlier open wrote.
+    /// Opens and verifies the log under `raft/`, or creates a new log. `owner` must match the stored owner.
     pub(crate) fn open(
         directory: &Path,
         kind: LogStoreKind,
@@ -37,8 +37,8 @@ impl LogStore {
             .map_err(|error| at(&path, error))
     }
 
-    /// The same for a node that has had a log; `None` = it is gone, blank or cut short. It stays so: with a new one, the node would
-    /// vote as if it had never acknowledged anything.
+    /// Opens the log of a node that has had one. `None` = the log is missing, blank or truncated. No new log is
+    /// created, because the node would then vote as if it had never acknowledged anything.
     pub(crate) fn reopen(
         directory: &Path,
         kind: LogStoreKind,
@@ -49,7 +49,7 @@ impl LogStore {
         })
     }
 
-    /// As [`Self::reopen`], only to be read: also what is left of a log that was cut short.
+    /// Like [`Self::reopen`], but also accepts a truncated log. The result must only be read.
     pub(crate) fn salvage(
         directory: &Path,
         kind: LogStoreKind,
@@ -82,7 +82,7 @@ impl LogStore {
             .map_err(|error| at(&path, error))
     }
 
-    /// Reads what `backend` holds; `run` makes the writer's loop run.
+    /// Loads the log from `backend`. `run` starts the writer's loop.
     pub(crate) fn recover(
         mut backend: Box<dyn Backend>,
         owner: &str,
@@ -126,10 +126,10 @@ fn read_meta<M: Message + Default>(
         .map_err(|e| StartError::Storage(format!("raft log, {}: {e}", key.name())))
 }
 
-/// Reads every entry after the purged mark, keeping the newest in memory. Only the last one may be damaged: its write was under way
-/// when the node died, so it was never acknowledged, and it is removed.
+/// Reads every entry after the purged mark, and keeps the newest in memory. Only the last entry may be damaged: that
+/// write was interrupted by a crash and never acknowledged, so the entry is removed.
 fn load_entries(backend: &mut dyn Backend, state: &mut LogTail) -> Result<(), StartError> {
-    // A log that was never purged begins where its first entry was put.
+    // A log that was never purged may begin at any index.
     let mut expected = state.purged.map(|id| id.index + 1);
     let mut wrong: Option<(u64, String)> = None;
     let mut refused = None;
@@ -140,7 +140,7 @@ fn load_entries(backend: &mut dyn Backend, state: &mut LogTail) -> Result<(), St
             return;
         }
         if wrong.is_some() || row.index != index {
-            // Something follows what is damaged or missing.
+            // An entry follows a damaged or missing entry, so the damage is not just a torn end.
             refused = Some(
                 wrong
                     .take()
@@ -178,7 +178,7 @@ fn load_entries(backend: &mut dyn Backend, state: &mut LogTail) -> Result<(), St
     Ok(())
 }
 
-/// Where a log of this kind is under `raft/`.
+/// The path of a log of this kind under `raft/`.
 fn place(directory: &Path, kind: LogStoreKind) -> Result<PathBuf, StartError> {
     let (sled, sqlite) = (directory.join("log"), directory.join("log.sqlite"));
     let (path, other, name) = match kind {
@@ -205,7 +205,7 @@ fn open_backend(path: &Path, kind: LogStoreKind) -> Result<Box<dyn Backend>, Sta
     Ok(backend)
 }
 
-/// `None` = it has lost its end.
+/// Wraps `backend` in the check for a lost end; `None` = the log is truncated.
 fn witnessed(
     backend: Box<dyn Backend>,
     directory: &Path,
@@ -215,7 +215,7 @@ fn witnessed(
         .map(|backend| Box::new(backend) as _))
 }
 
-/// A log belongs to one node of one cluster for ever.
+/// Records `owner` in a new log, or checks the owner of an existing log. The owner never changes.
 fn check_owner(backend: &mut dyn Backend, owner: &str) -> Result<(), StartError> {
     match backend.meta(MetaKey::Format).map_err(storage)? {
         None => {
@@ -250,7 +250,7 @@ fn storage(e: io::Error) -> StartError {
     }
 }
 
-/// The same error with the place of the log.
+/// Adds the log's path to the message of `error`.
 fn at(path: &Path, error: StartError) -> StartError {
     match error {
         StartError::Storage(text) => StartError::Storage(format!("{}: {text}", path.display())),

@@ -18,10 +18,10 @@ use crate::{
 
 use super::{BackendReader, SharedLog, backend::damaged};
 
-/// One read for replication returns at most this much, and at least one entry.
+/// The size limit of one read for replication. A larger single entry is still returned.
 pub(super) const READ_BYTES: usize = 1 << 20;
 
-/// Reads the log and the vote; any number of them.
+/// A reader of the log and the vote. Any number of readers may exist.
 #[derive(Clone)]
 pub(crate) struct LogReader {
     pub(super) shared: Arc<SharedLog>,
@@ -49,7 +49,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
 }
 
 impl LogReader {
-    /// Everything that the log holds of `wanted`; with a limit, at least one entry and then whole entries up to it.
+    /// Reads the entries of `wanted` that the log has, up to `max_bytes`, but at least one entry.
     async fn read(&self, wanted: Range<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let (older, newer) = {
             let state = self.shared.state.lock();
@@ -89,7 +89,7 @@ impl LogReader {
     }
 }
 
-/// Entries from the backend, in steps, until the limit; `true` = the whole range.
+/// Reads entries from the backend, up to `max_bytes`. The flag is `true` if the whole range was read.
 fn read_older(
     reader: &dyn BackendReader,
     range: Range<u64>,

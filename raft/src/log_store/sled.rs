@@ -1,17 +1,16 @@
 //! The log in sled 0.34.7.
 //!
 //! sled alone does not survive a power loss, so this backend keeps these rules:
-//! - The version is exact and the segment size stays at its default: sled refuses to open a store
-//!   that was written with another one. Background flushes are off.
-//! - sled never syncs its files' names, so `conf`, `db`, `blobs/`, the directory and its parent are
-//!   synced after opening.
-//! - sled's flush calls `sync_file_range`, never `fsync`. A durable point is therefore a flush and
-//!   then `fdatasync` on a descriptor of our own. Only the writer thread makes one.
-//! - sled puts large values into `blobs/` without any sync. Entries are therefore split into rows of
-//!   at most 4 KiB, keyed by `(index, part)`; the first row has the length and a checksum.
+//! - The version is exact and the segment size stays at its default: sled refuses to open a store that was written with
+//!   another size. Background flushes are off.
+//! - sled never syncs its files' names, so `conf`, `db`, `blobs/`, the directory and its parent are synced after
+//!   opening.
+//! - sled's flush calls `sync_file_range`, never `fsync`. `sync` therefore follows the flush with `fdatasync` on a
+//!   descriptor of our own. Only the writer thread calls `sync`.
+//! - sled puts large values into `blobs/` without any sync. Entries are therefore split into rows of at most 4 KiB,
+//!   keyed by `(index, part)`; the first row has the length and a checksum.
 //! - `blobs/` must be empty at opening. A file found there after a purge is synced and reported.
-//! - The tree `log` holds the entries. The tree `meta` holds the vote, the marks and the owner,
-//!   each with a checksum.
+//! - The tree `log` holds the entries. The tree `meta` holds the vote, the marks and the owner, each with a checksum.
 
 use std::{
     fs::{self, File},
@@ -28,22 +27,22 @@ use bytes::Bytes;
 use super::backend::{Backend, BackendReader, MetaKey, Scanned, damaged, seal, unseal};
 use crate::own_file;
 
-/// No stored value is larger.
+/// The largest stored value.
 const PART_BYTES: usize = 4096;
-/// Total length u32, number of parts u16, CRC32 of the whole u32: before the data of the first part. The term stands in the
-/// entry itself, under the same checksum.
+/// The header of an entry's first part: total length (u32), number of parts (u16) and CRC32 of the whole entry (u32).
+/// The checksum also covers the term, which is inside the entry.
 const HEADER_BYTES: usize = 10;
-/// How long the previous owner of the store may take to let go of it.
+/// How long to wait for the previous owner to release the store's lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 const LOCK_RETRY: Duration = Duration::from_millis(20);
-/// An entry that announces more is damaged; the largest that is written is far below.
+/// The size limit of an entry, far above the largest entry that the proposer writes.
 const MAX_ENTRY_BYTES: usize = 16 << 20;
 
 pub(crate) struct SledBackend {
     db: sled::Db,
     log: sled::Tree,
     meta: sled::Tree,
-    /// Own descriptor of sled's file, for the durable point.
+    /// Our own descriptor of sled's file, for `fdatasync`.
     file: File,
     blobs: PathBuf,
 }
@@ -132,7 +131,7 @@ impl Backend for SledBackend {
         gather(self.log.range(key(from, 0)..), visit)
     }
 
-    /// A blob is not made durable by the durable point; none is expected, since no value exceeds 4 KiB.
+    /// Syncs sled's blobs, which `sync` does not cover. No blob is expected, because no value exceeds 4 KiB.
     fn sync_strays(&mut self) -> io::Result<usize> {
         let mut found = 0;
         for blob in fs::read_dir(&self.blobs)? {
@@ -178,7 +177,7 @@ fn key(index: u64, part: u16) -> [u8; 10] {
     key
 }
 
-/// The rows of one entry: the first begins with its header.
+/// Splits an entry into rows. The first row begins with the header.
 fn split(bytes: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     if bytes.len() > MAX_ENTRY_BYTES {
         return Err(damaged(format!(
@@ -200,7 +199,7 @@ fn split(bytes: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         .collect())
 }
 
-/// Puts the rows of each entry together again.
+/// Reassembles each entry from its rows.
 fn gather(rows: sled::Iter, visit: &mut dyn FnMut(Scanned)) -> io::Result<()> {
     let mut parts: Vec<sled::IVec> = Vec::new();
     let mut current = None;
@@ -272,7 +271,8 @@ fn parse_header(head: &[u8]) -> Option<(u32, u16, u32, &[u8])> {
     ))
 }
 
-/// Opens the store. sled gives up its lock when its last thread ends, a little after the owner has let go: wait for it.
+/// Opens the store, waiting for the lock. sled releases the lock when its last thread ends, shortly after the previous
+/// owner has closed the store.
 fn open_db(directory: &Path) -> io::Result<sled::Db> {
     let config = sled::Config::new()
         .path(directory)
@@ -291,7 +291,8 @@ fn open_db(directory: &Path) -> io::Result<sled::Db> {
     }
 }
 
-/// sled writes a snapshot of its page table at each start. One that a full disk or a crash has left unfinished it would read as damage.
+/// Removes unfinished snapshots of sled's page table. sled writes such a snapshot at each start, and would report the
+/// leftover of a crash or a full disk as damage.
 fn remove_unfinished_snapshots(directory: &Path) -> io::Result<()> {
     let files = fs::read_dir(directory)
         .into_iter()
@@ -316,7 +317,7 @@ fn refuse_blobs(blobs: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes the store's files and their names durable: sled never does.
+/// Syncs the store's files and directory entries, which sled never does.
 fn sync_names(directory: &Path) -> io::Result<()> {
     for name in ["conf", "db", "blobs"] {
         own_file::open(directory.join(name))?.sync_all()?;
@@ -329,7 +330,7 @@ fn sync_names(directory: &Path) -> io::Result<()> {
 
 fn from_sled(e: sled::Error) -> io::Error {
     match e {
-        // sled reports a store that another process has locked as `Other`; only the text tells.
+        // sled reports a store that another process has locked as `Other`; only the message reveals the cause.
         sled::Error::Io(e) if e.to_string().starts_with("could not acquire lock") => {
             io::Error::new(io::ErrorKind::ResourceBusy, e)
         }

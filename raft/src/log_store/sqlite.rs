@@ -1,4 +1,4 @@
-//! The log in one SQLite file: WAL, synchronous=FULL; a durable point is a COMMIT.
+//! The log in one SQLite file, in WAL mode with `synchronous=FULL`. A flush is a COMMIT.
 
 use std::{fs, io, ops::Range, path::Path, sync::Arc};
 
@@ -16,7 +16,6 @@ pub(crate) struct SqliteBackend {
 }
 
 impl SqliteBackend {
-    /// Opens or creates the file.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
@@ -30,7 +29,8 @@ impl SqliteBackend {
             )
             .map_err(from_sqlite)?;
         let reading = Connection::open(path).map_err(from_sqlite)?;
-        // SQLite has synced the file itself. To open and close it here would end this process's locks on it.
+        // SQLite has synced the file already. Opening and closing the file here would release this process's POSIX
+        // locks.
         if let Some(parent) = path.parent() {
             own_file::open(parent)?.sync_all()?;
         }

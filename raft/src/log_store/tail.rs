@@ -1,12 +1,12 @@
-//! What the log store keeps in memory: the marks, and the newest entries.
+//! The in-memory part of the log store: the vote, the marks and the newest entries.
 
 use std::{collections::BTreeMap, ops::Range};
 
 use crate::type_config::{Entry, LogId, Vote};
 
-/// Entries kept in memory, by size of their encoding.
+/// The most bytes of encoded entries that are kept in memory.
 const TAIL_BYTES: usize = 32 << 20;
-/// So many entries are never purged for their size: a follower that is a little behind needs no snapshot.
+/// The number of newest entries that are never purged for size, so that a slightly lagging follower needs no snapshot.
 const MIN_KEPT: u64 = 256;
 
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(super) struct LogTail {
     pub(super) last: Option<LogId>,
     tail: BTreeMap<u64, InMemory>,
     tail_bytes: usize,
-    /// Of the entries that left the tail and are not purged.
+    /// The size of the entries that are evicted from memory but not purged.
     older_bytes: usize,
 }
 
@@ -37,7 +37,7 @@ impl LogTail {
         self.last.map_or(0, |id| id.index + 1)
     }
 
-    /// First index that is in memory; the end of the log when none is.
+    /// The first index that is in memory, or the end of the log if no entry is.
     pub(super) fn tail_start(&self) -> u64 {
         self.tail
             .keys()
@@ -57,7 +57,8 @@ impl LogTail {
             .insert(entry.log_id.index, InMemory { entry, bytes });
     }
 
-    /// Forgets the oldest entries over the limit, only such as are durable: those can be read from the backend.
+    /// Evicts the oldest entries beyond the limit. Only durable entries are evicted, because the backend must have the
+    /// entries.
     pub(super) fn evict(&mut self, flushed_below: u64) {
         while self.tail_bytes > TAIL_BYTES {
             let Some(first) = self
@@ -73,7 +74,7 @@ impl LogTail {
         }
     }
 
-    /// Last index of what lies before the newest 32 MiB and 256 entries and is in a snapshot.
+    /// The last index that is in the `snapshot` and older than both the newest 32 MiB and the newest 256 entries.
     pub(super) fn surplus(&self, snapshot: u64) -> Option<u64> {
         let kept_from = self.tail_start().min(self.end().saturating_sub(MIN_KEPT));
         let upto = kept_from.checked_sub(1)?.min(snapshot);
@@ -105,7 +106,7 @@ impl LogTail {
         self.last = self.last.max(Some(purged));
     }
 
-    /// Entries of `range` that are in memory: whole entries up to the limit, at least one.
+    /// The entries of `range` that are in memory, up to `max_bytes`, but at least one entry.
     pub(super) fn take(&self, range: Range<u64>, max_bytes: usize) -> Vec<Entry> {
         let (mut taken, mut size) = (Vec::new(), 0);
         if range.is_empty() {
@@ -129,7 +130,7 @@ mod tests {
     use super::*;
     use crate::type_config::log_id;
 
-    /// `count` entries from index 1 on that count as `bytes` each.
+    /// A tail with `count` entries from index 1 on, each counted as `bytes`.
     fn filled(count: u64, bytes: usize) -> LogTail {
         let mut state = LogTail::default();
         for index in 1..=count {
@@ -152,7 +153,7 @@ mod tests {
             (state.tail_start(), state.tail_bytes, state.log_bytes()),
             (69, TAIL_BYTES, 100 << 20)
         );
-        // What is not durable cannot be read elsewhere.
+        // An entry that is not durable must stay in memory.
         state.push(
             Entry {
                 log_id: log_id(1, 101),

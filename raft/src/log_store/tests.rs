@@ -1,4 +1,4 @@
-//! Both backends under the same tests: what was acknowledged is there after reopening, and damage is told apart from a torn end.
+//! Tests both backends alike: acknowledged writes survive reopening, and damage is told apart from a torn end.
 
 use std::{fmt::Debug, fs, path::Path};
 
@@ -42,7 +42,7 @@ async fn indexes(log: &mut LogStore) -> Vec<u64> {
     entries.iter().map(|entry| entry.log_id.index).collect()
 }
 
-/// What a power cut leaves: the files as they are while the store is still open.
+/// Imitates a crash by copying the files while the store is open.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for file in fs::read_dir(from).unwrap() {
@@ -133,14 +133,14 @@ async fn a_commit_mark_never_exceeds_the_log() {
     }
 }
 
-/// What is done to the stored entry 1, 2 or 3 of the entries 0..=3.
+/// The damage that a test does to one stored entry.
 #[derive(Clone, Copy, Debug)]
 enum Harm {
     Remove,
     Tear,
 }
 
-/// Reaches around the store and harms one entry, which has one row in both.
+/// Damages one entry directly in the files. The entry has one row in both stores.
 fn harm(directory: &Path, kind: LogStoreKind, index: u32, harm: Harm) {
     let torn = |old: &[u8]| old[..old.len() - 1].to_vec();
     match kind {
@@ -192,7 +192,7 @@ async fn a_torn_end_is_removed_and_a_damaged_middle_refused() {
             match (open(directory.path(), kind), expected) {
                 (Ok(mut log), Ok(left)) => {
                     assert_eq!(indexes(&mut log).await, left, "{kind:?}");
-                    // What was removed does not come back behind the next entry.
+                    // The removed entry must not reappear after the next append.
                     append(&mut log, vec![entry(2, 3)]).await;
                     drop(log);
                     let mut log = until_unlocked(|| open(directory.path(), kind));
@@ -361,7 +361,7 @@ async fn a_disk_that_hangs_is_seen_while_it_does() {
     }
 }
 
-/// sled releases its lock when its last thread lets go, a little after the drop.
+/// Retries `open`, because sled releases its lock only when its last thread ends, shortly after the drop.
 fn until_unlocked<T, E: Debug>(mut open: impl FnMut() -> Result<T, E>) -> T {
     let begin = std::time::Instant::now();
     loop {
@@ -417,13 +417,13 @@ async fn a_log_that_has_lost_its_end_stays_lost() {
         rest.close().await.unwrap();
         assert!(reopen().is_none(), "{kind:?}");
 
-        // What a loss of power may leave of a file that is never synced.
+        // A power loss may leave garbage in a file that is never synced.
         std::fs::write(cut.path().join("durable-points"), [0xff; 12]).unwrap();
         assert_eq!(reopen().unwrap().last(), Some(log_id(1, 0)), "{kind:?}");
     }
 }
 
-/// Without it, another program that reads the file deletes the WAL when it ends.
+/// Without the lock, another program that reads the file would delete the WAL on exit.
 #[test]
 fn the_sqlite_log_keeps_its_lock() {
     let directory = tempfile::tempdir().unwrap();

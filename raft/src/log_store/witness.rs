@@ -1,27 +1,28 @@
-//! Notices a log that has lost its end.
+//! Detects a log that has lost its end.
 //!
-//! A store whose newest bytes are gone (a deleted `-wal`, a file cut short) opens as a correct older one. Its node would vote as if it had
-//! never acknowledged them. So durable points are counted, in the store and in a file beside it. The file is written after the store is
-//! durable and is never synced: a crash can leave it behind the store or unreadable, but not ahead.
+//! A store whose newest bytes are gone (a deleted `-wal`, a truncated file) opens as a valid older store. The node
+//! would then vote as if it had never acknowledged the lost entries. So flushes are counted twice: in the store, and in
+//! a witness file beside the store. The file is written after each flush and never synced, so a crash can leave the
+//! file behind or unreadable, but never ahead.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path, sync::Arc};
 
 use super::backend::{Backend, BackendReader, MetaKey, Scanned, seal, unseal};
 use crate::own_file;
 
-/// Under `raft/`.
+/// The name of the witness file under `raft/`.
 const FILE: &str = "durable-points";
 
-/// A store, and the file that knows how far it has come.
+/// A backend whose flushes are also counted in the witness file.
 pub(super) struct WitnessedBackend {
     backend: Box<dyn Backend>,
     file: File,
-    /// As the store has it.
+    /// The count of flushes in the store.
     durable_points: u64,
 }
 
 impl WitnessedBackend {
-    /// `None` = the store is older than it once was.
+    /// Compares both counts. `None` = the store is behind the witness file.
     pub(super) fn open(
         mut backend: Box<dyn Backend>,
         directory: &Path,

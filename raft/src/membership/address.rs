@@ -1,5 +1,5 @@
-//! The only member of a cluster takes the address of its bootstrap file, so that a node that began
-//! alone on loopback can get peers. With further members, an address never changes.
+//! The only member of a cluster adopts the address in its bootstrap file, so that a node that began
+//! alone on loopback can get peers. Once there are further members, an address never changes.
 
 use quorumsql_proto::log as log_pb;
 use rusqlite::{Connection, OpenFlags};
@@ -21,7 +21,7 @@ fn only_member(rows: &Rows, node_id: u64) -> Option<&MemberRow> {
     (*id == node_id && members.next().is_none()).then_some(row)
 }
 
-/// Whether the data directory is that of its cluster's only member. The node may run.
+/// Whether the data directory belongs to the only member of a cluster. The node may be running.
 ///
 /// # Errors
 /// The tables cannot be read.

@@ -1,4 +1,4 @@
-//! A node asks to join: the leader's side.
+//! The leader's side of a join.
 
 use std::{
     sync::Arc,
@@ -23,16 +23,16 @@ use crate::{
     type_config::Member,
 };
 
-/// The entries of a join, on the leader.
+/// The time limit for each stage of a join: waiting for the turn, forwarding, and committing the entries.
 const DEADLINE: Duration = Duration::from_secs(8);
-/// After a refusal the next join waits this long: a token can't be guessed by trying.
+/// The delay after a refused join, which makes guessing tokens impractical.
 const PENALTY: Duration = Duration::from_millis(250);
-/// Joins that wait while another is decided; further ones are told to come again.
+/// The most joins that wait while another join is decided. Further nodes are told to retry.
 pub(crate) const WAITING_JOINS: usize = 16;
 const MAX_NAME: usize = 64;
 const MAX_TEXT: usize = 8 << 10;
 
-/// Lets the node in if its token is good. A follower asks the leader, once.
+/// Admits the node if the token is valid. A follower forwards the request to the leader, once.
 pub(crate) async fn admit(
     core: &Arc<Core>,
     request: pb::JoinRequest,
@@ -197,8 +197,8 @@ async fn call_back(core: &Core, request: &pb::JoinRequest) -> Result<(), Status>
     })
 }
 
-/// Adds the new node as a learner. A failure does not fail the join: the node is allocated, so
-/// whoever leads adds it later.
+/// Adds the new node as a learner. A failure does not fail the join: the node is allocated, so the leader's `supervise`
+/// adds the node later.
 async fn add_to_membership(
     core: &Arc<Core>,
     node_id: u64,
@@ -223,7 +223,8 @@ async fn add_to_membership(
     }
 }
 
-/// Apply compares with the proposer's clock too; here a token that is too old is not even proposed.
+/// Refuses an unknown or expired token before anything is proposed. Apply checks the expiry again, by the proposer's
+/// clock.
 fn refuse_expired(core: &Core, token_sha256: &[u8; 32]) -> Result<(), Status> {
     let found = core.query(|connection| {
         let mut statement = connection
@@ -245,8 +246,8 @@ fn refuse_expired(core: &Core, token_sha256: &[u8; 32]) -> Result<(), Status> {
     }
 }
 
-/// A request that comes again is answered again, but only to the key with which the node was allocated, and while it is a member:
-/// through whom it joined has seen the whole request.
+/// Allows a repeated request only with the key that was allocated, and only while the node is a member. The member that
+/// relayed the join has seen the whole request, and could replay the request.
 fn refuse_replay(core: &Core, node_id: u64, key: KeyHash) -> Result<(), Status> {
     let rows = core
         .refresh_roster()

@@ -1,4 +1,4 @@
-//! What a member needs of the authorities after its join: their keys when it is promoted, and a signature when it rotates its own key.
+//! Fetches the certificate authorities' keys after a promotion, and gets a certificate for a key rotation.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,10 +14,11 @@ use crate::{
     },
 };
 
-/// For the answer of one voter, and between two rounds of asking.
+/// The timeout for one voter's answer, and the pause between two rounds.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Runs until this node has the keys, which it fetches as soon as its row says `voter`: as a leader it must let nodes in.
+/// Fetches the authorities' keys as soon as this node's row says `voter`, because a leader needs the keys to admit
+/// nodes. Ends when this node has the keys.
 pub(crate) async fn fetch_when_promoted(core: Arc<Core>) {
     let mut applied = core.state.watch();
     while Authority::load(&core.layout).is_err() {
@@ -52,7 +53,7 @@ fn is_voter(core: &Core, id: u64) -> bool {
     })
 }
 
-/// The keys, for a member that may vote.
+/// Returns the authorities' keys, if node `to` is a voter.
 pub(crate) fn hand_out(core: &Core, to: u64) -> Result<pb::Authorities, Status> {
     if !is_voter(core, to) {
         return Err(Status::permission_denied(format!(
@@ -70,7 +71,8 @@ pub(crate) fn hand_out(core: &Core, to: u64) -> Result<pb::Authorities, Status> 
     })
 }
 
-/// A certificate for the next key of node `id`. It opens nothing until that key is in the node's row.
+/// Issues a certificate for the next key of node `id`. Peers accept the certificate only once the key is in the node's
+/// row.
 pub(crate) fn certify(core: &Core, id: u64, request_pem: &str) -> Result<String, Status> {
     Authority::load(&core.layout)
         .map_err(unable)?
@@ -78,7 +80,7 @@ pub(crate) fn certify(core: &Core, id: u64, request_pem: &str) -> Result<String,
         .map_err(unable)
 }
 
-/// A certificate for this node's next key; a learner has a voter sign it.
+/// Gets a certificate for this node's next key. A learner asks a voter to sign.
 pub(super) async fn certificate_for(core: &Core, request_pem: &str) -> Result<String, String> {
     if let Ok(certificate) = certify(core, core.identity.node_id, request_pem) {
         return Ok(certificate);
@@ -94,7 +96,7 @@ pub(super) async fn certificate_for(core: &Core, request_pem: &str) -> Result<St
     .text)
 }
 
-/// The first answer of another voter, or the last reason why there is none.
+/// Calls the other voters in turn, and returns the first answer or else the last error.
 async fn ask_voters<T, F>(
     core: &Core,
     call: impl Fn(InternalClient<PeerChannel>) -> F,

@@ -1,8 +1,8 @@
-//! Before the leader lets a node in, it calls the address that the node advertises. A member that
-//! nobody can call would never get the log.
+//! The leader calls a joining node back at the advertised address before admitting the node. An
+//! unreachable member would never get the log.
 //!
-//! The joining node has no certificate yet, so it answers in plain text, with the random bytes of
-//! its request. They prove only that the address leads to that node, and grant nothing.
+//! The joining node has no certificate yet, and so answers in plain text with the random bytes of
+//! its request. The bytes prove only that the address leads to that node, and grant nothing.
 
 use std::{convert::Infallible, io, time::Duration};
 
@@ -17,16 +17,17 @@ use crate::network::pending_logins::PendingLogins;
 
 pub(super) type Nonce = [u8; 16];
 
-/// Members may be calling a former node at the same address. They get no answer.
+/// The leader's greeting. Other callers, such as members that still call a former node at this
+/// address, get no answer.
 const QUESTION: [u8; 16] = *b"quorumsql join?\n";
-/// For the resolver, the connection and the answer.
+/// The time limit for name resolution, connection and answer together.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Connections that a joining node serves at once; the oldest is given up for a further one.
+/// The most connections that a joining node serves at once. A further connection closes the oldest.
 const CONNECTIONS: usize = 128;
 /// The pause after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The joining node's side.
+/// Answers the leader's callback on the joining node.
 pub(super) async fn answer(listener: &TcpListener, nonce: Nonce) -> Infallible {
     let (mut tasks, pending) = (JoinSet::new(), PendingLogins::new(CONNECTIONS));
     loop {
@@ -39,7 +40,7 @@ pub(super) async fn answer(listener: &TcpListener, nonce: Nonce) -> Infallible {
             tasks.spawn(async move {
                 let mut question = [0; QUESTION.len()];
                 if socket.read_exact(&mut question).await.is_ok() && question == QUESTION {
-                    // The leader reports an answer that does not arrive.
+                    // If the write fails, the leader reports the missing answer.
                     let _ = socket.write_all(&nonce).await;
                 }
                 drop(place);
@@ -48,7 +49,8 @@ pub(super) async fn answer(listener: &TcpListener, nonce: Nonce) -> Infallible {
     }
 }
 
-/// The leader's side. The error says why `address` does not lead to the node that has sent `nonce`.
+/// Calls the joining node back. The error says why `address` does not lead to the node that sent
+/// `nonce`.
 pub(super) async fn call(address: &str, nonce: &[u8]) -> Result<(), String> {
     let exchange = async {
         let mut socket = TcpStream::connect(address).await?;

@@ -1,4 +1,4 @@
-//! Changes of membership: one at a time, each to its end.
+//! Changes of Raft's membership, carried out one at a time.
 
 use std::{
     collections::BTreeSet,
@@ -16,21 +16,22 @@ use crate::{
     type_config::{Member, Metrics},
 };
 
-/// A change that a quorum does not confirm is given up waiting for; [`mod@super::supervise`] ends what was begun.
+/// How long to wait for a quorum to confirm a change. [`mod@super::supervise`] finishes an abandoned change.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// An earlier change that is not committed yet is waited for in these steps.
+/// The pause between attempts while an earlier change is not committed yet.
 const PAUSE: Duration = Duration::from_millis(20);
 
 type Change = ChangeMembers<u64, Member>;
 
-/// What becomes of the nodes that lose their vote in a change.
+/// Whether nodes that lose their vote stay in the membership as learners.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FormerVoters {
     Stay,
     Leave,
 }
 
-/// Adds a node that does not vote. Does not wait until it has caught up: openraft's own check of that is not to be trusted.
+/// Adds a learner, without waiting for the learner to catch up. openraft's own wait is only best-effort, so
+/// [`mod@super::supervise`] checks the lag instead.
 pub(crate) async fn add_learner(core: &Core, id: u64, member: Member) -> Result<(), String> {
     change(core, FormerVoters::Leave, |metrics| {
         let known = metrics.membership_config.get_node(&id).is_some();
@@ -49,7 +50,7 @@ pub(super) async fn set_member(core: &Core, id: u64, member: Member) -> Result<(
     .await
 }
 
-/// Makes exactly these nodes voters; who was one and is none of them is no member afterwards.
+/// Makes exactly these nodes voters. Former voters leave the membership.
 pub(crate) async fn set_voters(core: &Core, voters: BTreeSet<u64>) -> Result<(), String> {
     change(core, FormerVoters::Leave, |metrics| {
         let now: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
@@ -59,7 +60,7 @@ pub(crate) async fn set_voters(core: &Core, voters: BTreeSet<u64>) -> Result<(),
     .await
 }
 
-/// Takes a node out of the membership, whatever it was in it.
+/// Removes a voter or learner from the membership.
 pub(crate) async fn exclude(core: &Core, id: u64) -> Result<(), String> {
     change(core, FormerVoters::Leave, |metrics| {
         if metrics
@@ -77,7 +78,7 @@ pub(crate) async fn exclude(core: &Core, id: u64) -> Result<(), String> {
     .await
 }
 
-/// Takes the vote from a node, which stays a member.
+/// Turns a voter into a learner.
 pub(crate) async fn demote(core: &Core, id: u64) -> Result<(), String> {
     change(core, FormerVoters::Stay, |metrics| {
         metrics
@@ -89,7 +90,8 @@ pub(crate) async fn demote(core: &Core, id: u64) -> Result<(), String> {
     .await
 }
 
-/// Ends a change of voters whose leader died halfway. Their rows say which former voters are excluded afterwards.
+/// Finishes a change of voters whose leader died halfway. Former voters stay for now; `cluster_nodes` decides which are
+/// removed later.
 pub(crate) async fn finish_joint(core: &Core) -> Result<(), String> {
     change(core, FormerVoters::Stay, |metrics| {
         is_joint(metrics).then(|| ChangeMembers::AddVoterIds(BTreeSet::new()))
@@ -101,9 +103,9 @@ pub(crate) fn is_joint(metrics: &Metrics) -> bool {
     metrics.membership_config.get_joint_config().len() > 1
 }
 
-/// Carries out what `next` wants, from what is in force, until it wants nothing more.
+/// Applies the change that `next` derives from the current membership, until `next` returns `None`.
 ///
-/// openraft takes the membership from `joint` to `uniform` in one call, but leaves it joint when something comes between.
+/// openraft goes through the joint configuration in one call, but an interruption leaves the membership joint.
 async fn change(
     core: &Core,
     former: FormerVoters,
@@ -131,7 +133,7 @@ async fn change(
                 .change_membership_if(wanted, former == FormerVoters::Stay, [as_seen]);
         match tokio::time::timeout(left(deadline), changed).await {
             Ok(Ok(_)) => {}
-            // An earlier change is not committed yet, or this one was overtaken.
+            // An earlier change is not committed yet, or the membership has changed meanwhile.
             Ok(Err(e)) => {
                 last = e.to_string();
                 tokio::time::sleep(PAUSE).await;
@@ -141,7 +143,7 @@ async fn change(
     }
 }
 
-/// Voters of `set` that answer, and whether they are a majority of it.
+/// The number of voters in `set` that answer, and whether that number is a majority of `set`.
 pub(crate) fn reachable_of(core: &Core, set: &BTreeSet<u64>) -> (usize, bool) {
     let answering = set
         .iter()
@@ -150,7 +152,7 @@ pub(crate) fn reachable_of(core: &Core, set: &BTreeSet<u64>) -> (usize, bool) {
     (answering, answering > set.len() / 2)
 }
 
-/// Commits a change of the members' rows, and returns the index of its entry.
+/// Commits a change of `cluster_nodes`, and returns the entry's index.
 pub(super) async fn propose(core: &Core, op: log_pb::log_entry::Op) -> Result<u64, String> {
     let client = random_id()?;
     let origin = Origin {

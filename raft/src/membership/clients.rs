@@ -1,4 +1,4 @@
-//! The certificate that clients of this node are shown, made anew; the node may run meanwhile.
+//! Renews the certificate of the client ports. The node may be running.
 
 use super::init::certificate;
 use crate::{
@@ -11,19 +11,20 @@ use crate::{
     options::RaftOptions,
 };
 
-/// Who signs it.
+/// The authority that signs the new certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientAuthority {
-    /// The one whose files are under `tls/`.
+    /// The authority whose files are under `tls/`.
     Present,
-    /// One that is made now, in place of that.
+    /// A new authority, which replaces the present authority.
     New,
 }
 
-/// Writes `server-cert.pem` and `server-key.pem`, and with [`ClientAuthority::New`] `client-ca.pem` and `client-ca-key.pem`.
+/// Writes `server-cert.pem` and `server-key.pem`, and with [`ClientAuthority::New`] `client-ca.pem` and
+/// `client-ca-key.pem`.
 ///
 /// # Errors
-/// When the node has no identity yet, the authority's key is not there, or storage fails.
+/// The node has no identity yet, the authority's key is missing, or storage fails.
 pub fn certify_client_ports(
     options: &RaftOptions,
     authority: ClientAuthority,
@@ -56,7 +57,7 @@ pub fn certify_client_ports(
 }
 
 impl ServerFiles {
-    /// A new key, certified for a node of this name and address.
+    /// Generates a key, and a certificate for a node of this name and address.
     pub(super) fn issue(
         authority: &Authority,
         name: &str,

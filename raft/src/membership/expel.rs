@@ -1,4 +1,4 @@
-//! A node learns that it is no member any more: from its own log, or because its peers do not listen to it.
+//! Detects that this node is no longer a member, from the node's own tables or from the peers' refusals.
 
 use std::{fs, io::Write, sync::atomic::Ordering, time::Duration};
 
@@ -15,11 +15,11 @@ use crate::{
     type_config::StoredMembership,
 };
 
-/// At start, all peers together get so long to say that this node is removed.
+/// How long a starting node waits for peers to report its removal.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Core {
-    /// Ends this node's part in consensus for good, and remembers it: its data directory cannot come back.
+    /// Stops consensus, and marks the data directory so that the node cannot start again.
     pub(crate) fn expelled(&self, reason: &str) {
         if let Err(e) = mark(&self.layout, reason) {
             tracing::error!(error = %e, "cannot write {}", self.layout.removed().display());
@@ -28,7 +28,7 @@ impl Core {
         self.stop(reason);
     }
 
-    /// Takes it from a peer that refuses a call; `true` if it was that.
+    /// Expels this node if a peer's refusal says so. Returns whether the node was expelled.
     pub(crate) fn heed(&self, status: &tonic::Status) -> bool {
         let expelled = metadata::is_expelled(status);
         if expelled {
@@ -48,10 +48,8 @@ fn mark(layout: &Layout, reason: &str) -> std::io::Result<()> {
     own_file::open(layout.root())?.sync_all()
 }
 
-/// Before anything runs: by the mark of an earlier run, by the node's own row, and by what its peers say.
-///
-/// # Errors
-/// [`StartError::Removed`].
+/// Fails with [`StartError::Removed`] if a marker file, the node's own row or a peer says that this node is no longer a
+/// member. Runs before consensus starts.
 pub(crate) async fn refuse_expelled(
     layout: &Layout,
     identity: &Identity,
@@ -99,7 +97,7 @@ pub(crate) async fn refuse_expelled(
     }
 }
 
-/// What the node's own `cluster_nodes` says of it.
+/// Checks this node's row in its own `cluster_nodes`.
 fn own_row(rows: &Rows, identity: &Identity) -> Result<(), StartError> {
     let Identity {
         cluster_id,

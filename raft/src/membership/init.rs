@@ -28,12 +28,12 @@ use crate::{
     type_config::Member,
 };
 
-/// Forming a cluster of one takes some hundred milliseconds.
+/// The time limit of `init`, which usually takes some hundred milliseconds.
 const INIT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The token that `init` prints.
+/// The lifetime of the token that `init` prints.
 const FIRST_TOKEN_TTL: Duration = Duration::from_secs(3600);
 
-/// What `init` made.
+/// The result of [`init()`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InitReport {
     /// UUID of the new cluster.
@@ -49,17 +49,17 @@ pub struct InitReport {
 /// Makes a new cluster of one node in an empty data directory.
 ///
 /// # Errors
-/// When the directory is not empty, or storage fails.
+/// The directory is not empty, or storage fails.
 pub async fn init(options: &RaftOptions, seed: Vec<SeedRow>) -> Result<InitReport, StartError> {
     refuse_formed(options)?;
     let options = options.clone();
     on_own_runtime(async move { found(options, seed).await }).await
 }
 
-/// Whose data directory this is.
+/// Reads the identity of the data directory.
 ///
 /// # Errors
-/// It is empty or damaged; the message says what to do.
+/// The directory is empty or damaged; the message gives the remedy.
 pub fn identity(options: &RaftOptions) -> Result<Identity, StartError> {
     Identity::read(&Layout::new(&options.data_dir))
 }
@@ -116,7 +116,7 @@ async fn found(options: RaftOptions, seed: Vec<SeedRow>) -> Result<InitReport, S
     })
 }
 
-/// Both authorities of a new cluster, and what they issue for its first node.
+/// Creates both authorities of a new cluster, and the certificates of the first node.
 pub(crate) fn certify(identity: &Identity, options: &RaftOptions) -> Result<Bundle, StartError> {
     let Identity {
         cluster_id,

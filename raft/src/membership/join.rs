@@ -28,13 +28,13 @@ use crate::{
 
 use super::init::{certificate, refuse_formed};
 
-/// A join is tried again for so long while the cluster has no leader.
+/// How long a join is retried while the cluster has no leader.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What `join` got.
+/// The result of [`join()`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JoinReport {
-    /// The cluster.
+    /// The cluster's UUID.
     pub cluster_id: String,
     /// This node's id.
     pub node_id: u64,
@@ -42,14 +42,14 @@ pub struct JoinReport {
     pub slot: u8,
 }
 
-/// Enters the cluster that gave `token`, through the member at `peer` (`host:6035`).
+/// Joins the cluster that issued `token`, through the member at `peer` (`host:6035`).
 ///
-/// With `replaces`, the node takes that member's place once it has caught up, in one change: it may have its name and address, and
-/// the old one, dead or alive, is removed.
+/// With `replaces`, the new node catches up and then replaces that member in one change. The new node may reuse the
+/// member's name and address. The old member is removed, whether running or not.
 ///
 /// # Errors
-/// When the directory is not empty, the token is refused, `replaces` is no member, nobody answers, or the leader
-/// cannot call this node at its advertised address.
+/// The directory is not empty, the token is refused, `replaces` is not a member, nobody answers, or the leader cannot
+/// call this node at the advertised address.
 pub async fn join(
     options: &RaftOptions,
     token: &str,
@@ -188,7 +188,7 @@ fn bundle(answer: &pb::JoinResponse, peer_key_pem: String, server_key_pem: Strin
     }
 }
 
-/// Asks until there is a leader that decides. A repetition has the same request id and gets the same node id.
+/// Repeats the request until a leader decides. Each attempt has the same request id, and so gets the same node id.
 async fn ask(
     request: &pb::JoinRequest,
     token: &JoinToken,

@@ -1,16 +1,16 @@
-//! How a cluster begins, how nodes enter it, become voters, hand leadership over and leave.
+//! Creates a cluster, and lets nodes join, change role, transfer leadership and leave.
 //!
 //! ```text
 //! init ─► cluster id, CA, node 1 ─► first entry (Bootstrap) ─► token
 //! join ─► Join RPC ─► leader: callback, NodeAlloc (id = its index) ─► certificate ─► learner ─► own lag check ─► voter
-//!                                                  join --replace: in one joint change with the end of the old one's vote
+//!                                                  join --replace: in one joint change that also ends the old node's vote
 //! seeds ─► `formation` chooses between the two, and fetches the token
 //! promote, demote, replace ─► NodeUpsert (decides) ─► the leader changes the voters
 //! remove ─► NodeRemove (decides) ─► out of the membership ─► peers refuse it ─► it stops consensus and serves on
 //! ```
 //!
-//! Members know each other by their keys (`network::roster`). A node asks the members that it
-//! knows about a peer that is missing from its tables (`strangers`).
+//! Members recognise each other by key (`network::roster`). A node asks known members about a peer that is missing from
+//! the node's tables (`strangers`).
 
 mod address;
 pub(crate) mod admit;

@@ -1,7 +1,8 @@
-//! A new log for the only voter of a cluster whose own is damaged.
+//! `raft-rebuild`: replaces the damaged log of a cluster's only voter.
 //!
-//! What was applied is in `state.db`: the next start finds it ahead of the log and writes a snapshot first (R4). Where there are
-//! other voters, they hold what this one may have acknowledged and forgotten: there it is removed and joins again.
+//! `state.db` has all applied entries. The next start finds the state ahead of the new log, and writes a snapshot first
+//! (R4). With other voters a rebuild is unsafe, because this node may have acknowledged entries that are now lost. Such
+//! a node must be removed and join again.
 
 use std::{fs, path::PathBuf};
 
@@ -20,19 +21,19 @@ use crate::{
     type_config::Vote,
 };
 
-/// What `rebuild` did.
+/// The result of [`rebuild()`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RebuildReport {
-    /// Index of the last change that this node goes on with.
+    /// The index of the last change that the node still has.
     pub applied_index: u64,
-    /// Where the damaged log is now.
+    /// The directory to which the damaged log was moved.
     pub damaged: PathBuf,
 }
 
-/// Sets the damaged log of a node that does not run aside, and gives it an empty one.
+/// Moves the damaged log of a stopped node aside, and creates an empty log.
 ///
 /// # Errors
-/// When the log is not damaged, or in use, when this is not the only voter, or storage fails. Nothing is changed then.
+/// The log is intact or in use, or the node is not the only voter; nothing is changed then. Storage may fail too.
 pub async fn rebuild(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     let options = options.clone();
     on_own_runtime(async move { renew(&options).await }).await
@@ -56,7 +57,7 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
                 cause: "the raft log cannot be opened".into(),
             });
         }
-        // sled panics where its file contradicts itself.
+        // The outer error is a panic of sled on an inconsistent file.
         Err(_) | Ok(Ok(None) | Err(StartError::LogDamaged { .. })) => {}
         Ok(Err(StartError::LogInUse(_))) => {
             return Err(StartError::Options(
@@ -101,7 +102,7 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
         .map_err(storage)?;
     layout.create().map_err(storage)?;
     let mut log = LogStore::open(&layout.raft(), options.log_store, &owner(&identity))?;
-    // The next election must be of a later term than anything that was applied.
+    // The next election must have a later term than any applied entry.
     log.save_vote(&Vote::new(applied.term, identity.node_id))
         .await
         .map_err(storage)?;
@@ -137,7 +138,7 @@ mod tests {
         assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
     }
 
-    /// Its port is free when its last thread has ended.
+    /// Kills the node, and waits until the last thread has released the port.
     async fn stop(node: &mut Node) {
         node.kill();
         let begin = Instant::now();
@@ -151,7 +152,7 @@ mod tests {
         }
     }
 
-    /// Takes an entry out of the middle of a log that is not in use.
+    /// Deletes an entry from the middle of a stopped node's log.
     fn damage(node: &Node) {
         let file =
             rusqlite::Connection::open(node.options.data_dir.join("raft/log.sqlite")).unwrap();

@@ -1,9 +1,9 @@
-//! `ctl remove`: a member, dead or alive, leaves the cluster for ever.
+//! `ctl remove`: permanently removes a member, whether running or not.
 //!
-//! The `NodeRemove` entry comes first: it decides, and whoever leads carries it out. A node whose row is removed but which is still
-//! in the membership is listened to, because the change of membership may need its vote.
+//! The `NodeRemove` entry comes first and is the decision; any leader then changes the membership. Until that change,
+//! peers still accept the node's calls, because the change may need the node's vote.
 //!
-//! What the node knows, it goes on knowing: the answer says what is to be exchanged.
+//! A removed voter still knows the authorities' keys, so the answer warns the operator.
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -26,7 +26,7 @@ pub(crate) async fn remove(core: &Core, request: Request, id: u64, force: bool) 
     if metrics.current_leader != Some(core.identity.node_id) {
         return ProposerAnswer::NotLeader;
     }
-    // The proposer knows what became of a repeated request, and refuses ids that are none.
+    // Only a current member is checked here. The proposer answers a repeated request, and refuses unknown ids.
     let rows = core.refresh_roster().unwrap_or_default();
     let row = rows.get(&id);
     if row.is_some_and(MemberRow::is_member) {
@@ -56,7 +56,7 @@ pub(crate) async fn remove(core: &Core, request: Request, id: u64, force: bool) 
     }
 }
 
-/// What an operator has to know about a voter that was removed.
+/// The warning about the keys that a removed voter still knows.
 #[must_use]
 pub fn exposure(node_id: u64) -> String {
     format!(
@@ -65,7 +65,8 @@ pub fn exposure(node_id: u64) -> String {
     )
 }
 
-/// Members of an earlier build that no leader has reached since the upgrade.
+/// The warning about members without a recorded key: members of an earlier build that no leader has reached since the
+/// upgrade.
 fn unrecorded(rows: &Rows, removed: u64) -> Option<String> {
     let members = rows
         .iter()

@@ -1,5 +1,5 @@
-//! `ctl promote`, `demote` and `replace`. The member's row in `cluster_nodes` decides, and [`mod@super::supervise`] brings the membership
-//! in line with it, so that a change survives the leader that began it.
+//! `ctl promote`, `demote` and `replace`. The member's row in `cluster_nodes` is the decision, and
+//! [`mod@super::supervise`] adjusts the membership, so a change survives the loss of the leader.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use quorumsql_store::command::{NodeChange, Op, Outcome, Rejection, Request};
 use crate::network::roster::MemberRow;
 use crate::{core::Core, proposer::ProposerAnswer, status::MemberStatus};
 
-/// A leader of an earlier level neither understands these requests nor carries them out.
+/// The feature level from which leaders understand these requests.
 const LEVEL: u32 = 4;
 
 pub(crate) fn check_level(core: &Core) -> Result<(), Rejection> {
@@ -39,7 +39,7 @@ pub(crate) async fn change(core: &Core, request: Request) -> ProposerAnswer {
         .filter(|member| answers(core, member))
         .map(|member| member.node_id)
         .collect();
-    // Apply refuses ids that are no member's.
+    // Apply refuses unknown ids, so only members are checked here.
     if let Op::ChangeNode { node_id, change } = &request.op
         && rows.get(node_id).is_some_and(MemberRow::is_member)
         && let Some(reason) = refusal(*node_id, change, &voters, &answering)
@@ -56,7 +56,7 @@ fn answers(core: &Core, member: &MemberStatus) -> bool {
     }
     match core.reports.seen(id) {
         Some(_) => member.role == "learner",
-        // It takes entries before it knows whom to report to.
+        // A new learner accepts entries before knowing where to send reports.
         None => core
             .metrics()
             .replication

@@ -1,10 +1,10 @@
-//! `ctl rotate-peer-key`: a running member changes the key by which the others know it.
+//! `ctl rotate-peer-key`: changes the peer key of a running member.
 //!
 //! ```text
 //! its row has both keys ─► every member confirms that ─► files and connections change ─► its row has the new key alone
 //! ```
-//! Wherever this is interrupted, all members accept the key that is in the node's files. A member that missed the first step would
-//! refuse the node, and with it the log if the node leads: so all must answer.
+//! Wherever a rotation is interrupted, all members accept the key in the node's files. Every member must confirm the
+//! first step: a member that missed the step would refuse the node, and so get no entries while the node leads.
 
 use std::time::{Duration, Instant};
 
@@ -27,12 +27,12 @@ use crate::{
     },
 };
 
-/// For each step.
+/// The time limit of each step.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Before a member is asked again.
+/// The pause before a member is asked again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Returns the index from which on the old key is refused.
+/// Rotates the key, and returns the index from which the old key is refused.
 pub(crate) async fn rotate(core: &Core, origin: Origin) -> Result<u64, Rejection> {
     roles::check_level(core)?;
     let _turn = core
@@ -137,7 +137,7 @@ async fn confirmed_by(
     )))
 }
 
-/// Succeeds if this node accepts `sha256` as the next key of node `id`, and will after a loss of power.
+/// Succeeds if this node durably accepts `sha256` as the next key of node `id`.
 pub(crate) async fn confirm(core: &Core, id: u64, sha256: &[u8]) -> Result<(), Status> {
     let rows = core
         .refresh_roster()
@@ -149,7 +149,8 @@ pub(crate) async fn confirm(core: &Core, id: u64, sha256: &[u8]) -> Result<(), S
     {
         return Err(Status::unavailable("it has not applied the entry yet"));
     }
-    // Commits of `state.db` are not synced, and only a leader that it listens to makes a node apply them again.
+    // Commits of `state.db` are not synced. After a power loss, this node would apply the entry again only if it
+    // accepted the leader's key.
     let wal = core.layout.state().with_extension("db-wal");
     Ok(blocking::run(move || own_file::open(wal)?.sync_data()).await??)
 }

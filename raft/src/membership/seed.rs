@@ -1,4 +1,4 @@
-//! The first entry of a cluster: its first node, and the rows with which its tables begin.
+//! Builds a cluster's first entry, with the first node and the initial rows.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,12 @@ const OVERRIDES: &str = "node_overrides";
 /// A row that the first entry of a cluster puts into a replicated table (in MEMORY, RUNTIME and DISK where it has layers).
 #[derive(Clone, PartialEq, Debug)]
 pub struct SeedRow {
-    /// Visible table name, e.g. `mysql_users`; in `node_overrides` (`name`, `value`) a row is the first node's.
+    /// The visible table name, e.g. `mysql_users`. A row of `node_overrides` (`name`, `value`) applies to the first
+    /// node.
     pub table: String,
     /// Columns that are given; the others take their defaults.
     pub columns: Vec<String>,
-    /// Values, as many as columns.
+    /// The values, in the order of `columns`.
     pub values: Vec<Value>,
 }
 
@@ -69,7 +70,7 @@ fn override_of(row: &SeedRow) -> Result<log_pb::Override, StartError> {
     })
 }
 
-/// All variables with their defaults (or what the seed says), and the seed's rows by table.
+/// The initial rows by table: all variables, with defaults unless `seed` has a value, and the other rows of `seed`.
 fn seed_tables(seed: &[SeedRow]) -> Result<Vec<log_pb::TableChange>, StartError> {
     let mut variables: BTreeMap<String, Value> = tables::Schema::newest()
         .variables

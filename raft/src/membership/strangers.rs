@@ -15,8 +15,8 @@ const MAX_ASKED: usize = 16;
 /// The pause between two rounds, so that unknown callers cannot make this node ask more often.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Asks the known members whenever this node meets an unknown one. A voter that was offline may
-/// find a leader that it has never heard of.
+/// Asks the known members whenever this node meets an unknown node. A voter that was offline may
+/// meet a leader that joined meanwhile.
 pub(crate) async fn inquire(core: Arc<Core>) {
     loop {
         core.roster.strangers.notified().await;

@@ -1,8 +1,9 @@
-//! The leader's care for its members: allocated nodes become learners, learners that have caught up become voters or take the place
-//! of the node that they replace, demoted ones lose their vote, removed ones leave the membership, and what a dead leader left half
-//! done is finished.
+//! Brings Raft's membership in line with `cluster_nodes`, on the leader.
 //!
-//! A member's row in `cluster_nodes` is the goal; this task brings Raft's membership in line with it.
+//! - An allocated node becomes a learner.
+//! - A learner that has caught up becomes a voter, or replaces another node.
+//! - A demoted voter loses its vote, and a removed node leaves the membership.
+//! - A change that a dead leader left half done is finished.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,14 +26,14 @@ use crate::network::roster::{MemberRow, Rows};
 use crate::{core::Core, type_config::Metrics};
 
 const TICK: Duration = Duration::from_millis(250);
-/// Between two looks while there is nothing to do and nothing is applied.
+/// The interval between checks while the membership is settled and no entry is applied.
 const REST: Duration = Duration::from_secs(2);
-/// A learner is ready when it has been this close to the end of the log …
+/// The most entries by which a learner that has caught up may lag.
 const MAX_LAG: u64 = 64;
-/// … for this long, and has been heard within this time.
+/// How long a learner must stay caught up before a promotion. Also the greatest age of the learner's last report.
 const STEADY: Duration = Duration::from_secs(1);
 
-/// Runs on every node, acts on the leader.
+/// Runs on every node, but changes the membership only on the leader.
 pub(crate) async fn supervise(core: Arc<Core>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -75,7 +76,7 @@ pub(crate) async fn supervise(core: Arc<Core>) {
     }
 }
 
-/// Every member votes, by its row and in Raft: only an entry can give a leader something to do.
+/// Whether every member is a voter, both in `cluster_nodes` and in Raft. Only a new entry can then create work.
 fn is_settled(metrics: &Metrics, rows: &Rows) -> bool {
     let members = rows
         .iter()
@@ -87,7 +88,7 @@ fn is_settled(metrics: &Metrics, rows: &Rows) -> bool {
         && members.eq(membership.voter_ids().map(Some))
 }
 
-/// One look: the first thing that is to be done is done.
+/// Carries out the first change of membership that is due.
 async fn care(
     core: &Core,
     metrics: &Metrics,
@@ -144,20 +145,20 @@ async fn care(
         .membership_config
         .voter_ids()
         .filter(|id| rows.get(id).is_some_and(|row| !row.voter));
-    // This node last: it must not hand over to another one that is demoted, too.
+    // The leader is demoted last, so that leadership does not pass to another demoted node.
     if let Some(id) = demoted.min_by_key(|id| *id == core.identity.node_id) {
         return take_vote(core, metrics, id).await;
     }
     Ok(())
 }
 
-/// A node that is removed by its row and still in the membership.
+/// Finds a node that is removed in `cluster_nodes` but still in the membership.
 fn leftover(metrics: &Metrics, rows: &Rows) -> Option<u64> {
     let mut members = metrics.membership_config.nodes().map(|(id, _)| *id);
     members.find(|id| rows.get(id).is_some_and(|row| !row.is_member()))
 }
 
-/// A node whose successor has taken over: as a voter, or as a learner that has caught up.
+/// Finds a node whose successor has taken over, as a voter or as a learner that has caught up.
 fn replaced(metrics: &Metrics, rows: &Rows, steady: impl Fn(&u64) -> bool) -> Option<u64> {
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
     rows.iter()
@@ -175,7 +176,7 @@ fn replaced(metrics: &Metrics, rows: &Rows, steady: impl Fn(&u64) -> bool) -> Op
         })
 }
 
-/// A node whose join was interrupted between its allocation and the membership.
+/// Finds a node that is allocated but not in the membership, because the join was interrupted.
 fn missing<'a>(metrics: &Metrics, rows: &'a Rows) -> Option<(u64, &'a MemberRow)> {
     let absent = |(id, row): &(&u64, &MemberRow)| {
         row.is_member() && metrics.membership_config.get_node(id).is_none()
@@ -183,7 +184,7 @@ fn missing<'a>(metrics: &Metrics, rows: &'a Rows) -> Option<(u64, &'a MemberRow)
     rows.iter().find(absent).map(|(id, row)| (*id, row))
 }
 
-/// Keeps, for each learner that waits for a vote or a place, since when it has been close to the end of the log without a break.
+/// Updates `ready_since`: since when each learner that awaits promotion or replaces a node has stayed caught up.
 fn note_ready(
     core: &Core,
     metrics: &Metrics,
@@ -221,7 +222,7 @@ fn note_ready(
     }
 }
 
-/// Gives `id` its vote; in the same joint change the node that it replaces loses its own ({1,2,3} → {1,3,4}).
+/// Makes `id` a voter. The replaced node loses its vote in the same joint change ({1,2,3} → {1,3,4}).
 async fn promote(
     core: &Core,
     metrics: &Metrics,
@@ -251,7 +252,7 @@ async fn promote(
     }
 }
 
-/// Makes a voter a learner, as soon as the others are a quorum.
+/// Demotes a voter, provided that a majority of the remaining voters answers.
 async fn take_vote(core: &Core, metrics: &Metrics, id: u64) -> Result<(), String> {
     let others = metrics
         .membership_config
@@ -273,7 +274,7 @@ async fn take_vote(core: &Core, metrics: &Metrics, id: u64) -> Result<(), String
     Ok(())
 }
 
-/// This node leads and is to leave: somebody else has to do it.
+/// Transfers leadership, because the next leader must remove or demote this node.
 async fn hand_over(core: &Core) -> Result<(), String> {
     transfer::lead(core, None, CHANGE_TIMEOUT)
         .await
@@ -281,7 +282,7 @@ async fn hand_over(core: &Core) -> Result<(), String> {
         .map_err(|rejection| rejection.message)
 }
 
-/// Removes a node whose place is taken.
+/// Commits the removal of a node that has been replaced.
 async fn retire(core: &Core, node_id: u64) -> Result<(), String> {
     let index = propose(
         core,

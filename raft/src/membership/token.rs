@@ -1,26 +1,27 @@
-//! Join tokens: base64 of cluster id, hashes of the keys of the members through which the node may join, and 32 secret bytes.
+//! Join tokens. A token is the base64 of the cluster id, the key hashes of the members to join through, and 32 secret
+//! bytes.
 //!
-//! Tokens of earlier builds have the hash of the authority's certificate in place of the keys.
+//! Tokens of earlier builds have the hash of the authority's certificate instead of the key hashes.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use sha2::{Digest, Sha256};
 
 use crate::{identity::uuid_text, network::tls::KeyHash};
 
-/// Lets one node in, once.
+/// A token that admits one node, once.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct JoinToken {
     pub(crate) cluster_id: String,
-    /// Who shows that he has one of these keys is a member.
+    /// The key hashes by which the joining node recognises a member.
     pub(crate) pins: Vec<[u8; 32]>,
     pub(crate) secret: [u8; 32],
 }
 
-/// Enough for all voters.
+/// The most key hashes in a token, enough for all voters.
 const MAX_PINS: usize = 9;
 
 impl JoinToken {
-    /// A new secret for the cluster.
+    /// Creates a token with a new random secret.
     pub(crate) fn new(
         cluster_id: &str,
         members: impl IntoIterator<Item = KeyHash>,
@@ -38,7 +39,7 @@ impl JoinToken {
         })
     }
 
-    /// What is stored in the log in place of the secret.
+    /// The hash that the log stores instead of the secret.
     pub(crate) fn secret_sha256(&self) -> [u8; 32] {
         Sha256::digest(self.secret).into()
     }

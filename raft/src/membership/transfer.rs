@@ -1,4 +1,4 @@
-//! Leadership is handed over: before a planned stop, before a leader is removed, and when an operator asks.
+//! Transfers leadership: before a planned stop, before the leader's removal, and on an operator's request.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -8,10 +8,10 @@ use quorumsql_store::command::{Rejection, Transferred};
 
 use crate::core::Core;
 
-/// A planned transfer takes some tens of milliseconds.
+/// The time limit of a transfer before a stop. A transfer usually takes some tens of milliseconds.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Before this node stops: to the voter that is furthest, if this node leads and another one can.
+/// Transfers leadership before this node stops, if this node leads and another voter answers.
 pub(crate) async fn before_stop(core: &Core) {
     if core.metrics().state != ServerState::Leader || heirs(core).next().is_none() {
         return;
@@ -24,7 +24,7 @@ pub(crate) async fn before_stop(core: &Core) {
     }
 }
 
-/// Voters besides this node that answer.
+/// The other voters that answer.
 fn heirs(core: &Core) -> impl Iterator<Item = u64> {
     let voters: Vec<u64> = core.metrics().membership_config.voter_ids().collect();
     voters
@@ -32,7 +32,8 @@ fn heirs(core: &Core) -> impl Iterator<Item = u64> {
         .filter(|id| *id != core.identity.node_id && core.reports.reachable(*id))
 }
 
-/// On the leader: hands leadership to `to`, or to the voter that is furthest; returns when another node leads.
+/// On the leader: transfers leadership to `to`, or else to the voter with the longest log. Returns when another node
+/// leads.
 pub(crate) async fn lead(
     core: &Core,
     to: Option<u64>,
@@ -61,7 +62,8 @@ pub(crate) async fn lead(
             "leadership was not handed over to node {heir}: {what}"
         ))
     };
-    // The heir does not wait for an election timeout, so route leases stop first. openraft proposes nothing more in this term either.
+    // The successor does not wait for an election timeout, so route leases must stop first. openraft also proposes
+    // nothing more in this term.
     core.ceded_term
         .fetch_max(core.metrics().current_term, Ordering::SeqCst);
     core.raft

@@ -1,4 +1,5 @@
-//! `upgrade finalize`: the cluster goes on to what the build of its members knows. No way leads back.
+//! `ctl upgrade finalize`: raises the cluster to the feature level of the members' build. The step
+//! cannot be undone.
 
 use std::time::Instant;
 
@@ -12,7 +13,8 @@ use crate::{
     status::MemberStatus,
 };
 
-/// Why the cluster cannot go on to `level` yet: who does not know it, or may not.
+/// The reason why the cluster cannot be raised to `level` yet: a member runs an older build, or
+/// does not answer.
 pub(crate) fn obstacle(members: &[MemberStatus], level: u32) -> Option<String> {
     members.iter().find_map(|MemberStatus { node_id, name, role, build, feature_level, .. }| match *role {
         "unreachable" | "stopped" => Some(format!("node {node_id} ({name}) is {role}: start it, or remove it, first")),
@@ -23,7 +25,8 @@ pub(crate) fn obstacle(members: &[MemberStatus], level: u32) -> Option<String> {
     })
 }
 
-/// On the leader: first the level, then the tables, which only a build of that level can read.
+/// On the leader: raises the feature level first, and then migrates the tables, which only a build
+/// of that level can read.
 pub(crate) async fn finalize(core: &Core, request: Request, level: u32) -> ProposerAnswer {
     let deadline = Instant::now() + request.timeout;
     let rejected = |rejection| ProposerAnswer::Outcome(Outcome::Rejected(rejection));

@@ -1,7 +1,7 @@
-//! The cluster's two certificate authorities, and what they issue: one for members among themselves, one for the ports of clients.
+//! The cluster's two certificate authorities: one for the members' peer connections, and one for the client ports.
 //!
-//! Voters hold the keys of both, so that whoever leads can let a node in. A voter that was removed still knows them: members are
-//! safe from it because each is known by its own key ([`super::tls`]), clients are given another authority.
+//! Voters hold both private keys, so that any leader can admit a node. A removed voter still knows the keys. Members
+//! are safe, because each member is recognised by its own key ([`super::tls`]); clients need a new authority.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use rcgen::{
 
 use super::tls::{KeyHash, any_peer_name, peer_name};
 
-/// A key that was just made, and the request that lets an authority certify it.
+/// A new private key, and the signing request for the key.
 pub(crate) struct KeyRequest {
     pub(crate) key_pem: String,
     pub(crate) request_pem: String,
@@ -31,7 +31,7 @@ impl KeyRequest {
     }
 }
 
-/// The key that a request asks to certify; an error if it is not signed with it.
+/// The hash of the key in a signing request. Fails if the request is not signed with that key.
 pub(crate) fn key_of_request(request_pem: &str) -> Result<KeyHash, rcgen::Error> {
     Ok(KeyHash::of(
         &CertificateSigningRequestParams::from_pem(request_pem)?
@@ -47,12 +47,13 @@ pub(crate) struct Authority {
 }
 
 impl Authority {
-    /// For members among themselves.
+    /// Creates the authority for peer connections.
     pub(crate) fn for_members(cluster_id: &str) -> Result<Self, rcgen::Error> {
         Self::named(format!("quorumsql cluster {cluster_id}"))
     }
 
-    /// For the ports of clients. Those who trust two of them, for the time of an exchange, tell them apart by `unique`.
+    /// Creates an authority for the client ports. `unique` distinguishes the old and the new authority while clients
+    /// trust both.
     pub(crate) fn for_clients(cluster_id: &str, unique: &str) -> Result<Self, rcgen::Error> {
         Self::named(format!("quorumsql clients {cluster_id} {unique}"))
     }
@@ -70,8 +71,8 @@ impl Authority {
         })
     }
 
-    /// A certificate with which its holder is node `id`; the authority's own follows it, for nodes that join with a token of an
-    /// earlier build.
+    /// Issues the peer certificate of node `id`. The authority's certificate is appended, for nodes that join with a
+    /// token of an earlier build.
     pub(crate) fn issue_peer(
         &self,
         request_pem: &str,
@@ -89,7 +90,7 @@ impl Authority {
         Ok(self.issue(request_pem, &format!("node {id}"), names, usages)? + &self.cert_pem)
     }
 
-    /// A certificate for the ports that clients and operators use: it can't play a peer.
+    /// Issues a certificate for the ports of clients and operators. The certificate is not valid for a peer.
     pub(crate) fn issue_server(
         &self,
         request_pem: &str,
@@ -130,13 +131,13 @@ impl Authority {
     ) -> Result<String, rcgen::Error> {
         let issuer = Issuer::from_ca_cert_pem(&self.cert_pem, KeyPair::from_pem(&self.key_pem)?)?;
         let public_key = CertificateSigningRequestParams::from_pem(request_pem)?.public_key;
-        // Nothing of the request but its key is taken over.
+        // Only the key is taken from the request.
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, subject);
         params.subject_alt_names = names;
         params.extended_key_usages = usages;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // Clients that are strict about RFC 5280 (Python from 3.13 on) take no certificate without it.
+        // Clients that are strict about RFC 5280, such as Python from 3.13 on, require this extension.
         params.use_authority_key_identifier_extension = true;
         Ok(CertificateSigningRequestParams { params, public_key }
             .signed_by(&issuer)?

@@ -1,4 +1,4 @@
-//! The files under `tls/`.
+//! Reads and writes the files under `tls/`.
 
 use std::{
     fs,
@@ -21,16 +21,16 @@ const CLIENT_CA: &str = "client-ca.pem";
 const CLIENT_CA_KEY: &str = "client-ca-key.pem";
 const PEER_CERT: &str = "peer-cert.pem";
 const PEER_KEY: &str = "peer-key.pem";
-/// The next pair, before it takes the place of those two.
+/// The temporary names of the next certificate and key during a rotation.
 const NEXT_CERT: &str = "peer-cert.next";
 const NEXT_KEY: &str = "peer-key.next";
 const SERVER_CERT: &str = "server-cert.pem";
 const SERVER_KEY: &str = "server-key.pem";
 
-/// All that `init` or `join` writes under `tls/`.
+/// All files that `init` or `join` writes under `tls/`.
 pub(crate) struct Bundle {
     pub(crate) ca: AuthorityFiles,
-    /// `None` = in this cluster one authority is for members and for clients: it was made by an earlier build.
+    /// `None` = an earlier build created the cluster, with one authority for both members and clients.
     pub(crate) client_ca: Option<AuthorityFiles>,
     pub(crate) peer_cert_pem: String,
     pub(crate) peer_key_pem: String,
@@ -43,15 +43,16 @@ pub(crate) struct AuthorityFiles {
     pub(crate) key_pem: Option<String>,
 }
 
-/// What clients of this node are shown.
+/// The certificate and key of the client ports.
 pub(crate) struct ServerFiles {
     pub(crate) cert_pem: String,
     pub(crate) key_pem: String,
 }
 
 impl Bundle {
-    /// Takes over what clients trust from the directory of a former cluster. A learner lacks the key of that authority: then the new one
-    /// signs for nodes that join, the file has both, and the answer is `false`.
+    /// Keeps the certificate and authority that the clients of a former cluster trust. Returns `false` if the
+    /// authority's key is missing, as on a learner. The new authority then signs for joining nodes, and `client-ca.pem`
+    /// has both authorities.
     pub(crate) fn keep_client_trust(&mut self, former: &Layout) -> Result<bool, StartError> {
         self.server = ServerFiles {
             cert_pem: read(former, SERVER_CERT)?,
@@ -81,7 +82,8 @@ impl Bundle {
         }
         write(layout, PEER_CERT, &self.peer_cert_pem, 0o644)?;
         write(layout, PEER_KEY, &self.peer_key_pem, 0o600)?;
-        // The names of the files too: the identity file, which comes after them, would bind the directory to a node without a key.
+        // This call also syncs the directory. Otherwise the identity file, written next, could survive a crash without
+        // the keys.
         self.server.write(layout)
     }
 }
@@ -94,7 +96,7 @@ impl AuthorityFiles {
             .map_or(Ok(()), |pem| write(layout, key, pem, 0o600))
     }
 
-    /// In place of the authority that clients trusted.
+    /// Replaces the authority that clients trust.
     pub(crate) fn write_for_clients(&self, layout: &Layout) -> io::Result<()> {
         self.write(layout, CLIENT_CA, CLIENT_CA_KEY)
     }
@@ -118,7 +120,7 @@ pub(crate) struct PeerFiles {
 
 impl PeerFiles {
     pub(crate) fn read(layout: &Layout) -> Result<Self, StartError> {
-        // The process ended between the two renames of `replace_pair`.
+        // Finishes a `replace_pair` that a crash interrupted between the two renames.
         if layout.tls().join(NEXT_CERT).exists() && !layout.tls().join(NEXT_KEY).exists() {
             rename(layout, NEXT_CERT, PEER_CERT).map_err(StartError::storage)?;
         }
@@ -138,7 +140,8 @@ impl PeerFiles {
     }
 }
 
-/// Stores what a promoted learner has fetched. The members' key comes last and whole: it marks the others as present.
+/// Stores the keys that a promoted learner has fetched. The members' key is written last and atomically, because that
+/// file marks the fetch as complete.
 pub(crate) fn write_authorities(layout: &Layout, given: pb::Authorities) -> io::Result<()> {
     if !given.client_ca_pem.is_empty() {
         AuthorityFiles {
@@ -157,7 +160,7 @@ fn rename(layout: &Layout, from: &str, to: &str) -> io::Result<()> {
 }
 
 impl Authority {
-    /// The members' authority; on voters.
+    /// Loads the members' authority. Only voters have the key.
     pub(crate) fn load(layout: &Layout) -> Result<Self, StartError> {
         Ok(Self {
             cert_pem: read(layout, CA)?,
@@ -165,7 +168,7 @@ impl Authority {
         })
     }
 
-    /// The clients' authority, where there is one of their own; on voters.
+    /// Loads the clients' authority, if the cluster has a separate one. Only voters have the key.
     pub(crate) fn load_for_clients(layout: &Layout) -> Result<Option<Self>, StartError> {
         if !layout.tls().join(CLIENT_CA).exists() {
             return Ok(None);
@@ -177,7 +180,7 @@ impl Authority {
     }
 }
 
-/// An operator may append an authority of their own, and with it a byte order mark.
+/// Reads a PEM file. An operator may have appended an authority, perhaps with a byte order mark.
 fn read(layout: &Layout, name: &str) -> Result<String, StartError> {
     let path = layout.tls().join(name);
     own_file::read_pem(&path).map_err(|e| StartError::Tls(format!("{}: {e}", path.display())))

@@ -1,4 +1,4 @@
-//! The calling side: channels to peers, and openraft's network on top of them.
+//! The client side of the peer protocol: channels to peers, and openraft's network on top of the channels.
 //!
 //! Heartbeats and snapshots have an HTTP/2 connection each, so that neither waits behind entries.
 
@@ -43,16 +43,16 @@ use crate::{
     type_config::{Member, Snapshot, SnapshotData, TypeConfig, Vote},
 };
 
-/// Snapshots that are sent at once.
+/// The most snapshots that are sent at once.
 const SNAPSHOTS_OUT: usize = 2;
 
 type Rpc = RPCError<TypeConfig>;
-/// A channel that says who calls whom in which cluster.
+/// A channel that adds the cluster, the caller and the callee to every call.
 pub(crate) type PeerChannel = InterceptedService<Channel, Caller>;
 
 pub(super) type Transport = RaftTransportClient<PeerChannel>;
 
-/// Dials peers. Clones share their channels.
+/// Connects to peers. Clones share the channels.
 #[derive(Clone)]
 pub(crate) struct Peers {
     shared: Arc<PeerNetwork>,
@@ -63,11 +63,12 @@ struct PeerNetwork {
     node_id: u64,
     incarnation: String,
     tls: PeerTls,
-    /// Who answers is looked up there.
+    /// Verifies the key of the node that answers.
     roster: Arc<Roster>,
-    /// One channel a peer for everything but replication, with its address and the generation of its credentials.
+    /// The shared channel to each peer, for everything but replication, with the address and the credentials'
+    /// generation.
     channels: Mutex<HashMap<u64, (String, u64, PeerChannel)>>,
-    /// Snapshots on their way out: one a peer is openraft's doing.
+    /// Limits outgoing snapshots in total. openraft already sends at most one to each peer.
     snapshots: Semaphore,
 }
 
@@ -112,7 +113,7 @@ impl Peers {
         }
     }
 
-    /// A new channel, which connects when it is first used and again after each failure. The name is resolved each time.
+    /// Creates a channel that connects at first use and reconnects after each failure, resolving the name each time.
     fn dial(&self, id: u64, endpoint: Endpoint) -> Result<PeerChannel, tonic::transport::Error> {
         let channel = self
             .shared
@@ -137,7 +138,7 @@ impl Peers {
         Ok(InterceptedService::new(channel, caller))
     }
 
-    /// The client for everything but Raft itself.
+    /// The client for all calls other than Raft's own.
     pub(crate) fn internal(
         &self,
         id: u64,
@@ -149,7 +150,7 @@ impl Peers {
             .max_encoding_message_size(MAX_INTERNAL_BYTES))
     }
 
-    /// The channel that reports keep open between voters.
+    /// The shared channel to a peer, which the status reports keep open between voters.
     fn standing(&self, id: u64, address: &str) -> Result<PeerChannel, Status> {
         let mut channels = self.shared.channels.lock();
         let generation = self.shared.tls.generation();
@@ -169,8 +170,8 @@ impl Peers {
     }
 }
 
-/// For a long transfer. It has no pings, which would wait behind the data on a slow link and so end
-/// the connection. The kernel's probes find a host that has vanished, and the caller bounds the rest.
+/// The endpoint for a long transfer. HTTP/2 pings are off: on a slow link, a ping would wait behind the data and so end
+/// the connection. TCP keepalive detects a vanished host, and the caller bounds all other stalls.
 fn bulk_endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("https://{address}"))?
         .connect_timeout(Duration::from_secs(3))
@@ -180,7 +181,7 @@ fn bulk_endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
         .tcp_nodelay(true))
 }
 
-/// How a peer is dialled.
+/// The endpoint for ordinary calls, with short timeouts and HTTP/2 pings.
 pub(crate) fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("https://{address}"))?
         .connect_timeout(Duration::from_millis(500))
@@ -190,7 +191,7 @@ pub(crate) fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Erro
         .keep_alive_while_idle(true))
 }
 
-/// The message and what lies under it: tonic says "transport error" for a refused certificate.
+/// The status message with all causes. tonic alone says only "transport error" for a refused certificate.
 pub(crate) fn explain(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut cause = status.source();
@@ -203,7 +204,7 @@ pub(crate) fn explain(status: &Status) -> String {
     text
 }
 
-/// Whether a call failed before anything was sent: then it has had no effect.
+/// Whether a call failed before anything was sent, and so has had no effect.
 pub(crate) fn never_sent(status: &Status) -> bool {
     let mut cause = status.source();
     while let Some(e) = cause {
@@ -236,15 +237,16 @@ fn transport(channel: PeerChannel) -> Transport {
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// One connection to one peer. openraft asks for three: entries, heartbeats, snapshots; each dials for itself.
+/// openraft's client for one peer. openraft creates separate clients for entries, heartbeats and snapshots, and each
+/// client has its own connection.
 pub(crate) struct Peer {
     peers: Peers,
     target: u64,
     address: String,
-    /// With the generation of its credentials.
+    /// The connection, with the generation of the credentials that were used.
     client: Option<(u64, Transport)>,
     patience: Patience,
-    /// The last reason that was logged.
+    /// The last logged reason for a failed snapshot.
     snapshot_failure: String,
 }
 
@@ -262,7 +264,7 @@ impl Peer {
         Ok(self.client.insert((generation, client)).1.clone())
     }
 
-    /// A connection of its own for one long transfer.
+    /// A new connection for one long transfer.
     fn bulk_client(&self) -> Result<Transport, Unreachable<TypeConfig>> {
         bulk_endpoint(&self.address)
             .and_then(|endpoint| self.peers.dial(self.target, endpoint))
@@ -270,7 +272,8 @@ impl Peer {
             .map_err(Unreachable::from_string)
     }
 
-    /// openraft makes a new `Peer` for each vote. A handshake of its own would take two more round trips of the election timeout.
+    /// A client on the shared channel. openraft creates a new `Peer` for each vote, and a new connection would spend
+    /// two more round trips of the election timeout.
     fn election_client(&self) -> Result<Transport, Unreachable<TypeConfig>> {
         self.peers
             .standing(self.target, &self.address)
@@ -278,7 +281,7 @@ impl Peer {
             .map_err(Unreachable::from_string)
     }
 
-    /// Runs one unary call within the time that openraft grants it.
+    /// Runs one unary call within the time limit in `option`.
     async fn call<T>(
         &self,
         action: RPCTypes,
@@ -350,7 +353,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         convert::vote_response_from(&response).map_err(malformed)
     }
 
-    /// The default of this method grants; an unreachable peer must be an error and no grant.
+    /// Sends a pre-vote. The trait's default would count every peer as granting, even an unreachable peer.
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
@@ -401,7 +404,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         };
         let response = response.map_err(|status| {
             let reason = explain(&status);
-            // A member that is down has its own line in the log.
+            // A member that is down is logged by `core::reports` already.
             if !never_sent(&status) && reason != self.snapshot_failure {
                 tracing::warn!(
                     peer = self.target,
@@ -421,8 +424,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     }
 }
 
-/// How long an answer is awaited. openraft grants a heartbeat interval, which a slow disk exceeds with many entries; it does not
-/// enforce it.
+/// The time limit for an append. openraft suggests one heartbeat interval, but does not enforce the limit. A slow disk
+/// needs longer for many entries.
 pub(crate) fn patience(rpc: &AppendEntriesRequest<TypeConfig>, option: RPCOption) -> RPCOption {
     if rpc.entries.is_empty() {
         option

@@ -1,4 +1,4 @@
-//! This node's side of mutual TLS with its peers: certificate, key and authorities, all of which can change while it runs.
+//! This node's certificate, key and trusted authorities for mutual TLS with peers. All three can change at run time.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{error::StartError, identity::Layout};
 
-/// Clones share the credentials.
+/// The current credentials. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct PeerTls {
     cluster_id: Arc<str>,
@@ -28,20 +28,20 @@ pub(crate) struct PeerTls {
     current: Arc<ArcSwap<PeerCredentials>>,
 }
 
-/// One reading of the files.
+/// The credentials from one reading of the files.
 struct PeerCredentials {
     files: PeerFiles,
     authorities: Arc<RootCertStore>,
     key: KeyHash,
-    /// A client certificate is optional here, and demanded per method.
+    /// The server's settings. The handshake allows a client without a certificate; `peer_port::gate` checks each call.
     server: Arc<ServerConfig>,
-    /// Why a peer with the same authorities refuses this certificate.
+    /// The reason why a peer with the same authorities would refuse this certificate.
     fault: Option<String>,
     generation: u64,
 }
 
 impl PeerTls {
-    /// A certificate that peers will refuse is only logged: the node can serve its clients until it gets another one.
+    /// Loads the files. A certificate that peers will refuse is only logged, so that the node can still serve clients.
     pub(crate) fn load(layout: &Layout, cluster_id: &str) -> Result<Self, StartError> {
         let credentials = PeerCredentials::new(PeerFiles::read(layout)?, 0)?;
         if let Some(reason) = &credentials.fault {
@@ -55,7 +55,8 @@ impl PeerTls {
         })
     }
 
-    /// Reads the files again. Files that would lock this node out are refused, and the former ones stay in use.
+    /// Reads the files again. Files that would lock this node out are refused, and the previous credentials stay in
+    /// use.
     pub(crate) fn reload(&self) -> Result<(), StartError> {
         let layout = self.layout.lock();
         let next = self.checked(PeerFiles::read(&layout)?)?;
@@ -108,22 +109,22 @@ impl PeerTls {
         (all(&files.cert_pem), all(&files.ca_pem))
     }
 
-    /// By which the others know this node.
+    /// The hash of the key by which peers recognise this node.
     pub(crate) fn key(&self) -> KeyHash {
         self.current.load().key
     }
 
-    /// Counts changes: a channel of an earlier generation must be dialled anew.
+    /// The number of changes of the credentials. A channel of an earlier generation must be replaced.
     pub(crate) fn generation(&self) -> u64 {
         self.current.load().generation
     }
 
-    /// For the next connection on the peer port.
+    /// The TLS settings for the next connection on the peer port.
     pub(crate) fn server_config(&self) -> Arc<ServerConfig> {
         self.current.load().server.clone()
     }
 
-    /// For connections to node `id`, and to nobody else.
+    /// Adds TLS settings to `endpoint` that accept only node `id`.
     pub(crate) fn towards(
         &self,
         endpoint: Endpoint,
@@ -183,7 +184,8 @@ impl PeerCredentials {
             .with_single_cert(chain, private);
         let mut server = server.map_err(unusable("peer-cert.pem and peer-key.pem"))?;
         server.alpn_protocols = vec![b"h2".to_vec()];
-        // A resumed session would not show its certificate, which may have expired since.
+        // Resumption is off, because a resumed session presents no certificate, and the certificate may have expired
+        // since.
         server.send_tls13_tickets = 0;
         Ok(Self {
             files,

@@ -16,12 +16,12 @@ use crate::own_file;
 /// reused, so a process may hear of more.
 const MAX_INTRODUCTIONS: usize = 4096;
 
-/// A member as another node described it.
+/// A member as described by another node.
 #[derive(Clone, Debug)]
 pub(crate) struct Introduced {
     id: u64,
     address: String,
-    /// The hash of the member's key; `None` = no leader has recorded it yet.
+    /// The hash of the member's key; `None` = no leader has recorded the key yet.
     pub(crate) key: Option<KeyHash>,
     pub(crate) next_key: Option<KeyHash>,
 }
@@ -59,7 +59,7 @@ impl Introductions {
         introductions
     }
 
-    /// Stores the members for the node's first start, when it has no tables of its own yet.
+    /// Stores the members for the node's first start, when the node has no tables yet.
     pub(crate) fn write(layout: &Layout, members: &pb::Members) -> std::io::Result<()> {
         write_file(&layout.introductions(), &members.encode_to_vec(), 0o600)
     }

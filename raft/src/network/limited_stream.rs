@@ -1,5 +1,5 @@
-//! Limits on connections that are not authenticated yet: their number, their time, and the bytes
-//! that they may send.
+//! Limits the number, the time and the received bytes of connections that are not authenticated
+//! yet.
 
 use std::{
     collections::BTreeMap,
@@ -23,14 +23,14 @@ use tonic::transport::server::Connected;
 /// The limits of one port.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamLimits {
-    /// Connections at once, while descriptors abound; the one that has been here longest is closed
-    /// for a further one.
+    /// The most connections, or fewer while descriptors are short. A further connection closes the
+    /// oldest.
     pub connections: usize,
-    /// Time for a first request, up to its answer.
+    /// The time from the connection's start to the answer to the first request.
     pub first: Duration,
-    /// Time from an answer to the next one; `None` = `first` is for the whole connection.
+    /// The time from one answer to the next; `None` = `first` limits the whole connection.
     pub next: Option<Duration>,
-    /// Bytes that may connect before an answer.
+    /// The most bytes that a client may send before getting an answer.
     pub bytes: usize,
 }
 
@@ -50,7 +50,8 @@ struct Slots {
 #[derive(Debug)]
 struct Slot {
     from: SocketAddr,
-    /// Sent = the connection must close to make room; dropped = its limits are lifted.
+    /// A message closes the connection to make room. Dropping the sender lifts the connection's
+    /// limits.
     evict: oneshot::Sender<()>,
 }
 
@@ -64,14 +65,14 @@ impl StreamLimiter {
         }
     }
 
-    /// Limits what `stream` can do, until it is dropped or its limits are lifted.
+    /// Applies the limits to `stream`, until the stream is dropped or the limits are lifted.
     pub fn limit<S>(&self, stream: S, from: SocketAddr, position: Position) -> LimitedStream<S> {
         let (evict, evicted) = oneshot::channel();
         let mut slots = self.slots.lock();
         while slots.by_age.len() >= position.max_strangers(self.limits.connections)
             && let Some((_, oldest)) = slots.by_age.pop_first()
         {
-            // It may have ended by itself.
+            // The connection may have ended already.
             let _ = oldest.evict.send(());
         }
         slots.last += 1;
@@ -99,12 +100,12 @@ impl StreamLimiter {
     }
 }
 
-/// A connection that is closed when its time is over, when it sends too much before it is
-/// answered, or when a newer one needs its slot.
+/// A connection that is closed when its time is over, when too many bytes arrive before an answer,
+/// or when a newer connection needs the slot.
 #[derive(Debug)]
 pub struct LimitedStream<S> {
     stream: S,
-    /// `None` = its other end is known.
+    /// `None` = the limits are lifted.
     budget: Option<Budget>,
 }
 
@@ -125,12 +126,12 @@ impl Drop for Budget {
     }
 }
 
-/// Lifts the limits of one connection, for a server that has given the stream itself away.
+/// Lifts the limits of one connection, for a server that no longer owns the stream.
 #[derive(Clone, Debug)]
 pub struct LimitLifter(Option<(Arc<Mutex<Slots>>, u64)>);
 
 impl LimitLifter {
-    /// From now on the caller bounds the connection's time and bytes.
+    /// Lifts the limits. From then on, the caller must bound the connection's time and bytes.
     pub fn lift(&self) {
         if let Some((slots, number)) = &self.0 {
             slots.lock().by_age.remove(number);
@@ -139,8 +140,8 @@ impl LimitLifter {
 }
 
 impl<S> LimitedStream<S> {
-    /// What lifts the limits of this connection. One that has a descriptor of the node's reserve
-    /// stays limited.
+    /// Returns the handle that lifts this connection's limits. A connection that uses a descriptor
+    /// from the node's reserve stays limited.
     #[must_use]
     pub fn lifter(&self) -> LimitLifter {
         let budget =
@@ -148,7 +149,7 @@ impl<S> LimitedStream<S> {
         LimitLifter(budget.map(|budget| (budget.slots.clone(), budget.number)))
     }
 
-    /// The stream that is limited.
+    /// The inner stream.
     pub fn get_ref(&self) -> &S {
         &self.stream
     }
@@ -196,7 +197,7 @@ impl<S> LimitedStream<S> {
         }
     }
 
-    /// Counts a write as an answer, unless no request came before it.
+    /// Counts a write as an answer, provided that a request has arrived.
     fn on_write(&mut self) {
         if let Some(budget) = &mut self.budget
             && budget.unanswered > 0
@@ -308,7 +309,7 @@ mod tests {
     async fn who_stops_in_the_middle_is_closed_and_who_is_answered_may_ask_again() {
         let limiter = StreamLimiter::new(LIMITS);
         let (mut stream, mut client) = connect(&limiter, 1);
-        // What a server says first is no answer.
+        // A server's greeting does not count as an answer.
         stream.write_all(b"settings").await.unwrap();
         client.write_all(b"x").await.unwrap();
         assert_eq!(end(&mut stream).await, (io::ErrorKind::TimedOut, 10));

@@ -1,7 +1,7 @@
-//! A secret that all members have, so that clients which log in find them alike.
+//! A secret that all members share, so that a client's login looks the same on every node.
 //!
-//! It is a hash of the key of the members' authority, which every voter has. Who joins is told the
-//! hash, because a learner does not get the key.
+//! The secret is a hash of the key of the members' authority, which every voter has. A joining node
+//! is sent the hash, because a learner does not get the key.
 
 use std::io;
 
@@ -13,7 +13,7 @@ use crate::own_file;
 
 const FILE: &str = "login-secret";
 
-/// `None` on a learner that joined through an earlier build.
+/// Reads or derives the secret. `None` on a learner that joined through an earlier build.
 pub(crate) fn load(layout: &Layout) -> Option<String> {
     if let Ok(given) = own_file::read_to_string(layout.tls().join(FILE))
         && !given.trim().is_empty()
@@ -27,7 +27,7 @@ pub(crate) fn load(layout: &Layout) -> Option<String> {
     Some(digits.collect())
 }
 
-/// Keeps what the leader has told a node that joins.
+/// Stores the secret from the leader's answer to a join.
 pub(crate) fn store(layout: &Layout, secret: &str) -> io::Result<()> {
     write_file(&layout.tls().join(FILE), secret.as_bytes(), 0o600)
 }

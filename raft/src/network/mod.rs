@@ -18,17 +18,18 @@ mod snapshot_sender;
 pub(crate) mod tls;
 pub(crate) mod validity;
 
-/// Larger messages are refused on the peer port.
+/// The size limit of a message on the peer port.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
-/// Largest text of a statement with its parameters; each node refuses more itself, so that all refuse alike.
+/// The size limit of a statement with parameters. The client's node checks the limit, so that leader and followers
+/// refuse alike.
 pub(crate) const MAX_STATEMENT_BYTES: usize = 16 << 20;
-/// Larger messages of `Internal` are refused: a forwarded transaction and what goes with it.
+/// The size limit of a message of the `Internal` service, which must fit a forwarded transaction.
 pub(crate) const MAX_INTERNAL_BYTES: usize = quorumsql_store::command::MAX_CHANGE_BYTES + (2 << 20);
-/// A join request is never larger.
+/// The size limit of a join request.
 pub(crate) const MAX_JOIN_BYTES: usize = 16 << 10;
-/// Pieces of a snapshot.
+/// The size of one chunk of a snapshot.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
-/// The transfer of a snapshot is given up when no piece has arrived for this long.
+/// A snapshot transfer is abandoned when no chunk has arrived for this long.
 pub(crate) const SNAPSHOT_STALL: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Metadata of every call between members.
@@ -36,16 +37,16 @@ pub(crate) mod metadata {
     pub(crate) const CLUSTER: &str = "quorumsql-cluster";
     pub(crate) const FROM: &str = "quorumsql-from";
     pub(crate) const TO: &str = "quorumsql-to";
-    /// Of the sender's data directory.
+    /// The incarnation of the sender's data directory.
     pub(crate) const INCARNATION: &str = "quorumsql-incarnation";
-    /// In a refusal: the sender is no member any more, and why.
+    /// The key that marks a refusal as "you are no longer a member". The value is the reason.
     const EXPELLED: &str = "quorumsql-expelled";
-    /// It was removed.
+    /// The caller was removed from the cluster.
     pub(crate) const REMOVED: &str = "removed";
-    /// Its id belongs to another data directory.
+    /// The caller's id belongs to another data directory.
     pub(crate) const OTHER_INCARNATION: &str = "incarnation";
 
-    /// The refusal from which a node learns that it must stop.
+    /// Builds the refusal that tells a node to stop consensus.
     pub(crate) fn expelled(text: String, why: &'static str) -> tonic::Status {
         let mut status = tonic::Status::permission_denied(text);
         status

@@ -1,15 +1,15 @@
-//! How long the answer to log entries is awaited. The wait grows until a slow link can carry them.
+//! The timeout for replicating entries, which grows until a slow link can carry a message.
 
 use std::time::Duration;
 
-/// A message with entries is answered after the peer's durable point.
+/// The initial timeout for a message with entries. The peer answers only after flushing its log.
 pub(super) const ENTRIES_TIMEOUT: Duration = Duration::from_secs(2);
-/// The largest message takes this long at 110 kbit/s.
+/// The longest timeout: the time of the largest message at 110 kbit/s.
 const LONGEST: Duration = Duration::from_secs(600);
-/// A smaller message is quick on any link, so its time says nothing of the link's rate.
+/// The size from which a message's duration indicates the link's speed.
 const LARGE_BYTES: usize = 16 << 10;
 
-/// What the last large messages have shown of the link to one peer.
+/// The timeout for large messages to one peer, learned from the last large message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Patience(Duration);
 
@@ -20,8 +20,8 @@ impl Patience {
         (bytes >= LARGE_BYTES && self.0 > ENTRIES_TIMEOUT).then_some(self.0)
     }
 
-    /// Learns from a message of `bytes` that was answered, or has failed, after `took`. A quick
-    /// failure means a peer that is down, not a slow link.
+    /// Learns from a message of `bytes` that was answered or failed after `took`. A quick failure
+    /// means that the peer is down, not that the link is slow.
     pub(super) fn learn(&mut self, bytes: usize, took: Duration, is_answered: bool) {
         if bytes >= LARGE_BYTES && (is_answered || took >= ENTRIES_TIMEOUT) {
             self.0 = (took * 2).min(LONGEST);

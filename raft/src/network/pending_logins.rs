@@ -21,7 +21,7 @@ struct Waiting {
     last: u64,
 }
 
-/// The slot of one pending login; dropping it frees the slot.
+/// The slot of one pending login, which is freed on drop.
 #[derive(Debug)]
 #[must_use = "the slot is freed when it is dropped"]
 pub struct PendingLogin {
@@ -30,7 +30,7 @@ pub struct PendingLogin {
 }
 
 impl PendingLogins {
-    /// At most `max` at once, and fewer while descriptors are short.
+    /// Allows at most `max` pending logins, and fewer while descriptors are short.
     #[must_use]
     pub fn new(max: usize) -> Self {
         Self {
@@ -39,8 +39,9 @@ impl PendingLogins {
         }
     }
 
-    /// Starts the task of the connection at `position` with `spawn`; true if older ones were aborted
-    /// for it. The task drops its [`PendingLogin`] once the client has logged in.
+    /// Starts the task of the connection at `position` with `spawn`. Returns whether older tasks
+    /// were aborted to make room. The task drops its [`PendingLogin`] once the client has logged
+    /// in.
     pub fn admit(
         &self,
         position: Position,
@@ -53,7 +54,7 @@ impl PendingLogins {
             .collect();
         waiting.last += 1;
         let number = waiting.last;
-        // The lock is held, so that a task which ends at once finds its entry.
+        // The lock is still held, so that a task which ends at once cannot miss its entry.
         let task = spawn(PendingLogin {
             number,
             waiting: Arc::clone(&self.waiting),

@@ -1,4 +1,4 @@
-//! One line in the log for each kind of caller that is turned away, and no flood of them.
+//! Logs the callers that the peer port refuses, with duplicates counted and the rate limited.
 
 use std::{
     collections::HashMap,
@@ -8,41 +8,40 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// Lines that may come at once.
+/// The most lines that are written in a burst.
 const BURST: u32 = 50;
-/// Afterwards one line in this time.
+/// The interval between lines after a burst.
 const REFILL: Duration = Duration::from_millis(200);
-/// The same refusal is written again after this time, with a count.
+/// The time after which a repeated refusal is logged again, with a count.
 const REPEAT: Duration = Duration::from_secs(60);
-/// Refusals that are remembered; beyond these, each has its own line.
+/// The most refusals that are remembered to detect repeats.
 const REMEMBERED: usize = 256;
-/// Characters of what a caller asked for that are written; the paths of all calls are shorter.
+/// The most characters of a requested path that are logged. All valid paths are shorter.
 const LONGEST_WHAT: usize = 64;
 
-/// Says who was refused and why.
 pub(crate) struct Refusals {
     state: Mutex<RefusalCount>,
 }
 
-/// Who asked for what, and why not.
+/// The caller's address, the request, and the reason for the refusal.
 type Refusal = (Option<IpAddr>, String, String);
 
 struct RefusalCount {
     /// Lines that may still be written.
     left: u32,
     filled: Instant,
-    /// Refusals without a line since the last one.
+    /// The refusals that the rate limit has suppressed since the last line.
     silent: u64,
-    /// When a refusal was last written, and how often it came since.
+    /// For each refusal, the time of the last line and the number of repeats since.
     known: HashMap<Refusal, (Instant, u64)>,
 }
 
-/// A turn to write.
+/// The permission to write one line.
 #[derive(PartialEq, Eq, Debug)]
 struct Turn {
-    /// How often the same was refused since its last line.
+    /// The repeats of this refusal since its last line.
     repeated: u64,
-    /// How many others had no line.
+    /// The other refusals that the rate limit has suppressed.
     silent: u64,
 }
 
@@ -55,7 +54,7 @@ impl Default for Refusals {
 }
 
 impl Refusals {
-    /// `what` was asked for: a path, or `tls`.
+    /// Logs a refusal. `what` names the request: a gRPC path, `join` or `tls`.
     pub(crate) fn log(&self, peer: Option<SocketAddr>, what: &str, reason: &str) {
         // A path may be as long as the headers of a call.
         let what: String = what.chars().take(LONGEST_WHAT).collect();

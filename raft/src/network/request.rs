@@ -1,4 +1,4 @@
-//! Requests and outcomes as they travel from a follower to the leader and back.
+//! Encodes the requests that a follower forwards to the leader, and the leader's answers.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::proposer;
 
 /// The longest that a forwarded request may wait.
 pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(300);
-/// Modules or parameters of one request.
+/// The most modules or parameters of one request.
 const MAX_ITEMS: usize = 65_536;
 
 pub(crate) fn request_to(request: &Request, timeout: Duration) -> pb::ForwardRequest {
@@ -256,7 +256,7 @@ fn copy_from(copy: pb::LayerCopy) -> Result<LayerCopy, Malformed> {
     })
 }
 
-/// `None` = ask the leader named in the answer.
+/// Decodes the answer to a forwarded request. `None` = the node that was asked does not lead.
 pub(crate) fn outcome_from(response: pb::ForwardResponse) -> Result<Option<Outcome>, Malformed> {
     Ok(match response.result.ok_or(Malformed("outcome"))? {
         PbResult::Committed(committed) => Some(Outcome::Committed(committed_from(committed))),
@@ -277,7 +277,8 @@ pub(crate) fn outcome_to(outcome: Outcome) -> pb::ForwardResponse {
     }
 }
 
-/// What the leader knows of a request, `Some(None)` = it was not applied; `None` = it cannot tell.
+/// Decodes the answer about a request's outcome. `Some(None)` = not applied; `None` = the node
+/// cannot tell.
 pub(crate) fn known_from(response: pb::OutcomeResponse) -> Option<Option<Outcome>> {
     match response.result? {
         PbKnown::Committed(committed) => Some(Some(Outcome::Committed(committed_from(committed)))),

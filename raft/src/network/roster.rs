@@ -1,4 +1,4 @@
-//! Caches `cluster_nodes`: which nodes may call this one, their keys, and which members are to be
+//! Caches `cluster_nodes`: which nodes may call this node, their keys, and which members are to be
 //! added, replaced or removed.
 
 use std::{
@@ -27,7 +27,7 @@ use crate::{
 pub(crate) struct MemberRow {
     pub(crate) member: Member,
     pub(crate) slot: u8,
-    /// The member may vote, and does once it has caught up.
+    /// Whether the member should be a voter. A new member gets the vote after catching up.
     pub(crate) voter: bool,
     pub(crate) incarnation: String,
     /// The hash of the member's key. `None` = an earlier build wrote the row, and no leader has
@@ -35,12 +35,11 @@ pub(crate) struct MemberRow {
     pub(crate) key: Option<KeyHash>,
     /// A second key that is accepted during a rotation.
     pub(crate) next_key: Option<KeyHash>,
-    /// The member that this one replaces.
+    /// The member that this member replaces.
     pub(crate) replaces: Option<u64>,
     /// Index of the entry that removed the member.
     pub(crate) removed: Option<u64>,
-    /// The member is removed and has also left the membership that is applied here. Its calls are
-    /// refused.
+    /// The member is removed and has also left the applied membership, so its calls are refused.
     pub(crate) gone: bool,
 }
 
@@ -53,7 +52,7 @@ impl MemberRow {
 /// The members by node id, including removed ones.
 pub(crate) type Rows = Arc<BTreeMap<u64, MemberRow>>;
 
-/// Why a peer is not accepted as the node that it should be.
+/// Why a peer is not accepted as the node that it claims to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Unrecognised {
     #[error("node {0} is not known here")]
@@ -66,7 +65,7 @@ pub(crate) enum Unrecognised {
 
 /// How a node's identity can be verified.
 enum Credential {
-    /// By its recorded key, or by the next one during a rotation.
+    /// By the recorded key, or by the next key during a rotation.
     Key(KeyHash, Option<KeyHash>),
     /// By the signature of the members' authority, because no key is recorded.
     Certificate,
@@ -76,7 +75,7 @@ enum Credential {
 /// The rows of the last refresh, and the members that other nodes have introduced.
 pub(crate) struct Roster {
     own: u64,
-    /// The rows, with the applied index at which they were read.
+    /// The applied index at which the rows were read, and the rows.
     rows: RwLock<(u64, Rows)>,
     introductions: Introductions,
     /// Members of an earlier build were asked about an unknown node and do not support the
@@ -89,7 +88,7 @@ pub(crate) struct Roster {
 }
 
 impl Roster {
-    /// Loads the members that this node knows at its start, before it contacts any peer.
+    /// Loads the members that this node knows at startup, before any contact with a peer.
     pub(crate) fn open(
         state: &rusqlite::Connection,
         layout: &Layout,
@@ -185,8 +184,8 @@ impl Roster {
         }
     }
 
-    /// Whether the rows are newer than the introductions. They are not until the node has applied
-    /// the entry that added it.
+    /// Whether the rows are newer than the introductions, which is so once this node has applied
+    /// the entry that added the node.
     fn is_current(&self, rows: &Rows) -> bool {
         rows.contains_key(&self.own) || self.introductions.is_empty()
     }
@@ -212,7 +211,7 @@ impl Roster {
             .find_map(|(id, _)| Some((*id, key(id)?)))
     }
 
-    /// The members in the form in which they are introduced to other nodes.
+    /// The members, in the form that is sent to other nodes as introductions.
     pub(crate) fn members(&self) -> pb::Members {
         let rows = self.rows();
         let members = rows
@@ -234,7 +233,7 @@ impl Roster {
     }
 
     /// The addresses, by id, of the members that can be asked about an unknown node. Leaves out a
-    /// member whose removal is applied here, even if it was introduced earlier.
+    /// member whose removal is applied here, even if introduced earlier.
     pub(crate) fn known_addresses(&self) -> BTreeMap<u64, String> {
         let rows = self.rows();
         let mut known = self.introductions.addresses();
@@ -266,7 +265,7 @@ impl Roster {
         self.earlier_builds.store(earlier_builds, Ordering::Relaxed);
     }
 
-    /// Checks that the recognised node `id` may still call this one.
+    /// Checks that the recognised node `id` may still call this node.
     ///
     /// # Errors
     /// PERMISSION_DENIED with `quorumsql-expelled`, for a node that was removed or has another data
@@ -295,7 +294,7 @@ impl Roster {
     }
 }
 
-/// The message that a removed node receives, and prints when it is started again.
+/// The message that a removed node receives, and prints at every later start.
 pub(crate) fn removed_text(cluster_id: &str, id: u64, index: u64) -> String {
     format!(
         "node {id} was removed from cluster {cluster_id} at index {index}: this data directory cannot come back; \
@@ -311,7 +310,7 @@ pub(crate) fn incarnation_text(cluster_id: &str, id: u64, incarnation: &str) -> 
     )
 }
 
-/// The message of a node that has lost its log, and with it the record of its votes.
+/// The message of a node that has lost its log, including the record of its votes.
 pub(crate) fn lost_log_text(cluster_id: &str, id: u64) -> String {
     let remedy = replacement(id);
     format!(

@@ -1,4 +1,4 @@
-//! The list of seeds, and the TLS by which nodes prove that they have the shared secret.
+//! The list of seeds, and the TLS by which nodes prove knowledge of the shared secret.
 //!
 //! All nodes derive the same key from the secret, and both ends of a connection must have that key.
 //! The secret itself is never sent.
@@ -33,7 +33,8 @@ pub struct Seeds {
 }
 
 impl Seeds {
-    /// `addresses` are those that the nodes advertise, and `own` is one of them.
+    /// Derives the TLS settings from `secret`. `addresses` are the seeds' advertised addresses,
+    /// including `own`.
     ///
     /// # Errors
     /// The TLS library refuses the key.
@@ -108,8 +109,8 @@ fn configs(secret: &str) -> Result<(ServerConfig, ClientConfig), Box<dyn std::er
 mod tests {
     use super::*;
 
-    /// Whether a node with the secret `own` accepts a client that trusts it and shows the key of
-    /// `shown`, if any.
+    /// Whether a node with the secret `own` accepts a client that presents the key of the secret
+    /// `shown`, or no key.
     async fn accepts(own: &str, shown: Option<&str>) -> bool {
         let (server, mut client) = configs(own).unwrap();
         client.client_auth_cert_resolver = match shown {

@@ -22,8 +22,8 @@ use crate::{
 /// The time that the receiver has to say whether the snapshot is still arriving.
 const ASK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Sends `snapshot` over `client`. `beside` is a second connection to the same node, on which a
-/// question does not wait behind the snapshot.
+/// Sends `snapshot` over `client`. `beside` is a second connection to the same node, so that a question about progress
+/// does not wait behind the snapshot.
 pub(super) async fn send(
     mut client: Transport,
     beside: Transport,
@@ -33,7 +33,7 @@ pub(super) async fn send(
     let has_moved = Arc::new(AtomicBool::new(false));
     let moves = has_moved.clone();
     let chunks = chunks(vote, snapshot).inspect(move |_| moves.store(true, Ordering::Relaxed));
-    // Buffers on the way hold a megabyte, so on a slow link only the receiver sees each chunk pass.
+    // Network buffers hold a megabyte, so on a slow link only the receiver sees each chunk arrive.
     let receiver_is_busy = move || {
         let mut client = beside.clone();
         async move {
@@ -64,7 +64,8 @@ async fn stall<F: Future<Output = bool>>(
     }
 }
 
-/// Header, then the file in pieces. A read error ends the stream early; the receiver then refuses the snapshot.
+/// Streams the header, then the file in chunks. A read error ends the stream early; the receiver then refuses the
+/// snapshot.
 fn chunks(
     vote: Vote,
     snapshot: Snapshot,

@@ -1,8 +1,9 @@
-//! TLS between members, and how each recognises the other.
+//! TLS between members, and how members recognise each other.
 //!
-//! A member is who holds its private key: `cluster_nodes` has the hash of the public one, and both sides of a connection look it up
-//! ([`crate::network::roster`]). What the authority has signed counts only for members whose rows have no hash yet, because an
-//! earlier build wrote them: then by the name `n<id>.<cluster>.quorumsql.internal`.
+//! A member proves its identity with its private key. `cluster_nodes` has the hash of the public key, which both sides
+//! of a connection look up ([`crate::network::roster`]). The authority's signature counts only for a member whose row
+//! has no hash yet, because an earlier build wrote the row. Such a member's certificate must have the name
+//! `n<id>.<cluster>.quorumsql.internal`.
 
 use std::{fmt, sync::Arc};
 
@@ -15,17 +16,17 @@ use rustls::{
 };
 use sha2::{Digest, Sha256};
 
-/// SAN of the node `id`.
+/// The subject alternative name of node `id`.
 pub(crate) fn peer_name(id: u64, cluster_id: &str) -> String {
     format!("n{id}.{cluster_id}.quorumsql.internal")
 }
 
-/// SAN of every member, which nodes expect that join with a token of an earlier build.
+/// The subject alternative name of every member. A node that joins with a token of an earlier build expects this name.
 pub(super) fn any_peer_name(cluster_id: &str) -> String {
     format!("peer.{cluster_id}.quorumsql.internal")
 }
 
-/// SHA-256 of a public key (SubjectPublicKeyInfo): who holds the private one is meant.
+/// The SHA-256 of a public key (SubjectPublicKeyInfo), which identifies the holder of the private key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct KeyHash(pub(crate) [u8; 32]);
 
@@ -34,12 +35,12 @@ impl KeyHash {
         Self(Sha256::digest(public_key).into())
     }
 
-    /// A member's key and its next one, as its row has them one behind the other.
+    /// Splits the stored bytes of a member's row into the current key and the next key.
     pub(crate) fn pair(stored: &[u8]) -> [Option<Self>; 2] {
         [0, 1].map(|at| stored.as_chunks().0.get(at).copied().map(Self))
     }
 
-    /// The key that a certificate is for; whether the other side has it, TLS has checked.
+    /// The hash of a certificate's public key. TLS has verified that the peer holds the private key.
     pub(crate) fn of_certificate(certificate: &CertificateDer<'_>) -> Result<Self, rustls::Error> {
         Ok(Self::of(
             &ParsedCertificate::try_from(certificate)?.subject_public_key_info(),
@@ -47,7 +48,7 @@ impl KeyHash {
     }
 }
 
-/// Whether a certificate (whose chain TLS has verified) is that of node `id`.
+/// Whether a certificate, whose chain TLS has verified, names node `id`.
 pub(crate) fn is_node(certificate: &CertificateDer<'_>, id: u64, cluster_id: &str) -> bool {
     let Ok(parsed) = ParsedCertificate::try_from(certificate) else {
         return false;
@@ -75,7 +76,7 @@ pub(super) fn verify_server(
     )
 }
 
-/// Whether one of `authorities` has given the certificate this name.
+/// Checks that one of `authorities` has signed the certificate for `name`.
 fn certified(
     authorities: &RootCertStore,
     certificate: &CertificateDer<'_>,
@@ -88,8 +89,8 @@ fn certified(
     rustls::client::verify_server_name(&parsed, &name)
 }
 
-/// For a node that joins: it knows nobody but those whom its token names, by their keys, or by their authority if an earlier build has
-/// made the token.
+/// The verifier of a joining node, which trusts only the keys that the token names. A token of an earlier build names
+/// the authority instead.
 pub(crate) fn joining(pins: Vec<[u8; 32]>, cluster_id: &str) -> Arc<dyn ServerCertVerifier> {
     let name = any_peer_name(cluster_id);
     verifier(move |certificate, chain, now| {
@@ -114,7 +115,8 @@ pub(super) fn algorithms() -> WebPkiSupportedAlgorithms {
     rustls::crypto::ring::default_provider().signature_verification_algorithms
 }
 
-/// Accepts the certificates that `judge` accepts; that the other side has the key of its certificate is always checked.
+/// A verifier that accepts the certificates that `judge` accepts. The peer must always prove that it holds the
+/// certificate's key.
 pub(super) fn verifier<F>(judge: F) -> Arc<dyn ServerCertVerifier>
 where
     F: Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), rustls::Error>

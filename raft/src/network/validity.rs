@@ -1,4 +1,4 @@
-//! Why a certificate is refused, and what the operator can do about it.
+//! Explains why a certificate is refused, with the remedy for the operator.
 
 use rustls::{
     CertificateError, Error,
@@ -6,11 +6,12 @@ use rustls::{
 };
 use x509_parser::time::ASN1Time;
 
-/// The error of a peer's certificate with its remedy. The text does not change with the clock, so that the log can count repetitions.
+/// Describes a certificate error and the remedy. The text does not depend on the current time, so that the log can
+/// count repeats.
 pub(crate) fn advise(error: &Error) -> String {
     let cause = match error {
         Error::InvalidCertificate(cause) => cause,
-        // The side that dials checks first, so the other side sees only this.
+        // The calling side verifies first, so the called side sees only an alert.
         Error::AlertReceived(_) => {
             return format!(
                 "{error}: the caller refuses this node's certificate, and its log says why; it may be a node of another cluster"
@@ -42,7 +43,7 @@ fn date(time: UnixTime) -> String {
         .map_or_else(|_| time.as_secs().to_string(), |date| date.to_string())
 }
 
-/// The date on which the first certificate of a PEM file expired, if it has.
+/// The expiry date of the first certificate in a PEM file, if the certificate has expired.
 #[must_use]
 pub fn expired_on(pem: &[u8]) -> Option<String> {
     let certificate = CertificateDer::from_pem_slice(pem).ok()?;

@@ -1,5 +1,4 @@
-//! Accepts connections on the peer port, completes their TLS handshake first, and logs each
-//! refusal.
+//! Accepts connections on the peer port, completes the TLS handshakes, and logs each refusal.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -90,7 +89,7 @@ async fn accept(
                 "too many connections without a handshake: the oldest is closed",
             );
         }
-        // A connection that was given up frees its descriptor only when its task runs.
+        // An evicted connection frees its descriptor only when its task runs.
         tokio::task::yield_now().await;
     }
 }
@@ -98,7 +97,7 @@ async fn accept(
 enum Caller {
     /// A member, or a node that comes with a token.
     Peer(TlsStream<TcpStream>),
-    /// A node that has proved that it has the seeds' secret.
+    /// A node that has proved knowledge of the seeds' secret.
     Seed(TlsStream<TcpStream>),
 }
 

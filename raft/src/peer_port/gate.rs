@@ -2,7 +2,7 @@
 //!
 //! Every method but `Internal.Join` demands a client certificate with the key of the node that the
 //! call's metadata names. An unknown node gets UNAVAILABLE and retries; meanwhile this node asks
-//! the other members about it.
+//! the other members about the caller.
 
 use std::{
     convert::Infallible,

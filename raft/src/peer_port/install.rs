@@ -1,4 +1,5 @@
-//! Hands a received snapshot to openraft, and answers the leader only when its entries are on disk.
+//! Hands a received snapshot to openraft, and answers the leader only when the snapshot's entries
+//! are on disk.
 
 use openraft::raft::SnapshotResponse;
 
@@ -8,9 +9,9 @@ use crate::type_config::{Snapshot, TypeConfig, Vote};
 /// Installs `snapshot` from the leader with `vote`. The error says why consensus has ended.
 ///
 /// The leader takes the answer to mean that this node has stored the snapshot's entries. openraft
-/// answers at once if it knows them to be committed, although this node's copy may not be flushed
-/// yet. An entry is applied only after its flush (R2), so this function waits until the entries are
-/// applied.
+/// answers at once if the entries are known to be committed, although this node's copy may not be
+/// flushed yet. An entry is applied only after its flush (R2), so this function waits until the
+/// entries are applied.
 pub(crate) async fn install_snapshot(
     raft: &Raft,
     vote: Vote,

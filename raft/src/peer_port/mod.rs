@@ -84,7 +84,7 @@ pub(crate) fn serve(core: Arc<Core>, listener: TcpListener) -> JoinHandle<()> {
 #[derive(Clone)]
 struct Service {
     core: Arc<Core>,
-    /// Has a receiver for each snapshot that is arriving or being installed.
+    /// Counts the snapshots that are arriving or being installed: each transfer holds a receiver.
     transfers: Arc<watch::Sender<()>>,
 }
 

@@ -1,11 +1,11 @@
-//! What a statement of a user may touch on the proposer's connection.
+//! Decides which tables and actions a user's statement may use on the proposer's connection.
 
 use quorumsql_store::tables::Schema;
 use rusqlite::hooks::{AuthAction, AuthContext};
 
 use super::capture::CAPTURE;
 
-/// The answer, with the reason that the client sees.
+/// The authorizer's decision. A denial has the message for the client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Allowed,
@@ -28,7 +28,7 @@ pub(super) fn check(context: &AuthContext<'_>) -> Access {
         AuthAction::Insert { table_name }
         | AuthAction::Delete { table_name }
         | AuthAction::Update { table_name, .. } => write(table_name, context.accessor),
-        // No column of it is read: only its rows are counted, and it may be the name of a WITH.
+        // No column is read: rows are only counted, and the name may belong to a WITH clause.
         AuthAction::Read {
             column_name: "", ..
         } => Access::Allowed,
@@ -48,7 +48,7 @@ pub(super) fn check(context: &AuthContext<'_>) -> Access {
     }
 }
 
-/// Memory and disk layers may be written; the capturing table only by our triggers.
+/// Allows writes to the MEMORY and DISK layers. Only the capture triggers may write the capture table.
 fn write(name: &str, accessor: Option<&str>) -> Access {
     if lists_members(name) {
         let why = "proxysql_servers has one row for each member, and only weight and comment can be updated: \
@@ -85,7 +85,7 @@ fn lists_members(name: &str) -> bool {
     matches!(name, "proxysql_servers" | "disk_proxysql_servers")
 }
 
-/// SQLite gives the authorizer names as they were declared, which is in lower case.
+/// Whether `name` is a table of MEMORY or DISK. SQLite gives the authorizer the declared names, which are lower case.
 fn writable(name: &str) -> bool {
     Schema::newest()
         .table(name.strip_prefix("disk_").unwrap_or(name))
@@ -97,9 +97,9 @@ fn is_mirror(name: &str) -> bool {
         .is_some_and(|name| Schema::newest().table(name).is_some())
 }
 
-/// All layers may be read (RUNTIME through its mirror), nothing internal.
+/// Allows reads of all layers (RUNTIME through the `runtime_*` views), but of no internal table.
 fn read(name: &str, accessor: Option<&str>) -> Access {
-    // A WITH can call itself like a mirror or a trigger, so the name of the accessor alone proves nothing.
+    // A WITH clause can be named like a view or a trigger, so the accessor's name alone proves nothing.
     let through_mirror = accessor.is_some_and(|accessor| {
         name.strip_prefix("base_")
             .is_some_and(|mirror| mirror.eq_ignore_ascii_case(accessor))

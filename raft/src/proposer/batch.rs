@@ -1,4 +1,5 @@
-//! One batch: each request is computed on the rows left by the one before it, then everything is rolled back.
+//! Computes a batch of requests. Each request sees the rows that the previous request left, and finally everything is
+//! rolled back.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,13 +26,13 @@ use super::speculation::Speculation;
 use super::work::{Computed, Lane, QueuedRequest, RequestResult, What, depends_on_rows};
 use super::{commit, secrets};
 
-/// A batch ends at this size. An entry that cannot travel in parts is never larger.
+/// The size at which a batch ends. Also the size limit of an entry that cannot be split into parts.
 const MAX_BATCH_BYTES: usize = 1 << 20;
-/// A batch ends after this time: apply and the other lane wait for the writer lock meanwhile.
+/// The time limit of a batch, during which apply and the other lane wait for the writer lock.
 pub(super) const TURN: Duration = Duration::from_millis(50);
 
-/// Computes the tasks in order on the tables of this node. What the time did not suffice for stays [`Computed::Deferred`]; a task that
-/// had all of it is [`Computed::Interrupted`].
+/// Computes the tasks in order on this node's tables. Tasks that the turn has no time left for are
+/// [`Computed::Deferred`]. A task that used up a whole turn alone is [`Computed::Interrupted`].
 pub(super) fn compute(
     state: &StateMachine,
     speculation: &Mutex<Option<Speculation>>,
@@ -68,7 +69,7 @@ pub(super) fn compute(
         .collect())
 }
 
-/// Computes one task on a private copy of the tables, until its own deadline.
+/// Computes one task on a private copy of the tables, until the task's own deadline.
 pub(super) fn compute_on_copy(
     state: &StateMachine,
     validator: &dyn Validator,
@@ -90,15 +91,15 @@ pub(super) fn compute_on_copy(
     }))
 }
 
-/// What trying a task gave.
+/// The result of a task before validation.
 struct Tried {
     computed: Computed,
-    /// Set for a change of RUNTIME, which counts only if these rows are valid.
+    /// The new RUNTIME rows, if the task changes RUNTIME. The task is accepted only if the rows are valid.
     publication: Option<Publication>,
 }
 
 impl Tried {
-    /// Takes as long as the validator takes: nobody may wait for the tables meanwhile.
+    /// Validates the new RUNTIME rows. Validation can be slow, so the caller must not hold the writer lock.
     fn validated(self, task: &QueuedRequest, validator: &dyn Validator, state: &Path) -> Computed {
         let Some(publication) = self.publication else {
             return self.computed;
@@ -145,7 +146,7 @@ fn compute_all(
         } else {
             batch.attempt(&mut meta, task)
         } {
-            // It had only what the others had left.
+            // The task had only the rest of a turn, so the task gets a whole turn later.
             Computed::Interrupted if position > 0 => Computed::Deferred,
             computed => computed,
         };
@@ -169,9 +170,9 @@ struct Batch<'a> {
     expect: pb::Expect,
     position: u32,
     size: usize,
-    /// When a statement is interrupted.
+    /// The time at which a running statement is interrupted.
     end: Instant,
-    /// Nothing more can be computed on what has been computed so far.
+    /// Whether the batch must end, because no further task can build on the results so far.
     closed: bool,
     /// The rows that the last task would put into RUNTIME.
     publication: Option<Publication>,
@@ -179,16 +180,16 @@ struct Batch<'a> {
 
 impl Batch<'_> {
     fn is_over(&self, meta: &Meta) -> bool {
-        // A statement that SQLite interrupted has ended the transaction: what was computed before it is still right. After a `Migrate`
-        // other tables have to be captured.
+        // An interrupted statement has ended SQLite's transaction, but the earlier results stay valid. After a
+        // `Migrate`, the capture triggers no longer match the tables.
         self.closed
             || self.size >= MAX_BATCH_BYTES
             || self.speculation.connection().is_autocommit()
             || self.speculation.schema().version != meta.schema_version
     }
 
-    /// An error of the storage while speculating concerns this task only, unless the file is broken: then a leader that goes on would
-    /// refuse everything for ever.
+    /// Computes one task. A storage error fails only this task, unless the file is broken: consensus then stops,
+    /// because the leader would refuse every change for ever.
     fn attempt(&mut self, meta: &mut Meta, task: &QueuedRequest) -> Computed {
         let before = meta.clone();
         let deadline = match task.what.lane() {
@@ -217,7 +218,7 @@ impl Batch<'_> {
     fn compute(&mut self, meta: &mut Meta, task: &QueuedRequest) -> Result<Computed, StorageError> {
         let connection = self.speculation.connection();
         if let Some(known) = known_result(connection, meta.last_index, &task.id)? {
-            // A result of this batch is not committed yet: it is looked at again when it is.
+            // A result from this batch is not committed yet, so the repeated request waits for a later batch.
             let speculative = known.outcome == ApplyOutcome::Ok && known.index > self.applied;
             return Ok(if speculative {
                 Computed::Deferred
@@ -294,7 +295,7 @@ impl Batch<'_> {
         task: &QueuedRequest,
         encoded: &Bytes,
     ) -> Result<Computed, StorageError> {
-        // Decoding cannot be interrupted at the end of a turn, so a large transaction is computed aside at once.
+        // Decoding cannot be interrupted at the end of a turn, so a large transaction goes to a private copy at once.
         if encoded.len() > MAX_BATCH_BYTES && self.end < task.statement_deadline {
             self.closed = true;
             return Ok(Computed::Interrupted);
@@ -324,7 +325,7 @@ impl Batch<'_> {
         computed.or_else(|error| commit::clash(error).map(rejected))
     }
 
-    /// Applies the entry to the speculative rows: what is refused here is never proposed.
+    /// Tries the entry on the speculative rows. An entry that is refused here is never proposed.
     fn speculate(
         &mut self,
         meta: &mut Meta,
@@ -347,7 +348,7 @@ impl Batch<'_> {
             (entry.base_index, entry.batch, entry.batch_position) =
                 (Some(self.base), self.id, self.position);
         }
-        // Only one lane sends parts, so those of two entries never mix.
+        // Only one lane sends parts, so the parts of two entries never interleave.
         let divisible = based && meta.schema_version >= transaction::LEVEL;
         let (size, limit) = (
             entry.encoded_len(),
@@ -379,7 +380,7 @@ impl Batch<'_> {
                 )?),
                 _ => loads.read(connection)?,
             };
-            // Whether the entry will be proposed is not known yet.
+            // Validation may still refuse the entry, so no later task may build on the entry.
             self.closed |= self.publication.is_some();
             let answer = matches!(&task.what, What::LayerCopy(copy) if copy.dry_run).then(|| {
                 let (info, warnings) = (format!("dry run: {}", result.message), result.warnings);
@@ -408,7 +409,7 @@ impl Batch<'_> {
     }
 }
 
-/// The LOADs … TO RUNTIME of an operation.
+/// The `LOAD … TO RUNTIME` steps of an operation.
 fn loads(op: &Op) -> Vec<&pb::LayerCopy> {
     match op {
         Op::LayerCopy(copy) if copy.to() == pb::Layer::Runtime => vec![copy],

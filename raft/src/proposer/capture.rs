@@ -1,7 +1,7 @@
 //! Captures the rows that a statement changes.
 //!
-//! TEMP triggers put the old and new values of each changed row into one TEMP table;
-//! `recursive_triggers` makes REPLACE show the rows that it deletes.
+//! TEMP triggers put the old and new values of each changed row into one TEMP table; `recursive_triggers` makes REPLACE
+//! show the deleted rows too.
 
 use quorumsql_proto::log as pb;
 use quorumsql_store::command::{Layer, Value};
@@ -10,10 +10,10 @@ use quorumsql_store::state_machine::row::{self, Row};
 use quorumsql_store::tables::{Schema, TableDescription};
 use rusqlite::Connection;
 
-/// Rows that one statement may touch: bounds the memory of the captured rows.
+/// The most rows that one statement may change, which bounds the memory for captured rows.
 const MAX_CAPTURED_ROWS: u32 = if cfg!(test) { 5_000 } else { 500_000 };
 
-/// TEMP table of captured rows: position, physical table, `i` `u` `d`, then the old values and the new values.
+/// The TEMP table of captured rows: position, physical table, operation (`i`, `u` or `d`), old values and new values.
 pub(super) const CAPTURE: &str = "qs_captured";
 
 /// The counters of AUTOINCREMENT.
@@ -23,7 +23,7 @@ pub(super) fn counters(connection: &Connection) -> rusqlite::Result<Vec<(String,
     rows.collect()
 }
 
-/// The rows that the triggers have captured, given the counters from before the statement.
+/// Collects the captured rows into a change. `before` has the AUTOINCREMENT counters from before the statement.
 pub(super) fn collect(
     connection: &Connection,
     schema: &Schema,
@@ -86,10 +86,10 @@ pub(super) fn collect(
     Ok(change)
 }
 
-/// Leaves out the rows that a statement wrote without changing them.
+/// Drops the rows that a statement rewrote with the same values.
 pub(super) fn drop_unchanged(change: &mut pb::Change) {
     for table in &mut change.tables {
-        // Protobuf's equality takes -0.0 for 0.0; the hashes do not.
+        // Protobuf considers -0.0 equal to 0.0, but the table hashes differ.
         table.rows.retain(|row| {
             row.old != row.new || !row::same(&row::from_proto(&row.old), &row::from_proto(&row.new))
         });
@@ -134,7 +134,7 @@ fn capture_width(schema: &Schema) -> usize {
         .unwrap_or(0)
 }
 
-/// The TEMP table, the triggers that fill it, and the views that show RUNTIME.
+/// The DDL for the capture table, the capture triggers and the `runtime_*` views.
 pub(super) fn capture_ddl(schema: &Schema) -> String {
     let width = capture_width(schema);
     let columns: Vec<String> = ["o", "n"]

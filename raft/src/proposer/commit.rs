@@ -1,6 +1,6 @@
-//! What the leader checks at COMMIT: that nobody else has changed what the transaction relies on.
+//! The leader's checks at COMMIT: no other connection may have changed the rows that the transaction relies on.
 //!
-//! Without a conflict, the leader proposes all steps as one entry, split into parts if it is large.
+//! Without a conflict, the leader proposes all steps as one entry, split into parts if large.
 
 use quorumsql_proto::log as pb;
 use quorumsql_store::command::{ClientId, Layer, Rejection};
@@ -13,11 +13,12 @@ use rusqlite::{Connection, ErrorCode};
 
 use super::capture::drop_unchanged;
 
-/// A runtime table does not show a row that is staged and not loaded yet. For this long its author is expected to load it, and it is a
-/// conflict for readers of the runtime table. After that it is not: a tool that died between COMMIT and LOAD must not block the others.
+/// How long a staged row counts as a conflict for readers of the runtime table, which does not show the row. The author
+/// is expected to LOAD within this time. The conflict then ends, so that a tool that died between COMMIT and LOAD
+/// blocks nobody.
 const LOAD_EXPECTED_MS: u64 = 30_000;
 
-/// When a connection last read a table or its runtime twin.
+/// The time at which a connection last read a table or the matching `runtime_*` table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TableRead {
     /// The applied index at that time.
@@ -27,10 +28,7 @@ pub struct TableRead {
 }
 
 impl TableRead {
-    /// The read of `table` in `layer` that `connection` is doing in its open transaction.
-    ///
-    /// # Errors
-    /// Of SQLite.
+    /// Records a read of `table` in `layer`, at the state that the open transaction of `connection` sees.
     pub fn of(connection: &Connection, table: &str, layer: Layer) -> rusqlite::Result<Self> {
         let index = unsigned(connection.query_row(
             "SELECT last_index FROM main.raft_meta",
@@ -50,7 +48,7 @@ impl TableRead {
     }
 }
 
-/// Why the transaction of `client` cannot be committed, if another connection was faster.
+/// Describes the conflict that keeps the transaction of `client` from committing, if there is a conflict.
 pub(super) fn conflict(
     connection: &Connection,
     meta: &Meta,
@@ -115,7 +113,7 @@ fn is_unseen(version: &RowVersion, read: pb::TableRead, now_ms: u64) -> bool {
         || (version.index > read.shown_index && now_ms.abs_diff(version.at_ms) < LOAD_EXPECTED_MS)
 }
 
-/// The conditions that were asked for explicitly: the cluster's revision, and modules that must not have changed at all.
+/// Checks the explicit conditions: the cluster's revision, and the modules that must be unchanged.
 pub(super) fn failed_condition(
     connection: &Connection,
     meta: &Meta,
@@ -144,7 +142,7 @@ pub(super) fn failed_condition(
     Ok(None)
 }
 
-/// The steps as they enter the log.
+/// Drops the rows and steps that change nothing, before the steps enter the log.
 pub(super) fn effective_steps(mut steps: Vec<pb::Step>) -> Vec<pb::Step> {
     steps.retain_mut(|step| {
         let Some(pb::step::Op::Change(change)) = &mut step.op else {
@@ -156,7 +154,8 @@ pub(super) fn effective_steps(mut steps: Vec<pb::Step>) -> Vec<pb::Step> {
     steps
 }
 
-/// The steps fitted the tables on which they were computed. If they do not fit the leader's, these were changed meanwhile.
+/// Turns an error from replaying the steps into a conflict. The steps were valid on the draft, so the leader's tables
+/// must have changed meanwhile.
 pub(super) fn clash(error: StorageError) -> Result<Rejection, StorageError> {
     let reason = match error {
         StorageError::Diverged { reason, .. } => reason,

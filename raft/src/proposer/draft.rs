@@ -1,5 +1,5 @@
-//! An open transaction. Its statements run on a private copy of the tables, on the node of its client, and
-//! hold no lock. What they change is collected as steps, which go to the leader at COMMIT.
+//! An open transaction. Statements run on a private copy of the tables on the client's node, and hold no lock. The
+//! changes are collected as steps, which are sent to the leader at COMMIT.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,10 +26,10 @@ use super::replaced::blanked_columns;
 use super::secrets;
 use super::speculation::Speculation;
 
-/// Longest run of one statement.
+/// The time limit of one statement.
 const STATEMENT_TIME: Duration = Duration::from_secs(60);
 
-/// A transaction that is not committed. All methods block. One that fails leaves the rows as they were.
+/// An uncommitted transaction. All methods block. A method that fails leaves the rows unchanged.
 pub struct Draft {
     tables: Speculation,
     /// The file of the committed tables.
@@ -39,21 +39,19 @@ pub struct Draft {
     commit: pb::Commit,
     /// Encoded size of the steps.
     bytes: usize,
-    /// What history shows instead of the statements.
+    /// The text that history shows instead of the statements.
     title: Option<String>,
 }
 
-/// Opens connections that see the tables of a [`Draft`], for as long as it exists.
+/// Opens connections to the tables of a [`Draft`], for as long as the draft exists.
 #[derive(Clone, Debug)]
 pub struct DraftReader {
     uri: String,
 }
 
 impl DraftReader {
-    /// A connection like that of [`crate::Consensus::reader`]. It must be closed before the draft's next change.
-    ///
-    /// # Errors
-    /// Of SQLite.
+    /// Opens a connection like [`crate::Consensus::reader`]. The connection must be closed before the draft's next
+    /// change.
     pub fn connect(&self) -> rusqlite::Result<Connection> {
         Connection::open(&self.uri)
     }
@@ -92,13 +90,13 @@ impl Draft {
         })
     }
 
-    /// For reading the tables with the changes so far.
+    /// Returns a reader that sees the changes so far.
     #[must_use]
     pub fn reader(&self) -> DraftReader {
         self.reader.clone()
     }
 
-    /// Whether a statement has matched rows, beside LOADs and SAVEs.
+    /// Whether a statement other than LOAD and SAVE has matched rows.
     #[must_use]
     pub fn changes_rows(&self) -> bool {
         transaction::table_changes(&self.commit.steps)
@@ -106,10 +104,10 @@ impl Draft {
             .is_some()
     }
 
-    /// Runs a statement, a LOAD or a SAVE. The result is what its client is told; nothing is committed yet.
+    /// Runs a statement, a LOAD or a SAVE on the draft. The result is for the client; nothing is committed yet.
     ///
     /// # Errors
-    /// The refusal that `op` would get outside a transaction; other operations cannot be part of one.
+    /// `op` would also be refused outside a transaction, or is of a kind that cannot be part of a transaction.
     pub fn execute(&mut self, op: &Op) -> Result<Committed, Rejection> {
         match op {
             Op::Sql {
@@ -159,7 +157,7 @@ impl Draft {
     }
 
     fn change_rows(&mut self, mut tables: Vec<pb::TableChange>) -> Result<(), Rejection> {
-        // Inserted keys raise the counter by themselves. The copy's own value could lower the cluster's.
+        // Inserted keys raise the counter anyway, and the copy's own counter could lower the cluster's.
         tables
             .iter_mut()
             .for_each(|table| table.autoincrement = None);
@@ -187,7 +185,7 @@ impl Draft {
     fn copy(&mut self, copy: &LayerCopy) -> Result<Committed, Rejection> {
         let schema = self.tables.schema();
         let mut op = layer_copy_op(schema, copy)?;
-        // A connection that has read nothing has still not seen what others stage between now and its COMMIT.
+        // Even a connection that has read nothing must notice rows that others stage between now and COMMIT.
         op.modules
             .iter_mut()
             .for_each(|module| module.seen = module.seen.or(Some(self.commit.base_index)));
@@ -211,7 +209,7 @@ impl Draft {
         })
     }
 
-    /// Applies a step to the copy, and takes it back if it is refused or a dry run.
+    /// Applies a step to the copy. A refused step or a dry run is rolled back.
     fn try_step(&self, step: &pb::Step, dry_run: bool) -> Result<Committed, Rejection> {
         let connection = self.tables.connection();
         let attempt = || {
@@ -235,8 +233,8 @@ impl Draft {
         tried.map_err(failed)?
     }
 
-    /// Gives MEMORY the rows that RUNTIME had at `revision`, for those of `modules` (empty = all) whose RUNTIME is different now.
-    /// Returns these modules, for the caller to load, and warnings.
+    /// Restores MEMORY to the RUNTIME rows of `revision`, for each of `modules` (empty = all) whose RUNTIME has changed
+    /// since. Returns these modules, which the caller must load, and warnings.
     ///
     /// # Errors
     /// History does not have the revision.
@@ -252,7 +250,8 @@ impl Draft {
         Ok((plan.modules, plan.warnings))
     }
 
-    /// Makes COMMIT depend on the cluster's revision, and on `modules` not having changed after an index.
+    /// Makes COMMIT require the cluster's `revision`, and that `modules` are unchanged after the index
+    /// `unchanged_since`.
     ///
     /// # Errors
     /// A condition has failed already.
@@ -275,15 +274,15 @@ impl Draft {
         conflict.map(Rejection::conflict).map_or(Ok(()), Err)
     }
 
-    /// History is to show `title` instead of the single statements.
+    /// Makes history show `title` instead of the single statements.
     pub fn set_title(&mut self, title: &str) {
         self.title = Some(truncate(title, MAX_HISTORY_BYTES).into());
     }
 
-    /// The operation that commits it. `reads` says, by table, what its connection has read.
+    /// Builds the operation that commits the draft. `reads` has the connection's last read of each table.
     ///
     /// # Errors
-    /// It is too large.
+    /// The transaction is too large.
     pub fn into_commit(self, reads: &BTreeMap<&'static str, TableRead>) -> Result<Op, Rejection> {
         let reads = reads.iter().map(|(table, read)| {
             (
@@ -308,7 +307,7 @@ impl Draft {
     }
 }
 
-/// Adds a step. Statements that follow each other become one step, and on one table they share its list of columns.
+/// Adds a step. Consecutive statements merge into one step, and changes of one table share the list of columns.
 fn push(steps: &mut Vec<pb::Step>, step: pb::Step) {
     match (steps.last_mut().and_then(|last| last.op.as_mut()), step.op) {
         (Some(pb::step::Op::Change(earlier)), Some(pb::step::Op::Change(change))) => {
@@ -327,7 +326,7 @@ fn push(steps: &mut Vec<pb::Step>, step: pb::Step) {
     }
 }
 
-/// Adds to a text for history, while there is room.
+/// Appends to a text for history, unless the text is full.
 fn append(text: &mut String, more: &str) {
     if text.len() < MAX_HISTORY_BYTES && !more.is_empty() {
         text.push_str(if text.is_empty() { "" } else { "; " });

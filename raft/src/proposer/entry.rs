@@ -1,4 +1,4 @@
-//! What an entry says: its operation, and who asked for it in which words.
+//! Builds log entries: the operation, the requester, and the statement for history.
 
 use bytes::Bytes;
 use quorumsql_proto::log as pb;
@@ -10,10 +10,10 @@ use quorumsql_store::tables::{Schema, needs_upgrade};
 
 use super::work::QueuedRequest;
 
-/// Text kept for history.
+/// The size limit of a statement or comment in history.
 pub(crate) const MAX_HISTORY_BYTES: usize = 4096;
 
-/// The entry of a request, without its place in a batch.
+/// The entry of a request, without a position in a batch.
 pub(super) fn entry(
     task: &QueuedRequest,
     op: pb::log_entry::Op,
@@ -81,7 +81,7 @@ pub(super) fn layer_copy_op(schema: &Schema, copy: &LayerCopy) -> Result<pb::Lay
     })
 }
 
-/// The command as history shows it.
+/// The text of a LOAD or SAVE for history.
 pub(super) fn copy_statement(schema: &Schema, copy: &LayerCopy) -> String {
     let all = copy.modules.len() == schema.modules.len();
     let modules = if all {

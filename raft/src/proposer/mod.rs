@@ -1,9 +1,10 @@
-//! The leader turns requests into entries, in two lanes: what the cluster decides never waits behind an
-//! operator's SQL. Each lane is a task of the same kind with its own queue.
+//! Turns requests into log entries, on the leader.
 //!
-//! An entry holds the rows that a statement changed; the SQL text is never replayed. The cluster's
-//! lane carries failover decisions, members, feature levels and tokens. A statement delays the
-//! applying of entries by at most 50 ms; a slower one runs on a private copy of the tables.
+//! There are two lanes, each a task with its own queue, so that the cluster's decisions never wait behind an operator's
+//! SQL. The decision lane carries failover decisions, members, feature levels and tokens.
+//!
+//! An entry holds the rows that a statement changed; the SQL text is never replayed. A statement delays apply by at
+//! most 50 ms. A slower statement runs on a private copy of the tables.
 
 mod authorizer;
 mod batch;
@@ -41,22 +42,23 @@ use worker::Worker;
 /// Why an entry was not applied, as far as the leader knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ProposeError {
-    /// Refused: this node does not lead (any more). The entry has no effect.
+    /// This node does not lead. The entry has no effect.
     NotLeader {
-        /// Who leads, if known.
+        /// The leader, if known.
         leader: Option<u64>,
     },
-    /// Refused: the leader has not heard from a quorum for too long. The entry has no effect; try again.
+    /// The leader has not heard from a quorum for too long. The entry has no effect, and may be retried.
     LeaseExpired,
-    /// Leadership was lost before the answer: it may still be applied.
+    /// Leadership was lost before the answer. The entry may still be applied.
     Discarded,
-    /// Consensus on this node has ended: it may still be applied.
+    /// Consensus has ended on this node. The entry may still be applied.
     Fatal(String),
 }
 
-/// The log as the proposer sees it; implemented with openraft.
+/// The proposer's interface to the log, implemented with openraft.
 pub(crate) trait Log: Send + Sync + 'static {
-    /// Appends the entries in order in this term only, and waits until they are applied here. One answer for each.
+    /// Appends the entries in order, only in `term`, and waits until this node has applied the entries. Returns one
+    /// result for each entry.
     fn propose(
         &self,
         term: u64,
@@ -64,34 +66,34 @@ pub(crate) trait Log: Send + Sync + 'static {
     ) -> impl Future<Output = Vec<Result<ApplyResult, ProposeError>>> + Send;
 }
 
-/// What the proposer answers.
+/// The proposer's answer to a client's request.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum ProposerAnswer {
-    /// It is decided (or unknown).
+    /// The request is committed or rejected, or the outcome is unknown.
     Outcome(Outcome),
     /// Nothing was proposed: ask the leader, with the same request id, after a short back-off.
     NotLeader,
 }
 
-/// The answer to an entry made by this crate itself.
+/// The proposer's answer to an internal operation.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum CommandAnswer {
-    /// It was applied, with this result (look at its `outcome`).
+    /// The entry was applied. The result's `outcome` may still be a refusal.
     Applied(ApplyResult),
-    /// It has no effect and never will.
+    /// The operation has no effect, now or later.
     Rejected(Rejection),
-    /// It may still be applied.
+    /// The entry may still be applied.
     Unknown(Rejection),
     /// Nothing was proposed.
     NotLeader,
 }
 
-/// Requests that may wait in a lane.
+/// The most requests that wait in a lane.
 const QUEUE_LENGTH: usize = 256;
-/// Bytes of requests that may wait in a lane, or be under way.
+/// The most bytes of requests that are waiting or under way in a lane.
 const QUEUE_BYTES: usize = 8 << 20;
 
-/// Handle of both lanes.
+/// The handle of both lanes.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     validator: Arc<dyn Validator>,
@@ -100,7 +102,7 @@ pub(crate) struct Proposer {
     lead: Arc<watch::Sender<Option<u64>>>,
 }
 
-/// The way into a lane.
+/// The sending end of a lane.
 #[derive(Clone, Debug)]
 struct Queue {
     tasks: mpsc::Sender<QueuedRequest>,
@@ -108,7 +110,7 @@ struct Queue {
 }
 
 impl Proposer {
-    /// Starts the lanes on the current tokio runtime; they end when the last handle is dropped.
+    /// Starts the lanes on the current tokio runtime. The lanes end when the last handle is dropped.
     pub(crate) fn start<L: Log>(
         state: Arc<StateMachine>,
         log: Arc<L>,
@@ -119,7 +121,7 @@ impl Proposer {
         proposer
     }
 
-    /// A handle and the lanes behind it, which the caller spawns.
+    /// Returns a handle, and the future that runs the lanes, which the caller must spawn.
     pub(crate) fn new<L: Log>(
         state: Arc<StateMachine>,
         log: Arc<L>,
@@ -161,18 +163,19 @@ impl Proposer {
         )
     }
 
-    /// What checks the rows of a LOAD.
+    /// The validator for the rows of a LOAD.
     pub(crate) fn validator(&self) -> Arc<dyn Validator> {
         self.validator.clone()
     }
 
-    /// Tells it that this node leads in `term` (it opens for work once an entry of that term is applied), or that it does not.
+    /// Tells the proposer the term in which this node leads, or `None`. Work begins once an entry of that term is
+    /// applied.
     pub(crate) fn lead(&self, term: Option<u64>) {
         self.lead
             .send_if_modified(|leading| std::mem::replace(leading, term) != term);
     }
 
-    /// Executes a request of an admin connection. Dropping the future does not undo it.
+    /// Executes a request of an admin connection. Dropping the future does not undo the request.
     pub(crate) async fn execute(&self, request: Request) -> ProposerAnswer {
         let Request {
             id,
@@ -207,7 +210,7 @@ impl Proposer {
         })
     }
 
-    /// Proposes an operation of this crate: `NodeAlloc`, `NodeUpsert`, `NodeRemove`, `Bootstrap`, `Tick`.
+    /// Proposes an internal operation, such as a change of members, a feature level or a failover decision.
     pub(crate) async fn command(
         &self,
         id: RequestId,
@@ -265,7 +268,8 @@ impl Proposer {
         }
         match tokio::time::timeout_at(deadline, reply).await {
             Ok(Ok(answer)) => answer,
-            // The worker is gone together with its runtime, or the time is over.
+            // The worker's runtime has ended, or the time is over. A request that the worker has taken may still be
+            // applied.
             Ok(Err(_)) | Err(_) if !progress.abandon() => (RequestResult::Unknown, Vec::new()),
             Ok(Err(_)) | Err(_) => (RequestResult::Rejected(not_executed(timeout)), Vec::new()),
         }
@@ -279,7 +283,7 @@ fn not_executed(timeout: Duration) -> Rejection {
     ))
 }
 
-/// A request's part of the bytes that may wait.
+/// A request's share of [`QUEUE_BYTES`], which is released on drop.
 struct Share {
     bytes: Arc<AtomicUsize>,
     size: usize,
@@ -287,7 +291,7 @@ struct Share {
 
 impl Share {
     fn take(bytes: &Arc<AtomicUsize>, size: usize) -> Option<Self> {
-        // One large transaction must not fill the queue for all small changes.
+        // A single large transaction must not fill the queue for all small changes.
         let size = if size > QUEUE_BYTES {
             QUEUE_BYTES * 3 / 4
         } else {

@@ -1,5 +1,5 @@
-//! What a change would put into RUNTIME, and whether it may: rules with their expressions take their time, so this runs when nothing
-//! waits for it but other changes of the configuration.
+//! Validates the rows that a change would put into RUNTIME. Compiling the expressions of rules is slow, so validation
+//! runs where only other configuration changes wait.
 
 use std::cell::LazyCell;
 use std::path::Path;
@@ -34,19 +34,19 @@ struct ModuleRows {
     schema: &'static Schema,
     module: &'static ModuleDescription,
     rows: Vec<TableRows>,
-    /// The rows of the modules that it refers to; empty if the change cannot concern those.
+    /// The rows of the modules that this module refers to; empty if the change cannot affect the references.
     referred: Vec<TableRows>,
 }
 
 /// LOADs that are about to be tried.
 pub(super) struct Loads {
     schema: &'static Schema,
-    /// Each with the value that its referring variable has before the LOADs.
+    /// Each module with the value of its referring variable before the LOADs.
     modules: Vec<(&'static ModuleDescription, Option<Value>)>,
 }
 
 impl Loads {
-    /// Call this before `loads` are applied.
+    /// Records the state before `loads` are applied.
     pub(super) fn note(
         connection: &Connection,
         schema: &'static Schema,
@@ -64,7 +64,7 @@ impl Loads {
         })
     }
 
-    /// Reads the result where the LOADs have been tried; `None` if there were none.
+    /// Reads the new RUNTIME rows from the connection on which the LOADs were tried; `None` if there was no LOAD.
     pub(super) fn read(self, connection: &Connection) -> rusqlite::Result<Option<Publication>> {
         let mut modules = Vec::new();
         for (module, before) in self.modules {
@@ -80,7 +80,7 @@ impl Loads {
 }
 
 impl Publication {
-    /// All modules, where an upgrade of the tables to `schema` has been tried.
+    /// Reads all modules from a connection on which the upgrade to `schema` was tried.
     pub(super) fn of_upgrade(
         connection: &Connection,
         schema: &'static Schema,
@@ -93,7 +93,7 @@ impl Publication {
         })
     }
 
-    /// One node's value of a variable; `None` if the value concerns no other module.
+    /// The publication of one node's override; `None` if the variable concerns no other module.
     pub(super) fn of_override(
         connection: &Connection,
         schema: &'static Schema,
@@ -121,8 +121,8 @@ impl Publication {
         }))
     }
 
-    /// Warnings for the client, or the first row that is wrong. The file `state` is read only after
-    /// a refusal, to learn whether RUNTIME has that fault already.
+    /// Returns warnings for the client, or the first invalid row. The file `state` is read only after a refusal, to
+    /// learn whether RUNTIME has that fault already.
     pub(super) fn validate(
         &self,
         validator: &dyn Validator,
@@ -167,7 +167,7 @@ impl ModuleRows {
         })
     }
 
-    /// The same module as it is committed; `None` if it is new or cannot be read.
+    /// The committed state of this module; `None` if the module is new or cannot be read.
     fn stored(&self, state: &Path) -> Option<Self> {
         let read = || -> rusqlite::Result<Option<Self>> {
             let connection = Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
@@ -216,7 +216,8 @@ impl ModuleRows {
         }
     }
 
-    /// An upgrade gives every row new columns, so stored faults are recognised by module.
+    /// Accepts a fault only in a module that was invalid before. An upgrade gives every row new columns, so rows cannot
+    /// be compared.
     fn check_upgrade(&self, validator: &dyn Validator, state: &Path) -> Result<(), String> {
         let check = |module: &Self| {
             module.check_rows(validator, &module.rows)?;

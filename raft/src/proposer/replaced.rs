@@ -1,5 +1,5 @@
-//! The warning for a REPLACE that loses values. Guides set hostgroup attributes one by one with `INSERT OR REPLACE`, and each statement
-//! silently takes back the one before.
+//! Warns of a REPLACE that loses values. Guides set hostgroup attributes one by one with `INSERT OR REPLACE`, and each
+//! statement silently undoes the previous statement.
 
 use quorumsql_proto::log as pb;
 use quorumsql_store::command::Value;
@@ -9,7 +9,7 @@ use quorumsql_store::tables::Schema;
 /// Most warnings of one statement.
 const MAX_WARNINGS: usize = 16;
 
-/// One warning for each row of `*_hostgroup_attributes` in which columns go back to their defaults.
+/// Returns a warning for each row of `*_hostgroup_attributes` in which columns return to the default.
 pub(super) fn blanked_columns(change: &pb::Change, schema: &Schema) -> Vec<String> {
     let tables = change
         .tables

@@ -1,4 +1,5 @@
-//! Passwords of users that never log in to a server (`backend = 0`) enter the log as hashes: nobody needs them in clear.
+//! Hashes the passwords of users that never log in to a server (`backend = 0`) before the passwords enter the log.
+//! Nobody needs such a password in clear text.
 
 use std::collections::HashMap;
 
@@ -6,11 +7,11 @@ use quorumsql_proto::log as pb;
 use quorumsql_store::command::Validator;
 use quorumsql_store::tables::Schema;
 
-/// What a statement has left in a row, and what is stored of it.
+/// By user name: the row as the statement left it, and the row with hashed passwords.
 type Stored = HashMap<String, (Vec<pb::Value>, Vec<pb::Value>)>;
 
-/// Replaces clear texts in the new rows of a statement by what `validator` makes of them, as long as `check_time` finds that there is
-/// time: a hash takes a millisecond or more.
+/// Replaces clear passwords in a statement's new rows by the hashes from `validator`. A hash takes a millisecond or
+/// more, so `check_time` can end the work.
 pub(super) fn hash_unused<E>(
     change: &mut pb::Change,
     validator: &dyn Validator,
@@ -34,7 +35,7 @@ pub(super) fn hash_unused<E>(
             .collect();
         let mut stored = Stored::new();
         for row in &mut table.rows {
-            // The statement has changed a row twice: the second time it found what the first had left.
+            // If the statement changed a row twice, the second old row must match the first new row as stored.
             if let Some((_, hashed)) = text(&row.old, name)
                 .and_then(|name| stored.get(name))
                 .filter(|(left, _)| *left == row.old)
@@ -104,7 +105,7 @@ mod tests {
         let rows = [
             (vec![], row("secret", 1), vec![], row("secret", 1)),
             (vec![], row("secret", 0), vec![], row("terces", 0)),
-            // Changed again by the same statement, then taken out.
+            // The row changes again within the statement, and is then deleted.
             (
                 row("secret", 0),
                 row("other", 0),
@@ -112,7 +113,7 @@ mod tests {
                 row("rehto", 0),
             ),
             (row("other", 0), vec![], row("rehto", 0), vec![]),
-            // A clear text of an earlier build is found as it is.
+            // An old row keeps the clear password that an earlier build stored.
             (row("old", 0), row("new", 0), row("old", 0), row("wen", 0)),
         ];
         let columns = ["username", "password", "backend"]

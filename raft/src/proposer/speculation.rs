@@ -1,7 +1,7 @@
-//! A connection that runs users' statements in a transaction that is always rolled back: the
-//! leader's second connection to `state.db`, or one to a private copy of it.
+//! A connection that runs users' statements in a transaction that is always rolled back. The connection is the leader's
+//! second connection to `state.db`, or a connection to a private copy.
 //!
-//! Statements are prepared under an authorizer; [`capture`] records the rows that they change.
+//! Statements are prepared under an authorizer, and [`capture`] records the changed rows.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,22 +23,22 @@ use tokio::time::Instant;
 use super::authorizer::{self, Access};
 use super::capture::{self, capture_ddl};
 
-/// The progress handler looks at the clock once in so many instructions of SQLite's machine (about 20 µs).
+/// SQLite instructions between two checks of the deadline (about 20 µs).
 const INSTRUCTIONS_PER_CHECK: i32 = 2_000;
 
-/// No value, row or statement is larger.
+/// The size limit of a value, a row and a statement.
 const MAX_VALUE_BYTES: i32 = 16 << 20;
 
-/// What the connection's hooks see.
+/// The state that the connection shares with its hooks.
 #[derive(Debug, Default)]
 struct Guard {
     /// Set while a user's statement is prepared and run.
     user: bool,
-    /// When whatever runs is interrupted.
+    /// The time at which any running statement is interrupted.
     deadline: Option<Instant>,
-    /// Why the authorizer said no.
+    /// The reason for the authorizer's first denial.
     reason: Option<String>,
-    /// `state.db` cannot be used.
+    /// An error which shows that `state.db` cannot be used.
     broken_file: Option<StorageError>,
 }
 
@@ -49,24 +49,22 @@ impl Guard {
     }
 }
 
-/// The connection.
 #[derive(Debug)]
 pub(crate) struct Speculation {
     connection: Connection,
-    /// The tables whose changes it captures.
+    /// The tables whose changes are captured.
     schema: &'static Schema,
     guard: Arc<Mutex<Guard>>,
 }
 
-/// What a statement did.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct CapturedChange {
-    /// The rows that it wrote, in order, even those that it left as they were.
+    /// The written rows in order, including rows whose values did not change.
     pub(crate) change: pb::Change,
 }
 
 impl Speculation {
-    /// On `state.db` itself: the caller sees to it that nothing else writes meanwhile.
+    /// Opens `state.db` itself. The caller must keep all other writers out meanwhile.
     pub(crate) fn open(path: &Path) -> Result<Self, StorageError> {
         let connection = open_connection(path)?;
         connection.pragma_update(None, "temp_store", "MEMORY")?;
@@ -75,8 +73,8 @@ impl Speculation {
         Self::on(connection)
     }
 
-    /// On a copy of `state.db` in the in-memory database `name`. What a statement sorts or collects there goes to temporary files,
-    /// because it may run for as long as its client waits.
+    /// Opens a copy of `state.db` in the in-memory database `name`. Sorts and temporary tables use files, because a
+    /// statement on a copy may run as long as the client waits.
     pub(crate) fn copy_of(path: &Path, name: &str) -> Result<Self, StorageError> {
         let connection = copy_to_memory(path, name)?;
         connection.pragma_update(None, "temp_store", "FILE")?;
@@ -114,7 +112,7 @@ impl Speculation {
         })
     }
 
-    /// Whether `state.db` still has the tables with which this was opened.
+    /// Whether `state.db` still has the schema version for which this connection was opened.
     pub(crate) fn is_current(&self) -> Result<bool, StorageError> {
         Ok(Schema::of(&self.connection)?.version == self.schema.version)
     }
@@ -127,12 +125,12 @@ impl Speculation {
         &self.connection
     }
 
-    /// From `deadline` on all that runs here ends with [`StorageError::is_interrupt`].
+    /// Makes every statement fail from `deadline` on, with an error that [`StorageError::is_interrupt`] recognises.
     pub(super) fn interrupt_at(&self, deadline: Option<Instant>) {
         self.guard.lock().deadline = deadline;
     }
 
-    /// The same error for work between SQLite's statements.
+    /// Fails with SQLite's interrupt error after the deadline, for work outside SQLite.
     pub(super) fn check_time(&self) -> rusqlite::Result<()> {
         let interrupt = || {
             rusqlite::Error::SqliteFailure(
@@ -147,7 +145,7 @@ impl Speculation {
         }
     }
 
-    /// Runs one statement and returns the rows that it changed, or why it is refused. The caller undoes its effects.
+    /// Runs one statement, and returns the changed rows or the refusal. The caller must roll the statement back.
     pub(crate) fn run(
         &self,
         text: &str,
@@ -193,7 +191,7 @@ impl Speculation {
         Ok(statement.execute(params_from_iter(params))?)
     }
 
-    /// An error as the client sees it: SQLite's text with ProxySQL's prefix, visible names, or our own reason.
+    /// Converts an error for the client: the authorizer's reason, or SQLite's message with the visible table names.
     fn explain(&self, error: rusqlite::Error) -> Rejection {
         if let Some(reason) = self.guard.lock().reason.take() {
             return Rejection::admin(reason);
@@ -203,14 +201,14 @@ impl Speculation {
         rejection
     }
 
-    /// Remembers an error that concerns more than the statement which met it.
+    /// Remembers an error that shows a broken file, and so concerns more than one statement.
     pub(super) fn note(&self, error: StorageError) {
         if error.is_broken_file() {
             self.guard.lock().broken_file.get_or_insert(error);
         }
     }
 
-    /// What [`Self::note`] has remembered.
+    /// Takes the error that [`Self::note`] has remembered.
     pub(super) fn take_broken_file(&self) -> Option<StorageError> {
         self.guard.lock().broken_file.take()
     }
@@ -237,7 +235,8 @@ fn message_of(error: &rusqlite::Error) -> String {
     }
 }
 
-/// Physical names of the disk layer as users know them, and why tables of this node are not here.
+/// Rewords SQLite's message: physical table names become the visible names, and missing or read-only tables are
+/// explained.
 fn visible_names(schema: &Schema, message: &str) -> String {
     if let Some(reason) = schema.explain(message) {
         return reason;

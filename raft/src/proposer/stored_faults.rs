@@ -1,14 +1,14 @@
-//! A LOAD of a module whose RUNTIME rows are invalid already, because another build has loaded them. Refusing all such LOADs would
-//! keep a deleted user in force, and would forbid mending one row after the other.
+//! Allows a LOAD of a module whose RUNTIME rows are invalid already, because another build loaded the rows. Refusing
+//! every such LOAD would keep a deleted user in force, and would prevent fixing one row at a time.
 
 use quorumsql_store::command::TableRows;
 use quorumsql_store::invalid_rows::{find, without};
 
-/// The warnings of a check, or its first refusal.
+/// The warnings of a check, or the first refusal.
 type Checked = Result<Vec<String>, String>;
 
-/// Judges the `next` rows, which their check has refused for `reason`, against the `stored` ones.
-/// An invalid row may stay as it is. Every row that the LOAD adds or changes must be valid.
+/// Compares the `next` rows, which were refused for `reason`, with the `stored` rows. An invalid row may stay
+/// unchanged, but every row that the LOAD adds or changes must be valid.
 pub(super) fn accept_if_not_worse(
     reason: String,
     (stored, check_stored): (&[TableRows], impl Fn(&[TableRows]) -> Checked),

@@ -1,4 +1,4 @@
-//! A request on its way through the proposer.
+//! The types that carry a request through the proposer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::publication::referring_module;
 
-/// What is to be done.
+/// The operation that a request asks for.
 #[derive(Debug)]
 pub(super) enum What {
     /// A statement of a user, to be run on the leader's rows.
@@ -28,7 +28,7 @@ pub(super) enum What {
     LayerCopy(LayerCopy),
     /// An encoded `Commit`.
     Commit(Bytes),
-    /// An operation that needs no rows to be computed.
+    /// An operation that is complete without running SQL.
     Op(Box<pb::log_entry::Op>),
 }
 
@@ -113,7 +113,7 @@ impl What {
         }
     }
 
-    /// Bytes that it occupies in the queue, roughly.
+    /// The approximate bytes that the request occupies in the queue.
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Sql {
@@ -128,16 +128,17 @@ impl What {
     }
 }
 
-/// Two queues, each worked off in order.
+/// The proposer's two queues. Each queue is processed in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Lane {
-    /// What the cluster decides (failover, members, levels, tokens, most overrides): small, and right whatever rows the admin tables have.
+    /// The cluster's own decisions: failover, members, levels, tokens and most overrides. These entries are small, and
+    /// do not depend on the admin tables.
     Decisions,
-    /// Changes of the admin tables: they may take long.
+    /// Changes of the admin tables, which may take long.
     Statements,
 }
 
-/// Whether an entry is right only on the rows on which it was computed.
+/// Whether an entry is valid only on the rows from which the entry was computed.
 pub(super) fn depends_on_rows(op: &pb::log_entry::Op) -> bool {
     use pb::log_entry::Op;
     matches!(
@@ -146,20 +147,21 @@ pub(super) fn depends_on_rows(op: &pb::log_entry::Op) -> bool {
     )
 }
 
-/// Whether the entry is an override that is checked against other modules, which takes its time.
+/// Whether the entry is an override that needs a slow check against other modules.
 fn must_fit_rows(op: &pb::log_entry::Op) -> bool {
     matches!(op, pb::log_entry::Op::NodeOverride(op) if referring_module(Schema::newest(), op).is_some())
 }
 
-/// Whether an AI agent can cause the entry. A failover must never wait behind those.
+/// Whether an AI agent can cause the entry. A failover must never wait behind such entries.
 fn comes_from_agents(op: &pb::log_entry::Op) -> bool {
     use pb::log_entry::Op;
     matches!(op, Op::FeedAppend(_) | Op::FeedCut(_) | Op::Curate(_))
 }
 
-/// How far a task has come, seen by both ends.
+/// The state of a request, shared by the caller and the worker.
 ///
-/// `QUEUED ─► TAKEN` by the proposer, `QUEUED ─► ABANDONED` by a caller whose time is over: exactly one of them happens.
+/// Exactly one transition happens: `QUEUED ─► TAKEN` by the worker, or `QUEUED ─► ABANDONED` by a caller that has timed
+/// out.
 #[derive(Debug, Default)]
 pub(super) struct Progress(AtomicU8);
 
@@ -189,12 +191,13 @@ pub(super) struct QueuedRequest {
     pub(super) origin: Origin,
     pub(super) what: What,
     pub(super) deadline: Instant,
-    /// When its statement is interrupted for good: early enough for the answer to arrive.
+    /// The time at which the statement is finally interrupted, early enough for the answer to arrive by `deadline`.
     pub(super) statement_deadline: Instant,
     pub(super) progress: Arc<Progress>,
-    /// Warnings of the validator and of a REPLACE; they are for this client and not part of the result.
+    /// Warnings from the validator or about a REPLACE. Only this client sees the warnings; the stored result lacks
+    /// them.
     warnings: Mutex<Vec<String>>,
-    /// How often its entry met other rows than those on which it was computed.
+    /// How often the entry was stale, because the rows had changed after the computation.
     retries: u32,
     pub(super) reply: oneshot::Sender<(RequestResult, Vec<String>)>,
 }
@@ -235,44 +238,44 @@ impl QueuedRequest {
         self.retries
     }
 
-    /// For another attempt.
+    /// Counts a retry.
     pub(super) fn once_more(mut self) -> Self {
         self.retries += 1;
         self
     }
 
-    /// Tells the caller; a caller that is gone does not matter.
+    /// Answers the caller, unless the caller is gone.
     pub(super) fn answer(self, answer: RequestResult) {
         let _ = self.reply.send((answer, self.warnings.into_inner()));
     }
 }
 
-/// How a task ended.
+/// The final result of a request.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum RequestResult {
-    /// Its entry was applied, now or at an earlier attempt.
+    /// The entry was applied, now or at an earlier attempt.
     Applied(ApplyResult),
     /// Nothing had to be replicated.
     Unchanged(Committed),
-    /// It has no effect.
+    /// The request has no effect.
     Rejected(Rejection),
-    /// It may still be applied.
+    /// The entry may still be applied.
     Unknown,
     /// Nothing was proposed.
     NotLeader,
 }
 
-/// What computing a task gave.
+/// The result of computing a request.
 #[derive(Debug)]
 pub(super) enum Computed {
     /// An entry to propose.
     Entry(Bytes),
-    /// A large entry in parts; the last one of its batch.
+    /// A large entry, split into parts. Such an entry ends the batch.
     Parts(Vec<Bytes>),
-    /// It is done without one.
+    /// The request is finished without an entry.
     RequestResult(RequestResult),
-    /// Belongs into a later batch.
+    /// The request must wait for a later batch.
     Deferred,
-    /// A whole turn was too short for it.
+    /// The request needs more than a whole turn.
     Interrupted,
 }

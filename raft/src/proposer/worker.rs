@@ -28,22 +28,23 @@ use super::work::{Computed, Lane, QueuedRequest, RequestResult};
 use super::{Log, ProposeError, batch};
 use crate::blocking;
 
-/// Requests in a batch.
+/// The most requests that are taken from the queue for one batch.
 const BATCH_TASKS: usize = 64;
-/// A request whose entry met other rows is computed again this often.
+/// How often a request is computed again because the rows have changed meanwhile.
 const MAX_RETRIES: u32 = 3;
-/// Statements that are computed aside at the same time; others wait for their turn until their deadline. Each has a copy of the tables
-/// in memory (512 MiB at most), as has one more that is computed aside again.
+/// The most statements that run on private copies at once; further statements wait until their deadline. Each copy
+/// takes up to 512 MiB of memory, and a retried statement may use one more copy.
 const COPIES: usize = 2;
-/// Parts of a large entry that are under way at the same time: a decision waits behind no more than these.
+/// The most parts of a large entry that are in flight at once, and so the most that a decision waits behind.
 const PARTS_IN_FLIGHT: usize = 8;
-/// An empty entry shows that the leader lives when no decision was proposed for this long.
+/// The idle time after which the leader proposes an empty entry, to show that the leader is alive.
 const TICK: Duration = Duration::from_secs(5);
 
-/// A statement on its copy; `None` = the computation panicked, and its caller sees a dropped reply, which is "unknown".
+/// A statement that runs on a private copy. `None` = the computation panicked; the caller then reports an unknown
+/// outcome.
 type Aside = Pin<Box<dyn Future<Output = Option<(QueuedRequest, Computed)>> + Send>>;
 
-/// What the task owns.
+/// The state of one lane's task.
 pub(super) struct Worker<L> {
     lane: Lane,
     state: Arc<StateMachine>,
@@ -51,20 +52,20 @@ pub(super) struct Worker<L> {
     validator: Arc<dyn Validator>,
     lead: watch::Receiver<Option<u64>>,
     applied: watch::Receiver<Applied>,
-    /// Opened at the first batch; both lanes use it in turns.
+    /// The connection to `state.db`, opened for the first batch. Both lanes take turns on the connection.
     speculation: Arc<Mutex<Option<Speculation>>>,
     pending: VecDeque<QueuedRequest>,
     aside: FuturesUnordered<Aside>,
     copies: Arc<Semaphore>,
 }
 
-/// What there is to do.
+/// The reason why the worker has woken up.
 enum Event {
     /// Requests wait.
     Pending,
-    /// A statement has been computed aside.
+    /// A statement on a private copy has finished.
     Computed(Vec<(QueuedRequest, Computed)>),
-    /// Nothing, for a while.
+    /// No request has come for [`TICK`].
     Idle,
 }
 
@@ -136,7 +137,8 @@ impl<L: Log> Worker<L> {
         }
     }
 
-    /// The term in which this node leads, once an entry of it is applied here, so that the rows are those of all earlier leaders.
+    /// Waits until an entry of the leader's term is applied, so that the rows include all changes of earlier leaders.
+    /// `None` = this node does not lead.
     async fn term(&mut self) -> Option<u64> {
         loop {
             let term = (*self.lead.borrow_and_update())?;
@@ -202,21 +204,22 @@ impl<L: Log> Worker<L> {
                     .for_each(|task| task.answer(refusal.clone()));
             }
             Err(error) => {
-                // The tasks are gone with the panic: their callers see a dropped reply, which is "unknown".
+                // The panic has dropped the requests, so the callers report an unknown outcome.
                 tracing::error!(%error, "proposer panicked");
                 *self.speculation.lock() = None;
             }
         }
     }
 
-    /// Proposes what is computed and answers what is decided.
+    /// Proposes the computed entries, and answers the requests that need no entry.
     async fn settle(&mut self, term: u64, computed: Vec<(QueuedRequest, Computed)>) {
         let mut proposed = Vec::new();
         let mut entries = Vec::new();
         let mut large = Vec::new();
         for (task, computed) in computed {
             let done = match computed {
-                // Its rows were changed while it was computed aside. This time those who change them wait.
+                // The rows changed during the previous run on a copy. This time the lane waits, so that no statement
+                // changes the rows.
                 Computed::Interrupted if task.retries() > 0 => {
                     compute_aside(self.state.clone(), self.validator.clone(), task, None).await
                 }
@@ -262,7 +265,7 @@ impl<L: Log> Worker<L> {
                 .iter()
                 .any(Result::is_err)
             {
-                // Without its last part the change has no effect, so it can be sent again.
+                // Without the last part the change has no effect, so the request can be sent again.
                 return task.answer(RequestResult::NotLeader);
             }
         }
@@ -270,7 +273,7 @@ impl<L: Log> Worker<L> {
             .await;
     }
 
-    /// Has a statement computed on a copy of the tables while others go on.
+    /// Computes a statement on a private copy of the tables, while the lane goes on.
     fn set_aside(&self, task: QueuedRequest) {
         let (state, validator, copies) = (
             self.state.clone(),

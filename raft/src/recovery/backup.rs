@@ -1,10 +1,11 @@
-//! The backup file. `sqlite3` opens it as it is, because it ignores what follows the last page.
+//! The backup file. `sqlite3` can open the file directly, because SQLite ignores the bytes after
+//! the last page.
 //!
 //! | bytes | content |
 //! |---|---|
 //! | any | a copy of `state.db`, with the hashes of its tables |
 //! | 16 | `quorumsql-backup` |
-//! | 8 | when it was made: milliseconds since 1970, big-endian |
+//! | 8 | time of creation: milliseconds since 1970, big-endian |
 //! | 32 | SHA-256 of everything before |
 
 use std::{
@@ -27,20 +28,20 @@ const MAGIC: &[u8; 16] = b"quorumsql-backup";
 const HASH_BYTES: u64 = 32;
 const TRAILER_BYTES: u64 = 16 + 8 + HASH_BYTES;
 
-/// What a backup holds.
+/// The description of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BackupManifest {
-    /// The cluster of which it was made.
+    /// The cluster that was backed up.
     pub cluster_id: String,
-    /// Term of the last entry in it.
+    /// The term of the last included entry.
     pub term: u64,
-    /// Index of the last entry in it.
+    /// The index of the last included entry.
     pub index: u64,
-    /// Number of the last change of RUNTIME.
+    /// The revision of RUNTIME.
     pub revision: u64,
-    /// What a build must know to restore it.
+    /// The feature level that a build needs to restore the backup.
     pub feature_level: u32,
-    /// When it was made, in UTC.
+    /// The time of creation, in UTC.
     pub created: String,
 }
 
@@ -51,7 +52,7 @@ pub(super) fn write(state: &StateMachine, path: &Path) -> Result<BackupManifest,
     verify(path)
 }
 
-/// A backup whose name, `scratch`, is gone again: its space is freed when it is closed.
+/// Writes a backup to `scratch` and unlinks the file, so that closing the result frees the space.
 pub(crate) fn unnamed(state: &StateMachine, scratch: &Path) -> Result<File, StartError> {
     let file =
         write(state, scratch).and_then(|_| own_file::open(scratch).map_err(StartError::storage));
@@ -70,7 +71,7 @@ fn seal(path: &Path) -> io::Result<()> {
 /// Checks every byte against the file's hash, and every row against the hash of its table.
 ///
 /// # Errors
-/// The file is no backup, is damaged, or needs a newer build.
+/// The file is not a backup, is damaged, or needs a newer build.
 pub fn verify(path: &Path) -> Result<BackupManifest, StartError> {
     let refused = |reason: String| StartError::Backup(format!("{}: {reason}", path.display()));
     let created_ms = check_seal(path).map_err(|e| refused(e.to_string()))?;
@@ -83,7 +84,7 @@ pub fn verify(path: &Path) -> Result<BackupManifest, StartError> {
     Ok(manifest)
 }
 
-/// Returns when the backup was made.
+/// Verifies the trailer, and returns the time of creation in milliseconds since 1970.
 fn check_seal(path: &Path) -> io::Result<i64> {
     let file = own_file::open(path)?;
     let size = file.metadata()?.len();
@@ -140,7 +141,7 @@ pub(super) fn unpack(backup: &Path, target: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Of the first `length` bytes.
+/// The SHA-256 of the first `length` bytes.
 fn digest(file: &File, length: u64) -> io::Result<[u8; 32]> {
     const STEP: usize = 1 << 18;
     let (mut hash, mut buffer) = (Sha256::new(), vec![0; STEP]);

@@ -1,11 +1,12 @@
-//! The way back from a disaster: backups, and new clusters made of them.
+//! Disaster recovery: backups, and new clusters that are created from a backup.
 //!
 //! ```text
 //! running node ── ctl backup create ──► backup ── restore ──► new cluster of one
 //! stopped survivor: state.db + log ───► backup ──────────────► the same, in its own directory (force-new-cluster)
 //! ```
-//! The new cluster has another id and another authority, so that no member of the old one gets past the TLS handshake. Its log begins
-//! far beyond the old one's end, so that fencing tokens and node ids, which are log indexes, only grow.
+//! The new cluster has a new id and a new authority, so that no member of the old cluster gets past the TLS handshake.
+//! The new log begins far beyond the end of the old log, so that fencing tokens and node ids, which are log indexes,
+//! only grow.
 
 pub(crate) mod backup;
 mod restore;

@@ -1,4 +1,4 @@
-//! A backup becomes a new cluster of one node.
+//! Restores a backup as a new cluster of one node.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,24 +25,24 @@ use crate::{
     type_config::{Member, Membership, StoredMembership, Vote, log_id},
 };
 
-/// What `restore` or `force-new-cluster` made.
+/// The result of `restore` or `force-new-cluster`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewCluster {
-    /// Its only member.
+    /// The new cluster's only member.
     pub identity: Identity,
-    /// What it was made of.
+    /// The backup that was restored.
     pub source: BackupManifest,
-    /// Whether the authority that clients trust is the one of the old cluster.
+    /// Whether the new cluster keeps the authority that the old cluster's clients trust.
     pub same_client_authority: bool,
 }
 
-/// What a survivor was in the old cluster.
+/// A survivor's node id and files in the old cluster.
 pub(super) struct FormerMember {
     pub(super) node_id: u64,
     pub(super) files: Layout,
 }
 
-/// Makes a new cluster of a backup, in an empty data directory. Blocks.
+/// Creates a new cluster from a backup, in an empty data directory. Blocks.
 ///
 /// # Errors
 /// The directory is not empty, the backup is damaged, or storage fails.
@@ -51,7 +51,7 @@ pub async fn restore(options: &RaftOptions, file: &Path) -> Result<NewCluster, S
     found(options, file, None).await
 }
 
-/// The identity file comes last: a directory without it does not start.
+/// Creates the cluster's files. The identity file comes last, so that an incomplete directory does not start.
 pub(super) async fn found(
     options: &RaftOptions,
     file: &Path,
@@ -90,8 +90,8 @@ pub(super) async fn found(
     })
 }
 
-/// Where the new log begins. The old cluster may have gone on after `last`, but not by 2^32 entries. The distance grows with the clock,
-/// so that a second restore of the same backup also lies beyond what the first one has done since.
+/// The first index of the new log. The old cluster may have gone on after `last`, but not by 2^32 entries. The gap
+/// grows with the clock, so that a second restore of the same backup also lies beyond the entries of the first restore.
 fn first_index(last: u64, now_ms: u64) -> u64 {
     last + now_ms.max(1 << 32)
 }
@@ -158,7 +158,7 @@ fn seed(
     })
 }
 
-/// A snapshot of the state, and an empty log behind it.
+/// Writes a snapshot of the state, and an empty log that begins after the snapshot.
 async fn begin_log(options: &RaftOptions, identity: &Identity) -> Result<(), StartError> {
     let layout = Layout::new(&options.data_dir);
     let built = StateMachine::open(&layout.state())
@@ -168,7 +168,7 @@ async fn begin_log(options: &RaftOptions, identity: &Identity) -> Result<(), Sta
         .and_then(|snapshots| snapshots.adopt_built(&built))
         .map_err(StartError::storage)?;
     let mut log = LogStore::open(&layout.raft(), options.log_store, &owner(identity))?;
-    // The first election must be of a later term than anything that was applied.
+    // The first election must have a later term than any applied entry.
     log.save_vote(&Vote::new(built.term, identity.node_id))
         .await
         .map_err(StartError::storage)?;

@@ -1,4 +1,5 @@
-//! `raft-inspect` and `force-new-cluster`: a stopped member of a cluster whose majority is lost for good.
+//! `raft-inspect` and `force-new-cluster`, which work on a stopped member of a cluster that has lost its majority for
+//! good.
 
 use std::{
     fs, io,
@@ -27,7 +28,8 @@ use crate::{
     type_config::log_id,
 };
 
-/// What belongs to the old cluster. The identity is set aside first, so that no start finds a part of the rest.
+/// The files of the old cluster. The identity is moved first, so that the node cannot start with only some of the
+/// files.
 const OLD_FILES: [&str; 9] = [
     "identity",
     "raft",
@@ -40,14 +42,14 @@ const OLD_FILES: [&str; 9] = [
     "removed",
 ];
 
-/// How far a stopped node has come.
+/// The log position and peers of a stopped node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SurvivorReport {
-    /// Who it is.
+    /// The node's identity.
     pub identity: Identity,
-    /// Term and index of its last entry: the survivor with the highest pair has the most.
+    /// The term and index of the last entry. The survivor with the highest pair has the most recent log.
     pub last: (u64, u64),
-    /// Index of the last entry in its tables.
+    /// The index of the last entry that is applied to the tables.
     pub applied_index: u64,
     /// Name and peer address of the other members.
     pub others: Vec<(String, String)>,
@@ -57,14 +59,14 @@ struct Survivor {
     identity: Identity,
     state: StateMachine,
     unapplied: Vec<ApplyEntry>,
-    /// Keeps the node from being started meanwhile.
+    /// The bound peer port, which keeps the node from starting meanwhile.
     peer_port: Option<TcpListener>,
 }
 
-/// Reads the data directory of a node that does not run. Blocks.
+/// Reads the data directory of a stopped node. Blocks.
 ///
 /// # Errors
-/// The node runs, or its files are damaged.
+/// The node is running, or the files are damaged.
 pub async fn inspect(options: &RaftOptions) -> Result<SurvivorReport, StartError> {
     let Survivor {
         identity,
@@ -94,10 +96,11 @@ pub async fn inspect(options: &RaftOptions) -> Result<SurvivorReport, StartError
     })
 }
 
-/// Makes a new cluster of all that this node has, and says where its old files are kept. Blocks.
+/// Creates a new cluster from this node's state and log. Also returns the directory that keeps the old files. Blocks.
 ///
 /// # Errors
-/// As [`inspect`], or storage fails. Once anything is moved, the directory of the old files has a `backup` for [`super::restore()`].
+/// As for [`inspect`], or storage fails. Once any file is moved, the directory of the old files has a `backup` for
+/// [`super::restore()`].
 pub async fn force_new_cluster(options: &RaftOptions) -> Result<(NewCluster, PathBuf), StartError> {
     let Survivor {
         identity,
@@ -159,8 +162,8 @@ async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {
     })
 }
 
-/// The leader may have acknowledged entries that this node stored and never heard the commit of, so they count, as they would after an
-/// election. They are applied to a copy: the old files stay those of a correct member.
+/// Writes a backup that includes the unapplied entries, as an election would: the old leader may have acknowledged
+/// entries whose commit this node never heard of. The entries are applied to a copy, so that the old files stay valid.
 fn back_up(state: StateMachine, unapplied: Vec<ApplyEntry>, file: &Path) -> Result<(), StartError> {
     let scratch = file.with_extension("db");
     let copy = state

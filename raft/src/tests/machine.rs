@@ -27,7 +27,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
         let log = LogStore::open(&directory.path().join("raft"), self.0, "suite").unwrap();
         let state = StateMachine::open(&directory.path().join("state.db")).unwrap();
         let snapshots = Snapshots::open(&directory.path().join("snapshots")).unwrap();
-        // The suite applies entries that no log holds: nothing to wait for (R2).
+        // The suite applies entries that no log holds, so apply must not wait for the log (R2).
         Ok((
             directory,
             log,

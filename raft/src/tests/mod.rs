@@ -1,4 +1,4 @@
-//! Tests of whole nodes and clusters. They need private items, so they are part of the crate.
+//! Tests of whole nodes and clusters. The tests need private items, and so are part of the crate.
 
 pub(crate) mod cluster;
 mod crash;

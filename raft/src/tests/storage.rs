@@ -1,4 +1,5 @@
-//! Disks that fail or hang under a leader: its part in consensus ends, the others go on, nothing acknowledged is lost.
+//! Tests disks that fail or hang under a leader: the leader's consensus stops, the other nodes go on, and no
+//! acknowledged write is lost.
 
 use std::{
     fs,
@@ -17,14 +18,14 @@ use crate::{
     tests::cluster::{Node, PATIENCE, cluster},
 };
 
-/// What happens to one node's storage.
+/// A fault of one node's storage.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// The log's durable point fails with EIO.
+    /// The log's flush fails with EIO.
     LogError,
-    /// The log's durable point fails with ENOSPC.
+    /// The log's flush fails with ENOSPC.
     LogFull,
-    /// The log's durable point does not end.
+    /// The log's flush does not end.
     LogHangs,
     /// `state.db` cannot grow.
     StateFull,
@@ -35,7 +36,7 @@ enum Fault {
 }
 
 impl Fault {
-    /// What the node says of it.
+    /// The text that the node reports for this fault.
     fn reason(self) -> &'static str {
         match self {
             Self::LogError => "raft log: Input/output error",
@@ -47,7 +48,7 @@ impl Fault {
         }
     }
 
-    /// `hanging` = whether a commit that hangs shall go on hanging.
+    /// Injects the fault. A hanging commit lasts as long as `hanging` is set.
     async fn inject(self, node: &Node, hanging: &Arc<AtomicBool>) {
         let core = node.on().core().clone();
         let control =
@@ -92,14 +93,15 @@ impl Fault {
     }
 }
 
-/// Waits for a durable point that hung: in this process its thread outlives the node, and would write under the hands of the next one.
+/// Waits for a flush that hung. In this process the writer thread outlives the node, and would write into the restarted
+/// node's files.
 async fn settled(node: &Node) {
     while node.on().core().log.busy_for() > Duration::ZERO {
         tokio::time::sleep(Duration::from_millis(1)).await; // the pause between two looks
     }
 }
 
-/// Inserts until one insert is acknowledged: all others may or may not be there.
+/// Inserts rows until one insert is acknowledged. The earlier inserts may or may not have taken effect.
 async fn acknowledged(node: &mut Node, name: &str, size: usize) -> String {
     let begin = Instant::now();
     for attempt in 0.. {
@@ -116,7 +118,7 @@ async fn acknowledged(node: &mut Node, name: &str, size: usize) -> String {
     unreachable!("it returns or panics");
 }
 
-/// Does each fault to whoever leads, and repairs it by a restart.
+/// Injects each fault into the current leader, and repairs the node by a restart.
 async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
     let mut nodes = cluster(3, log_store).await;
     let hanging = Arc::new(AtomicBool::new(false));
@@ -136,12 +138,12 @@ async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
         fault.inject(&nodes[leader], &hanging).await;
         all.push(acknowledged(&mut nodes[other], &format!("during-{fault:?}"), 100_000).await);
 
-        // The node says so, serves what it has, and accepts nothing.
+        // The node reports the fault, serves reads, and refuses writes.
         let stopped = nodes[leader]
             .until("stopped", |status| status.consensus_stopped.is_some())
             .await;
         let reason = stopped.consensus_stopped.unwrap();
-        // Whoever meets the error first says it: openraft puts its own words before ours.
+        // If openraft meets the error first, openraft's words precede ours.
         assert!(reason.contains(fault.reason()), "{fault:?}: {reason}");
         let Outcome::Rejected(refusal) = nodes[leader]
             .submit("DELETE FROM mysql_servers".into())
@@ -168,7 +170,7 @@ async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
                 .is_some_and(|warning| warning.contains("consensus stopped"))
         );
 
-        // The others have another leader and show what became of the old one.
+        // The other nodes elect a new leader, and show the old leader as stopped.
         let old = nodes[leader].on().identity().node_id;
         let role = |status: &crate::ClusterStatus| {
             status
@@ -184,7 +186,7 @@ async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
             })
             .await;
 
-        // A restart repairs it.
+        // A restart repairs the node.
         Fault::heal(&nodes[leader], &hanging);
         settled(&nodes[leader]).await;
         nodes[leader].kill();

@@ -1,5 +1,5 @@
 //! The bytes by which builds of feature level 4 hand leadership over and answer a leader. A mixed cluster needs this
-//! build to read and to write them.
+//! build to read and write the same bytes.
 
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use prost::Message as _;
@@ -96,7 +96,7 @@ fn answers_to_entries_keep_their_bytes() {
 
 #[test]
 fn the_request_for_a_transfer_keeps_its_bytes() {
-    // From node 1, the leader of term 7, to node 2, which needs entry 40.
+    // A request from node 1, the leader of term 7, to node 2, which needs entry 40.
     let bytes = [
         0x0a, 6, 0x08, 7, 0x10, 1, 0x18, 1, 0x10, 2, 0x1a, 4, 0x08, 7, 0x10, 40,
     ];

@@ -10,10 +10,10 @@ const SHOW_USAGE: &str = "expected SHOW CONFIG, SHOW CONFIG DIFF [FOR module] [A
 const ROLLBACK_USAGE: &str = "expected ROLLBACK CONFIG TO n [FOR module] [IF REVISION n] [DRY RUN] [FORCE] [WAIT ALL [ms]] [COMMENT 'text']; \
     SHOW CONFIG HISTORY lists the revisions";
 
-/// What `SHOW CONFIG` shows.
+/// The variants of `SHOW CONFIG`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ShowConfig {
-    /// One line for each module.
+    /// A summary with one line for each module.
     Modules,
     /// How MEMORY of `modules` (empty = all) differs from `baseline`.
     Diff {
@@ -25,13 +25,13 @@ pub(crate) enum ShowConfig {
         module: Option<&'static str>,
         limit: u32,
     },
-    /// What one revision changed; they count from 1.
+    /// The changes of one revision. Revisions count from 1.
     Revision(u64),
     /// The changes that are under way.
     Progress,
 }
 
-/// `cursor` stands on CONFIG.
+/// Parses `SHOW CONFIG …`, with `cursor` at CONFIG.
 pub(super) fn show(cursor: &mut Cursor<'_>) -> Command {
     cursor.next();
     subject(cursor)
@@ -64,7 +64,7 @@ fn subject(cursor: &mut Cursor<'_>) -> Option<ShowConfig> {
     })
 }
 
-/// `cursor` stands on ROLLBACK.
+/// Parses `ROLLBACK CONFIG …`, with `cursor` at ROLLBACK.
 pub(super) fn rollback(cursor: &mut Cursor<'_>) -> Command {
     if (cursor.accept_all(&["ROLLBACK", "CONFIG", "TO", "REVISION"])
         || cursor.accept_all(&["ROLLBACK", "CONFIG", "TO"]))
@@ -82,7 +82,7 @@ fn modules(cursor: &mut Cursor<'_>) -> Option<Vec<&'static str>> {
     if !cursor.accept("FOR") {
         return Some(Vec::new());
     }
-    // FAILOVER VARIABLES is tried before FAILOVER.
+    // Longer names come first, so that FAILOVER VARIABLES is tried before FAILOVER.
     let mut known: Vec<_> = Schema::newest().modules.iter().collect();
     known.sort_by_key(|module| std::cmp::Reverse(module.name.len()));
     let found = known.iter().find(|module| {

@@ -5,26 +5,22 @@ use quorumsql_sql::lexer::Kind;
 
 use super::{Command, Cursor, refused};
 
-/// What is to be explained; what is left out is for the session to fill in.
+/// A parsed `EXPLAIN RULES`. The session fills in omitted options.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ExplainCommand {
-    /// Which rules; `None` = those of the protocol that the admin connection speaks.
+    /// `None` = the protocol of the admin connection.
     pub(crate) protocol: Option<Protocol>,
-    /// The statement.
     pub(crate) sql: String,
-    /// USER.
     pub(crate) user: Option<String>,
-    /// SCHEMA.
     pub(crate) schema: Option<String>,
-    /// CLIENT.
     pub(crate) client: Option<String>,
-    /// PROXY: address and port.
+    /// The address and port after PROXY.
     pub(crate) proxy: Option<(String, Option<u16>)>,
 }
 
 const SYNTAX: &str = "EXPLAIN [MYSQL | PGSQL] RULES '<statement>' [USER 'u'] [SCHEMA 's'] [CLIENT 'ip'] [PROXY 'ip[:port]']";
 
-/// `cursor` stands on EXPLAIN. `None` = it is SQLite's.
+/// Parses `EXPLAIN … RULES`, with `cursor` at EXPLAIN. `None` = the statement is SQLite's own EXPLAIN.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     cursor.next();
     if cursor.accept_all(&["MCP", "RULES"]) {
@@ -70,7 +66,7 @@ pub(super) fn text(cursor: &mut Cursor<'_>) -> Option<String> {
     .then(|| token.unquoted())
 }
 
-/// `ip`, `ip:port`; the port is behind the last colon, unless there are several and no brackets (IPv6).
+/// Parses `ip` or `ip:port`. An address with several colons and no brackets is IPv6 without a port.
 fn address(text: &str) -> Option<(String, Option<u16>)> {
     let plain = |text: &str| {
         text.trim_start_matches('[')

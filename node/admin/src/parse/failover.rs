@@ -1,4 +1,4 @@
-//! `FAILOVER …` and `SHOW FAILOVER …`. Behind the verb, clauses come in any order.
+//! `FAILOVER …` and `SHOW FAILOVER …`. The clauses after the verb may come in any order.
 
 use std::str::FromStr;
 
@@ -9,7 +9,6 @@ use quorumsql_sql::lexer::Kind;
 
 use super::{Command, Cursor};
 
-/// A statement about failover.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum FailoverCommand {
     Show(Subject, Selector),
@@ -18,7 +17,7 @@ pub(crate) enum FailoverCommand {
     Change(Box<operator::OperatorCommand>),
 }
 
-/// What SHOW FAILOVER shows.
+/// The variants of `SHOW FAILOVER`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Subject {
     Status,
@@ -30,7 +29,7 @@ pub(crate) enum Subject {
     },
 }
 
-/// Each verb with its usual clauses, for errors.
+/// Each verb with its usual clauses, for error messages.
 const SYNTAX: [(Verb, &str); 12] = [
     (Verb::Switchover, "HOSTGROUP n TO 'host:port'"),
     (Verb::Promote, "'host:port' IN HOSTGROUP n [FORCE]"),
@@ -46,7 +45,7 @@ const SYNTAX: [(Verb, &str); 12] = [
     (Verb::SavePlacement, "HOSTGROUP n"),
 ];
 
-/// `cursor` stands on FAILOVER.
+/// Parses `FAILOVER …`, with `cursor` at FAILOVER.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     statement(cursor, |cursor| {
         if cursor.accept("PREPARE") {
@@ -65,7 +64,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     })
 }
 
-/// `cursor` stands on the FAILOVER behind SHOW.
+/// Parses `SHOW FAILOVER …`, with `cursor` at FAILOVER.
 pub(super) fn parse_show(cursor: &mut Cursor<'_>) -> Command {
     const USAGE: &str = "say SHOW FAILOVER {STATUS | VERDICTS | LOCKS} [HOSTGROUP n], or SHOW FAILOVER HISTORY [HOSTGROUP n] [LIMIT n]";
     statement(cursor, |cursor| show(cursor).ok_or_else(|| USAGE.into()))
@@ -137,7 +136,7 @@ fn change(cursor: &mut Cursor<'_>) -> Result<FailoverCommand, String> {
     Ok(FailoverCommand::Change(Box::new(command)))
 }
 
-/// Reads one clause; `None` = it is none, or was given before.
+/// Reads one clause; `None` = the clause is invalid or repeated.
 fn clause(cursor: &mut Cursor<'_>, arguments: &mut ChangeRequest) -> Option<()> {
     if cursor.accept("TO") || cursor.peek()?.kind != Kind::Word {
         return set_once(&mut arguments.server, text(cursor)?);

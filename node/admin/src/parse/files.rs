@@ -28,7 +28,7 @@ pub(crate) struct ImportCommand {
 }
 
 impl FileCommand {
-    /// The columns of its result set; none if it has none.
+    /// The columns of the result set; empty if the command returns no rows.
     pub(crate) fn columns(&self) -> &'static [&'static str] {
         match self {
             Self::Select => &["Data"],
@@ -38,7 +38,7 @@ impl FileCommand {
     }
 }
 
-/// `None` if the statement is another command; then `cursor` has not moved.
+/// Parses a file command. For any other statement, returns `None` and leaves `cursor` in place.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     let command = if cursor.tokens.len() == 3 && cursor.accept_all(&["SELECT", "CONFIG", "FILE"]) {
         FileCommand::Select

@@ -4,7 +4,7 @@ use quorumsql_config::Protocol;
 
 use super::{Command, Cursor, refused};
 
-/// `cursor` stands on LEARN.
+/// Parses `LEARN … FIREWALL`, with `cursor` at LEARN.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     cursor.next();
     learn(cursor).unwrap_or_else(|| refused("say LEARN {MYSQL | PGSQL} FIREWALL [USER 'u']"))

@@ -8,7 +8,7 @@ use quorumsql_store::tables::Schema;
 
 use super::{Command, Cursor, refused};
 
-/// Modules of ProxySQL that are not here.
+/// ProxySQL's modules that quorumsql lacks.
 const ABSENT: [&str; 5] = [
     "SQLITESERVER VARIABLES",
     "CLICKHOUSE VARIABLES",
@@ -17,19 +17,17 @@ const ABSENT: [&str; 5] = [
     "DEBUG",
 ];
 
-/// How long `WAIT ALL` waits unless it is told.
+/// The default timeout of `WAIT ALL`.
 const WAIT_ALL_MS: u32 = 10_000;
 
 /// A LOAD or SAVE.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct CopyCommand {
-    /// Names of modules that this build knows; for `ALL` all of them, also those that the cluster does not have yet.
+    /// The modules to copy. `ALL` gives every module of this build, even if the cluster's feature level lacks some.
     pub(crate) modules: Vec<&'static str>,
     /// The one user or variable that is copied; `None` = all rows.
     pub(crate) only: Option<String>,
-    /// Source.
     pub(crate) from: Layer,
-    /// Target.
     pub(crate) to: Layer,
     /// `IF REVISION n`.
     pub(crate) if_revision: Option<u64>,
@@ -61,7 +59,7 @@ impl CopyCommand {
     }
 }
 
-/// `cursor` stands on LOAD or SAVE.
+/// Parses a LOAD or SAVE, with `cursor` at the verb.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     let Some(verb) = cursor.next() else {
         return Command::Empty;
@@ -124,7 +122,7 @@ fn unknown_module(name: &str) -> Option<Command> {
         .then(|| refused(&format!("module {name} is not available in this version")))
 }
 
-/// `LOAD MYSQL USER name TO RUNTIME`; `cursor` stands on the name.
+/// Parses `LOAD MYSQL USER name TO RUNTIME`, with `cursor` at the name.
 fn one_user(cursor: &Cursor<'_>) -> Option<Command> {
     let [name @ .., to, runtime] = cursor.tokens.get(cursor.at..)? else {
         return None;
@@ -139,7 +137,7 @@ fn one_user(cursor: &Cursor<'_>) -> Option<Command> {
     {
         return Some(refused(&format!("Invalid name {name}")));
     }
-    // The guard is against emptying a table by mistake; this names the row.
+    // FORCE guards against emptying a table by mistake, but this command names the row explicitly.
     Some(Command::Copy(CopyCommand {
         only: Some(name.into()),
         force: true,

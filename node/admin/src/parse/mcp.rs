@@ -11,12 +11,11 @@ const EXPLAIN_SYNTAX: &str =
     "say EXPLAIN MCP RULES '<statement or JSON>' [USER 'u'] [TARGET 't'] [TOOL 'x'] [SCHEMA 's']";
 const MAX_COMMENT_BYTES: usize = 256;
 
-/// A command about the MCP server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum McpCommand {
     CreateToken {
         user: String,
-        /// Seconds until it expires.
+        /// Seconds until the token expires.
         lifetime: Option<u64>,
         comment: String,
     },
@@ -26,7 +25,7 @@ pub(crate) enum McpCommand {
 }
 
 impl McpCommand {
-    /// The columns of its result; none if it has no rows.
+    /// The columns of the result set; empty if the command returns no rows.
     pub(crate) fn columns(&self) -> &'static [&'static str] {
         match self {
             Self::CreateToken { .. } => &["token_id", "token"],
@@ -36,7 +35,7 @@ impl McpCommand {
     }
 }
 
-/// `cursor` stands on MCP.
+/// Parses `MCP …`, with `cursor` at MCP.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     let command = if cursor.accept_all(&["MCP", "TOKEN", "CREATE", "FOR"]) {
         create_token(cursor)
@@ -84,7 +83,7 @@ fn create_token(cursor: &mut Cursor<'_>) -> Option<McpCommand> {
     })
 }
 
-/// `cursor` stands behind EXPLAIN MCP RULES.
+/// Parses `EXPLAIN MCP RULES`, with `cursor` after RULES.
 pub(super) fn explain(cursor: &mut Cursor<'_>) -> Command {
     let command = question(cursor).map(|question| McpCommand::Explain(Box::new(question)));
     command.map_or_else(|| refused(EXPLAIN_SYNTAX), Command::Mcp)

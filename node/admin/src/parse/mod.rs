@@ -1,6 +1,7 @@
-//! Statement text → [`Command`]. Pure.
+//! Parses a statement into a [`Command`], without side effects.
 //!
-//! What is recognised here is a command; everything else is SQL, of which only the kind is decided.
+//! Admin commands are parsed in full. SQL is only classified as a read or a write, and left to
+//! SQLite.
 
 mod config;
 mod explain;
@@ -34,12 +35,12 @@ pub(crate) use stats::StatsCommand;
 pub(crate) use tools::ToolCommand;
 pub(crate) use transaction::TransactionCommand;
 
-/// One admin statement.
+/// A parsed admin statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Command {
     /// Nothing but blanks and comments.
     Empty,
-    /// Client chatter without effect: OK.
+    /// A statement that drivers send by habit. The answer is OK, and nothing changes.
     Ignored,
     /// SELECT, VALUES, EXPLAIN, PRAGMA table_info.
     Read,
@@ -52,7 +53,6 @@ pub(crate) enum Command {
     Copy(CopyCommand),
     /// Reads or writes a configuration file.
     File(FileCommand),
-    /// SET.
     Set(SetCommand),
     /// SHOW and DESCRIBE.
     Show(ShowCommand),
@@ -60,25 +60,23 @@ pub(crate) enum Command {
     Transaction(TransactionCommand),
     /// `SHOW CONFIG …`.
     ShowConfig(ShowConfig),
-    /// `ROLLBACK CONFIG`: the revision, and the LOAD that brings it back.
+    /// `ROLLBACK CONFIG`: the target revision, and the LOAD that restores the revision.
     RollbackConfig(u64, CopyCommand),
     /// `LEARN … FIREWALL`, for one user or for all.
     LearnFirewall(Protocol, Option<String>),
-    /// EXPLAIN RULES.
     ExplainRules(Box<ExplainCommand>),
-    /// FAILOVER and SHOW FAILOVER.
+    /// `FAILOVER …` and `SHOW FAILOVER …`.
     Failover(FailoverCommand),
     /// `MCP …` and EXPLAIN MCP RULES.
     Mcp(McpCommand),
-    /// CHECKSUM, LOGENTRY and their like.
+    /// CHECKSUM, LOGENTRY and other small commands of ProxySQL.
     Tool(ToolCommand),
-    /// What acts on this node alone.
+    /// A command that acts on this node only.
     Node(NodeCommand),
-    /// What PgBouncer's console has.
+    /// A command of PgBouncer's console.
     Pgbouncer(ConsoleCommand),
-    /// USE.
     Use,
-    /// KILL, and what empties or saves digests.
+    /// KILL, and the commands that flush or save statistics, pools and caches.
     Stats(StatsCommand),
     /// `PROXYSQL RELOAD TLS`.
     ReloadTls,
@@ -88,11 +86,11 @@ pub(crate) enum Command {
     Shutdown,
     /// `select $$` of the mysql client.
     DollarProbe,
-    /// Known, and not available: why, without the prefix.
+    /// A known command that is misused or not available. The reason lacks ProxySQL's prefix.
     Refused(String),
-    /// No command and no SQL: SQLite's text, without the prefix.
+    /// Neither a command nor SQL.
     Syntax {
-        /// First word.
+        /// The word that the error quotes.
         near: String,
     },
 }
@@ -183,7 +181,7 @@ fn refused(why: &str) -> Command {
     Command::Refused(why.into())
 }
 
-/// A CTE in front of a SELECT or of a write: the first such word outside parentheses decides.
+/// Classifies a statement that begins with WITH by the first verb outside parentheses.
 fn with(found: &[Token<'_>]) -> Command {
     let mut depth = 0_i32;
     for (at, token) in found.iter().enumerate() {
@@ -216,7 +214,7 @@ fn pragma(found: &[Token<'_>]) -> Command {
     }
 }
 
-/// `INSERT [OR x] INTO t`, `REPLACE INTO t`, `UPDATE [OR x] t`, `DELETE FROM t`.
+/// Finds `t` in `INSERT [OR x] INTO t`, `REPLACE INTO t`, `UPDATE [OR x] t` or `DELETE FROM t`.
 fn write_target(found: &[Token<'_>]) -> Option<(Option<String>, String)> {
     let skip_or = if found.get(1)?.is("OR") { 3 } else { 1 };
     let at = match found.get(skip_or)? {
@@ -266,7 +264,7 @@ fn proxysql(cursor: &mut Cursor<'_>) -> Command {
     }
 }
 
-/// A place in the tokens of a statement.
+/// A position in the tokens of a statement.
 #[derive(Debug)]
 pub(crate) struct Cursor<'a> {
     sql: &'a str,
@@ -285,14 +283,14 @@ impl<'a> Cursor<'a> {
         token
     }
 
-    /// Steps over `word` if it comes next.
+    /// Consumes the next token if the token is `word`.
     fn accept(&mut self, word: &str) -> bool {
         let found = self.peek().is_some_and(|token| token.is(word));
         self.at += usize::from(found);
         found
     }
 
-    /// Steps over all of `words` if they come next.
+    /// Consumes the next tokens if the tokens are exactly `words`.
     fn accept_all(&mut self, words: &[&str]) -> bool {
         let found = words.iter().enumerate().all(|(offset, word)| {
             self.tokens
@@ -330,7 +328,7 @@ impl<'a> Cursor<'a> {
             .collect()
     }
 
-    /// A possibly qualified name.
+    /// Reads `name` or `schema.name`, in lower case.
     fn qualified(&mut self) -> Option<(Option<String>, String)> {
         let first = self
             .next()
@@ -347,7 +345,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Checks that `sql` is a statement of the admin interface, without running it.
+/// Checks that `sql` is a statement of the admin interface. Nothing is run.
 ///
 /// # Errors
 /// The reason why a session would refuse the text.

@@ -1,4 +1,4 @@
-//! Commands that act on this node alone: `PROXYSQL PAUSE` and its relatives, `SET LOCAL OVERRIDE`.
+//! Commands that act on this node only, such as `PROXYSQL PAUSE` and `SET LOCAL OVERRIDE`.
 
 use std::time::Duration;
 
@@ -8,12 +8,11 @@ use quorumsql_runtime::LocalChange;
 use super::set::{assignment, is_one_value, literal};
 use super::{Command, Cursor, refused};
 
-/// Seconds that an override lasts at most, and without FOR.
+/// The longest and the default duration of an override, in seconds.
 const DAY: u64 = 24 * 3600;
 const USAGE: &str = "expected SET LOCAL OVERRIDE name = value | SERVER 'host:port' STATUS status | WRITER OF HOSTGROUP n 'host:port', \
                      then at will FOR 1 to 86400 seconds";
 
-/// One of them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum NodeCommand {
     Process(ProcessCommand),
@@ -22,7 +21,7 @@ pub(crate) enum NodeCommand {
     ResetOverrides,
 }
 
-/// `None` = it is another command, and `cursor` has not moved.
+/// Parses a node command. For any other statement, returns `None`.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     if cursor.accept_all(&["SET", "LOCAL", "OVERRIDE"]) {
         return Some(local_override(cursor).map_or_else(|| refused(USAGE), Command::Node));

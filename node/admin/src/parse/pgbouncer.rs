@@ -5,7 +5,7 @@ use quorumsql_stats::members::KillScope;
 
 use super::{Command, StatsCommand};
 
-/// The database by which a client asks for the console.
+/// The database name that selects the console at login.
 pub(crate) const CONSOLE: &str = "pgbouncer";
 /// PostgreSQL's names have at most 63 bytes, and an alias need not be much longer.
 const MAX_NAME: usize = 255;
@@ -24,13 +24,14 @@ pub(crate) const USAGE: &str = "
 \tWAIT_CLOSE [<db>]";
 const INSTEAD_OF_KILL: &str = "use PAUSE, and KILL_CLIENT for the clients that SHOW CLIENTS lists";
 const INSTEAD_OF_SUSPEND: &str = "PROXYSQL RESTART restarts a node without closing its ports";
-/// How PgBouncer's settings begin, and none that a driver sets.
+/// The prefixes of PgBouncer's settings. No setting that a driver sends begins with one of these
+/// prefixes.
 const SETTINGS: &str = "admin_users application_name_add auth_ autodb_ cancel_wait client_idle client_login client_tls \
                         default_pool disable_pqexec dns_ idle_transaction_timeout ignore_startup listen_ log_connections \
                         log_disconnections log_pooler log_stats logfile max_client max_db max_packet max_prepared max_user \
                         min_pool pkt_buf pool_mode query_ reserve_pool sbuf_ server_ stats_ suspend_ syslog tcp_ verbose";
 
-/// `None` for a database = all of them.
+/// A console command. A database of `None` means all databases.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ConsoleCommand {
     Show(ConsoleList),
@@ -42,7 +43,7 @@ pub(crate) enum ConsoleCommand {
     Reload,
 }
 
-/// What `SHOW` shows.
+/// The lists that the console's `SHOW` returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ConsoleList {
     Pools,
@@ -67,8 +68,8 @@ pub(crate) enum ConsoleList {
     PeerPools,
 }
 
-/// `None` = the statement is the admin interface's. Unless the client `is_in_console`, so is all
-/// that has a meaning there.
+/// Parses a console command; `None` = the admin interface handles the statement. Statements that
+/// both understand go to the console only if the client `is_in_console`.
 pub(crate) fn parse(sql: &str, is_in_console: bool) -> Option<Command> {
     let mut found = tokens(sql);
     found.pop_if(|last| last.is_sign(';'));
@@ -146,7 +147,8 @@ fn kill_client(rest: &[Token<'_>]) -> Command {
     Command::Refused("KILL_CLIENT: expected an id from SHOW CLIENTS".into())
 }
 
-/// As in PgBouncer, a name keeps its letter case, with or without quotes.
+/// Reads an optional database name. As in PgBouncer, the letter case is kept, with or without
+/// quotes.
 fn database(rest: &[Token<'_>]) -> Result<Option<String>, &'static str> {
     let is_closed = |name: &Token<'_>| name.text.matches('"').count().is_multiple_of(2);
     let name = match rest {

@@ -1,37 +1,34 @@
-//! SET.
+//! Parses `SET`.
 
 use quorumsql_sql::lexer::{Kind, Token};
 
 use super::{Command, Cursor, refused};
 
-/// A SET statement with an effect, or with an answer of its own.
+/// A SET statement that is not simply ignored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum SetCommand {
     /// A replicated variable in MEMORY.
     Variable {
-        /// With its prefix.
+        /// The full name, with a prefix such as `mysql-`.
         name: String,
-        /// As text.
         value: String,
     },
     /// `SET NODE n name=value`; DEFAULT removes the override.
     Node {
-        /// Whose.
         node_id: u64,
-        /// Variable.
         name: String,
-        /// `None` = remove.
+        /// `None` = remove the override.
         value: Option<String>,
     },
     /// `SET CONNECTION read_level='local'`.
     ReadLevel(String),
-    /// `SET CONNECTION read_after=index`: reads wait until this node has applied it.
+    /// `SET CONNECTION read_after=index`: reads wait until this node has applied the index.
     ReadAfter(u64),
-    /// Not a variable of ours and not a client's: answered as ProxySQL does.
+    /// An unknown variable, which gets the same answer as in ProxySQL.
     Unknown(String),
 }
 
-/// First words and names that clients and drivers set, in both protocols.
+/// The session settings that clients and drivers of both protocols send, by name or first word.
 const CLIENT_WORDS: [&str; 51] = [
     "NAMES",
     "CHARACTER",
@@ -88,7 +85,7 @@ const CLIENT_WORDS: [&str; 51] = [
 
 const USAGE: &str = "expected SET name = value, one variable in each statement";
 
-/// `cursor` stands on SET.
+/// Parses `SET …`, with `cursor` at SET.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     cursor.next();
     if cursor.accept("NODE") {
@@ -175,7 +172,8 @@ pub(super) fn assignment(cursor: &mut Cursor<'_>) -> Option<(String, String)> {
     None
 }
 
-/// Not nothing, and not `1, other = 2` or `'a', NAMES utf8`. A list without quotes (`ANSI,NO_ZERO_DATE`) is one value.
+/// Whether `value` is exactly one value, unlike `1, other = 2` or `'a', NAMES utf8`. A list without quotes
+/// (`ANSI,NO_ZERO_DATE`) is one value.
 pub(super) fn is_one_value(value: &str) -> bool {
     let found = quorumsql_sql::lexer::tokens(value);
     let is_plain = |token: &Token<'_>| {
@@ -185,7 +183,8 @@ pub(super) fn is_one_value(value: &str) -> bool {
         && (found.iter().all(is_plain) || !found.iter().any(|token| token.is_sign(',')))
 }
 
-/// Names are found in any case; ours are then spelt as in `global_variables` (`mysql-query_cache_size_MB`).
+/// Strips quotes and scope from a name. A known variable gets the letter case of `global_variables`
+/// (`mysql-query_cache_size_MB`), and any other name becomes lower case.
 fn plain_name(name: &str) -> String {
     let name = name
         .trim_matches(['`', '"', '\''])
@@ -219,7 +218,8 @@ fn is_ours(name: &str) -> bool {
     .any(|prefix| name.starts_with(prefix))
 }
 
-/// The name up to its first blank or sign decides (`SET NAMES utf8`, `SET TRANSACTION ISOLATION …`, `SET @old=…`).
+/// Whether `name` is a driver's session setting. Only the first word counts (`SET NAMES utf8`,
+/// `SET TRANSACTION ISOLATION …`, `SET @old=…`).
 fn is_client_word(name: &str) -> bool {
     let word: String = name
         .chars()
@@ -232,7 +232,8 @@ fn is_client_word(name: &str) -> bool {
         || name.eq_ignore_ascii_case("characteristics")
 }
 
-/// A quoted text without its quotes, the value of `60 * 1000` or `'a' || 'b'`, anything else as written.
+/// The value of a SET. Quotes are removed, `60 * 1000` and `'a' || 'b'` are evaluated, and anything else stays as
+/// written.
 pub(super) fn literal(value: &str) -> String {
     let found = quorumsql_sql::lexer::tokens(value);
     match found.as_slice() {
@@ -246,7 +247,7 @@ pub(super) fn literal(value: &str) -> String {
     }
 }
 
-/// Without the dot: `8.10` is a version, not a number.
+/// Whether the token can be part of a computed value. A dot cannot, because `8.10` is a version.
 fn is_operand_or_operator(token: &Token<'_>) -> bool {
     matches!(token.kind, Kind::Number | Kind::String)
         || "+-*/|()".chars().any(|sign| token.is_sign(sign))

@@ -1,11 +1,10 @@
-//! SHOW and DESCRIBE.
+//! Parses `SHOW` and `DESCRIBE`.
 
 use super::{Command, Cursor, failover, refused};
 
 /// A condition on the rows of a SHOW.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ShowFilter {
-    /// All.
     None,
     /// `LIKE 'p'`.
     Like(String),
@@ -13,24 +12,20 @@ pub(crate) enum ShowFilter {
     Where(String),
 }
 
-/// What is shown.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ShowCommand {
     /// `SHOW TABLES [FROM db] [LIKE 'p']`.
     Tables {
-        /// Schema; `main` when not given.
+        /// `main` by default.
         schema: String,
-        /// Condition.
         filter: ShowFilter,
     },
     /// `SHOW CREATE TABLE [db.]t`.
     CreateTable {
-        /// Schema.
         schema: Option<String>,
-        /// Table.
         table: String,
     },
-    /// `SHOW [FULL] [PGSQL] PROCESSLIST`, as a SELECT.
+    /// `SHOW [FULL] [PGSQL] PROCESSLIST`, with the SELECT that answers the command.
     Processes(&'static str),
     /// `SHOW PROMETHEUS METRICS`.
     Metrics,
@@ -38,29 +33,26 @@ pub(crate) enum ShowCommand {
     Databases,
     /// `SHOW [GLOBAL|ADMIN|MYSQL|PGSQL] VARIABLES …`.
     Variables {
-        /// `mysql-` and so on; empty = all.
+        /// The prefix of the names, such as `mysql-`; empty = all variables.
         prefix: &'static str,
-        /// Condition.
         filter: ShowFilter,
     },
     /// `SHOW WARNINGS`.
     Warnings,
     /// `SHOW COUNT(*) WARNINGS`.
     WarningCount,
-    /// `SHOW ERRORS`: none are kept.
+    /// `SHOW ERRORS`, which is always empty.
     Errors,
-    /// `SHOW MYSQL SERVERS` and its like: all rows of a table in order.
+    /// Commands such as `SHOW MYSQL SERVERS`, which list a whole table.
     Rows {
-        /// Table.
         table: &'static str,
-        /// ORDER BY.
+        /// The columns for ORDER BY.
         order: &'static str,
     },
     /// `SHOW MYSQL STATUS`, `SHOW STATUS`.
     Status {
-        /// `stats_mysql_global` or its twin.
+        /// `stats_mysql_global` or `stats_pgsql_global`.
         table: &'static str,
-        /// Condition.
         filter: ShowFilter,
     },
     /// `SHOW CHARSET`.
@@ -77,7 +69,7 @@ pub(crate) enum ShowCommand {
     Parameter(String),
 }
 
-/// `cursor` stands on SHOW, DESCRIBE or DESC.
+/// Parses the statement, with `cursor` at SHOW, DESCRIBE or DESC.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     let verb = cursor.next();
     if verb.is_some_and(|token| !token.is("SHOW")) {

@@ -7,7 +7,8 @@ use quorumsql_stats::members::KillScope;
 
 use super::{Command, ShowCommand, refused};
 
-/// One that changes something; only admin accounts may use it.
+/// A command that changes statistics, sessions, pools or caches. Only admin accounts may use these
+/// commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StatsCommand {
     /// `KILL [PGSQL] [CONNECTION | QUERY] id`.
@@ -28,7 +29,8 @@ pub(crate) enum StatsCommand {
     FlushClientHosts(Protocol),
 }
 
-/// `verb` is the first word in upper case; `None` = it is none of these commands.
+/// Parses a statement whose first word, in upper case, is `verb`. `None` = another module's
+/// command.
 pub(super) fn parse(verb: &str, found: &[Token<'_>]) -> Option<Command> {
     if !matches!(
         verb,

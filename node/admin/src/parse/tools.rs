@@ -7,10 +7,10 @@ use quorumsql_store::tables::Schema;
 
 use super::{Command, Cursor, refused};
 
-/// One of them. They are for admin accounts only.
+/// A command of this module. Only admin accounts may use these commands.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ToolCommand {
-    /// `CHECKSUM [layer] MYSQL SERVERS`: `name` is what was asked for, the rest is the key in `table_hash`.
+    /// `CHECKSUM [layer] MYSQL SERVERS`. `name` is the subject as typed; the other fields are the key in `table_hash`.
     Checksum {
         name: String,
         layer: &'static str,
@@ -34,12 +34,12 @@ pub(crate) enum ToolCommand {
     StartProfile,
     /// `PROXYSQL MEMPROFILE STOP`.
     StopProfile,
-    /// A command that has nothing to do here, and why.
+    /// A command that has no effect in quorumsql, with the reason.
     Needless(&'static str),
 }
 
 impl ToolCommand {
-    /// The columns of its result; none = it answers OK.
+    /// The columns of the result set; empty if the command returns no rows.
     pub(crate) fn columns(&self) -> &'static [&'static str] {
         match self {
             Self::Checksum { .. } => &["table", "checksum"],
@@ -50,7 +50,7 @@ impl ToolCommand {
     }
 }
 
-/// `cursor` stands on the first word; `None` = it is none of these.
+/// Parses a tool command, with `cursor` at the first word. `None` = another module's command.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     if cursor.accept("LOGENTRY") {
         return Some(Command::Tool(ToolCommand::LogEntry(
@@ -136,7 +136,7 @@ fn core_dump(written: &str, is_compressed: bool) -> Command {
     }
 }
 
-/// `what` is the name of a table in words, or that of a module of variables.
+/// Resolves the subject of CHECKSUM: a table's name in words, or a module of variables.
 fn checksum(layer: &'static str, what: &[&str]) -> Option<ToolCommand> {
     let name = what.join(" ");
     let wanted = what

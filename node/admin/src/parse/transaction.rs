@@ -1,8 +1,7 @@
-//! BEGIN, COMMIT and ROLLBACK in both dialects.
+//! Parses BEGIN, COMMIT and ROLLBACK in the spellings of MySQL and PostgreSQL.
 
 use super::{Command, Cursor, refused};
 
-/// What a statement does to the transaction of its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TransactionCommand {
     /// `BEGIN`, `START TRANSACTION`. Isolation levels and other modes are accepted and change nothing.
@@ -13,7 +12,7 @@ pub(crate) enum TransactionCommand {
     Rollback,
 }
 
-/// `cursor` stands on the first word.
+/// Parses the statement, with `cursor` at the first word.
 pub(super) fn parse(cursor: &Cursor<'_>) -> Command {
     let words = cursor.words();
     let words: Vec<&str> = words

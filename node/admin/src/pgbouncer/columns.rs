@@ -20,7 +20,8 @@ pub(crate) fn columns(list: ConsoleList) -> Vec<Column> {
              sv_active_cancel:int sv_being_canceled:int sv_idle:int sv_used:int sv_tested:int sv_login:int maxwait:int \
              maxwait_us:int pool_mode load_balance_hosts",
         ],
-        // `total_requests` is from before 1.8. Debian's exporter does not start without it.
+        // `total_requests` dates from before PgBouncer 1.8, but Debian's exporter needs the column
+        // to start.
         ConsoleList::Stats => &[
             "database total_xact_count:numeric total_query_count:numeric total_received:numeric total_sent:numeric \
              total_xact_time:numeric total_query_time:numeric total_wait_time:numeric avg_xact_count:numeric \

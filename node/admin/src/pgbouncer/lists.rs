@@ -1,4 +1,4 @@
-//! The members' parts, added up into PgBouncer's rows.
+//! Adds up the members' answers into PgBouncer's rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use super::{Cell, NULL, Row, row};
 /// The pools of the cluster.
 #[derive(Default)]
 pub(super) struct Pools {
-    /// By database and user.
+    /// The pools by database and user.
     named: BTreeMap<(String, String), Pool>,
     /// Databases that have had connections.
     used: BTreeSet<String>,
@@ -25,7 +25,7 @@ pub(super) struct Pools {
 /// The sum of the pools of one database or user.
 #[derive(Clone, Copy, Default)]
 struct Usage {
-    /// The lowest for which a connection was opened.
+    /// The lowest hostgroup for which a connection was opened.
     hostgroup: Option<u32>,
     servers: u64,
     clients: u64,
@@ -67,7 +67,7 @@ pub(super) fn merge(parts: Vec<Pool>) -> Pools {
     pools
 }
 
-/// The zeros are states that connections do not have here.
+/// `SHOW POOLS`. The constant zeros count connection states that only PgBouncer has.
 pub(super) fn pools(pools: &Pools, settings: &Settings) -> Vec<Row> {
     let row = |((database, user), pool): (&(String, String), &Pool)| {
         row![
@@ -93,7 +93,7 @@ pub(super) fn pools(pools: &Pools, settings: &Settings) -> Vec<Row> {
     pools.named.iter().map(row).collect()
 }
 
-/// The names that are configured, paused or used.
+/// The databases that are configured, paused or used.
 fn names<'a>(pools: &'a Pools, settings: &'a Settings) -> BTreeMap<&'a str, Usage> {
     let listed = settings.databases.keys().chain(&settings.paused.databases);
     let mut names: BTreeMap<&str, _> = listed
@@ -178,7 +178,7 @@ pub(super) fn users(pools: &Pools, settings: &Settings) -> Vec<Row> {
     user_names(pools, settings).into_iter().map(row).collect()
 }
 
-/// As in PgBouncer, the pause of a single database does not show here.
+/// `SHOW STATE`. As in PgBouncer, the pause of a single database does not show here.
 pub(super) fn state(paused: &Paused) -> Vec<Row> {
     let states = [
         ("active", !paused.all),
@@ -189,7 +189,7 @@ pub(super) fn state(paused: &Paused) -> Vec<Row> {
     states.map(row).into()
 }
 
-/// A row for each name: the addresses that any member has for it, and the earliest next lookup.
+/// `SHOW DNS_HOSTS`: for each name, the addresses from all members and the earliest next lookup.
 pub(super) fn dns_hosts(parts: Vec<DnsHost>) -> Vec<Row> {
     let mut hosts = BTreeMap::<String, (u64, BTreeSet<String>)>::new();
     for part in parts {
@@ -205,7 +205,7 @@ pub(super) fn dns_hosts(parts: Vec<DnsHost>) -> Vec<Row> {
     hosts.into_iter().map(row).collect()
 }
 
-/// `SHOW LISTS`. What is "free" is the room below the limits.
+/// `SHOW LISTS`. The "free" counts are the room left below the limits.
 pub(super) fn counts(pools: &Pools, settings: &Settings) -> Vec<Row> {
     let all = || pools.named.values();
     let clients: u64 = all()
@@ -249,7 +249,7 @@ pub(super) fn counts(pools: &Pools, settings: &Settings) -> Vec<Row> {
         .collect()
 }
 
-/// The lists of clients and server connections. SQLite is the calendar.
+/// The rows for clients and server connections. `clock` is only used to format times.
 pub(super) fn sockets(
     clock: &Connection,
     sockets: &[Socket],

@@ -1,4 +1,4 @@
-//! This node's part of the console's lists, in the form in which it is sent to the node that asks.
+//! This node's part of the console's lists, in the form that is sent to the asking node.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 
 /// The clients and connections of one user in one database. Clients that have not logged in have
-/// neither name. A database without a user only says that it has been used.
+/// neither name. A database without a user only records that the database has been used.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Pool {
     pub(super) database: String,
     pub(super) user: String,
-    /// The lowest for which a connection was opened.
+    /// The lowest hostgroup for which a connection was opened.
     pub(super) hostgroup: Option<u32>,
     pub(super) active_clients: u64,
     pub(super) waiting_clients: u64,
@@ -48,7 +48,7 @@ pub(super) struct Socket {
     pub(super) application_name: String,
     /// `logical` or `physical`.
     pub(super) replication: Option<String>,
-    /// Prepared statements; `None` = the member runs an older build.
+    /// The number of prepared statements; `None` = the member runs an older build.
     pub(super) statements: Option<u64>,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct DnsHost {
     pub(super) addresses: Vec<String>,
 }
 
-/// The counters are in the order of `SHOW STATS_TOTALS`.
+/// The traffic of one database. The counters are in the order of `SHOW STATS_TOTALS`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct DatabaseStats {
     pub(super) database: String,
@@ -83,11 +83,11 @@ pub(super) struct DatabaseStats {
     pub(super) later_total: [u64; 4],
     #[serde(default)]
     pub(super) later_recent: [u64; 4],
-    /// The time that `recent` is about.
+    /// The length of time that `recent` covers.
     pub(super) period: Duration,
 }
 
-/// How far a PAUSE has come on one node.
+/// The progress of a PAUSE on one node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Drain {
     pub(crate) is_paused: bool,
@@ -96,7 +96,7 @@ pub(crate) struct Drain {
     pub(crate) is_known: bool,
 }
 
-/// The sessions and connections of a moment.
+/// A snapshot of this node's sessions and server connections.
 pub(super) struct Census {
     sessions: Vec<SessionRow>,
     connections: Vec<OpenConnection>,
@@ -105,7 +105,7 @@ pub(super) struct Census {
     now: Duration,
 }
 
-/// What tells server connections apart: the server, our port, and the server's process.
+/// The key of a server connection: the server, the local port, and the server's process id.
 type Ends = (ServerAddress, Option<u16>, Option<u32>);
 
 fn ends(ends: &ConnectionEnds) -> Ends {
@@ -121,7 +121,7 @@ fn replication(session: &SessionRow) -> Option<String> {
     Some(kind.to_ascii_lowercase())
 }
 
-/// A client's is the id that KILL takes.
+/// The session id, which KILL accepts.
 fn client_id(session: &SessionRow) -> String {
     session.id.to_string()
 }
@@ -161,8 +161,8 @@ impl Census {
         self.idle.get(&ends(&connection.ends.as_ref()?.0))
     }
 
-    /// Whether the connection will be closed when it is released: an operator has retired it, or
-    /// has taken its server out of the `hostgroup` that uses it (`None` = unknown) or offline.
+    /// Whether the connection will be closed on release: an operator has retired the connection, or
+    /// has taken the server offline or out of `hostgroup` (`None` = unknown).
     fn is_close_needed(&self, connection: &OpenConnection, hostgroup: Option<HostgroupId>) -> bool {
         let has_server = self
             .placement
@@ -227,7 +227,7 @@ impl Census {
         pools.into_iter().map(named).collect()
     }
 
-    /// Those that use a server or wait for one come first, in case the list is cut.
+    /// The clients. Clients that use or await a server come first, in case the list is truncated.
     pub(super) fn clients(mut self, context: &Context) -> Vec<Socket> {
         self.sessions
             .sort_by_key(|session| (session.summary.hostgroup.is_none(), session.id));
@@ -353,7 +353,8 @@ pub(super) fn dns_hosts(plane: &DataPlane) -> Vec<DnsHost> {
     hosts.collect()
 }
 
-/// The old process of a restart may have connections for as long as it runs, and so counts as one.
+/// 1 while the old process of a restart still runs, because that process may have connections; else
+/// 0.
 fn predecessors(context: &Context) -> usize {
     let operator = context.facts.operator();
     usize::from(operator.is_some_and(|node| node.runtime.has_predecessor()))
@@ -361,7 +362,8 @@ fn predecessors(context: &Context) -> usize {
 
 pub(super) fn drain(context: &Context, database: Option<&str>) -> Drain {
     let (plane, predecessors) = (&context.dataplane, predecessors(context));
-    // Before the count: only then is a count of 0 final.
+    // The pause is read before the count, because a count of 0 is final only if the pause was
+    // already in force.
     let paused = plane.paused();
     Drain {
         is_paused: database.map_or(paused.all, |name| paused.databases.contains(name)),

@@ -1,4 +1,4 @@
-//! What the console asks of every member. It needs neither a leader nor a quorum.
+//! The console's requests to all members. These requests need neither a leader nor a quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,26 +17,27 @@ use crate::context::Context;
 
 /// How long a member may take for a list. A scrape of an exporter asks for up to six.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long it may take for a command, which has no partial result to show instead.
+/// How long a member may take for a command, which has no partial result to fall back on.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sent as JSON, and answered by an [`Excerpt`]. `None` = all databases.
+/// A request to a member, sent as JSON and answered by an [`Excerpt`]. A database of `None` means
+/// all databases.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// [`local::Pool`]s.
+    /// Answered by rows of [`local::Pool`].
     Pools,
-    /// [`local::DatabaseStats`].
+    /// Answered by rows of [`local::DatabaseStats`].
     Stats,
-    /// [`local::Socket`]s.
+    /// Answered, like `Servers`, by rows of [`local::Socket`].
     Clients,
     Servers,
-    /// [`local::DnsHost`]s.
+    /// Answered by rows of [`local::DnsHost`].
     DnsHosts,
-    /// One number: the connections that WAIT_CLOSE waits for.
+    /// Answered by the number of connections that WAIT_CLOSE waits for.
     Closing(Option<String>),
-    /// One [`local::Drain`].
+    /// Answered by one [`local::Drain`].
     Drain(Option<String>),
-    /// No rows.
+    /// Answered, like `ReloadTls`, without rows.
     Reconnect(Option<String>),
     ReloadTls,
 }
@@ -50,7 +51,8 @@ pub(crate) enum Silence {
     Failed(String),
 }
 
-/// Answers the other members from now on. Call it on the control plane's runtime.
+/// Installs the handler for the other members' requests. Must be called on the control plane's
+/// runtime.
 pub(crate) fn answer_others(context: &Arc<Context>) {
     let weak = Arc::downgrade(context);
     let handler = move |request: &str| {
@@ -61,7 +63,7 @@ pub(crate) fn answer_others(context: &Arc<Context>) {
     let _ = context.facts.statistics().pgbouncer.set(Box::new(handler));
 }
 
-/// Blocks.
+/// Answers a request on this node. Blocks.
 fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<String, String> {
     fn json<Row: Serialize>(rows: Vec<Row>, max_bytes: usize) -> Result<String, String> {
         serde_json::to_string(&Excerpt::whole(rows).cut(max_bytes))
@@ -133,7 +135,7 @@ async fn ask(
     })
 }
 
-/// Asks all members at once. The answers are in the order of their names.
+/// Asks all members at once, and returns the answers sorted by member name.
 pub(crate) async fn ask_all<Row: DeserializeOwned + Send + 'static>(
     context: &Arc<Context>,
     request: &Request,
@@ -154,7 +156,8 @@ pub(crate) async fn ask_all<Row: DeserializeOwned + Send + 'static>(
     answers
 }
 
-/// The rows of all members, and a warning for each whose rows are missing.
+/// Collects the rows of all members, with a warning for each member whose rows are missing or
+/// truncated.
 pub(super) async fn rows<Row: DeserializeOwned + Send + 'static>(
     context: &Arc<Context>,
     request: Request,

@@ -1,4 +1,4 @@
-//! What PgBouncer's console shows, for the whole cluster (docs/start/from-pgbouncer.md#pgbouncers-console).
+//! The lists of PgBouncer's console, for the whole cluster (docs/start/from-pgbouncer.md#pgbouncers-console).
 //!
 //! ```text
 //! each member: local ─► members (JSON) ─► the node that was asked: lists, with its settings
@@ -24,10 +24,10 @@ use local::Socket;
 use members::Request;
 use settings::Settings;
 
-/// The release whose columns come first. Tools that read by position choose their columns by it.
+/// The PgBouncer release whose columns come first. Tools that read by position choose the columns by this version.
 const VERSION: &str = "PgBouncer 1.18.0";
 
-/// A row of values of any types that become a `Value`.
+/// Builds a [`Row`] from values of different types.
 macro_rules! row {
     ($($cell:expr),* $(,)?) => { vec![$($crate::pgbouncer::Cell::value($cell)),*] };
 }
@@ -35,7 +35,7 @@ use row;
 
 type Row = Vec<quorumsql_sql::Value>;
 
-/// What can stand in a row.
+/// A type that converts to a value of a row.
 trait Cell {
     fn value(self) -> quorumsql_sql::Value;
 }
@@ -61,7 +61,7 @@ impl<T: Cell> Cell for Option<T> {
 /// A column that has no value here.
 const NULL: Option<u64> = None;
 
-/// Its notices name the members whose part is missing.
+/// Builds `list` for the whole cluster. The notices name the members whose rows are missing.
 pub(crate) async fn show(context: &Arc<Context>, list: ConsoleList) -> Result<Rows, SqlError> {
     let mut notices = Vec::new();
     let mut traffic = async || members::rows(context, Request::Stats, &mut notices).await;

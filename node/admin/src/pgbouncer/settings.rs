@@ -1,5 +1,5 @@
-//! The configuration in force, in PgBouncer's terms. Limits that hold for each node are added up,
-//! so that they can be compared with the cluster's counts.
+//! The configuration in force, in PgBouncer's terms. Per-node limits are multiplied by the number
+//! of members, to be comparable with the cluster's counts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::{Row, row};
 use crate::context::Context;
 use crate::variables::value_or_default;
 
-/// The name of the row for all databases that have none.
+/// The name of the row that applies to all databases without a row of their own.
 pub(super) const ANY: &str = "*";
 
 /// A row of `runtime_pgsql_databases`.
@@ -38,7 +38,7 @@ pub(crate) struct Settings {
     usual_hostgroup: u32,
 }
 
-/// The servers of a database, and their limits.
+/// The servers of a database, and the pool limits.
 pub(super) struct Destination {
     pub(super) hosts: Vec<String>,
     pub(super) port: u16,
@@ -73,7 +73,8 @@ impl Settings {
         self.databases.get(name).or_else(|| self.databases.get(ANY))
     }
 
-    /// Where a database leads. Without a hostgroup of its own, that is where it was `seen` to.
+    /// The destination of database `name`. A database without a configured hostgroup uses the
+    /// hostgroup `seen` in its connections.
     pub(super) fn destination(&self, name: &str, seen: Option<u32>) -> Destination {
         let own = self.database(name).and_then(|database| database.hostgroup);
         let seen = seen.map(|seen| {
@@ -127,7 +128,7 @@ impl Settings {
         own.map_or_else(|| self.destination(database, seen).mode, mode_name)
     }
 
-    /// The sum of a limit that holds for each node. The console's columns have 32 bits.
+    /// A per-node limit summed over all members, capped to the console's 32-bit columns.
     pub(super) fn of_nodes(&self, limit: u32) -> u64 {
         (u64::from(limit) * self.members).min(i32::MAX as u64)
     }
@@ -136,7 +137,7 @@ impl Settings {
         u64::from(self.side.variables.max_connections) * self.members
     }
 
-    /// In seconds; 0 = no limit.
+    /// The maximum age of a server connection in seconds; 0 = no limit.
     pub(super) fn server_lifetime(&self) -> u64 {
         let millis = value_or_default(&self.variables, "pgsql-connection_max_age_ms");
         millis.parse::<u64>().unwrap_or(0).div_ceil(1000)
@@ -214,7 +215,8 @@ pub(super) fn mode_name(multiplex: bool) -> &'static str {
     if multiplex { "transaction" } else { "session" }
 }
 
-/// A cluster that has not finalized its upgrade has none.
+/// Reads the `pgsql_databases` in force. A cluster that has not finalized its upgrade may lack the
+/// table.
 fn databases(tables: &Connection) -> rusqlite::Result<BTreeMap<String, Database>> {
     if Schema::of(tables)?.table("pgsql_databases").is_none() {
         return Ok(BTreeMap::new());

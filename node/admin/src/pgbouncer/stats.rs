@@ -63,7 +63,7 @@ impl Sum {
     }
 }
 
-/// A row for each database: its name, and the `numbers` of its sum.
+/// A row for each database: the name, and the `numbers` of the summed counters.
 fn by_database(parts: &[DatabaseStats], numbers: impl Fn(&Sum) -> Vec<u64>) -> Vec<Row> {
     let mut sums = BTreeMap::<&str, Sum>::new();
     for part in parts {

@@ -4,7 +4,7 @@
 //! stays complete. Instead, in a statement that reads nothing but `pg_catalog`:
 //! - an unknown table of `pg_catalog` has no rows;
 //! - an unknown column is NULL;
-//! - an unknown function returns NULL, or true if it asks about visibility or privileges.
+//! - an unknown function returns NULL, or true if the function asks about visibility or privileges.
 //!
 //! A statement that reads any admin table keeps its error, so a DBA's typo is still reported.
 
@@ -18,11 +18,11 @@ use super::guard::ReadGuard;
 use crate::catalog;
 use crate::rewrite::{NO_ROWS, parenthesized};
 
-/// Unknown names in one statement; each costs a compilation. psql 18 has fewer than 30.
+/// The most unknown names in one statement; each costs a compilation. psql 18 has fewer than 30.
 const MAX_GAPS: usize = 100;
 
-/// The rewritten statement `sql` with stand-ins for its unknown names. `None` = the rule does not
-/// cover it, and it runs or fails as it is.
+/// Rewrites `sql` with stand-ins for unknown names. `None` = the module's rule does not apply, and
+/// the statement runs or fails unchanged.
 pub(super) fn fill(
     connection: &mut Connection,
     guard: &ReadGuard,
@@ -60,7 +60,7 @@ fn fill_one(sql: &str, error: SqliteMessage<'_>) -> Option<String> {
             (!goes_on).then_some(0)
         }),
         SqliteMessage::NoSuchFunction(name) => {
-            // psql filters its lists with these, and NULL would hide every row.
+            // psql filters lists with these functions, and NULL would hide every row.
             let is_filter = name.ends_with("_is_visible") || name.ends_with("_privilege");
             replace(
                 sql,
@@ -73,8 +73,9 @@ fn fill_one(sql: &str, error: SqliteMessage<'_>) -> Option<String> {
     }
 }
 
-/// Puts `stand_in` wherever `sql` uses `name`, which may be qualified; `None` if that is nowhere.
-/// `extent` gets the tokens after the name, and says how many of them go too, or that this is no use.
+/// Replaces each use of `name`, which may be qualified, by `stand_in`; `None` if there is no use.
+/// `extent` gets the tokens after the name, and returns how many are replaced too, or `None` to
+/// skip this occurrence.
 fn replace(
     sql: &str,
     name: &str,

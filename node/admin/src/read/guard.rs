@@ -1,4 +1,4 @@
-//! What a reading statement may touch: no hidden table, and nothing that writes.
+//! Restricts a reading statement: no hidden tables and no writes.
 
 use std::sync::Arc;
 
@@ -16,11 +16,11 @@ const READ_ONLY: &str = "attempt to write a readonly database";
 pub(super) struct ReadGuard {
     /// Stored tables that do not exist for the statement.
     pub(super) hidden: Arc<Vec<String>>,
-    /// The columns of `*_query_events` with clients' values read as NULL.
+    /// Whether the columns of `*_query_events` that hold clients' values read as NULL.
     pub(super) hides_literals: bool,
 }
 
-/// Names that a statement touched, noted while it was prepared.
+/// The observations of the authoriser while a statement is prepared.
 #[derive(Debug, Default)]
 struct Noted {
     tables: Vec<String>,
@@ -29,7 +29,7 @@ struct Noted {
 }
 
 impl ReadGuard {
-    /// Which tables `sql` reads.
+    /// Checks that `sql` is allowed, and returns the tables that are read.
     pub(super) fn check(
         &self,
         connection: &mut Connection,
@@ -53,7 +53,7 @@ impl ReadGuard {
                 return Err(EngineError::Sql(format!("no such table: {table}")));
             }
         }
-        // The authoriser does not hear of the columns of these joins.
+        // SQLite does not report the columns of these joins to the authoriser.
         let is_join =
             |word: &str| word.eq_ignore_ascii_case("USING") || word.eq_ignore_ascii_case("NATURAL");
         if self.hides_literals

@@ -3,7 +3,8 @@
 //! ```text
 //! text ─► rewrite ─► make the named tables, empty ─► prepare under the authoriser: which are read? ─► fill those ─► run
 //! ```
-//! All of it sees one state: filling and running share one read transaction. For a stats account, [`sandbox`] prepares and runs.
+//! Filling and running share one read transaction, and so see one state. A stats account's statement is prepared and
+//! run in [`sandbox`].
 
 mod catalog_gaps;
 mod guard;
@@ -38,47 +39,39 @@ use super::variables::{Layered, client_variable, effective, plain_name};
 /// `@@quorumsql_applied_index`: the index of the state that a statement reads.
 const APPLIED_INDEX: &str = "quorumsql_applied_index";
 
-/// What a connection may read.
+/// The rights of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Audience {
-    /// Everything that is visible.
+    /// An admin account, which reads all visible tables.
     Admin,
-    /// `stats` and `monitor`; configuration tables do not exist.
+    /// A stats account, which reads `stats`, `monitor` and `stats_history`, and sees no configuration tables.
     Stats,
 }
 
-/// A statement to read with.
+/// A reading statement, with the reader's rights and identity.
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
-    /// Its text.
     pub(crate) sql: String,
-    /// Its parameters.
     pub(crate) params: Vec<Value>,
-    /// Who reads.
     pub(crate) audience: Audience,
-    /// Whether passwords are masked.
     pub(crate) secrets: Secrets,
-    /// In which dialect names are written.
+    /// The protocol, which decides the SQL dialect.
     pub(crate) face: Face,
-    /// For functions.
+    /// The values for functions such as `user()`.
     pub(crate) client: ClientFacts,
 }
 
-/// A result, and which state of MEMORY it has shown.
+/// A result set, and the state of the configuration that the result showed.
 #[derive(Debug)]
 pub(crate) struct Shown {
-    /// Result set.
     pub(crate) rows: Rows,
     /// `(module, memory_index)` of the modules whose MEMORY tables were read.
     pub(crate) seen: Vec<(String, u64)>,
-    /// The configuration tables that were read, themselves or through their runtime twin.
+    /// The configuration tables that were read, directly or through the `runtime_*` table.
     pub(crate) reads: Vec<(&'static str, TableRead)>,
 }
 
-/// Runs `query`.
-///
-/// # Errors
-/// SQLite's; names that are not visible do not exist.
+/// Runs `query`. A hidden table gives the same error as a missing table.
 pub(crate) fn execute(
     context: &Context,
     connection: &mut Connection,
@@ -131,10 +124,7 @@ fn execute_here(
     })
 }
 
-/// Columns and parameters of `query`.
-///
-/// # Errors
-/// As [`execute`].
+/// Returns the columns and parameters of `query`.
 pub(crate) fn describe_query(
     context: &Context,
     connection: &mut Connection,
@@ -158,7 +148,7 @@ struct PreparedRead {
     sql: String,
     made: Vec<VirtualTable>,
     schema: &'static Schema,
-    /// A single unknown `@@name`: columns, but no row.
+    /// The statement selects one unknown `@@name`, so the result has columns but no row.
     nothing: bool,
 }
 
@@ -173,7 +163,8 @@ impl PreparedRead {
             values = query
                 .secrets
                 .of_variables(effective(context, connection, Layered::Memory)?);
-            // Of the state that this transaction sees, which is not the newest: it dates the answer.
+            // The index is read inside this transaction, so the index dates the answer even if newer entries are
+            // applied.
             let index: i64 =
                 connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| {
                     row.get(0)
@@ -196,7 +187,7 @@ impl PreparedRead {
         })
     }
 
-    /// For an admin account: it hides the stored tables under whose name nothing is visible in `main`.
+    /// The guard for an admin account, which hides the internal tables of `main`.
     fn guard(&self, connection: &Connection, secrets: Secrets) -> Result<ReadGuard, EngineError> {
         let mut statement = connection.prepare("SELECT lower(name) FROM main.sqlite_master")?;
         let mut names = statement
@@ -213,7 +204,7 @@ impl PreparedRead {
     }
 }
 
-/// Begins the transaction of `query`, and makes the tables that it names, empty.
+/// Begins the read transaction, and creates the per-statement tables that `query` names, without rows.
 fn make_tables<'a>(
     connection: &Connection,
     schema: &'static Schema,
@@ -250,7 +241,7 @@ fn make_tables<'a>(
     Ok(made)
 }
 
-/// Everything in the text that can be the name of a table, in lower case.
+/// Every token that could be the name of a table, in lower case.
 fn names(sql: &str) -> Vec<String> {
     let found = tokens(sql);
     let can_name = |kind: Kind| {
@@ -277,7 +268,7 @@ fn made_tables(schema: &'static Schema, audience: Audience, named: &[String]) ->
     made
 }
 
-/// All tables that `audience` can read, each under the schema in which it answers.
+/// All tables that `audience` can read, each with the schema that users see.
 fn relations(
     schema: &'static Schema,
     connection: &Connection,
@@ -347,7 +338,7 @@ fn seen(
         .collect())
 }
 
-/// The reads of configuration tables among those with the names `touched`.
+/// Records the reads of the configuration tables in `touched`.
 fn table_reads(
     connection: &Connection,
     touched: &[String],

@@ -1,6 +1,7 @@
-//! The tables that a statement opens, read from its compiled program.
+//! Finds the tables that a statement opens, from the compiled program.
 //!
-//! SQLite's authoriser does not hear of a table that only takes part in a join by USING or NATURAL.
+//! SQLite does not report a table to the authoriser if the table only takes part in a join by USING
+//! or NATURAL.
 
 use rusqlite::Connection;
 

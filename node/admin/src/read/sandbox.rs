@@ -1,12 +1,12 @@
-//! Each statement of a stats account runs in a process of its own, which has limited memory and none of the configuration.
+//! Runs each statement of a stats account in a separate process, with limited memory and without the configuration.
 //!
-//! SQLite cannot limit the memory of one connection: 300 bytes of nested subqueries take gigabytes while they are compiled, whatever
-//! limits are set. Its limit for the whole process would make the state machine fail too.
+//! SQLite cannot limit the memory of one connection: 300 bytes of nested subqueries take gigabytes to compile, whatever
+//! limits are set. SQLite's process-wide limit would make the state machine fail too.
 //!
 //! ```text
-//! node ─ Job ─► process ─ the tables that it reads ─► node ─ their rows ─► process ─ the result ─► node
+//! node ─ Job ─► process ─ names of the tables read ─► node ─ their rows ─► process ─ the result ─► node
 //! ```
-//! Each message is a line of JSON. The process ends when it has answered, and is killed when the statement is interrupted.
+//! Each message is a line of JSON. The process ends after answering, and is killed when the statement is interrupted.
 
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
 use std::os::fd::OwnedFd;
@@ -29,19 +29,19 @@ use super::guard::ReadGuard;
 use super::{Audience, PreparedRead, Query, catalog_gaps, make_tables};
 use crate::context::Context;
 
-/// Memory of the process. It holds the tables that the statement reads, what it sorts, and its result.
+/// The memory limit of the process, which holds the tables that are read, sort buffers and the result.
 const MAX_MEMORY_MIB: u64 = 256;
 /// Longest answer that the node accepts.
 const MAX_ANSWER_MIB: u64 = 64;
-/// How often a node that waits looks whether the statement was interrupted.
+/// How often the waiting node checks whether the statement was interrupted.
 const LOOK: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
 struct Job {
-    /// As the client wrote it.
+    /// The statement as the client wrote it.
     sql: String,
     rewritten: String,
-    /// `None` = it is only described.
+    /// `None` = describe the statement, do not run it.
     params: Option<Vec<Cell>>,
     face: Face,
     client: ClientFacts,
@@ -60,7 +60,7 @@ enum Cell {
     Blob(Vec<u8>),
 }
 
-/// Runs `query`. `connection` is the one of `prepared`.
+/// Runs `query` in a new process. `connection` must be the connection on which `prepared` was made.
 pub(super) fn execute(
     context: &Context,
     connection: &Connection,
@@ -118,7 +118,7 @@ impl Job {
     }
 }
 
-/// The process, as the node sees it.
+/// The node's handle of the process. Dropping the handle kills the process.
 struct Sandbox {
     child: Child,
     socket: BufReader<UnixStream>,
@@ -150,7 +150,7 @@ impl Sandbox {
         write_line(self.socket.get_ref(), message).map_err(|_| out_of_memory())
     }
 
-    /// Waits until the deadline of `connection`, or until that is interrupted.
+    /// Waits for the next message, until `connection` is interrupted or reaches its deadline.
     fn receive<T: DeserializeOwned>(&mut self, connection: &Connection) -> Result<T, EngineError> {
         let (mut line, mut limited) = (Vec::new(), (&mut self.socket).take(MAX_ANSWER_MIB << 20));
         while limited
@@ -185,7 +185,7 @@ fn out_of_memory() -> EngineError {
     ))
 }
 
-/// `quorumsql stats-query`: the process itself.
+/// Runs the sandbox process (`quorumsql stats-query`).
 pub fn serve() -> anyhow::Result<()> {
     process::stop_with_parent()?;
     process::limit_memory(MAX_MEMORY_MIB << 20)?;

@@ -2,7 +2,7 @@
 
 use rusqlite::Connection;
 
-/// MySQL tables have these names for the column that their twins call `database`.
+/// The names that MySQL tables use for the column that PostgreSQL tables call `database`.
 const NAMES_OF_DATABASE: [&str; 3] = ["schemaname", "schema", "db"];
 
 /// A column as the page shows it.
@@ -47,7 +47,7 @@ impl Column {
     }
 }
 
-/// One list for both tables. `None` unless the MySQL table has all of its twin's columns, in their order.
+/// Merges the columns of both tables. `None` unless the MySQL table has all PostgreSQL columns, in the same order.
 pub(super) fn joined(mysql: &[Column], pgsql: &[Column]) -> Option<Vec<Column>> {
     let mut pgsql = pgsql.iter().peekable();
     let mut columns = Vec::new();
@@ -64,7 +64,7 @@ pub(super) fn joined(mysql: &[Column], pgsql: &[Column]) -> Option<Vec<Column>> 
     pgsql.peek().is_none().then_some(columns)
 }
 
-/// The columns of a `CREATE TABLE` statement, as SQLite reads it.
+/// The columns of a `CREATE TABLE` statement, as parsed by SQLite.
 pub(super) fn read(table: &str, definition: &str) -> Vec<Column> {
     let read = || -> rusqlite::Result<_> {
         let connection = Connection::open_in_memory()?;

@@ -15,7 +15,7 @@ const COMMAND: &str = "cargo test --workspace --lib reference";
 /// Every cluster that this build opens has at least this feature level.
 const OLDEST_LEVEL: u32 = 2;
 
-/// A text as code in a table cell.
+/// Formats `text` as code for a table cell.
 fn code(text: &str) -> String {
     if text.is_empty() {
         return "empty".into();
@@ -23,7 +23,7 @@ fn code(text: &str) -> String {
     format!("`{}`", text.replace('|', "\\|"))
 }
 
-/// A sentence that names the feature level, where a cluster may lack it.
+/// A sentence that names the feature level `since`; empty if every cluster has that level.
 fn level_note(since: u32) -> String {
     if since <= OLDEST_LEVEL {
         return String::new();

@@ -1,4 +1,4 @@
-//! `docs/reference/tables.md`. Tables that differ little share one entry.
+//! Generates `docs/reference/tables.md`. Tables that differ little share one entry.
 
 use quorumsql_runtime::unbuilt;
 use quorumsql_store::tables::{ModuleDescription, Schema, TableDescription};
@@ -38,10 +38,10 @@ const READ_ONLY: [(&str, TableSchema); 5] = [
     ("Schema stats_history", TableSchema::History),
 ];
 
-/// A table with one of these endings has the columns of the table without it.
+/// A table with one of these suffixes has the same columns as the table without the suffix.
 const VARIANTS: [&str; 3] = ["_reset", "_hour", "_day"];
 
-/// One or more tables with one description.
+/// An entry of the page, which describes one table or several similar tables.
 struct Entry {
     names: Vec<String>,
     text: String,

@@ -1,4 +1,4 @@
-//! `docs/reference/variables.md`.
+//! Generates `docs/reference/variables.md`.
 
 use quorumsql_store::tables::{Schema, VariableDescription, VariableEffect, VariableKind};
 
@@ -22,7 +22,7 @@ Variables of the last two kinds are accepted and stored, so that existing config
 LOAD warns if one differs from its default.
 ";
 
-/// A pattern of names, and why they have no meaning. The first line that matches counts.
+/// Lines of a name pattern and the reason why such variables have no meaning. The first match counts.
 const REASONS: &str = include_str!("reasons.tsv");
 
 /// The sections of variables in force, with the prefixes of their names.
@@ -70,7 +70,7 @@ fn section_in_force(title: &str, variables: &[&VariableDescription]) -> String {
     lines.join("\n") + "\n"
 }
 
-/// One row for each reason.
+/// The section "No meaning here", with one row for each reason.
 fn section_without_meaning(variables: &[&VariableDescription]) -> String {
     let mut section =
         "\n## No meaning here\n\n| Why | Variables (default; values) |\n|---|---|".to_owned();
@@ -105,7 +105,7 @@ fn rows<'a>(
         .map(|(names, cells)| format!("| {names} | {cells} |"))
 }
 
-/// Names with their description. A PostgreSQL variable joins the MySQL twin before it if both have the same description.
+/// Pairs names with descriptions. A PostgreSQL variable joins the preceding MySQL twin if the descriptions are equal.
 fn join_twins<'a>(
     variables: impl Iterator<Item = &'a VariableDescription>,
     describe: impl Fn(&VariableDescription) -> String,
@@ -132,7 +132,7 @@ fn reason(name: &str) -> &'static str {
         .1
 }
 
-/// `*` stands for any text.
+/// Whether `name` matches `pattern`, in which `*` stands for any text.
 fn matches(pattern: &str, name: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == name,
@@ -142,7 +142,8 @@ fn matches(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// A later description of a variable replaces its first, so its own `since` may be too high.
+/// The first feature level that has the variable. `since` may be too high, because a later description replaces the
+/// first.
 fn first_level(name: &str) -> u32 {
     (0..=Schema::newest().version)
         .find(|level| Schema::at(*level).variable(name).is_some())

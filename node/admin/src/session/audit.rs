@@ -1,4 +1,4 @@
-//! Which statements the audit of this node and `SHOW CONFIG PROGRESS` get to see.
+//! Records statements in this node's audit and in `SHOW CONFIG PROGRESS`.
 
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use crate::masking;
 use crate::parse::{Command, ConsoleCommand, FailoverCommand, McpCommand};
 use crate::progress::RunningChange;
 
-/// What a statement can change.
+/// The state that a statement can change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StatementScope {
     Nothing,
-    /// Replicated tables. If it does, its log entry writes the audit.
+    /// The replicated tables. A committed change is audited by its log entry.
     Tables,
-    /// Anything else; also every command that is not listed.
+    /// Any other state. Commands that [`scope`] does not list fall here too.
     Node,
 }
 
@@ -66,12 +66,14 @@ impl AdminSession {
         if scope == StatementScope::Nothing {
             return self.carry_out(command, sql, params).await;
         }
-        // The error of a statement with values may quote one of them.
+        // The error message of a statement with values may quote a value, so only the code is
+        // recorded.
         let has_values =
             matches!(command, Command::Write { .. } | Command::Set(_)) || masking::is_suspect(sql);
         let statement = masking::outline(sql);
         let _progress = (scope == StatementScope::Tables).then(|| self.show_progress(&statement));
-        // Recorded first: the command may end the process, and its client may leave before it is done.
+        // The command is recorded first: the command may end the process, or the client may leave
+        // early.
         if scope == StatementScope::Node {
             self.context
                 .audit
@@ -96,7 +98,7 @@ impl AdminSession {
         result
     }
 
-    /// Lists this connection's next change as under way, for as long as the result is held.
+    /// Lists this connection's next change as under way, until the returned value is dropped.
     pub(super) fn show_progress(&self, statement: &str) -> Arc<RunningChange> {
         self.context.progress.start(
             RequestId {

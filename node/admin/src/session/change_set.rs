@@ -1,4 +1,4 @@
-//! Commands that are a whole transaction by themselves: `ROLLBACK CONFIG`, and what `apply` and imports have planned.
+//! Commands that form a whole transaction: `ROLLBACK CONFIG`, `ctl apply` and imports.
 
 use std::collections::BTreeMap;
 
@@ -13,26 +13,26 @@ use crate::error::handler_error;
 use crate::parse::CopyCommand;
 use crate::show_config::{DIFF_COLUMNS, diff_lines};
 
-/// Statements on MEMORY and a LOAD, to be committed as one.
+/// Statements on MEMORY and an optional LOAD, which are committed together.
 #[derive(Default)]
 pub struct ChangeSet {
-    /// Text and parameters of each.
+    /// The text and parameters of each statement.
     pub statements: Vec<(String, Vec<Value>)>,
-    /// The modules that it is about, e.g. `MYSQL USERS`.
+    /// The modules that are changed, e.g. `MYSQL USERS`.
     pub modules: Vec<String>,
-    /// The applied index at which it was planned: it is refused if one of the modules has changed since.
+    /// The applied index at which the change was planned. The commit fails if one of the modules has changed since.
     pub unchanged_since: Option<u64>,
-    /// It is refused unless this is the cluster's revision.
+    /// The commit fails unless the cluster has this revision.
     pub if_revision: Option<u64>,
-    /// The modules are loaded to RUNTIME.
+    /// Whether the modules are loaded to RUNTIME.
     pub load: bool,
-    /// It is checked, and not committed.
+    /// Whether the change is only checked, not committed.
     pub dry_run: bool,
-    /// A runtime table may become empty.
+    /// Whether a runtime table may become empty.
     pub force: bool,
-    /// For history.
+    /// The comment that history stores.
     pub comment: String,
-    /// What history and audit show as its statement.
+    /// The statement that history and audit show for the change.
     pub text: String,
 }
 
@@ -120,7 +120,8 @@ impl AdminSession {
         })
     }
 
-    /// `ROLLBACK CONFIG TO revision`, with the modules (none = all) and options of `load`. Returns also what changes in RUNTIME.
+    /// Rolls back to `revision`, with the modules (none = all) and options of `load`. Also returns the changes in
+    /// RUNTIME.
     pub(crate) async fn roll_back(
         &mut self,
         revision: u64,
@@ -193,7 +194,8 @@ impl AdminSession {
         ))
     }
 
-    /// One of these that failed halfway could not be taken out of a larger transaction again.
+    /// Refuses a command that is a whole transaction. Inside a larger transaction, a failure halfway could not be
+    /// undone.
     pub(super) fn refuse_in_transaction(&self) -> Result<(), SqlError> {
         if self.transaction.is_open() {
             return Err(handler_error(

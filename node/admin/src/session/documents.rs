@@ -1,4 +1,4 @@
-//! The one way from a document to the log: `ctl apply`, imports and `LOAD … FROM CONFIG` all end here.
+//! Commits configuration documents, for `ctl apply`, imports and `LOAD … FROM CONFIG`.
 
 use quorumsql_documents::plan::{DocumentPlan, Goal};
 use quorumsql_documents::{Document, DocumentError, stored};
@@ -13,20 +13,20 @@ use crate::error::{handler_error, rejection};
 use crate::parse::CopyCommand;
 use crate::variables::milliseconds;
 
-/// What becomes of rows that somebody has changed in MEMORY and not loaded, in the modules of a document.
+/// How a document treats rows of its modules that are changed in MEMORY and not loaded yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StagedEdits {
     /// The commit fails, so that nobody's work is lost.
     Refuse,
-    /// The commit overwrites them.
+    /// The commit overwrites the staged rows.
     Discard,
 }
 
-/// What a commit has changed in RUNTIME, or would change.
+/// The changes that a commit has made in RUNTIME, or would make.
 pub struct CommitReport {
     /// The rows that differ.
     pub changes: Vec<RowDiff>,
-    /// The new revision if `committed`, else the present one.
+    /// The new revision if `committed`, or else the current revision.
     pub revision: u64,
     /// Whether a new revision was made.
     pub committed: bool,
@@ -38,7 +38,7 @@ pub enum ConfigError {
     /// The document has a mistake.
     #[error(transparent)]
     Document(#[from] DocumentError),
-    /// The history cannot answer.
+    /// The history lacks the revision, or cannot be read.
     #[error(transparent)]
     Revision(#[from] RevisionError),
     /// The tables cannot be read.
@@ -65,7 +65,7 @@ impl AdminSession {
         level: ReadLevel,
         work: impl FnOnce(&Connection) -> Result<T, ConfigError> + Send + 'static,
     ) -> Result<T, ConfigError> {
-        // What is read here is the base of a change, so it may wait as long as a change.
+        // This read is the base of a change, so the write timeout applies.
         let time = milliseconds(&*self.context.variables().await?, "admin-write_timeout_ms");
         if let Some(warning) = self
             .context
@@ -84,7 +84,8 @@ impl AdminSession {
             .await?
     }
 
-    /// Plans on this node and commits on the leader, which refuses if the modules have changed in between.
+    /// Plans the change on this node and commits through the leader, which refuses if the modules have changed
+    /// meanwhile.
     pub async fn commit_document(
         &mut self,
         document: Document,
@@ -167,7 +168,7 @@ impl AdminSession {
         })
     }
 
-    /// `ROLLBACK CONFIG TO revision`, answered like a document.
+    /// Runs `ROLLBACK CONFIG TO revision`, and reports the result like [`Self::commit_document`].
     pub async fn commit_rollback(
         &mut self,
         to: u64,
@@ -202,7 +203,7 @@ impl AdminSession {
         })
     }
 
-    /// The warnings since the session began or its last statement did.
+    /// Takes the warnings of the last statement, or of the whole session if no statement has run.
     pub fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
     }

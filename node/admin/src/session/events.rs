@@ -1,4 +1,4 @@
-//! `DUMP EVENTSLOG`, and DELETE on the table that it fills.
+//! `DUMP EVENTSLOG`, and DELETE on the table that the dump fills.
 
 use quorumsql_config::Protocol;
 use quorumsql_sql::lexer::tokens;
@@ -35,14 +35,14 @@ impl AdminSession {
         })
     }
 
-    /// A DELETE on a table of `stats`.
+    /// Carries out a DELETE on a table of `stats`.
     pub(super) async fn delete_statistics(
         &mut self,
         table: &str,
         sql: &str,
         params: &[Value],
     ) -> Result<Done, SqlError> {
-        // ProxySQL empties a copy that the next SELECT fills again.
+        // In ProxySQL, such a DELETE only empties a copy that the next SELECT fills again.
         let Some(protocol) = protocol_of(table) else {
             self.warn("nothing to do: statistics are collected when they are read; TRUNCATE or a _reset table empties them");
             return Ok(Done::default());

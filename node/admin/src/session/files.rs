@@ -1,4 +1,5 @@
-//! Configuration files of this node. An admin account is not an account of the machine: it can name only files in `[node] import_dir`.
+//! Reads and writes configuration files on this node. An admin account is not an account of the host, so only files in
+//! `[node] import_dir` are accessible.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use crate::error::handler_error;
 use crate::parse::{FileCommand, ImportCommand};
 use crate::secrets::Secrets;
 
-/// What `LOAD … FROM CONFIG` reads.
+/// The file that `LOAD … FROM CONFIG` reads.
 const CONFIG_FILE: &str = "proxysql.cnf";
 
 impl AdminSession {
@@ -109,7 +110,7 @@ impl AdminSession {
             .map_err(|why| handler_error(format!("Error writing file {name}: {why}")))
     }
 
-    /// The findings, then the changed rows, then the revision.
+    /// Imports the file. The result has the findings, then the changed rows, then the revision.
     async fn import_pgbouncer(
         &mut self,
         command: ImportCommand,
@@ -174,7 +175,8 @@ impl AdminSession {
     }
 }
 
-/// The file has passwords: only the node's user may read it. It appears whole, and replaces a link instead of following it.
+/// Writes a file that only the node's user can read, because the text has passwords. The file appears atomically, and a
+/// symbolic link is replaced, not followed.
 fn write_private(directory: &Path, path: &Path, text: &str) -> std::io::Result<()> {
     std::fs::create_dir_all(directory)?;
     let mut file = tempfile::NamedTempFile::new_in(directory)?;

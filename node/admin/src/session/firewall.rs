@@ -1,4 +1,4 @@
-//! `LEARN … FIREWALL`: what the nodes have run becomes rows of the whitelist in MEMORY.
+//! `LEARN … FIREWALL`: adds the statements that the nodes have run to the whitelist in MEMORY.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -18,7 +18,7 @@ const RULE_KEY: &str = "username, client_address, {schemaname|database}, flagIN,
 const ROWS_PER_INSERT: usize = 500;
 
 impl AdminSession {
-    /// Adds the rules that are missing, of one user or of all, and changes no row that is there.
+    /// Adds the missing rules of one user or of all users. Existing rows stay unchanged.
     pub(super) async fn learn_firewall(
         &mut self,
         protocol: Protocol,
@@ -38,7 +38,8 @@ impl AdminSession {
         warnings.into_iter().for_each(|text| self.warn(text));
         rules.retain(|rule| user.as_ref().is_none_or(|user| *user == rule.key.0));
         let (rules, mut users) = self.missing_rows(protocol, rules).await?;
-        // With the firewall on, a user without a row is protected, and DETECTING would end that.
+        // With the firewall on, a user without a row is protected, and a DETECTING row would end
+        // the protection.
         let config = self.context.dataplane.config();
         if config.side(protocol).variables.firewall_enabled {
             users.clear();
@@ -63,7 +64,8 @@ impl AdminSession {
         Ok(done)
     }
 
-    /// Those of `rules`, and of their users, that have no row yet, not even an inactive one.
+    /// Returns the `rules`, and the users of the rules, that have no row yet, not even an inactive
+    /// row.
     async fn missing_rows(
         &self,
         protocol: Protocol,

@@ -1,4 +1,4 @@
-//! Commands about the MCP server: its tokens, its calls and its rules.
+//! Commands about the MCP server's tokens, calls and rules.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl AdminSession {
                 self.change_token(token.op).await?;
                 vec![vec![Value::Text(token.id), Value::Text(token.text)]]
             }
-            // Also while the configuration is read-only: a stolen token cannot wait.
+            // Revocation works even under `admin-read_only`, because a stolen token cannot wait.
             McpCommand::RevokeToken(id) => {
                 let op = mcp_tokens::revocation(&id).ok_or_else(|| {
                     handler_error("this is no token_id; mcp_user_tokens lists them")
@@ -54,14 +54,15 @@ impl AdminSession {
         Ok(StatementResult::Rows(Rows::text(columns, rows)))
     }
 
-    /// Commits `op` and waits for all members. Returns the info text, which names those that lag.
+    /// Commits `op` and waits for all members. Returns the info text, which names any members that
+    /// lag.
     async fn change_token(&mut self, op: quorumsql_store::command::Op) -> Result<String, SqlError> {
         if matches!(self.transaction, Transaction::Writing(..)) {
             return Err(handler_error(
                 "MCP TOKEN acts at once and cannot be part of a transaction: COMMIT or ROLLBACK first",
             ));
         }
-        // Drivers send BEGIN by themselves. A transaction that has written nothing is passed by.
+        // Drivers send BEGIN unasked, so a transaction that has written nothing is bypassed.
         let transaction = std::mem::replace(&mut self.transaction, Transaction::Closed);
         let outcome = self.submit(op).await;
         self.transaction = transaction;

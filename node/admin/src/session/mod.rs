@@ -1,4 +1,4 @@
-//! One admin connection: carries out [`Command`]s.
+//! The session of one admin connection, which carries out [`Command`]s.
 
 mod audit;
 mod change_set;
@@ -45,7 +45,7 @@ pub use change_set::ChangeSet;
 pub use documents::{CommitReport, ConfigError, StagedEdits};
 use transaction::Transaction;
 
-/// Warnings kept of one statement.
+/// The most warnings that are kept for one statement.
 const MAX_WARNINGS: usize = 64;
 /// Longest message of a stats account. A connection keeps up to 1,024 as prepared statements.
 const MAX_STATS_MESSAGE_BYTES: usize = 64 << 10;
@@ -58,7 +58,7 @@ pub struct AdminSession {
     audience: Audience,
     client: ClientId,
     sequence: u64,
-    /// Per module (in the form of its key) the `memory_index` that this connection has seen.
+    /// The `memory_index` that this connection has last seen of each module, by module key.
     seen: BTreeMap<String, u64>,
     /// The last read of each configuration table, for conflicts at COMMIT.
     reads: BTreeMap<&'static str, TableRead>,
@@ -70,7 +70,7 @@ pub struct AdminSession {
 }
 
 impl AdminSession {
-    /// A connection of a client that has logged in.
+    /// Creates the session of an authenticated client.
     pub fn new(context: Arc<Context>, login: Login, audience: Audience, client: ClientId) -> Self {
         Self {
             channel: context.origin(&login).channel,
@@ -94,7 +94,7 @@ impl AdminSession {
         self
     }
 
-    /// For a call that came through the web port.
+    /// Marks the session as serving a call on the web port.
     #[must_use]
     pub fn through_web(mut self) -> Self {
         self.channel = Channel::Web;
@@ -239,7 +239,7 @@ impl AdminSession {
         Ok(rows)
     }
 
-    /// Who asks, for history.
+    /// The client's identity for history and audit.
     fn origin(&self) -> Origin {
         Origin {
             channel: self.channel,
@@ -247,14 +247,15 @@ impl AdminSession {
         }
     }
 
-    /// To a stats account, commands that it may not use are syntax errors too: they are not suggested.
+    /// Masks secrets in `error` and adds help. A stats account gets no help, because forbidden
+    /// commands look like syntax errors to such an account and must not be suggested.
     fn explained(&self, sql: &str, error: SqlError) -> SqlError {
         let error = if self.audience == Audience::Admin {
             mistakes::explained(sql, error)
         } else {
             error
         };
-        // Masked first: that looks for a name at the end of the message.
+        // Masking comes first, because the mask looks for a name at the end of the message.
         let mut message = super::masking::masked_error(sql, error.message);
         message.extend(
             mistakes::position_of_name(sql, &message).filter(|_| self.audience == Audience::Admin),

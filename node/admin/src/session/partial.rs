@@ -1,6 +1,8 @@
-//! `admin-load_partial`: a LOAD leaves out invalid rows, as ProxySQL's does. They stay staged, and RUNTIME keeps what it had for them.
+//! `admin-load_partial`: a LOAD skips invalid rows, as in ProxySQL. Skipped rows stay staged, and RUNTIME keeps the
+//! previous values.
 //!
-//! It is one transaction: these rows of MEMORY get their values of RUNTIME, the modules are loaded, and the rows get back what was staged.
+//! A single transaction resets the invalid rows of MEMORY to the values of RUNTIME, loads the modules, and restores
+//! the staged values.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +20,11 @@ use super::AdminSession;
 use super::transaction::Transaction;
 use crate::parse::CopyCommand;
 
-/// With more invalid rows in a module the LOAD is refused: the search for each checks the whole module several times.
+/// The most skipped rows of one module, beyond which the LOAD is refused. Finding each row checks the whole module
+/// several times.
 const MAX_SKIPPED: usize = 32;
 
-/// A row that differs between MEMORY and RUNTIME; `None` = the layer does not have it.
+/// A row that differs between MEMORY and RUNTIME; `None` = the layer lacks the row.
 #[derive(Clone)]
 struct StagedRow {
     table: &'static TableDescription,
@@ -31,7 +34,7 @@ struct StagedRow {
 }
 
 impl AdminSession {
-    /// Repeats a LOAD that was refused for its rows.
+    /// Repeats a refused LOAD without the invalid rows.
     pub(super) async fn load_valid_rows(
         &mut self,
         load: CopyCommand,
@@ -80,7 +83,7 @@ impl AdminSession {
     }
 }
 
-/// The statements that give each row of MEMORY the values of one `layer`.
+/// The statements that give each skipped row in MEMORY the values from `layer`.
 fn replacing(
     skipped: &[(StagedRow, String)],
     layer: fn(&StagedRow) -> &Option<StoredRow>,
@@ -181,7 +184,8 @@ fn invalid_rows(
     Ok(skipped)
 }
 
-/// Finds the invalid rows of a module by halving. The checks are about whole modules, because rows can clash with each other.
+/// Finds the invalid rows of a module by bisection. Each check covers the whole module, because rows can conflict with
+/// each other.
 struct Search {
     schema: &'static Schema,
     module: &'static ModuleDescription,

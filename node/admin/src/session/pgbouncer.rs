@@ -16,13 +16,13 @@ use crate::pgbouncer::local::Drain;
 use crate::pgbouncer::members::{Request, Silence, ask_all};
 use crate::pgbouncer::settings::Settings;
 
-/// How long a member is waited for that does not confirm a command.
+/// How long to wait for a member that does not confirm a command.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two questions of a PAUSE.
+/// The interval at which PAUSE polls the members.
 const POLL: Duration = Duration::from_millis(50);
-/// Between two questions of a WAIT_CLOSE, for which each member lists its sessions.
+/// The interval at which WAIT_CLOSE polls. Each poll makes every member list its sessions.
 const CLOSE_POLL: Duration = Duration::from_millis(200);
-/// What RELOAD puts in force.
+/// The modules that RELOAD loads.
 const MODULES: [&str; 4] = [
     "PGSQL SERVERS",
     "PGSQL USERS",
@@ -33,7 +33,8 @@ const MODULES: [&str; 4] = [
 type Drains = Vec<(String, Result<Excerpt<Drain>, Silence>)>;
 
 impl AdminSession {
-    /// A statement as this session's port and database read it.
+    /// Parses a statement. The session's port and database decide whether console commands are
+    /// recognised.
     pub(super) fn parse(&self, sql: &str) -> Command {
         let is_in_console = self.login.database == parse::pgbouncer::CONSOLE;
         let console =
@@ -90,7 +91,8 @@ impl AdminSession {
         let waiting = self.context.running.wait(self.owner());
         let (request, mut confirmed) = (Request::Drain(database.clone()), HashMap::new());
         loop {
-            // Members that have not confirmed the pause for too long, and those that still may.
+            // `lost`: members that have not confirmed in time. `is_awaited`: another member may
+            // still confirm.
             let (mut lost, mut is_awaited, mut in_use) = (Vec::new(), false, 0);
             for (member, answer) in ask_all::<Drain>(&self.context, &request).await {
                 let last = confirmed.entry(member.clone()).or_insert_with(Instant::now);
@@ -137,7 +139,8 @@ impl AdminSession {
         let waiting = self.context.running.wait(self.owner());
         let (request, mut answered) = (Request::Closing(database), HashMap::new());
         loop {
-            // Members that have been silent for too long, and whether others may still answer.
+            // `lost`: members that have been silent too long. `is_awaited`: another member may
+            // still answer.
             let (mut lost, mut is_awaited, mut open) = (Vec::new(), false, 0);
             for (member, answer) in ask_all::<usize>(&self.context, &request).await {
                 let last = answered.entry(member.clone()).or_insert_with(Instant::now);
@@ -209,7 +212,8 @@ impl AdminSession {
         Ok(())
     }
 
-    /// Warns of each member that does not confirm a request, and of the `consequence`.
+    /// Sends `request` to all members. Each member that does not confirm gets a warning with the
+    /// `consequence`.
     async fn tell_all(&mut self, request: &Request, consequence: &str) {
         for (member, answer) in ask_all::<()>(&self.context, request).await {
             if let Err(why) = answer {
@@ -218,7 +222,8 @@ impl AdminSession {
         }
     }
 
-    /// A misspelt name must not look like a success. Returns what the members know of the database.
+    /// Refuses or warns of an unknown database, so that a typo does not look like a success.
+    /// Returns each member's state of the database.
     async fn check_database(&mut self, database: Option<&str>) -> Result<Drains, SqlError> {
         let drains: Drains =
             ask_all(&self.context, &Request::Drain(database.map(String::from))).await;
@@ -249,7 +254,7 @@ impl AdminSession {
             .any(|name| name == database.unwrap_or_default()))
     }
 
-    /// The committed pauses; an empty name = that of all databases.
+    /// The names of the paused databases; an empty name = all databases.
     async fn pauses(&self) -> Result<Vec<String>, SqlError> {
         let names = self.context.read(None, |_, tables| {
             let mut rows =
@@ -266,7 +271,7 @@ impl AdminSession {
     }
 }
 
-/// With the SQLSTATE that PgBouncer gives.
+/// An error with the SQLSTATE that PgBouncer uses.
 fn console_error(text: String) -> SqlError {
     SqlError::new(1105, "HY000", "08P01", text)
 }

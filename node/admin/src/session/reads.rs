@@ -45,7 +45,7 @@ impl AdminSession {
         }
     }
 
-    /// Who can interrupt what this connection runs.
+    /// The key by which KILL and cancel requests find this connection's statement.
     pub(super) fn owner(&self) -> Option<Owner> {
         match self.channel {
             Channel::Mysql | Channel::Pgsql => Some((self.login.face, self.login.connection_id)),
@@ -106,7 +106,8 @@ impl AdminSession {
         Ok(shown.rows)
     }
 
-    /// Runs `work` on the tables as this connection sees them: with the changes of its transaction.
+    /// Runs `work` on the tables as this connection sees them, including the changes of the open
+    /// transaction.
     pub(super) async fn read_tables<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Context, &mut Connection) -> Result<T, EngineError> + Send + 'static,
@@ -143,7 +144,8 @@ impl AdminSession {
         );
     }
 
-    /// As [`Self::read`]; `SELECT @@name` that finds no variable looks among the global counters.
+    /// Like [`Self::read`], but `SELECT @@name` falls back on the global counters if no variable
+    /// has the name.
     pub(super) async fn select(&mut self, sql: &str, params: &[Value]) -> Result<Rows, SqlError> {
         let mut found = self.read(sql, params).await?;
         if found.rows.is_empty()

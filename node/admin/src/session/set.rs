@@ -74,13 +74,13 @@ impl AdminSession {
         }))
     }
 
-    /// Writes a row of `global_variables`, and returns the number of rows that it changed.
+    /// Writes a row of `global_variables`, and returns the number of changed rows.
     async fn set_variable(&mut self, name: &str, value: String) -> Result<u64, SqlError> {
         let schema = self.context.consensus.schema();
         if schema.variable(name).is_none() && Schema::newest().variable(name).is_some() {
             return Err(handler_error(needs_upgrade(&format!("variable {name}"))));
         }
-        // A row that was deleted comes back: the variable is there all the same.
+        // A deleted row is inserted again, because the variable still exists.
         let text = if schema.variable(name).is_some() {
             "INSERT INTO main.global_variables (variable_value, variable_name) VALUES (?1, ?2) \
                      ON CONFLICT (variable_name) DO UPDATE SET variable_value = excluded.variable_value"
@@ -88,7 +88,7 @@ impl AdminSession {
             "UPDATE main.global_variables SET variable_value = ?1 WHERE variable_name = ?2"
         };
         let text = text.to_owned();
-        // A name that is not known may be a misspelt one of a secret.
+        // An unknown name may be the misspelt name of a secret.
         let is_secret = is_secret_variable(name) || schema.variable(name).is_none();
         let masked = if is_secret {
             format!("SET {name}='***'")

@@ -38,7 +38,7 @@ impl AdminSession {
                 ("TRUNCATE", 0)
             }
             StatsCommand::PurgeDigests(protocol, until) => {
-                // The whole of that second is meant.
+                // The purge includes the whole second `until`.
                 let age = UNIX_EPOCH
                     .elapsed()
                     .unwrap_or_default()
@@ -93,7 +93,7 @@ impl AdminSession {
     }
 
     async fn kill(&mut self, id: u32, scope: KillScope) -> Result<(), SqlError> {
-        // The mysql client sends this for its own admin connection on Ctrl-C.
+        // On Ctrl-C, the mysql client sends KILL QUERY for its own admin connection.
         if scope == KillScope::Query && self.context.running.interrupt((self.login.face, id)) {
             return Ok(());
         }

@@ -6,7 +6,7 @@ use quorumsql_sql::lexer::tokens;
 use crate::error::{handler_error, sql_error, syntax_error};
 use crate::parse::{Command, ConsoleCommand, FailoverCommand, SetCommand, ShowCommand};
 
-/// What an account of admin-stats_credentials may not do, in the words that such an account gets.
+/// Refuses the commands that a stats account may not use.
 pub(super) fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
     let first = || {
         tokens(sql)

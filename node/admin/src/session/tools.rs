@@ -1,4 +1,4 @@
-//! Carries out [`ToolCommand`]s.
+//! Carries out a [`ToolCommand`].
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl AdminSession {
         Ok(done(Done::default()))
     }
 
-    /// Answers with the file that `write` has made.
+    /// Runs `write`, and answers with the path of the new file.
     async fn dump(
         &mut self,
         kind: &str,
@@ -83,7 +83,7 @@ impl AdminSession {
             .unwrap_or_else(|error| Err(error.to_string()));
         let info = format!("{kind}: {}", written.map_err(handler_error)?.display());
         tracing::warn!(user = %self.login.user, client = %self.login.peer, "{info}");
-        // Its answers have no text.
+        // PostgreSQL's protocol has no info text.
         if self.login.face == Face::Pgsql {
             self.warn(info.clone());
         }
@@ -93,8 +93,8 @@ impl AdminSession {
         }))
     }
 
-    /// For the whole cluster, because behind a load balancer the next connection lands elsewhere; so overrides of single nodes are
-    /// removed. Other staged variables stay staged.
+    /// Sets `admin-read_only` for the whole cluster, because a load balancer may send the next connection to another
+    /// node. Overrides of single nodes are removed. Other staged variables stay staged.
     async fn set_read_only(&mut self, on: bool) -> Result<StatementResult, SqlError> {
         self.require_single_row_load(if on {
             "PROXYSQL READONLY"
@@ -130,7 +130,7 @@ impl AdminSession {
         .await
     }
 
-    /// Checked here, because a leader of an older build would load all rows.
+    /// Refuses a LOAD of one row at a feature level where the leader might load all rows.
     pub(super) fn require_single_row_load(&self, command: &str) -> Result<(), SqlError> {
         if self.context.consensus.schema().version < LayerCopy::LEVEL_OF_ONLY {
             Err(handler_error(needs_upgrade(command)))
@@ -139,7 +139,7 @@ impl AdminSession {
         }
     }
 
-    /// Enforces `admin-read_only`, from the level on that can also turn it off.
+    /// Enforces `admin-read_only`, but only from the feature level at which `PROXYSQL READWRITE` works.
     pub(super) async fn check_read_only(&self, command: &Command) -> Result<(), SqlError> {
         if matches!(
             command,
@@ -162,7 +162,7 @@ impl AdminSession {
         Ok(())
     }
 
-    /// Half of the table's running hash: equal rows give equal sums, in every layer and on every node.
+    /// The upper half of a table's running hash. Equal rows give equal checksums, in every layer and on every node.
     async fn checksum(&self, key: [&'static str; 3]) -> Result<String, SqlError> {
         let sql =
             r#"SELECT hash FROM main.table_hash WHERE layer = ?1 AND module = ?2 AND "table" = ?3"#;
@@ -183,7 +183,7 @@ impl AdminSession {
             .await
     }
 
-    /// The revision of MYSQL SERVERS, as soon as it is at least `wanted` or the time is over.
+    /// Waits until the revision of MYSQL SERVERS is at least `wanted` or the time is over, and returns the revision.
     async fn pull_version(&self, wanted: u64, patience: Duration) -> Result<u64, SqlError> {
         let deadline = tokio::time::Instant::now() + patience.min(MAX_PATIENCE);
         let mut applied = self.context.consensus.watch();

@@ -1,4 +1,4 @@
-//! `BEGIN … COMMIT`: the statements run on a draft, which the leader gets as a whole.
+//! `BEGIN … COMMIT`: the statements run on a draft, which is sent to the leader as a whole at COMMIT.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,19 +23,19 @@ use crate::variables::milliseconds;
 /// ```
 pub(super) enum Transaction {
     Closed,
-    /// Reads see what is committed, and cost nothing more: drivers send BEGIN before every SELECT.
+    /// No write has run, so reads use the committed tables at no extra cost. Drivers send BEGIN before every SELECT.
     Reading,
     Writing(OpenDraft, AfterCommit),
-    /// As on a PostgreSQL server, only its end is accepted.
+    /// Only COMMIT and ROLLBACK are accepted, as on a PostgreSQL server.
     Failed,
 }
 
-/// What LOADs leave to be done when they have taken effect.
+/// The work that follows once the LOADs of a change have taken effect.
 #[derive(Default)]
 pub(super) struct AfterCommit {
-    /// The loaded modules, for warnings about them.
+    /// The loaded modules, which are checked for warnings.
     pub(super) modules: Vec<String>,
-    /// `WAIT ALL`.
+    /// The timeout of `WAIT ALL`.
     pub(super) wait_all: Option<Duration>,
 }
 
@@ -44,7 +44,7 @@ impl Transaction {
         !matches!(self, Self::Closed)
     }
 
-    /// Refuses what cannot run in this state.
+    /// Refuses a command that cannot run in this state.
     pub(super) fn admit(&self, command: &Command) -> Result<(), SqlError> {
         let ends = matches!(
             command,
@@ -58,14 +58,14 @@ impl Transaction {
         Ok(())
     }
 
-    /// A statement has failed. For MySQL clients only that statement is undone.
+    /// Fails the transaction of a PostgreSQL client. For a MySQL client, only the failed statement is undone.
     pub(super) fn on_error(&mut self, face: Face) {
         if face == Face::Pgsql && self.is_open() {
             *self = Self::Failed;
         }
     }
 
-    /// Where its connection reads; `None` = in the committed tables.
+    /// The reader of the draft; `None` = the connection reads the committed tables.
     pub(super) async fn reader(&self) -> Result<Option<DraftReader>, SqlError> {
         let Self::Writing(draft, _) = self else {
             return Ok(None);
@@ -81,7 +81,7 @@ impl AdminSession {
     ) -> Result<StatementResult, SqlError> {
         let is_available = self.context.consensus.schema().version >= Draft::LEVEL;
         if !is_available && command != TransactionCommand::Commit {
-            // Not an error: tools that send these must go on working during a rolling upgrade.
+            // Only a warning: tools that send BEGIN must keep working during a rolling upgrade.
             self.warn(format!(
                 "each statement is committed at once, and ROLLBACK undoes nothing: {}",
                 needs_upgrade("BEGIN")
@@ -114,7 +114,7 @@ impl AdminSession {
         }))
     }
 
-    /// `PROXYSQL READONLY` also stops the changes of transactions that were open before it.
+    /// Refuses to commit changed rows after `PROXYSQL READONLY`, even if the transaction began earlier.
     async fn check_still_writable(&self) -> Result<(), SqlError> {
         match &self.transaction {
             Transaction::Writing(draft, _)
@@ -126,7 +126,7 @@ impl AdminSession {
         }
     }
 
-    /// The draft of the open transaction; the first write makes it.
+    /// The draft of the open transaction, which the first write creates.
     pub(super) async fn draft(&mut self) -> Result<OpenDraft, SqlError> {
         if let Transaction::Writing(draft, _) = &self.transaction {
             return Ok(draft.clone());
@@ -156,7 +156,7 @@ impl AdminSession {
         Ok(result)
     }
 
-    /// Ends the transaction, whether or not the leader accepts it. `reads` are the earlier reads on which it relies.
+    /// Commits and ends the transaction, whether or not the leader accepts. `reads` are checked for conflicts.
     pub(super) async fn commit(
         &mut self,
         reads: BTreeMap<&'static str, TableRead>,
@@ -174,7 +174,7 @@ impl AdminSession {
 }
 
 impl Drop for AdminSession {
-    /// ProxySQL ignores BEGIN, so a script written for it may lack its COMMIT.
+    /// Audits a transaction that is discarded. ProxySQL ignores BEGIN, so a script for ProxySQL may lack the COMMIT.
     fn drop(&mut self) {
         if matches!(self.transaction, Transaction::Writing(..)) {
             self.context.audit.record(

@@ -135,7 +135,7 @@ impl AdminSession {
         )))
     }
 
-    /// A LOAD or SAVE by somebody who has `seen` these states of MEMORY.
+    /// Runs a LOAD or SAVE. `seen` has the states of MEMORY that the client has read, to detect edit conflicts.
     pub(super) async fn copy_modules(
         &mut self,
         command: CopyCommand,
@@ -216,7 +216,7 @@ impl AdminSession {
         Ok(committed)
     }
 
-    /// Warns of what the loaded modules now mean, and waits for the other members if that was asked for.
+    /// Adds the warnings about the loaded modules, and waits for the other members if `WAIT ALL` was given.
     pub(super) async fn after_commit(
         &mut self,
         AfterCommit { modules, wait_all }: AfterCommit,
@@ -265,8 +265,8 @@ impl AdminSession {
         Ok(())
     }
 
-    /// Fails a committed LOAD whose changes this node cannot build. A fault that is not the LOAD's
-    /// subject, such as that of an unchanged module in LOAD ALL, is a warning.
+    /// Fails a committed LOAD whose changes this node cannot put in force. A fault that the LOAD did not cause, as in
+    /// an unchanged module of LOAD ALL, is only a warning.
     fn report_faults(&mut self, modules: &[String], committed: &Committed) -> Result<(), SqlError> {
         let Some(operator) = self.context.facts.operator() else {
             return Ok(());
@@ -286,7 +286,7 @@ impl AdminSession {
         Ok(())
     }
 
-    /// One write: into the open transaction, or else through the log, with this connection's identity.
+    /// Adds a write to the open transaction, or else commits the write through the leader.
     pub(super) async fn submit(&mut self, op: Op) -> Result<Committed, WriteError> {
         if self.transaction.is_open() {
             return self.add_to_transaction(op).await;
@@ -317,7 +317,7 @@ impl AdminSession {
     }
 }
 
-/// Whether a list of accounts names `user`, or is `all`.
+/// Whether `list` names `user` or is `all`.
 fn lists_account(list: &str, user: &str) -> bool {
     list.trim().eq_ignore_ascii_case("all")
         || list.split([',', ';']).any(|name| name.trim() == user)

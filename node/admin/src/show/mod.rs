@@ -1,4 +1,4 @@
-//! SHOW.
+//! Answers `SHOW` commands.
 
 mod tables;
 
@@ -20,13 +20,10 @@ use super::variables::{
     value_or_default,
 };
 
-/// Columns of SHOW VARIABLES and SHOW STATUS. A condition may call the second one `variable_value`, as ProxySQL does.
+/// The columns of SHOW VARIABLES and SHOW STATUS. As in ProxySQL, a condition may call the value `variable_value`.
 const NAME_AND_VALUE: [&str; 2] = ["Variable_name", "Value"];
 
-/// Answers `command`; `template` says who asks. Warnings are not known here.
-///
-/// # Errors
-/// SQLite's words for what does not exist.
+/// Answers `command` with the rights and identity in `template`. The session itself answers SHOW WARNINGS.
 pub(crate) fn show(
     context: &Context,
     connection: &mut Connection,
@@ -108,10 +105,10 @@ fn texts(values: &[&str]) -> Vec<Value> {
         .collect()
 }
 
-/// Rows to which the LIKE or WHERE of a SHOW is applied. LIKE is about the first column.
+/// The rows that the LIKE or WHERE of a SHOW filters. LIKE applies to the first column.
 struct Listing<'a> {
     columns: &'a [&'a str],
-    /// A SELECT that gives them.
+    /// A SELECT that returns the rows.
     source: String,
     params: Vec<Value>,
 }
@@ -130,7 +127,7 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// The condition is the client's SQL, so it runs as a statement of that client, within the same limits.
+    /// Applies `filter`. The condition is the client's SQL, and so runs with that client's rights and limits.
     fn filtered(
         self,
         context: &Context,
@@ -208,7 +205,7 @@ fn variables(
     Ok(shown)
 }
 
-/// What is shown is what SET has written; a value that LOAD has not put in force yet is marked.
+/// Warns of each shown variable that SET has staged and LOAD has not yet put in force.
 fn not_in_force(shown: &Rows, staged: &BTreeMap<String, String>) -> Vec<String> {
     let name = |row: &Vec<Value>| {
         row.first().and_then(|name| {
@@ -272,7 +269,7 @@ fn asked_by_clients(
         .collect()
 }
 
-/// PostgreSQL's run-time parameters that drivers ask for.
+/// Answers `SHOW name` for the PostgreSQL parameters that drivers ask for.
 fn parameter(
     context: &Context,
     connection: &Connection,

@@ -1,4 +1,4 @@
-//! SHOW of schemas, tables and columns.
+//! `SHOW` commands about schemas, tables and columns.
 
 use quorumsql_sql::Rows;
 use quorumsql_sql::engine::EngineError;

@@ -1,4 +1,4 @@
-//! The tables of the MCP server that show more, or less, than is stored.
+//! The MCP server's tables whose visible columns differ from the stored columns.
 
 use quorumsql_store::mcp_tokens::LEVEL;
 use quorumsql_store::tables::{Schema, TableDescription};
@@ -9,7 +9,8 @@ use super::{TableSchema, select, text};
 use crate::context::Context;
 
 const TARGETS: &str = "mcp_target_profiles";
-/// The states follow the columns of level 5, and keep their places when stored ones are added.
+/// The position of the state columns: after the columns of feature level 5, even if later levels
+/// add stored columns.
 const STATES_AT: usize = 18;
 
 /// The stored tokens without their hashes.
@@ -40,7 +41,7 @@ pub(super) fn add_state_columns(table: &TableDescription, columns: &mut Vec<Stri
     }
 }
 
-/// Adds their values: whether each target can be used on this node.
+/// Adds the values of the state columns: whether each target can be used on this node.
 pub(super) fn add_states(context: &Context, table: &TableDescription, rows: &mut [Vec<Value>]) {
     if table.name != TARGETS {
         return;

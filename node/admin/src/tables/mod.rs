@@ -1,7 +1,7 @@
-//! Tables that are not stored under the name that users see: made and filled per statement.
+//! Tables that are created and filled for each statement, because no stored table has the visible name.
 //!
-//! `main.t` is stored; `runtime_t`, `disk.t`, `stats.*` and `node_overrides` are made in the TEMP or an attached
-//! in-memory schema of the reading connection, filled only if the statement names them.
+//! `main.t` is stored. `runtime_t`, `disk.t`, `stats.*` and `node_overrides` are created in TEMP or in an attached
+//! in-memory schema of the reading connection, and only if the statement names the table.
 
 mod derived;
 mod mcp;
@@ -17,7 +17,7 @@ use rusqlite::types::Value;
 use super::context::Context;
 pub(crate) use derived::collations;
 
-/// Schema in which a table is made.
+/// The schema in which a table is created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TableSchema {
     /// Seen as `main.t` and as `t`.
@@ -28,12 +28,12 @@ pub(crate) enum TableSchema {
     Stats,
     /// Seen as `monitor.t` and as `t`.
     Monitor,
-    /// Seen as `stats_history.t` and as `t`. These are stored, in a file of their own.
+    /// Seen as `stats_history.t` and as `t`. These tables are stored, in a separate file.
     History,
 }
 
 impl TableSchema {
-    /// Whether accounts that are limited to statistics see it.
+    /// Whether stats accounts see the schema.
     pub(crate) const fn is_for_stats(self) -> bool {
         matches!(self, Self::Stats | Self::Monitor | Self::History)
     }
@@ -50,7 +50,7 @@ impl TableSchema {
     }
 }
 
-/// What a table is filled from.
+/// The source of a table's rows.
 #[derive(Clone, Copy, Debug)]
 enum Source {
     Runtime(&'static TableDescription),
@@ -61,17 +61,16 @@ enum Source {
     Audit,
 }
 
-/// A table that is made when a statement names it.
+/// A table that is created for each statement that names the table.
 #[derive(Clone, Debug)]
 pub(crate) struct VirtualTable {
-    /// Where.
     pub(crate) place: TableSchema,
-    /// Its visible name.
+    /// The name that users see.
     pub(crate) name: String,
     source: Source,
 }
 
-/// All of them, in a cluster that stores the tables of `schema`.
+/// All virtual tables of a cluster with this `schema`.
 pub(crate) fn virtual_tables(schema: &'static Schema) -> Vec<VirtualTable> {
     let runtime = schema.tables.iter().map(|table| VirtualTable {
         place: TableSchema::Temp,
@@ -119,7 +118,7 @@ pub(crate) fn virtual_tables(schema: &'static Schema) -> Vec<VirtualTable> {
         .collect()
 }
 
-/// `stats.global_variables` as those see it to whom `stats` is the first schema: under its bare name.
+/// `stats.global_variables` under its bare name, for stats accounts, whose first schema is `stats`.
 pub(crate) fn variables_of_stats_users() -> VirtualTable {
     let table = &STATS[0];
     VirtualTable {
@@ -130,10 +129,8 @@ pub(crate) fn variables_of_stats_users() -> VirtualTable {
 }
 
 impl VirtualTable {
-    /// Makes it, empty. Checks and keys of the source are not repeated: its rows have passed them.
-    ///
-    /// # Errors
-    /// SQLite's.
+    /// Creates the table without rows. The source's checks and keys are left out, because the rows have passed those
+    /// checks already.
     pub(crate) fn create(&self, connection: &Connection) -> Result<(), EngineError> {
         let columns = match self.source {
             Source::Runtime(table) | Source::Disk(table) => {
@@ -156,7 +153,7 @@ impl VirtualTable {
         Ok(())
     }
 
-    /// The definitions of the `stored` columns, with those that only the runtime mirror has.
+    /// The definitions of the `stored` columns, plus the columns that only the runtime mirror has.
     fn with_state_columns(&self, stored: impl Iterator<Item = String>) -> Vec<String> {
         let mut columns = stored.collect();
         if let Source::Runtime(table) = self.source {
@@ -165,10 +162,7 @@ impl VirtualTable {
         columns
     }
 
-    /// Fills it.
-    ///
-    /// # Errors
-    /// SQLite's.
+    /// Inserts the rows from the table's source.
     pub(crate) fn fill(
         &self,
         context: &Context,
@@ -200,7 +194,7 @@ impl VirtualTable {
         }
     }
 
-    /// The rows of a table of `stats` or `monitor`. Those of `stats_history` are stored, so there are none to add.
+    /// The rows of a table of `stats` or `monitor`. Empty for `stats_history`, whose rows are stored.
     pub(crate) fn statistics(
         &self,
         context: &Context,
@@ -220,7 +214,7 @@ impl VirtualTable {
         }
     }
 
-    /// Adds rows that have all its columns.
+    /// Inserts rows that have a value for every column.
     pub(crate) fn insert(
         &self,
         connection: &Connection,
@@ -240,7 +234,7 @@ impl VirtualTable {
         Ok(())
     }
 
-    /// What SHOW CREATE TABLE prints.
+    /// The text for SHOW CREATE TABLE.
     pub(crate) fn show_create(&self) -> String {
         let lines = |columns: &str| {
             format!(
@@ -265,7 +259,6 @@ impl VirtualTable {
     }
 }
 
-/// Rows of a query.
 fn select(connection: &Connection, sql: &str) -> Result<Vec<Vec<Value>>, EngineError> {
     let mut statement = connection.prepare(sql)?;
     let width = statement.column_count();
@@ -296,7 +289,7 @@ fn text(text: impl Into<String>) -> Value {
     Value::Text(text.into())
 }
 
-/// Counters as SQLite keeps them.
+/// Converts a counter to SQLite's signed integer, saturating.
 fn integer(number: u64) -> Value {
     Value::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }

@@ -1,4 +1,4 @@
-//! The mirrors `runtime_*`: runtime intent combined with this node's roles and observations.
+//! The `runtime_*` tables: the committed RUNTIME rows, combined with this node's roles and observations.
 
 use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_observe::stats::PoolRow;
@@ -71,7 +71,8 @@ pub(super) fn rows(
     }
 }
 
-/// The monitor finds a server well that the data plane cannot log in to, and has shunned: both tables say so.
+/// Shows a server as SHUNNED if the data plane has shunned the server. The monitor may find a server healthy that the
+/// data plane cannot log in to.
 fn show_shunned<'a>(
     rows: &mut [Vec<Value>],
     table: &TableDescription,

@@ -1,4 +1,5 @@
-//! The admin interface as drivers meet it: logins, prepared statements, warnings, over both faces.
+//! Tests the admin interface with real drivers of both protocols: logins, prepared statements and
+//! warnings.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -150,7 +151,8 @@ async fn pgsql_driver() {
         "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c";
     let (token, running) = (client.cancel_token(), client.simple_query(endless));
     tokio::pin!(running);
-    // A request that comes before the statement runs ends nothing: asked again after a pause.
+    // A cancel request that arrives before the statement starts has no effect, so the request is
+    // repeated.
     let error = loop {
         tokio::select! {
             ended = &mut running => break ended.unwrap_err(),
@@ -193,7 +195,7 @@ async fn endless_statements_make_room_for_others_and_can_be_killed() {
         Some(42)
     );
     for (id, task) in tasks {
-        // Those that made room have ended already.
+        // The statements that were interrupted to make room have ended already.
         while !task.is_finished() {
             let _ended = other.query_drop(format!("KILL QUERY {id}")).await;
         }

@@ -1,9 +1,12 @@
-//! Runs `node/tests/admin/*.sql` against a cluster of one node in this process.
+//! Runs `node/admin/tests/scripts/*.sql` against a cluster of one node in this process.
 //!
-//! A block is a statement, `----`, and what it answers: `ok AFFECTED[: info]`, `error CODE STATE: text`, or `[column | …]`
-//! and a line per row; then `warning: text` lines. `@name` in front of the statement chooses the connection (its user is the
-//! name without digits); `# …` is a comment; blank lines part blocks. `…` in an expected line stands for anything.
-//! `# admin port: ADDRESS` in front of a block makes the node report that address first, as it does when it starts.
+//! A block has a statement, `----`, and the expected answer: `ok AFFECTED[: info]`, `error CODE STATE: text`, or
+//! `[column | …]` and a line for each row; then any `warning: text` lines. Blank lines separate blocks.
+//!
+//! - `@name` before the statement chooses the connection. The user is the name without digits.
+//! - `…` in an expected line matches anything.
+//! - `# …` is a comment.
+//! - `# admin port: ADDRESS` before a block makes the node report that address first, as at its start.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -109,7 +112,7 @@ pub(crate) async fn single_node() -> SingleNode {
 }
 
 impl SingleNode {
-    /// Writes the row that a running node writes at its start.
+    /// Writes the override by which a starting node publishes its admin port.
     async fn publish_admin_port(&self, address: &str) {
         let node_id = self.consensus.identity().node_id;
         let request = Request {
@@ -249,7 +252,7 @@ fn show(result: Result<StatementResult, SqlError>) -> String {
     }
 }
 
-/// Line by line; `…` matches anything, blank ends of lines do not count.
+/// Compares line by line. `…` matches anything, and trailing blanks are ignored.
 fn alike(expected: &str, found: &str) -> bool {
     let fits = |(expected, found): (&str, &str)| {
         let parts: Vec<&str> = expected.trim_end().split('…').collect();

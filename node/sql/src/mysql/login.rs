@@ -1,4 +1,4 @@
-//! Greeting, TLS, authentication.
+//! MySQL's login: greeting, TLS and authentication.
 
 use std::io;
 
@@ -21,7 +21,7 @@ const CHARSET: u8 = 45;
 
 type LoggedIn<D> = (Socket, Capabilities, <D as Database>::Session);
 
-/// Logs a client in; `None` = it was refused and told so.
+/// Logs a client in. `None` = the client has been sent a refusal.
 pub(super) async fn login<D: Database>(
     socket: Socket,
     client: Client,
@@ -104,7 +104,7 @@ impl Dialogue {
         self.socket.send(&mut self.out).await
     }
 
-    /// The inner error is for the client.
+    /// Checks the login and opens a session. The inner error is sent to the client.
     async fn authenticate<D: Database>(
         &mut self,
         response: &HandshakeResponse<'_>,

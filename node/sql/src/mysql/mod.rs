@@ -1,4 +1,4 @@
-//! The MySQL face: login, commands, prepared statements.
+//! The MySQL protocol: login, commands and prepared statements.
 
 mod login;
 mod prepared;
@@ -21,7 +21,7 @@ use super::listener::{Client, LOGIN_TIME, ServeOptions};
 use super::socket::Socket;
 use prepared::PreparedStatements;
 
-/// One client from greeting to end.
+/// Serves one client, from the greeting until the connection ends.
 pub(super) async fn converse<D: Database>(
     socket: TcpStream,
     client: Client,
@@ -303,7 +303,7 @@ impl<S: Session> Connection<S> {
         }
     }
 
-    /// OK or ERR.
+    /// Queues an OK or ERR packet.
     fn finish(&mut self, result: Result<(), SqlError>, sequence: u8) {
         let status = self.session.status();
         let mut packets = PacketWriter::new(&mut self.out, sequence);
@@ -347,7 +347,7 @@ fn err_packet(error: &SqlError) -> ErrPacket {
     }
 }
 
-/// The next whole packet and the sequence id of its last part.
+/// Reads the next whole packet. Also returns the sequence id of the packet's last fragment.
 async fn read_packet(socket: &mut Socket, limit: usize) -> io::Result<(Vec<u8>, u8)> {
     loop {
         let decoded = decode_packet(&socket.arrived, limit)

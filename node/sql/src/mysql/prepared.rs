@@ -13,7 +13,7 @@ const MAX_STATEMENTS: usize = 1024;
 /// Bytes of long data per connection.
 const MAX_LONG_DATA: usize = 16 * 1024 * 1024;
 
-/// A prepared statement as its answer tells it.
+/// The content of the answer to COM_STMT_PREPARE.
 #[derive(Debug)]
 pub(super) struct PreparedStatement {
     pub(super) id: u32,
@@ -25,14 +25,13 @@ pub(super) struct PreparedStatement {
 struct StoredStatement {
     sql: String,
     parameters: u16,
-    /// Two bytes a parameter, of the last execution that sent them.
+    /// The parameter types that the client sent last, two bytes each.
     types: Vec<u8>,
     long: HashMap<usize, Vec<u8>>,
-    /// Long data of this statement exceeded the limit: its next execution fails.
+    /// The long data exceeded [`MAX_LONG_DATA`], so the next execution fails.
     too_long: bool,
 }
 
-/// All of a connection.
 #[derive(Debug, Default)]
 pub(super) struct PreparedStatements {
     statements: HashMap<u32, StoredStatement>,
@@ -89,7 +88,8 @@ impl PreparedStatements {
         Ok(())
     }
 
-    /// Never answered: what is wrong shows at the execution.
+    /// Stores COM_STMT_SEND_LONG_DATA. The command has no answer, so only the execution reports
+    /// errors.
     pub(super) fn long_data(&mut self, id: u32, parameter: u16, data: &[u8]) {
         let Some(statement) = self
             .statements
@@ -110,7 +110,7 @@ impl PreparedStatements {
             .extend_from_slice(data);
     }
 
-    /// Text and parameters of an execution.
+    /// Decodes COM_STMT_EXECUTE into the statement's text and parameter values.
     pub(super) fn bind(&mut self, id: u32, body: &[u8]) -> Result<(String, Vec<Value>), SqlError> {
         let statement = self.statements.get_mut(&id).ok_or_else(|| unknown(id))?;
         let malformed = || SqlError::new(1835, "HY000", "08P01", "Malformed communication packet");

@@ -1,4 +1,4 @@
-//! Result sets as packets.
+//! Encodes result sets as MySQL packets.
 
 use std::io;
 
@@ -15,10 +15,11 @@ use crate::database::{Column, ColumnKind, Rows, Value};
 use crate::socket::Socket;
 use crate::value::{as_kind, text};
 
-/// Bytes that are collected before they are sent.
+/// The buffer size at which rows are sent.
 const SEND_BYTES: usize = 64 * 1024;
 
-/// Sends a result set but for its last bytes, which stay in `out`; gives the next sequence id.
+/// Sends a result set, and returns the next sequence id. The last bytes stay in `out` for the
+/// caller to send.
 pub(super) async fn send_rows(
     rows: &Rows,
     end: End,

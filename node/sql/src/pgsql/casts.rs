@@ -1,10 +1,10 @@
-//! Types that a statement itself gives to its parameters: `$1::int4`, as a PostgreSQL server would infer them.
+//! Infers parameter types from casts such as `$1::int4`, as a PostgreSQL server would.
 
 use quorumsql_wire::pgsql::backend::oid;
 
 use crate::lexer::{Kind, tokens};
 
-/// For each parameter with a cast directly behind it: its number from 1, and the type's OID.
+/// Returns the number (from 1) and the type's OID of each parameter that has a cast.
 pub(super) fn parameter_types(sql: &str) -> Vec<(usize, u32)> {
     let tokens = tokens(sql);
     let cast = |window: &[crate::lexer::Token<'_>]| {

@@ -1,6 +1,7 @@
-//! Parse, Bind, Describe, Execute, Close of one connection.
+//! The extended query protocol: Parse, Bind, Describe, Execute and Close.
 //!
-//! A portal whose columns are asked for is run at Describe: SQLite knows the types of an expression only from its value.
+//! Describe already runs a portal that returns rows, because SQLite knows the type of an expression only from the
+//! value.
 
 use std::collections::HashMap;
 
@@ -12,9 +13,9 @@ use super::parameter::parameter;
 use crate::database::{Column, Description, Session, SqlError, StatementResult, Value};
 use crate::lexer::statements;
 
-/// Prepared statements, and portals, per connection.
+/// The most prepared statements, and the most portals, of one connection.
 const MAX_NAMED: usize = 1024;
-/// Portals of a connection that have been run and still hold rows.
+/// The most portals of one connection that have run and still hold rows.
 const MAX_OPEN_RESULTS: usize = 4;
 
 #[derive(Clone, Debug)]
@@ -23,7 +24,7 @@ struct NamedStatement {
     /// Types of the parameters; unspecified ones are text.
     types: Vec<u32>,
     columns: Option<Vec<Column>>,
-    /// The client has been told these columns: results must have their types.
+    /// Whether `columns` were described to the client. Results must then have the described types.
     told: bool,
 }
 
@@ -38,7 +39,7 @@ struct Portal {
     sent: usize,
 }
 
-/// See the module.
+/// The prepared statements and portals of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Extended {
     statements: HashMap<Vec<u8>, NamedStatement>,
@@ -47,7 +48,7 @@ pub(super) struct Extended {
 }
 
 impl Extended {
-    /// After an error, until Sync.
+    /// Whether messages are skipped, as is the rule between an error and the next Sync.
     pub(super) const fn is_skipping(&self) -> bool {
         self.skipping
     }
@@ -56,7 +57,7 @@ impl Extended {
         self.skipping = true;
     }
 
-    /// Sync: portals live as long as their transaction.
+    /// Handles Sync. Portals are dropped unless a transaction is open.
     pub(super) fn end_of_batch(&mut self, in_transaction: bool) {
         self.skipping = false;
         if !in_transaction {
@@ -64,7 +65,7 @@ impl Extended {
         }
     }
 
-    /// A simple query destroys what is unnamed.
+    /// Drops the unnamed statement and portal, as a simple query must.
     pub(super) fn forget_unnamed(&mut self) {
         self.statements.remove(&b""[..]);
         self.portals.remove(&b""[..]);
@@ -294,7 +295,7 @@ impl Portal {
         matches!(&self.answer, Some(StatementResult::Rows(rows)) if !rows.rows.is_empty())
     }
 
-    /// The columns that the client knows, else those of the result.
+    /// The columns that were described to the client, or else the columns of the result.
     fn columns(&self) -> Option<&[Column]> {
         match &self.answer {
             Some(StatementResult::Rows(rows)) => Some(

@@ -1,4 +1,4 @@
-//! Start-up packet, TLS, authentication.
+//! PostgreSQL's login: start-up packet, TLS and authentication.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
@@ -26,14 +26,14 @@ use crate::socket::Socket;
 /// Encryption requests that a client may send before its start-up packet.
 const MAX_REQUESTS: usize = 4;
 
-/// Logs a client in; `None` = it was refused and told so, or it only wanted to cancel.
+/// Logs a client in. `None` = the client has been sent a refusal, or only sent a cancel request.
 pub(super) async fn login<D: Database>(
     socket: Socket,
     client: Client,
     database: &D,
     options: &ServeOptions,
 ) -> io::Result<Option<(Socket, D::Session)>> {
-    // One for the whole login, whatever is reloaded meanwhile.
+    // The whole login uses the same TLS settings, even if a reload comes in between.
     let parameters = database.parameters(Face::Pgsql).await;
     let shown = options.offered_tls(Face::Pgsql, &parameters);
     let (mut socket, packet) = match first(socket, shown.as_deref()).await? {
@@ -65,24 +65,24 @@ pub(super) async fn login<D: Database>(
     }
 }
 
-/// What a client wants, after all requests for encryption.
+/// The first packet of a client after any requests for encryption.
 enum First {
     Start(Socket, StartupPacket),
-    /// Another connection's statement is to end; there is no answer.
+    /// A request to cancel another connection's statement. The request gets no answer.
     Cancel {
         pid: u32,
         key: Vec<u8>,
     },
 }
 
-/// Keys with which clients cancel, made from the connection's number and a secret of this process.
+/// Derives a connection's cancel key from `pid` and a secret of this process.
 fn cancel_key(pid: u32) -> [u8; 4] {
     static SECRET: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let hash = SECRET.hash_one(pid).to_be_bytes();
     [hash[0], hash[1], hash[2], hash[3]]
 }
 
-/// Answers requests for encryption until the start-up packet is there.
+/// Answers requests for encryption until a start-up packet or cancel request arrives.
 async fn first(mut socket: Socket, tls: Option<&ClientTls>) -> io::Result<First> {
     for _ in 0..MAX_REQUESTS {
         let packet = read_first(&mut socket).await?;
@@ -96,7 +96,7 @@ async fn first(mut socket: Socket, tls: Option<&ClientTls>) -> io::Result<First>
                 ));
             }
             (FirstPacket::SslRequest, Some(tls)) => {
-                // A client waits for the answer; bytes that came along were put there by somebody else (CVE-2021-23222).
+                // A real client waits for the answer, so further bytes were injected by someone else (CVE-2021-23222).
                 if !socket.arrived.is_empty() {
                     return Err(io::Error::new(
                         io::ErrorKind::InvalidData,
@@ -144,7 +144,7 @@ async fn read_first(socket: &mut Socket) -> io::Result<FirstPacket> {
     }
 }
 
-/// The inner error is for the client.
+/// Checks the login and opens a session. The inner error is sent to the client.
 async fn start<D: Database>(
     socket: &mut Socket,
     packet: &StartupPacket,

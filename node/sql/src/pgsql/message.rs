@@ -1,4 +1,4 @@
-//! Answers as messages.
+//! Encodes results, errors and notices as PostgreSQL messages.
 
 use quorumsql_wire::pgsql::backend::{self, Column as WireColumn, oid};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -35,7 +35,7 @@ pub(super) fn write_notices(out: &mut Vec<u8>, notices: &[String]) {
     }
 }
 
-/// Ends a statement that has no rows.
+/// Writes the notices and the command tag of a statement without rows.
 pub(super) fn write_done(out: &mut Vec<u8>, done: &Done, sql: &str) {
     write_notices(out, &done.notices);
     if let Some((message, detail)) = done.notice {
@@ -134,7 +134,7 @@ fn numeric(number: i64) -> Vec<u8> {
     words.flat_map(u16::to_be_bytes).collect()
 }
 
-/// The command tag: the statement's own words, and rows where PostgreSQL counts them.
+/// The command tag: the statement's verb, with the row count where PostgreSQL has one.
 fn tag(done: &Done, sql: &str) -> String {
     if !done.tag.is_empty() {
         return done.tag.clone();
@@ -146,7 +146,8 @@ fn tag(done: &Done, sql: &str) -> String {
     match first.as_str() {
         "INSERT" | "REPLACE" => format!("INSERT 0 {}", done.affected),
         "UPDATE" | "DELETE" => format!("{first} {}", done.affected),
-        // A CTE in front of a write: the kind of write is not worth a parse.
+        // A write that begins with WITH is tagged UPDATE; finding the real verb would need a
+        // parser.
         "WITH" => format!("UPDATE {}", done.affected),
         "CREATE" | "DROP" | "ALTER" => {
             let words: Vec<String> = tokens(sql)

@@ -1,4 +1,4 @@
-//! The PostgreSQL face: login, simple and extended protocol.
+//! The PostgreSQL protocol: login, simple and extended queries.
 
 mod casts;
 mod extended;
@@ -22,10 +22,10 @@ use super::socket::Socket;
 use extended::Extended;
 use message::{error_fields, write_error, write_notices};
 
-/// Bytes that are collected before they are sent.
+/// The buffer size at which output is sent.
 const SEND_BYTES: usize = 64 * 1024;
 
-/// One client from start-up packet to end.
+/// Serves one client, from the start-up packet until the connection ends.
 pub(super) async fn converse<D: Database>(
     socket: TcpStream,
     client: Client,
@@ -55,7 +55,8 @@ struct Connection<S> {
     out: Vec<u8>,
 }
 
-/// An owned message: its bytes leave the buffer before it is carried out.
+/// A message copied out of the receive buffer, so that the socket can be read while the message is
+/// handled.
 struct Message {
     tag: u8,
     body: Vec<u8>,
@@ -78,7 +79,7 @@ impl<S: Session> Connection<S> {
                     false
                 }
             };
-            // What is pending goes out when nothing more has arrived, and at the end of each batch.
+            // Pipelined messages are answered together: output waits while more input has arrived.
             if self.socket.arrived.is_empty() || self.out.len() >= SEND_BYTES || !goes_on {
                 self.socket.send(&mut self.out).await?;
             }
@@ -115,7 +116,7 @@ impl<S: Session> Connection<S> {
         }
     }
 
-    /// `false` = the connection ends.
+    /// Handles one message; `false` = the connection ends.
     async fn on_message(&mut self, message: FrontendMessage<'_>) -> io::Result<bool> {
         match message {
             FrontendMessage::Terminate => return Ok(false),
@@ -214,7 +215,8 @@ impl<S: Session> Connection<S> {
         Ok(())
     }
 
-    /// Parse, Bind, Describe, Execute, Close: after an error everything up to Sync is skipped.
+    /// Handles a message of the extended protocol. After an error, all messages up to Sync are
+    /// skipped.
     async fn extended_message(&mut self, message: FrontendMessage<'_>) -> io::Result<bool> {
         if self.extended.is_skipping() {
             return Ok(true);

@@ -12,7 +12,7 @@ const INT2: u32 = 21;
 const OID: u32 = 26;
 const FLOAT4: u32 = 700;
 
-/// A parameter as SQLite stores it.
+/// Converts a parameter to a SQLite value.
 pub(super) fn parameter(
     bytes: &[u8],
     type_oid: u32,

@@ -1,4 +1,5 @@
-//! The one thread that writes the log: it drains its queue, writes all, makes one durable point, answers all.
+//! The only thread that writes the log. Each round drains the queue, writes all commands, flushes once and answers all
+//! commands.
 
 use std::{io, sync::Arc, thread, time::Duration};
 
@@ -10,19 +11,20 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use super::backend::{Backend, MetaKey};
 use crate::type_config::TypeConfig;
 
-/// Commands that may wait; a full queue makes openraft wait.
+/// The most queued commands. A full queue makes openraft wait.
 const QUEUE: usize = 1024;
-/// Bytes of entries that may wait to be durable; more make openraft wait.
+/// The most bytes of entries that wait for a flush. Further entries make openraft wait.
 const QUEUE_BYTES: usize = 64 << 20;
-/// Commands answered by one durable point.
+/// The most commands that share one flush.
 const BATCH: usize = 512;
-/// Purged rows that are removed between two durable points: a millisecond of work. All at once held up every write.
+/// The purged rows that are removed between two flushes: about a millisecond of work. Removing all rows at once would
+/// stall every write.
 const PURGE_ROWS: usize = 256;
 
-/// Where the answer to a command goes.
+/// The channel for a command's answer.
 pub(crate) type Done = oneshot::Sender<io::Result<()>>;
 
-/// A share of the bytes that may wait.
+/// A share of [`QUEUE_BYTES`].
 pub(crate) type Room = OwnedSemaphorePermit;
 
 pub(crate) enum WriterCommand {
@@ -30,7 +32,7 @@ pub(crate) enum WriterCommand {
         entries: Vec<(u64, Bytes)>,
         last: u64,
         callback: IOFlushed<TypeConfig>,
-        /// Given back when it is answered.
+        /// Released when the command is answered.
         room: Room,
     },
     Truncate {
@@ -47,7 +49,7 @@ pub(crate) enum WriterCommand {
         value: Vec<u8>,
         done: Done,
     },
-    /// Written in order, and made durable with whatever comes next (R3): a flush of its own would hold up the next entry.
+    /// The commit mark, which becomes durable with the next flush (R3). A separate flush would delay the next entry.
     Committed {
         value: Vec<u8>,
     },
@@ -56,14 +58,14 @@ pub(crate) enum WriterCommand {
     },
 }
 
-/// How far the log is durable; an error is for ever.
+/// The durable end of the log, and the writer's health. A failure is permanent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// All entries below this index are durable.
     pub(crate) flushed_below: u64,
     /// Why the writer has stopped.
     pub(crate) failed: Option<String>,
-    /// Files found beside the log that should not exist.
+    /// The number of unexpected files that the backend has written; see [`Backend::sync_strays`].
     pub(crate) strays: usize,
 }
 
@@ -77,7 +79,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// A queue and the loop that empties it, which the caller makes run.
+    /// Creates the queue, and the loop that the caller must run.
     pub(crate) fn new(backend: Box<dyn Backend>, flushed_below: u64) -> (Self, WriterLoop) {
         let (queue, commands) = mpsc::channel(QUEUE);
         let (published, progress) = watch::channel(Progress {
@@ -104,7 +106,7 @@ impl Writer {
         )
     }
 
-    /// Waits until entries of this size may enter the queue; one that is larger than the queue enters an empty one.
+    /// Waits until the queue has room for `bytes`. Entries larger than the limit wait for an empty queue.
     pub(crate) async fn room(&self, bytes: usize) -> io::Result<Room> {
         let share = u32::try_from(bytes.min(QUEUE_BYTES)).unwrap_or(u32::MAX);
         self.room
@@ -121,7 +123,7 @@ impl Writer {
             .map_err(|_| io::Error::other("the log writer has stopped"))
     }
 
-    /// Sends what `command` makes and waits until it is durable.
+    /// Sends a command and waits until the command is durable.
     pub(crate) async fn call(&self, command: impl FnOnce(Done) -> WriterCommand) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
         self.send(command(done)).await?;
@@ -134,26 +136,26 @@ impl Writer {
         self.progress.clone()
     }
 
-    /// For how long the current durable point has been under way.
+    /// The duration of the flush that is under way; zero if there is none.
     pub(crate) fn busy_for(&self) -> Duration {
         self.busy.elapsed()
     }
 }
 
-/// The receiving end: the only one that writes.
+/// The receiving end of the queue, which owns the backend.
 pub(crate) struct WriterLoop {
     backend: Box<dyn Backend>,
     pub(crate) commands: mpsc::Receiver<WriterCommand>,
     progress: watch::Sender<Progress>,
     busy: Arc<Busy>,
-    /// Somebody waits until what is staged is durable.
+    /// Whether a staged command waits for a flush.
     is_awaited: bool,
-    /// Rows up to this index are hidden by the mark and not all removed yet.
+    /// The purged index, while rows up to that index remain to be removed.
     purging: Option<u64>,
 }
 
 impl WriterLoop {
-    /// Runs it on a thread of its own.
+    /// Runs the loop on a new thread.
     pub(crate) fn spawn(self) -> io::Result<()> {
         thread::Builder::new()
             .name("raft-log".into())
@@ -220,12 +222,13 @@ impl WriterLoop {
         Ok(())
     }
 
-    /// Makes what was staged durable, and removes some of the purged rows.
+    /// Flushes the staged commands, and removes some of the purged rows.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.is_awaited) {
             self.backend.sync()?;
         }
-        // Rows go only after the mark that hides them is durable; when they come back after a crash, it still does.
+        // Rows are removed only after the purged mark is durable, so that rows which reappear after a crash stay
+        // hidden.
         if let Some(index) = self.purging
             && self.backend.purge(index, PURGE_ROWS)? < PURGE_ROWS
         {
@@ -239,7 +242,7 @@ impl WriterLoop {
         Ok(())
     }
 
-    /// Answers every command; `true` = closed.
+    /// Answers every command of `batch`; `true` = the log was closed.
     pub(crate) fn answer(&self, batch: Vec<WriterCommand>, result: &io::Result<()>) -> bool {
         let copy = || match result {
             Ok(()) => Ok(()),

@@ -1,4 +1,4 @@
-//! What the writer asks of its disk, and in which order.
+//! Tests the order of the writer's calls to the backend.
 
 use std::{
     ops::Range,
@@ -12,7 +12,7 @@ use super::{
     *,
 };
 
-/// Notes its durable points and removals, and fails once it is told to.
+/// A backend that records flushes and purges, and fails while `broken` is set.
 #[derive(Clone, Default)]
 struct Failing {
     broken: Arc<AtomicBool>,

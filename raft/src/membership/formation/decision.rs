@@ -1,26 +1,26 @@
-//! What an empty node does about the answers of the seeds.
+//! Decides an empty node's next step from the answers of the seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::exchange::SeedState;
 
-/// For each seed its state, or why that is unknown.
+/// The state of each seed, or the reason why the state is unknown.
 pub(super) type Survey = BTreeMap<String, Result<SeedState, String>>;
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Step {
     Create,
-    /// It creates the cluster if the next survey is the same.
+    /// Ask again, and create the cluster if the next survey is equal.
     Confirm,
-    /// Through one of these members.
+    /// Join through one of these members.
     Join(Vec<String>),
     Wait(String),
 }
 
-/// `own` is this node's address, and `instance` what it answers there.
+/// Chooses the next step. `own` is this node's address, and `instance` the id that this node answers with.
 ///
-/// The answers of one survey are of different moments. Two equal ones show that all seeds were empty at one moment between
-/// them, because a seed is another instance after each attempt to join.
+/// The answers of one survey come from different moments. Two equal surveys prove that all seeds were empty at one
+/// moment in between, because a seed gets a new instance id after each attempt to join.
 pub(super) fn decide(own: &str, instance: &str, survey: &Survey, before: &Survey) -> Step {
     match survey.get(own) {
         Some(Ok(SeedState::Empty { instance: its, .. })) if its == instance => {}
@@ -65,8 +65,8 @@ mod tests {
 
     const SEEDS: [&str; 3] = ["a:1", "b:1", "c:1"];
 
-    /// One letter for each seed: `e` and `f` are empty instances, `o` is empty with other seeds, `m` and `n` are members of two
-    /// clusters, `-` is silent.
+    /// Builds a survey from one letter for each seed: `e` and `f` are empty instances, `o` is empty with other seeds,
+    /// `m` and `n` are members of two clusters, and `-` is silent.
     fn survey(letters: &str) -> Survey {
         let state = |letter: char| match letter {
             '-' => Err("does not answer".to_owned()),

@@ -1,6 +1,6 @@
-//! One question and one answer on the peer port, each a line of JSON.
+//! The protocol between seeds: one question and one answer on the peer port, each a line of JSON.
 //!
-//! They pass between different builds: fields may be added, with defaults.
+//! Different builds exchange these messages, so a new field needs a default.
 
 use std::{io, time::Duration};
 
@@ -12,9 +12,9 @@ use tokio::{
 
 use crate::network::seeds::Seeds;
 
-/// For a whole exchange. An invitation takes up to three steps of consensus.
+/// The time limit of a whole exchange. An invitation takes up to three rounds of consensus.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
-/// For the resolver, the connection and the handshake.
+/// The time limit for name resolution, connection and handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_LINE_BYTES: u64 = 16 << 10;
 
@@ -30,7 +30,7 @@ pub(super) enum Question {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Answer {
-    /// `address` is what the node advertises: a stale DNS record may have led to it.
+    /// `address` is the answering node's advertised address, which exposes a stale DNS record.
     State {
         address: String,
         state: SeedState,
@@ -42,9 +42,9 @@ pub(super) enum Answer {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum SeedState {
     Empty {
-        /// Random, and new after each start and each attempt to join.
+        /// A random id that changes at each start and after each attempt to join.
         instance: String,
-        /// Its own list, sorted.
+        /// The node's own list of seeds, sorted.
         seeds: Vec<String>,
     },
     Member {
@@ -59,7 +59,8 @@ pub(super) struct Invitation {
     pub(super) replaces: Option<u64>,
 }
 
-/// Resolves `address` anew. The error continues a sentence that begins with the address.
+/// Asks the seed at `address`, resolving the name each time. The error continues a sentence that
+/// begins with the address.
 pub(super) async fn ask(
     seeds: &Seeds,
     address: &str,
@@ -79,7 +80,7 @@ pub(super) async fn ask(
     })
 }
 
-/// The called side, on a stream whose other end has the secret.
+/// Answers one question on a stream whose other end has proved the secret.
 pub(super) async fn serve<F: Future<Output = Answer>>(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     answer: impl FnOnce(Question) -> F,

@@ -1,4 +1,4 @@
-//! A member's side: it tells empty nodes of its cluster, and gives them tokens.
+//! A member's side of cluster formation: tells empty seeds about the cluster, and issues join tokens.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -11,9 +11,9 @@ use tokio_rustls::server::TlsStream;
 use super::exchange::{self, Answer, Invitation, Question, SeedState};
 use crate::{core::Core, membership::JoinToken, network::roster::Rows};
 
-/// For each step of consensus.
+/// The time limit of each read barrier and write.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The token is used at once, but the leader judges it by another clock.
+/// The token's lifetime. The token is used at once, but the leader's clock may differ.
 const TOKEN_TTL_MS: u64 = 10 * 60_000;
 
 /// Answers one question of a node that has shown the secret.
@@ -38,7 +38,7 @@ pub(crate) async fn answer_as_member(
 }
 
 async fn invite(core: &Core, name: &str, address: &str) -> Result<Invitation, String> {
-    // The words stay the same, so that the node that waits logs them once.
+    // The message is constant, so that the waiting node logs the message only once.
     core.barrier(ReadLevel::Linearizable, STEP_TIMEOUT)
         .await
         .map_err(|_| "its cluster has no quorum (docs/operate/backup.md#lost-majority, if that is for good)")?;
@@ -46,7 +46,7 @@ async fn invite(core: &Core, name: &str, address: &str) -> Result<Invitation, St
     let replaces = match former_selves(&rows, name, address)?[..] {
         [] => None,
         [old] => Some(old),
-        // It has lost a second disk before it had taken its own place.
+        // The node has lost a second disk before its first replacement was complete.
         [old, .., successor] => {
             let membership = core.metrics().membership_config;
             if membership.voter_ids().any(|voter| voter == successor) {
@@ -75,7 +75,8 @@ async fn invite(core: &Core, name: &str, address: &str) -> Result<Invitation, St
     Ok(Invitation { token, replaces })
 }
 
-/// The members with this name and this address, oldest first. One that has only either is another node, and stays.
+/// The members with this name and this address, oldest first. A member that matches only one of the two is another
+/// node, which is an error.
 fn former_selves(rows: &Rows, name: &str, address: &str) -> Result<Vec<u64>, String> {
     let mut found = Vec::new();
     for (id, row) in rows.iter().filter(|(_, row)| row.is_member()) {

@@ -1,12 +1,12 @@
-//! Nodes form a cluster by themselves, from a list of seeds and a shared secret.
+//! Forms a cluster automatically, from a list of seeds and a shared secret.
 //!
 //! ```text
 //! empty node ─► asks every seed ─┬─ one is a member ─► its invitation ─► join, in place of its former self if it had one
 //!                                ├─ all are empty, twice ─► the lowest address: init
 //!                                └─ else it waits, and says for whom
 //! ```
-//! A seed that is silent may hold a cluster, so a majority of empty seeds is not enough: two of three nodes may have lost
-//! their disks. A node that returns is a new member with a new id, so it cannot vote a second time in a term.
+//! A silent seed may hold a cluster, so a majority of empty seeds is not enough: two of three nodes may have lost their
+//! disks. A returning node becomes a new member with a new id, and so cannot vote twice in one term.
 
 mod decision;
 mod exchange;
@@ -32,35 +32,35 @@ use crate::{
     options::RaftOptions,
 };
 
-/// Between two rounds of questions.
+/// The pause between two surveys of the seeds.
 const PAUSE: Duration = Duration::from_millis(500);
-/// After a join that failed. Each attempt costs the cluster a log entry.
+/// The pause after a failed join. Each attempt costs the cluster a log entry.
 const JOIN_PAUSE: Duration = Duration::from_secs(3);
-/// Connections that an empty node serves at once; the oldest is given up for a further one.
+/// The most connections that an empty node serves at once. A further connection closes the oldest.
 const CONNECTIONS: usize = 128;
 
-/// What the process does for a node that has no cluster yet.
+/// The callbacks that [`form`] needs from the process.
 pub trait Newcomer: Sync {
-    /// The rows with which a new cluster begins. Called only on the node that creates it.
+    /// The initial rows of a new cluster. Called only on the node that creates the cluster.
     ///
     /// # Errors
-    /// They end the start.
+    /// An error ends the node's start.
     fn first_rows(&self) -> Result<Vec<SeedRow>, String>;
 
-    /// Hears why the node waits, whenever the reason changes.
+    /// Reports why the node is waiting, whenever the reason changes.
     fn waits(&self, reason: &str);
 }
 
 /// How [`form`] has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Formation {
-    /// The data directory was a member's already.
+    /// The data directory already belonged to a member.
     Unchanged,
     /// This node has created the cluster.
     Created,
-    /// This node has joined it.
+    /// This node has joined the cluster.
     Joined,
-    /// The node was told to stop while it waited.
+    /// The node was told to stop while waiting.
     Stopped,
 }
 
@@ -79,13 +79,13 @@ pub async fn form(
         settle(&layout).map_err(StartError::storage)?;
         return Ok(Formation::Unchanged);
     }
-    // Held to the end, so that no second process works on the directory.
+    // The port stays bound to the end, so that no second process works on the directory.
     let listener = crate::core::listen(&options.peer_listen).await?;
     settle(&layout).map_err(StartError::storage)?;
     init::refuse_formed(options)?;
     let (mut stop, mut pause) = (pin!(stop), Duration::ZERO);
     loop {
-        // While it creates or joins, the node answers no seed. Afterwards it is another instance.
+        // The node answers no seed while creating or joining, and afterwards has a new instance id.
         let instance = new_uuid().map_err(StartError::storage)?;
         let way_in = tokio::select! {
             () = &mut stop => return Ok(Formation::Stopped),
@@ -114,7 +114,7 @@ pub async fn form(
 
 enum WayIn {
     Create,
-    /// Through the member at this address.
+    /// Join through the member at this address.
     Join(String, Invitation),
 }
 
@@ -161,7 +161,7 @@ async fn survey(seeds: &Seeds) -> Survey {
     join_all(asked).await.into_iter().collect()
 }
 
-/// The error has the reason of each member.
+/// Asks each member in turn for an invitation. The error lists every member's reason.
 async fn seek_invitation(
     options: &RaftOptions,
     seeds: &Seeds,
@@ -184,7 +184,7 @@ async fn seek_invitation(
     Err(reasons.join("; "))
 }
 
-/// Tells all who have the secret that this node is empty.
+/// Tells every caller with the secret that this node is empty.
 async fn answer_as_empty(
     listener: &TcpListener,
     seeds: &Seeds,
@@ -211,7 +211,7 @@ async fn answer_as_empty(
                     let stream = acceptor.accept(socket).await?;
                     exchange::serve(stream, |_| std::future::ready(answer)).await
                 };
-                // Members still call the node that had this address, so a refusal is no news.
+                // Members still call the previous node at this address, so failures are expected.
                 if let Ok(Err(error)) = tokio::time::timeout(exchange::TIMEOUT, served).await {
                     tracing::debug!(%peer, %error, "peer port: no seed");
                 }
@@ -221,14 +221,15 @@ async fn answer_as_empty(
     }
 }
 
-/// Notes that the files which follow are no member's until there is an identity.
+/// Marks the directory as being formed: until an identity exists, the files belong to no member.
 fn mark(layout: &Layout) -> io::Result<()> {
     layout.create()?;
     write_file(&layout.forming(), b"", 0o600)?;
     own_file::open(layout.root())?.sync_all()
 }
 
-/// Ends a marked attempt. One without an identity has never voted or acknowledged anything, so its files can go.
+/// Ends a marked attempt. Without an identity, the node has never voted or acknowledged anything, so the files are
+/// removed.
 fn settle(layout: &Layout) -> io::Result<()> {
     if !layout.forming().exists() {
         return Ok(());

@@ -1,11 +1,11 @@
-//! Statements: what they change, what they answer, what they may not do.
+//! Tests the effects, answers and restrictions of SQL statements.
 
 use super::*;
 
 const SERVERS: &str =
     "SELECT hostgroup_id, hostname, port, weight FROM mysql_servers ORDER BY 1, 2, 3";
 
-/// Statements in order, each with its affected rows; then the rows that they leave.
+/// Runs the statements and checks each count of affected rows, then checks the rows of `query`.
 async fn check(statements: &[(&str, u64)], query: &str, expected: &[&str]) {
     let lab = Lab::new().await;
     for (sql, affected) in statements {
@@ -40,7 +40,8 @@ async fn keys_may_change_and_rows_may_be_replaced() {
             "INSERT INTO mysql_replication_hostgroups VALUES (1, 2, 'read_only', 'x'), (3, 4, 'read_only', 'y')",
             2,
         ),
-        // Meets the key of one row and the unique reader_hostgroup of the other: both go.
+        // The new row conflicts with one row's key and the other row's unique reader_hostgroup, so
+        // both are replaced.
         (
             "REPLACE INTO mysql_replication_hostgroups VALUES (1, 4, 'read_only', 'z')",
             1,

@@ -9,7 +9,8 @@ use quorumsql_store::state_machine::ApplyOutcome;
 use super::*;
 
 impl Lab {
-    /// Two pairs that were loaded before the upgrade, locked by node 1. Decisions are about MySQL's.
+    /// A lab with two replication pairs that were loaded before the upgrade and are locked by node
+    /// 1. Decisions concern the MySQL pair.
     async fn with_domains() -> Self {
         let lab = Self::new().await;
         for protocol in ["mysql", "pgsql"] {
@@ -22,7 +23,7 @@ impl Lab {
         lab
     }
 
-    /// Past the proposer, as the entry of another leader comes.
+    /// Acquires the locks directly in the log, as another leader's entry would.
     fn acquire(&self, node_id: u64, expected_token: u64) -> ApplyResult {
         self.log
             .append(vec![payload(
@@ -98,7 +99,7 @@ fn payload(op: LogOp, proposed_at_ms: u64) -> Payload {
     )
 }
 
-/// Of the servers `a`, `b` and `c`, this one is the writer.
+/// The roles of the servers `a`, `b` and `c`, with `chosen` as the writer.
 fn writer(chosen: Option<&str>) -> Effect {
     let roles = ["a", "b", "c"].map(|host| {
         let role = if chosen == Some(host) {

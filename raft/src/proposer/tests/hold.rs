@@ -1,4 +1,4 @@
-//! SQL functions that make a statement last for as long as a test wants.
+//! SQL functions that let a test control how long a statement runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(in crate::proposer) enum Place {
     Copy,
 }
 
-/// The SQL function `released('name')`: 0 until [`Hold::release`], then once 1.
+/// The state of the SQL function `released('name')`, which returns 1 once for each [`Hold::release`], and else 0.
 pub(super) struct Hold {
     pub(super) name: &'static str,
     releases: AtomicUsize,
@@ -30,7 +30,7 @@ pub(super) struct Hold {
 static HOLDS: Mutex<BTreeMap<&str, Arc<Hold>>> = Mutex::new(BTreeMap::new());
 
 impl Hold {
-    /// `name` is one test's alone.
+    /// Registers a hold. `name` must be unique among all tests.
     pub(super) fn new(name: &'static str) -> Arc<Self> {
         let hold = Arc::new(Self {
             name,
@@ -41,7 +41,7 @@ impl Hold {
         hold
     }
 
-    /// An expression that has the value 1 once released, after as much work as it took until then.
+    /// An expression that keeps computing until released, and then has the value 1.
     pub(super) fn one(&self) -> String {
         let name = self.name;
         format!(
@@ -54,8 +54,8 @@ impl Hold {
         self.releases.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Waits for the next call from there, so a statement has to call the function for as long as it runs. On a paused clock, which
-    /// goes on only when nothing runs, it fails if none ever will.
+    /// Waits for the next call of the function from `place`, so a statement must keep calling while running. A paused
+    /// clock advances only when nothing runs, so the wait fails if no call will ever come.
     pub(super) async fn runs_on(&self, place: Place) {
         let mut calls = self.calls.subscribe();
         let before = calls.borrow()[place as usize];
@@ -78,7 +78,7 @@ impl Hold {
     }
 }
 
-/// `released('name')`, and `long()`: 1, for which a turn on `state.db` is always too short.
+/// Registers `released('name')` and `long()`. `long()` returns 1 on a copy, and is always interrupted on `state.db`.
 pub(in crate::proposer) fn register(connection: &Connection, place: Place) -> rusqlite::Result<()> {
     let interrupt = || {
         rusqlite::Error::SqliteFailure(

@@ -1,4 +1,4 @@
-//! Nothing waits for a long statement but its own client.
+//! Tests that a long statement delays only its own client.
 
 use std::pin::pin;
 use std::sync::mpsc;
@@ -24,7 +24,7 @@ fn rejection(answer: ProposerAnswer) -> Rejection {
     }
 }
 
-/// Time stands still while statements run, except where the test moves it.
+/// The clock stands still while statements run, unless the test advances the clock.
 #[tokio::test(start_paused = true)]
 async fn an_endless_statement_holds_up_neither_decisions_nor_the_log_nor_others() {
     let lab = Lab::new().await;
@@ -45,7 +45,8 @@ async fn an_endless_statement_holds_up_neither_decisions_nor_the_log_nor_others(
         ),
         (
             &product,
-            // Not in WHERE: SQLite would call it there once for each row of the outermost table.
+            // In a WHERE clause, SQLite would call the function only once for each row of the
+            // outermost table.
             format!(
                 "UPDATE mysql_servers SET weight = (SELECT count(released('product')) FROM {tables})"
             ),
@@ -84,12 +85,12 @@ async fn a_long_statement_takes_effect_once_on_the_rows_that_others_have_left() 
     hold.runs_on(Place::State).await;
     advance(TURN).await;
 
-    // Its copy does not have this row.
+    // The statement's copy lacks the row that is inserted next.
     hold.runs_on(Place::Copy).await;
     lab.ok(&insert("b")).await;
     hold.release();
 
-    // So it runs again, and those who change the tables wait until it is done; decisions do not.
+    // So the statement runs again. This time other statements wait, but decisions do not.
     hold.runs_on(Place::State).await;
     advance(TURN).await;
     hold.runs_on(Place::Copy).await;
@@ -135,7 +136,7 @@ async fn long_statements_take_turns_on_few_copies() {
     second.runs_on(Place::Copy).await;
     assert_eq!(third.calls.borrow()[Place::Copy as usize], 0);
 
-    // Whoever comes second to its end is computed again.
+    // Each statement that finishes after another is computed again, and so needs further releases.
     holds
         .iter()
         .for_each(|hold| (0..3).for_each(|_| hold.release()));

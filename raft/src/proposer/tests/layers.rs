@@ -318,7 +318,7 @@ async fn rows_staged_by_others_after_the_last_look_are_named() {
         lab.copy(with(EditConflicts::Warn)).await.warnings,
         [format!("row (20, 'b', 3306) of mysql_servers {by}")]
     );
-    // Nothing unseen is left to be published.
+    // No unseen row is left to be loaded.
     assert_eq!(lab.copy(with(EditConflicts::Error)).await.revision, None);
 }
 

@@ -36,7 +36,7 @@ use super::{CommandAnswer, Log, ProposeError, Proposer, ProposerAnswer};
 
 const TERM: u64 = 3;
 
-/// Applies what is proposed at once and keeps it for other state machines.
+/// A log that applies each proposal at once, and keeps the entries for other state machines.
 struct MemoryLog {
     state: Arc<StateMachine>,
     inner: Mutex<Inner>,
@@ -45,9 +45,9 @@ struct MemoryLog {
 #[derive(Default)]
 struct Inner {
     entries: Vec<ApplyEntry>,
-    /// Errors that the next proposals meet instead of being appended.
+    /// Errors that the next proposals get instead of being appended.
     errors: Vec<ProposeError>,
-    /// Entries of somebody else that come before the next proposal.
+    /// Another writer's entries, which are appended before the next proposal.
     intruders: Vec<Bytes>,
 }
 
@@ -76,8 +76,8 @@ impl Log for MemoryLog {
         entries: Vec<Bytes>,
     ) -> Vec<Result<ApplyResult, ProposeError>> {
         assert_eq!(term, TERM);
-        // A tick comes by the clock, at a moment that no test chooses. It would shift indexes, and wait for a statement's turn to end
-        // on the only thread that can move a paused clock.
+        // Ticks are dropped, because no test controls when a tick comes. A tick would shift indexes, and would wait for
+        // a statement's turn on the only thread that can advance a paused clock.
         if entries.iter().all(is_tick) {
             return Vec::new();
         }
@@ -107,7 +107,7 @@ fn is_tick(entry: &Bytes) -> bool {
 #[derive(Default)]
 struct TestValidator {
     refuse: Mutex<Option<String>>,
-    /// Once: says that it was asked, and waits.
+    /// Makes the next validation signal the test and then wait.
     pause: Mutex<Option<(oneshot::Sender<()>, std::sync::mpsc::Receiver<()>)>>,
 }
 
@@ -139,7 +139,7 @@ struct Lab {
 }
 
 impl Lab {
-    /// A cluster of one node with the variables that have an effect, led by it.
+    /// A cluster of one node, which leads. Only the variables that have an effect are stored.
     async fn new() -> Self {
         let directory = tempfile::tempdir().expect("directory");
         let state =
@@ -182,7 +182,7 @@ impl Lab {
         }
     }
 
-    /// As from a client that has sent nothing before.
+    /// The first request id of a new client.
     fn next_id_of_another(&self) -> RequestId {
         let mut client = [0; 16];
         client[..8].copy_from_slice(&self.next_id().seq.to_be_bytes());
@@ -250,7 +250,7 @@ impl Lab {
         }
     }
 
-    /// Index up to which the log goes.
+    /// The index of the last entry.
     fn log_length(&self) -> usize {
         self.log.inner.lock().entries.len()
     }

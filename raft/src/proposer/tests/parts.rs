@@ -4,7 +4,7 @@ use quorumsql_store::state_machine::ApplyOutcome;
 
 use super::*;
 
-/// Servers, and parts that wait.
+/// Counts the servers and the pending parts.
 const COUNTS: &str =
     "SELECT (SELECT count(*) FROM mysql_servers), (SELECT count(*) FROM pending_parts)";
 
@@ -15,7 +15,8 @@ fn servers(count: usize, bytes: usize) -> String {
     )
 }
 
-/// A leader that has inserted 100 servers, a node that has applied everything before that, and the entries that this node lacks.
+/// Returns a leader that has inserted 100 servers, a follower that has applied all earlier entries, and the entries
+/// that the follower lacks.
 async fn after_a_large_insert() -> (Lab, StateMachine, Vec<ApplyEntry>) {
     let lab = Lab::new().await;
     upgrade::finalize(&lab).await;
@@ -52,7 +53,7 @@ async fn a_large_change_takes_effect_with_its_last_part_also_across_a_snapshot()
         follower.apply(vec![entry]).expect("applies");
     }
     assert_eq!(counts(&follower), "100|0");
-    // Its snapshot is taken halfway through the log, which is between two parts.
+    // This check takes a snapshot halfway through the log, which is between two parts.
     replay::assert_equal_elsewhere(&lab);
 }
 

@@ -1,4 +1,4 @@
-//! The same log gives the same state: applied entry by entry, in batches, and through a snapshot.
+//! Equal logs give equal states, whether applied entry by entry, in batches or through a snapshot.
 
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_store::state_machine::{StorageError, root_hash};
@@ -43,7 +43,7 @@ pub(super) fn assert_equal_elsewhere(lab: &Lab) {
     let hash = |path: &Path| root_hash(&Connection::open(path).expect("opens")).expect("hash");
     assert_eq!(hash(restored.path()), hash(lab.state.path()));
     assert_eq!(restored.applied(), lab.state.applied());
-    // The running hashes are those of the rows: a snapshot whose hashes were wrong would be refused.
+    // The running hashes must match the rows, or the snapshot would be refused.
     let last = lab
         .state
         .build_snapshot(&directory.path().join("last"))
@@ -112,7 +112,7 @@ async fn snapshots_are_checked_before_they_are_installed() {
     assert_eq!(rows(&reader, "SELECT count(*) FROM mysql_servers"), ["2"]);
     assert_eq!(lab.state.applied().membership, [4]);
 
-    // Rows that were changed behind the back are handed to nobody.
+    // Rows that were changed outside apply must never reach a snapshot.
     lab.state.on_writer(|connection| {
         connection
             .execute("UPDATE mysql_servers SET weight = 4", [])
@@ -289,7 +289,7 @@ async fn random_statements_give_equal_states_everywhere() {
                     "UPDATE {layer}mysql_query_rules SET rule_id = rule_id + {n} WHERE active = 1 AND comment > {m}"
                 ),
             };
-            // Constraint errors are part of the game.
+            // Constraint errors are expected.
             lab.outcome(Lab::sql_op(&sql)).await;
             let module = dice.of(&["MYSQL SERVERS", "MYSQL QUERY RULES"]);
             let direction = match dice.below(8) {
@@ -352,7 +352,7 @@ async fn clocks_of_proposers_change_nothing_but_the_times_that_are_shown() {
         dump(path)
     };
     let directory = tempfile::tempdir().expect("directory");
-    // Years back and forth from entry to entry, as with a leader after the other whose clocks are wrong.
+    // The clock jumps by years between entries, as with successive leaders whose clocks are wrong.
     let jumping = fresh(directory.path(), "jumping.db");
     for (mut entry, at) in lab
         .log

@@ -1,4 +1,4 @@
-//! Retries, races between leaders, and what the caller is told when the log fails.
+//! Tests retries, races between leaders, and the answers when the log fails.
 
 use quorumsql_store::state_machine::known_result;
 
@@ -22,7 +22,7 @@ async fn a_retried_request_takes_effect_once() {
         known.map(|result| (result.index, result.affected)),
         Some((committed.index, 1))
     );
-    // Both copies in one batch: one entry, one answer.
+    // Two copies of a request in one batch give one entry and the same answer.
     let id = RequestId { seq: 6, ..id };
     let op = || Lab::sql_op("INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (2, 'a')");
     let (left, right) = tokio::join!(lab.submit(id, op()), lab.submit(id, op()));
@@ -103,7 +103,8 @@ async fn an_entry_computed_on_old_rows_is_computed_again() {
         lab.ok("UPDATE mysql_servers SET weight = 7").await.affected,
         0
     );
-    // The statement met no row at first; it was not proposed at all, so the intruder is still to come.
+    // The UPDATE matched no row and was never proposed, so the other writer's entry is still to
+    // come.
     lab.ok("INSERT INTO mysql_servers (hostgroup_id, hostname) SELECT count(*) + 100, 'counted' FROM mysql_servers").await;
     assert_eq!(
         lab.rows("SELECT hostgroup_id, hostname FROM mysql_servers ORDER BY 1"),
@@ -209,7 +210,7 @@ async fn what_does_not_fit_into_the_queue_is_refused_at_once_and_has_no_effect()
         let mut all: Vec<_> = (0..requests)
             .map(|_| Box::pin(lab.submit(lab.next_id(), Lab::sql_op(sql))))
             .collect();
-        // The proposer does not run in between: it shares this thread.
+        // The proposer shares this thread, and so cannot run between the polls.
         let (mut waiting, mut refused) = (Vec::new(), 0);
         for mut request in all.drain(..) {
             match futures::poll!(request.as_mut()) {

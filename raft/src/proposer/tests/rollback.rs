@@ -52,7 +52,8 @@ async fn a_rollback_across_an_upgrade_keeps_its_columns_and_variables() {
         variables
     );
 
-    // A row that is staged while a rollback is planned would be loaded with it.
+    // A row that is staged after a rollback was planned would be loaded too, so the commit must
+    // fail.
     let planned = rollback(&lab, first + 1);
     lab.ok("INSERT INTO mysql_query_rules (active) VALUES (1)")
         .await;

@@ -1,4 +1,5 @@
-//! A cluster of the first layout goes on to what this build knows; the store's `tables::next_level` says what that is in tests.
+//! Tests the upgrade from the first schema to this build's schema, which the store's `tables::next_level` defines for
+//! tests.
 
 use quorumsql_store::state_machine::ApplyOutcome;
 use quorumsql_store::tables::newest_level;
@@ -7,7 +8,7 @@ use super::*;
 
 const LATER: &str = "is newer than this cluster: when all members run a build that knows it, `quorumsql ctl upgrade finalize`";
 
-/// What `upgrade finalize` does on the leader.
+/// Does the leader's part of `ctl upgrade finalize`.
 pub(super) async fn finalize(lab: &Lab) -> Committed {
     let op = pb::log_entry::Op::FeatureLevel(pb::FeatureLevel {
         level: newest_level(),

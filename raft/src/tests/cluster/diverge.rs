@@ -11,7 +11,7 @@ async fn leave_of(node: &Node) -> Leave {
         .expect("the node has to leave")
 }
 
-/// Writes through any of `nodes` until one is accepted.
+/// Writes through each of `nodes` in turn until a write is committed.
 async fn insert_somewhere(nodes: &mut [Node], host: &str) -> Committed {
     let begin = Instant::now();
     loop {
@@ -31,7 +31,7 @@ fn root(node: &Node) -> u128 {
     root_hash(&node.on().reader().unwrap()).unwrap()
 }
 
-/// The node has stopped because of `table`, keeps a copy, and does not start again.
+/// Asserts that the node has stopped because of `table`, has kept a copy, and does not start again.
 async fn assert_contradicted(mut node: Node, table: &str) {
     let leave = leave_of(&node).await;
     assert_eq!(leave.exit_code, 79);
@@ -121,7 +121,7 @@ async fn a_leader_that_a_majority_contradicts_is_the_minority() {
     let mut nodes = cluster(3, LogStoreKind::Sled).await;
     let leader = leader_of(&nodes).await;
     nodes[leader].on().core().state.omit("mysql_query_rules");
-    // Acknowledged by a leader that does not have the row itself.
+    // The leader acknowledges the write without storing the row itself.
     let sql = "INSERT INTO mysql_query_rules (rule_id, active) VALUES (7, 1)";
     assert!(matches!(
         nodes[leader].submit(sql.into()).await,
@@ -184,7 +184,7 @@ async fn without_a_majority_consensus_stops_everywhere() {
     let mut nodes = cluster(2, LogStoreKind::Sqlite).await;
     nodes[1].on().core().state.omit("mysql_servers");
     nodes[0].insert("a").await;
-    // Whether this one is answered depends on who is asked first.
+    // Whether this write is answered depends on which node is asked first.
     drop(
         nodes[0]
             .submit("INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (10, 'b')".into())
@@ -204,7 +204,7 @@ async fn without_a_majority_consensus_stops_everywhere() {
             futures::FutureExt::now_or_never(node.on().must_leave()).is_none(),
             "the data plane goes on"
         );
-        // Nobody knows who is wrong: rows are served, but never as current.
+        // Nobody knows which node is wrong, so linearizable reads are refused.
         assert!(
             node.on()
                 .barrier(ReadLevel::Linearizable, Duration::from_secs(1))

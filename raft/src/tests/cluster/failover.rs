@@ -1,4 +1,4 @@
-//! When a node may act as the holder of the failover locks.
+//! Tests when a node may act as the holder of the failover locks.
 
 use quorumsql_store::failover::ProposalError;
 
@@ -26,7 +26,7 @@ async fn a_leader_is_not_confirmed_once_it_begins_to_hand_over() {
             "entries of failover are never forwarded"
         );
 
-        // The heir never takes over, so only the beginning of the transfer can have ended the confirmation.
+        // The successor never takes over, so only the start of the transfer can have ended the confirmation.
         let heir = nodes[2].on().identity().node_id;
         nodes[2].kill();
         let refusal = nodes[0]
@@ -34,7 +34,7 @@ async fn a_leader_is_not_confirmed_once_it_begins_to_hand_over() {
             .transfer_leadership(Some(heir), Duration::ZERO)
             .await
             .unwrap_err();
-        // A leader that has already missed the heir begins no transfer.
+        // A leader that already knows the successor to be down starts no transfer, so the test begins again.
         if !refusal.message.contains("does not answer") {
             break (nodes, term, refusal);
         }

@@ -1,4 +1,5 @@
-//! A removed voter has the authority's key and all that it ever knew. Nobody takes it for a member, whatever it signs itself.
+//! Tests that a removed voter, which still has the authority's key, cannot pass for a member with self-issued
+//! certificates.
 
 use quorumsql_proto::peer::{
     internal_client::InternalClient, raft_transport_client::RaftTransportClient,
@@ -15,7 +16,7 @@ use crate::network::{
     tls::peer_name,
 };
 
-/// What the removed voter took along.
+/// The secrets that a removed voter has kept.
 struct Thief {
     authority: Authority,
     cluster: String,
@@ -30,7 +31,7 @@ impl Thief {
         }
     }
 
-    /// A connection to `node`, with a certificate for `id` that it has made itself.
+    /// Connects to `node` with a self-issued certificate for `id`.
     fn dial(&self, id: u64, node: &Node) -> Channel {
         let key = KeyRequest::new().unwrap();
         let certificate = self
@@ -88,7 +89,7 @@ impl Thief {
             .map(drop)
     }
 
-    /// Leads `node` in the name of `id`, in a term that nobody has reached.
+    /// Sends `node` a heartbeat in the name of `id`, with a term that no node has reached.
     async fn lead(&self, id: u64, incarnation: &str, node: &Node) -> Result<(), Status> {
         let vote = pb::Vote {
             term: 1_000_000,
@@ -147,7 +148,7 @@ async fn a_removed_voter_that_signs_its_own_certificates_controls_nothing() {
         })
         .await;
 
-    // Another node takes the free slot; one that knows nobody yet waits for its first word from the cluster.
+    // A new node takes the free slot. The node knows no member yet, and waits for the cluster's first call.
     let token = |voter| {
         nodes[0]
             .on()
@@ -228,7 +229,7 @@ async fn a_join_that_is_repeated_with_another_key_gets_nothing() {
     let mut client = InternalClient::new(channel.connect_lazy());
     let given = client.join(request(&first)).await.unwrap().into_inner();
     assert!(!given.client_ca_key_pem.is_empty());
-    // An answer can be lost; who was in between has seen the request.
+    // A lost answer justifies a repeat, but the member that relayed the join could replay the request too.
     assert_eq!(
         client
             .join(request(&first))
@@ -272,7 +273,7 @@ async fn a_voter_that_slept_takes_a_leader_of_whom_it_never_heard() {
     let begin = Instant::now();
     while newcomer.on().status().leader_id != Some(report.node_id) {
         assert!(begin.elapsed() < PATIENCE, "it does not lead");
-        // On a busy machine another one may win the election.
+        // On a busy machine, another node may win the election.
         drop(
             nodes[0]
                 .on()
@@ -287,7 +288,7 @@ async fn a_voter_that_slept_takes_a_leader_of_whom_it_never_heard() {
         .await;
 }
 
-/// Tables as a build has left them that recorded no keys.
+/// Clears the recorded keys, as in the tables of an earlier build.
 fn forget_keys(node: &mut Node) {
     node.kill();
     let begin = Instant::now();
@@ -320,7 +321,7 @@ async fn members_of_an_earlier_build_go_on_and_their_keys_are_recorded() {
         assert!(begin.elapsed() < PATIENCE);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // The third one was down: it is still let in by its certificate, and then known as the others.
+    // The third node was down. Its certificate still admits the node, and then its key is recorded too.
     nodes[2].start().await;
     for node in &nodes {
         node.until("complete", |status| {

@@ -50,7 +50,7 @@ async fn every_member_knows_why_a_voter_or_a_learner_is_lost() {
         .await;
 }
 
-/// Passes each connection on to `target`, with `rate` bytes a second towards it.
+/// Forwards each connection to `target`, limited to `rate` bytes a second in that direction.
 async fn slow_link(listener: TcpListener, target: String, rate: usize) {
     while let Ok((near, _)) = listener.accept().await {
         let Ok(far) = TcpStream::connect(&target).await else {
@@ -70,8 +70,8 @@ async fn slow_link(listener: TcpListener, target: String, rate: usize) {
     }
 }
 
-/// The snapshot takes longer than a ping may, and with `--long` longer than a stall. The entry
-/// takes longer than its first attempt may.
+/// The snapshot outlasts a ping's timeout, and with `--long` also the stall timeout. The entry
+/// outlasts the timeout of the first attempt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_member_behind_a_slow_link_gets_the_snapshot_and_a_large_entry() {
     let mut nodes = cluster(1, LogStoreKind::Sqlite).await;

@@ -75,7 +75,7 @@ async fn start_refusal(node: &Node) -> String {
     loop {
         match Consensus::start(node.options.clone(), Arc::new(AcceptAll)).await {
             Err(StartError::Removed(text)) => return text,
-            // The lock of the log is free when the last thread of the old node has ended.
+            // The log stays locked until the old node's last thread has ended.
             Err(_) => assert!(begin.elapsed() < PATIENCE),
             Ok(_) => assert!(begin.elapsed() < PATIENCE, "it runs"),
         }
@@ -149,7 +149,7 @@ async fn a_dead_voter_is_replaced_in_one_change_and_does_not_come_back() {
         "{seen:?}"
     );
 
-    // The old node is told so at its start, again when nobody answers, and its id is not given again.
+    // The old node learns of its removal at startup, and remembers the removal even when no peer answers.
     let text = start_refusal(&dead).await;
     assert!(
         text.starts_with(&format!("node {old} was removed from cluster ")),
@@ -167,7 +167,7 @@ async fn members_are_removed_dead_and_alive_until_one_is_left() {
             .contains("node 99 is not a member of this cluster")
     );
 
-    // A node that joined and never ran.
+    // Removes a node that joined and never ran.
     let token = nodes[0].join_token(true).await;
     let stillborn = Node::new("stillborn", LogStoreKind::Sqlite);
     let report = join(
@@ -183,7 +183,8 @@ async fn members_are_removed_dead_and_alive_until_one_is_left() {
         .until("without it", |status| status.members.len() == 3)
         .await;
 
-    // The leader, asked through itself: it hands leadership over, learns that it is out, and serves on without consensus.
+    // Removes the leader through itself. The node transfers leadership, learns of the removal, and serves on without
+    // consensus.
     let first = nodes.remove(leader(&nodes).await);
     let removed = committed(remove(&first, id(&first), false).await);
     let stopped = first
@@ -206,7 +207,7 @@ async fn members_are_removed_dead_and_alive_until_one_is_left() {
     );
     nodes[0].insert("10.0.0.1").await;
 
-    // One of the two that are left: both votes are needed for it.
+    // Removes one of the last two voters, which needs both votes.
     let mut last = nodes.remove(leader(&nodes).await);
     let other = nodes.remove(0);
     committed(remove(&other, id(&other), false).await);
@@ -289,7 +290,7 @@ async fn a_change_of_voters_that_was_left_half_done_is_finished() {
             .unwrap();
     };
     nodes[leader(&nodes).await].on().run(half).await;
-    // The third one is still a member by its row: it comes back as a learner and is given its vote again.
+    // The third node's row still says member, so the node returns as a learner and is promoted again.
     let begin = Instant::now();
     let seen = loop {
         let seen = memberships(&nodes[0]).await;

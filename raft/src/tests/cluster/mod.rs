@@ -31,7 +31,7 @@ mod random;
 mod retries;
 mod snapshots;
 
-/// Slower machines than any of ours stay below this.
+/// A timeout that even a very slow machine stays below.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Node {
@@ -63,7 +63,8 @@ impl Node {
         }
     }
 
-    /// Starts; after a kill the lock of the log and the port are free only when the last thread has ended.
+    /// Starts the node, with retries: after a kill, the log's lock and the port are free only when the last thread has
+    /// ended.
     pub(crate) async fn start(&mut self) {
         let begin = Instant::now();
         self.consensus = Some(loop {
@@ -79,7 +80,7 @@ impl Node {
         self.consensus.as_ref().unwrap()
     }
 
-    /// As kill -9 does: nothing is handed over or flushed.
+    /// Stops the node like kill -9, without a transfer of leadership or a flush.
     pub(crate) fn kill(&mut self) {
         self.consensus = None;
     }
@@ -125,7 +126,7 @@ impl Node {
             .await
     }
 
-    /// Leaves nothing in its log of what it has applied.
+    /// Takes a snapshot, and purges all applied entries from the log.
     async fn snapshot_and_purge(&self) {
         let applied = self.on().core().metrics().last_applied.unwrap().index;
         snapshot_and_purge(self.on(), applied, applied).await;
@@ -138,7 +139,7 @@ impl Node {
         token.await.unwrap()
     }
 
-    /// Joins a new learner through this node, and starts it.
+    /// Joins and starts a new learner through this node.
     async fn add_learner(&self, name: &str) -> Node {
         let token = self.join_token(false).await;
         let mut learner = Node::new(name, LogStoreKind::Sqlite);
@@ -215,7 +216,7 @@ fn origin() -> Origin {
     }
 }
 
-/// A cluster of `n` voters; each node joins through the one before it.
+/// A cluster of `n` voters, each of which joins through the previous node.
 pub(crate) async fn cluster(n: usize, log_store: LogStoreKind) -> Vec<Node> {
     let mut nodes = vec![Node::new("n1", log_store)];
     let mut token = init(&nodes[0].options, Vec::new())
@@ -261,7 +262,7 @@ pub(crate) async fn cluster(n: usize, log_store: LogStoreKind) -> Vec<Node> {
 async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
     let mut nodes = cluster(3, LogStoreKind::Sled).await;
 
-    // A write on a follower is live there when it is answered, and readable everywhere after a barrier.
+    // A write through a follower is in force there when answered, and readable everywhere after a barrier.
     let committed = nodes[2].insert("10.0.0.1").await;
     assert!(committed.live && committed.affected == 1);
     for node in &nodes {
@@ -306,12 +307,12 @@ async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
     dead[0].kill();
     nodes[0].insert("10.0.0.2").await;
     let third = nodes[1].insert("10.0.0.3").await;
-    // What the other one has in its log but was not yet told to be committed would rightly be missing below.
+    // The node must have applied this entry before the quorum is lost, or the row would rightly be missing below.
     nodes[0]
         .until("told of it", |status| status.applied_index >= third.index)
         .await;
 
-    // The second one dies: refused with the reason, and pre-vote keeps the term where it is.
+    // A second node dies: writes are refused with the reason, and pre-vote keeps the term from rising.
     dead.push(nodes.remove(1));
     dead[1].kill();
     let alone = nodes[0]
@@ -405,7 +406,7 @@ async fn large_statements_are_taken_and_refused_alike_on_every_node() {
                 timeout: PATIENCE,
             })
         };
-        // More than one message between members holds.
+        // The statement is larger than one Raft message.
         let outcome = insert(1, 9 << 20).await;
         assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
         let Outcome::Rejected(refusal) = insert(2, 17 << 20).await else {
@@ -487,7 +488,7 @@ async fn strangers_are_refused() {
         Code::Unauthenticated
     );
 
-    // A token lets one node in, and a guessed one nobody.
+    // A token admits one node, and a guessed token admits none.
     let (second, third) = (
         Node::new("n2", LogStoreKind::Sled),
         Node::new("n3", LogStoreKind::Sled),

@@ -1,4 +1,4 @@
-//! Who is turned away at the peer port, with a line in the log for each.
+//! Tests which callers the peer port refuses, and that each refusal is logged.
 
 use std::io;
 
@@ -16,7 +16,7 @@ use crate::network::{
 };
 use crate::own_file;
 
-/// What the log says, from the first use on.
+/// The captured log output.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -32,7 +32,7 @@ impl io::Write for Log {
 }
 
 impl Log {
-    /// The nodes' threads are not the test's: the subscriber must be the process's.
+    /// Installs a global subscriber, because the nodes log from other threads than the test.
     fn capture() -> Self {
         let log = Self::default();
         let writer = log.clone();
@@ -63,7 +63,7 @@ impl Log {
     }
 }
 
-/// What a caller shows.
+/// The credentials and metadata that a caller presents.
 struct Caller {
     /// Certificate and key.
     identity: Option<(String, String)>,
@@ -105,7 +105,7 @@ impl Caller {
         call
     }
 
-    /// A call whose body never comes: who is refused is refused by the headers.
+    /// Makes a call whose body never comes, which shows that the headers alone cause the refusal.
     async fn install(&self, node: &Node) -> Status {
         let mut client = RaftTransportClient::new(self.channel(node));
         client
@@ -151,7 +151,7 @@ async fn only_certificates_of_members_speak_and_each_refusal_is_in_the_log() {
         incarnation: incarnation.to_owned(),
     };
 
-    // A right one is served: what follows is not refused for some other reason.
+    // A valid caller is served, so the refusals below have no other cause.
     let file = |name: &str| {
         own_file::read_to_string(node.directory.path().join("tls").join(name)).unwrap()
     };
@@ -188,7 +188,7 @@ async fn only_certificates_of_members_speak_and_each_refusal_is_in_the_log() {
             None,
             "certificate does not allow extended key usage",
         ),
-        // The authority has signed these, but they are not the members' own.
+        // The authority has signed these certificates, but the keys are not the members' keys.
         (
             caller(peer(&own, 1, &cluster), &cluster, "1", "1", &incarnation),
             Some(Code::PermissionDenied),

@@ -1,4 +1,4 @@
-//! What became of a request can be asked on every node, and nothing is executed twice.
+//! Tests that a request's outcome can be looked up, and that nothing is executed twice.
 
 use quorumsql_proto::peer::outcome_response::Result as RequestHistory;
 
@@ -48,7 +48,7 @@ async fn the_leader_knows_what_became_of_a_request() {
         };
         assert_eq!(known, expected, "{seq}");
     }
-    // Sent again, a request is answered with its stored result and has no second effect.
+    // A repeated request gets the stored result and has no second effect.
     nodes[follower].next_seq = 2;
     assert_eq!(nodes[follower].insert("10.0.0.2").await.index, second.index);
     assert_eq!(nodes[leader].hosts(), ["10.0.0.1", "10.0.0.2"]);
@@ -60,7 +60,7 @@ async fn a_write_whose_quorum_dies_is_unknown_after_the_time_that_was_really_wai
     let leader = leader_of(&nodes).await;
     let mut leader = nodes.remove(leader);
     nodes[0].kill();
-    // Its lease still holds: the entry is appended and nobody else ever has it.
+    // The leader's lease still holds, so the entry is appended but never replicated.
     let begin = Instant::now();
     let unknown = match leader
         .submit("INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (1, 'h')".into())
@@ -89,7 +89,8 @@ async fn a_write_whose_quorum_dies_is_unknown_after_the_time_that_was_really_wai
     );
 }
 
-/// Stops the one thread of a node's consensus until the result is dropped. Its connections stay open.
+/// Blocks the only thread of a node's consensus until the result is dropped. The node's connections
+/// stay open.
 async fn freeze(node: &Node) -> std::sync::mpsc::SyncSender<()> {
     let (thaw, thawed) = std::sync::mpsc::sync_channel(0);
     let (freezing, frozen) = tokio::sync::oneshot::channel();
@@ -106,10 +107,10 @@ async fn freeze(node: &Node) -> std::sync::mpsc::SyncSender<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_read_that_waits_for_a_frozen_leader_turns_to_its_successor() {
-    // Less than a connection needs to find out by itself that its peer is silent.
+    // The limit is shorter than a connection needs to detect a silent peer.
     const LIMIT: Duration = Duration::from_millis(2500);
     let nodes = cluster(3, LogStoreKind::Sqlite).await;
-    // On a busy machine an election may take longer than that, but not each time.
+    // On a busy machine an election may exceed the limit, but not every time.
     for _ in 0..10 {
         let is_led_by = |leader, node: &Node| {
             let status = node.on().status();

@@ -10,7 +10,7 @@ use crate::network::CHUNK_BYTES;
 const USERS: usize = 20_000;
 const USERS_A_STATEMENT: usize = 2_000;
 
-/// Writes until told to stop; how many were acknowledged, all of which must be.
+/// Writes until `stop` is set, and returns the number of writes. Every write must be acknowledged.
 async fn write(consensus: Consensus, stop: Arc<AtomicBool>) -> i64 {
     let mut seq = 0;
     while !stop.load(Ordering::Relaxed) {

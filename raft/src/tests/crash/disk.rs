@@ -1,7 +1,7 @@
-//! The directory as a disk could look when power is lost at some point of a recording.
+//! Reconstructs a directory as a power loss at some point of a recording could leave it.
 //!
-//! What was made durable before that point is there. Of the rest, a disk may have anything: nothing, a beginning, single sectors;
-//! names of files apart from their contents.
+//! Everything that was synced before that point survives. Of the other writes, a disk may keep nothing, a prefix or
+//! single sectors. File names survive independently of the contents.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -15,16 +15,16 @@ use crate::own_file;
 
 const SECTOR: u64 = 512;
 
-/// How the disk treats what was not made durable.
+/// How the disk treats the writes that were not synced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Loss {
-    /// Contents are lost, names are there.
+    /// Contents are lost, but names survive.
     Contents,
     /// Contents and names are lost.
     All,
-    /// Everything up to some call is there, and a part of that call.
+    /// All calls up to some call survive, and a part of that call.
     Torn,
-    /// Each call may be there, be lost, or be there in some of its sectors.
+    /// Each call survives, is lost, or survives in some sectors.
     Random,
 }
 
@@ -32,7 +32,7 @@ impl Loss {
     pub(super) const ALL: [Self; 4] = [Self::Contents, Self::All, Self::Torn, Self::Random];
 }
 
-/// Files are numbered as they are created.
+/// A recorded call. Files are numbered in the order of creation.
 enum Event {
     Write {
         file: usize,
@@ -83,7 +83,7 @@ pub(super) fn recorder(directory: &Path) -> PathBuf {
 }
 
 impl Recording {
-    /// Reads what the recorder wrote about `root`.
+    /// Reads the recorder's log for the directory `root`.
     pub(super) fn read(log: &Path, root: &Path) -> Self {
         let recorded = own_file::read(log).unwrap();
         let (mut rest, mut events, mut files, mut acks) =
@@ -146,7 +146,7 @@ impl Recording {
         Self { events }
     }
 
-    /// The same on a disk that does not make durable the files that were created under such a name.
+    /// Drops the syncs of files whose names end in `suffix`, as a disk that ignores flushes would.
     pub(super) fn deaf(mut self, suffix: &str) -> Self {
         let created = |event: &Event| match event {
             Event::Create { file, name } if name.to_string_lossy().ends_with(suffix) => Some(*file),
@@ -159,7 +159,7 @@ impl Recording {
         self
     }
 
-    /// A point after the first acknowledgement.
+    /// Picks a random point after the first acknowledgement.
     pub(super) fn point(&self, dice: &mut SeededRandom) -> usize {
         let first = self
             .events
@@ -169,7 +169,7 @@ impl Recording {
         first + 1 + dice.below((self.events.len() - first) as u64) as usize
     }
 
-    /// What was acknowledged before `point`.
+    /// The number of operations that were acknowledged before `point`.
     pub(super) fn acknowledged(&self, point: usize) -> u64 {
         let count = |event: &Event| match event {
             Event::Acknowledged(count) => Some(*count),
@@ -178,7 +178,7 @@ impl Recording {
         self.events[..point].iter().rev().find_map(count).unwrap()
     }
 
-    /// Makes the directory as it could be when power is lost before the event `point`.
+    /// Builds the directory that a power loss before the event `point` could leave.
     pub(super) fn lose_power(
         &self,
         point: usize,
@@ -248,13 +248,13 @@ enum Kept {
     Nothing,
 }
 
-/// What has arrived on the disk.
+/// The files that have reached the disk.
 #[derive(Default)]
 struct Disk {
     contents: Vec<Vec<u8>>,
     /// Files by name; `None` = a directory.
     names: BTreeMap<PathBuf, Option<usize>>,
-    /// Which file has a name, whether the disk knows it or not.
+    /// The file behind each name as the process saw it, even if the name has not reached the disk.
     true_names: HashMap<PathBuf, usize>,
 }
 
@@ -311,7 +311,8 @@ impl Disk {
         }
     }
 
-    /// Directories sort before what is in them; what has lost its directory is lost.
+    /// Writes the files under `root`. A directory sorts before its contents, and a file whose directory is lost is lost
+    /// too.
     fn store(&self, root: &Path) {
         for (name, file) in &self.names {
             let path = root.join(name);

@@ -1,4 +1,4 @@
-//! A writer of the log, killed at random moments, again and again on the same directory.
+//! Kills a log writer at random moments, again and again on the same directory.
 
 use std::{
     fs, thread,
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::LogStoreKind;
 
-/// A child whose parent is gone ends by itself.
+/// The child's number of operations, so that an orphaned child ends eventually.
 const OPERATIONS: u64 = 20_000;
 
 async fn kill_again_and_again(store: LogStoreKind) {
@@ -23,7 +23,7 @@ async fn kill_again_and_again(store: LogStoreKind) {
     let wanted: Option<u64> = std::env::var("QUORUMSQL_KILL_ROUNDS")
         .ok()
         .and_then(|rounds| rounds.parse().ok());
-    // How long the rounds go on, unless their number is given.
+    // The duration of the test, unless the number of rounds is given.
     let time = Duration::from_secs(depth(3, 12));
     let (begin, mut dice, mut model) = (Instant::now(), SeededRandom(1), Model::default());
     let (mut rounds, mut operations) = (0, 0);

@@ -1,4 +1,4 @@
-//! A writer of the log whose operations follow from a seed, and what must be found of them.
+//! A log writer whose operations follow from a seed, and the check of the log after a crash.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -32,7 +32,7 @@ enum Operation {
     Committed,
 }
 
-/// What is done or not done as a whole, whenever the process dies.
+/// The smallest change of the log, which a crash must leave either done or not done.
 enum Step {
     Put(u64, u64),
     Remove(u64),
@@ -40,7 +40,7 @@ enum Step {
     Vote(u64, u64),
 }
 
-/// What a log holds.
+/// The expected content of a log.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Model {
     vote: Option<(u64, u64)>,
@@ -72,7 +72,7 @@ impl Model {
             .map_or(0, after)
     }
 
-    /// What a log holds, whose entries must be what their ids say.
+    /// Reads a log, and checks that each entry has the payload that follows from the entry's id.
     async fn read(log: &mut LogStore) -> Self {
         let mut reader = log.get_log_reader().await;
         let vote = reader
@@ -103,7 +103,7 @@ impl Model {
     }
 }
 
-/// The entry that stands at this place: some need several rows.
+/// The deterministic entry for a log id. Some entries are large enough to need several rows.
 fn entry(term: u64, index: u64) -> Entry {
     let mut dice = SeededRandom(term << 32 | index);
     let size = if dice.below(8) == 0 {
@@ -118,7 +118,7 @@ fn entry(term: u64, index: u64) -> Entry {
     }
 }
 
-/// The operations of a seed on a log.
+/// Generates the operations of a seed.
 struct Plan {
     dice: SeededRandom,
     term: u64,
@@ -152,7 +152,7 @@ impl Plan {
                 (Operation::Vote { term, node }, vec![Step::Vote(term, node)])
             }
             2 if end > first + 20 => {
-                // What is put there afterwards has another term, as a new leader's entries have.
+                // Later entries get a new term, as after a change of leader.
                 self.term += 1;
                 let after = end - 1 - self.dice.below(12);
                 (
@@ -188,7 +188,7 @@ fn open(directory: &Path, store: LogStoreKind) -> Result<LogStore, StartError> {
     LogStore::open(&layout.root().join("raft"), store, "crash")
 }
 
-/// A child's work: operations without a pause until it is killed or has done all.
+/// The child process: runs operations without a pause until killed or finished.
 #[tokio::test]
 async fn writer() {
     let Some(orders) = Orders::read() else { return };
@@ -233,7 +233,8 @@ async fn writer() {
                         log.save_committed(last).await.unwrap()
                     }
                 }
-                // What was appended before it is durable, but the acknowledgement may be under way; the commit mark has none.
+                // All earlier appends are durable now, but their acknowledgements may still be pending. The commit mark
+                // has no acknowledgement.
                 while let Some(answer) = pending.pop_front() {
                     answer.await.unwrap().unwrap();
                     acknowledged += 1;
@@ -251,8 +252,8 @@ async fn writer() {
     std::process::exit(0);
 }
 
-/// Opens a log that was left by a [`writer`] which began with `before`: everything acknowledged must be there, and of what followed
-/// a beginning, step by step.
+/// Checks the log of a crashed [`writer`] that began with `before`. The log must have all acknowledged operations, and
+/// at most a prefix of the later steps.
 pub(super) async fn check(
     directory: &Path,
     store: LogStoreKind,

@@ -1,10 +1,10 @@
-//! Crashes that no process sees coming: kill -9 and loss of power, over both log stores and a whole node.
+//! Tests kill -9 and power loss, for both log stores and for a whole node.
 //!
-//! A child process (this test binary again) works on a directory and writes to the file `acks` in it how many of its operations
-//! have been acknowledged. What it does follows from a seed, so that the parent knows what must be found afterwards.
+//! A child process (this test binary again) works on a directory, and writes the number of acknowledged operations to
+//! the file `acks`. The operations follow from a seed, so the parent knows the expected content.
 //!
-//! kill -9 shows that nothing depends on buffers of the process. For loss of power, `chaos/power/recorder.c` records every call
-//! on the directory; [`disk`] makes the directory as a disk could look at some point of the recording.
+//! kill -9 shows that nothing depends on the process's buffers. For power loss, `chaos/power/recorder.c` records every
+//! call on the directory, and [`disk`] reconstructs the directory at some point of the recording.
 
 mod disk;
 mod kill;
@@ -42,13 +42,13 @@ impl SeededRandom {
         z ^ (z >> 31)
     }
 
-    /// Less than `limit`.
+    /// A number below `limit`.
     fn below(&mut self, limit: u64) -> u64 {
         self.next() % limit.max(1)
     }
 }
 
-/// What a child is told to do.
+/// The parameters of a child process.
 struct Orders {
     directory: std::path::PathBuf,
     store: crate::LogStoreKind,
@@ -57,7 +57,7 @@ struct Orders {
 }
 
 impl Orders {
-    /// `None` when this process is no child.
+    /// Reads the parameters from the environment; `None` if this process is not a child.
     fn read() -> Option<Self> {
         let [directory, store, seed, operations] = CHILD.map(|name| std::env::var(name).ok());
         Some(Self {
@@ -72,7 +72,7 @@ impl Orders {
         })
     }
 
-    /// Starts this test binary again to run one test of it, which is a child's work.
+    /// Starts this test binary again as a child that runs only `test`.
     fn start(&self, test: &str, environment: &[(&str, &str)]) -> Child {
         let values = [
             self.directory.display().to_string(),
@@ -97,7 +97,7 @@ impl Orders {
     }
 }
 
-/// The file in which a child says how far it is.
+/// The file in which a child records its progress.
 struct Acks(File);
 
 impl Acks {
@@ -105,7 +105,7 @@ impl Acks {
         Self(File::create(directory.join("acks")).unwrap())
     }
 
-    /// All operations up to this one are acknowledged.
+    /// Records that this many operations are acknowledged.
     fn say(&mut self, operations: u64) {
         self.0
             .write_all(format!("{operations}\n").as_bytes())

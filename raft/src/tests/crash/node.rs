@@ -18,9 +18,9 @@ use crate::{Consensus, LogStoreKind, RaftOptions, Timings, identity::Layout, mem
 const POINTS: usize = 10;
 /// Nodes that are started at the same time.
 const AT_ONCE: usize = 5;
-/// Enough for `state.db` to be checkpointed.
+/// Enough operations for `state.db` to be checkpointed.
 const OPERATIONS: u64 = 300;
-/// A snapshot, a purge and a restart after so many of them.
+/// The operations between two rounds of snapshot, purge and restart.
 const ROUND: u64 = 100;
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -56,7 +56,7 @@ fn host(number: u64) -> String {
     format!("10.0.{}.{}", number / 256, number % 256)
 }
 
-/// A child's work: a cluster of one node, a row for each operation.
+/// The child process: a cluster of one node that inserts a row for each operation.
 #[tokio::test]
 async fn worker() {
     let Some(orders) = Orders::read() else { return };
@@ -109,7 +109,8 @@ async fn snapshot_and_purge(node: &Consensus) {
     crate::tests::cluster::snapshot_and_purge(node, applied, applied - 20).await;
 }
 
-/// `state.db` by itself may be older, but is whole; with the log, everything acknowledged is there once.
+/// Checks that `state.db` is consistent, although perhaps old, and that the started node has each acknowledged row
+/// once.
 async fn check(directory: &Path, store: LogStoreKind, acknowledged: u64) -> Result<(), String> {
     {
         let state =
@@ -138,7 +139,7 @@ async fn check(directory: &Path, store: LogStoreKind, acknowledged: u64) -> Resu
     };
     let hashes = node.core().state.hashes_match_rows();
     node.shutdown().await;
-    // The row after the last acknowledged one may be there.
+    // The row after the last acknowledged row may exist too.
     let mut expected: Vec<String> = (1..=acknowledged).map(host).collect();
     expected.extend((hosts.len() as u64 > acknowledged).then(|| host(acknowledged + 1)));
     let mut found = hosts;

@@ -12,7 +12,7 @@ use crate::LogStoreKind;
 /// Points tried for each kind of loss.
 const POINTS: usize = 10;
 
-/// Lets a child work with the recorder and returns what it did.
+/// Runs a child under the recorder, and returns the recording.
 pub(super) fn record(
     directory: &Path,
     test: &str,
@@ -43,7 +43,7 @@ pub(super) fn record(
     Recording::read(&log, &root)
 }
 
-/// Failures among so many points.
+/// Tries a power loss at [`POINTS`] random points, and returns the failures.
 async fn failures(
     recording: &Recording,
     store: LogStoreKind,

@@ -1,4 +1,4 @@
-//! What clients were told, what happened, and whether it may be so.
+//! Compares the answers that clients got with the final state of the nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,30 +11,30 @@ use tokio::time::Instant;
 
 use super::cluster::{Cluster, NODES};
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Violation {
     /// An acknowledged write is missing on a node.
     Lost { node: u64, write: String },
     /// A write took effect more than once.
     Duplicate { node: u64, write: String },
-    /// A write was refused and is there.
+    /// A refused write has taken effect.
     Refused { node: u64, write: String },
     /// Two acknowledgements name one index.
     SharedIndex { index: u64, writes: [String; 2] },
     /// Two nodes disagree.
     Differ { nodes: [u64; 2], first: String },
-    /// A node's part in consensus is over.
+    /// A node's consensus has stopped.
     Ended { node: u64, reason: String },
-    /// R2: the state machine has what the own log may lose.
+    /// R2: the state machine has an entry that the node's log may still lose.
     AheadOfLog {
         node: u64,
         applied: u64,
         durable_below: u64,
     },
-    /// Something did not happen that must.
+    /// The cluster has failed to make the named progress.
     NoProgress(String),
-    /// A node that reaches nobody has raised its term, and deposes the leader when it comes back.
+    /// An isolated node has raised its term, and so would depose the leader on return.
     TermRaised { node: u64, from: u64, to: u64 },
     /// Two nodes led one term.
     TwoLeaders { term: u64, leaders: [u64; 2] },
@@ -51,7 +51,7 @@ struct Told {
     failures: Vec<Violation>,
 }
 
-/// Everything that was seen from outside, in order.
+/// All events that were observed from outside, in order.
 pub(crate) struct Journal {
     begin: Instant,
     told: Mutex<Told>,
@@ -78,7 +78,7 @@ impl Journal {
         self.told.lock().failures.push(failure);
     }
 
-    /// A write was acknowledged at `index`; `write` is the comment of the row that it put in.
+    /// Records a write as acknowledged at `index`. `write` is the comment of the inserted row.
     pub(crate) fn acknowledged(&self, write: &str, index: u64) {
         self.note(format!("acknowledged {write} at {index}"));
         let other = {
@@ -104,7 +104,7 @@ impl Journal {
         self.told.lock().unknown += 1;
     }
 
-    /// A node was seen to lead.
+    /// Records that `node` was seen leading `term`.
     pub(crate) fn leads(&self, term: u64, node: u64) {
         let other = self.told.lock().leaders.insert(term, node);
         match other {
@@ -136,7 +136,7 @@ impl Journal {
     }
 }
 
-/// How much a run has seen.
+/// The totals of a run.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Counts {
     pub(crate) acknowledged: usize,
@@ -169,7 +169,7 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Compares what clients were told with the rows of every node, and the nodes with each other.
+/// Compares the clients' answers with the rows of every node, and the nodes with each other.
 pub(crate) fn check(cluster: &Cluster) {
     let dumps: BTreeMap<u64, Vec<String>> = NODES.map(|id| (id, dump(cluster, id))).collect();
     let first = &dumps[&NODES.start];
@@ -225,7 +225,7 @@ fn check_rows(cluster: &Cluster, node: u64) {
         .for_each(|failure| cluster.journal.fail(failure));
 }
 
-/// Name of writes that put in no row, as LOAD.
+/// The prefix of the names of writes that insert no row, such as LOAD.
 pub(crate) const NO_ROW: &str = "load";
 
 fn open(cluster: &Cluster, node: u64) -> Connection {

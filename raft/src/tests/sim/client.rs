@@ -1,4 +1,4 @@
-//! Clients: each writes through any node, asks again with the same request id, and remembers what it was told.
+//! Simulated clients. Each client writes through any node, retries with the same request id, and records the answers.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use super::{
 };
 use crate::core::submit::RequestHistory;
 
-/// How a client names its requests.
+/// How a client chooses request ids.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ids {
-    /// One id a request, the same for all attempts.
+    /// Each request has one id, the same for all attempts.
     Right,
     /// The mutant: a new id for each attempt.
     EachAttempt,
@@ -32,9 +32,9 @@ pub(crate) struct Client {
     seq: u64,
     dice: SeededRandom,
     pub(crate) ids: Ids,
-    /// The mutant: believes every refusal, whatever an earlier attempt may have done.
+    /// The mutant: treats every refusal as final, even after an attempt with an unknown outcome.
     pub(crate) forgetful: bool,
-    /// Who is asked after the first attempt; `None` = as for the first.
+    /// The node for all attempts after the first; `None` = chosen as for the first attempt.
     pub(crate) then: Option<u64>,
 }
 
@@ -51,7 +51,7 @@ impl Client {
         }
     }
 
-    /// Puts one row in, through the node at `door` or through any; tells the journal how it ended.
+    /// Inserts one row through the node `door`, or else a random node, and records the outcome in the journal.
     pub(crate) async fn insert(
         &mut self,
         cluster: &Cluster,
@@ -80,7 +80,7 @@ impl Client {
         self.write(cluster, &name, op, door, patience).await
     }
 
-    /// Publishes the rules.
+    /// Loads the query rules to RUNTIME.
     pub(crate) async fn load(&mut self, cluster: &Cluster, patience: Duration) -> Outcome {
         self.written += 1;
         let name = format!("{NO_ROW} c{}-{}", self.number, self.written);
@@ -106,7 +106,7 @@ impl Client {
             if self.dice.percent(5) {
                 self.load(cluster, ms(4000)).await;
             } else if self.dice.percent(15) {
-                // It needs longer than the leader's lock may be held.
+                // `long()` outlasts the writer lock's turn, so the statement runs on a copy.
                 self.insert_computed(cluster, "long()", None, ms(4000))
                     .await;
             } else {
@@ -192,7 +192,7 @@ impl Client {
     }
 }
 
-/// One attempt at one node; its death leaves the outcome open.
+/// Makes one attempt at one node. If the node dies meanwhile, the outcome is unknown.
 async fn ask(cluster: &Cluster, id: u64, request: Request) -> Option<Outcome> {
     let node = cluster.network.node(id)?;
     let serving = node.clone();

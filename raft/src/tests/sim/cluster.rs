@@ -1,4 +1,4 @@
-//! Five nodes, their disks and the network between them, on one simulated clock.
+//! Five nodes with disks and a network, on one simulated clock.
 
 use std::{
     collections::BTreeMap,
@@ -29,10 +29,10 @@ use crate::{core, options::Timings, type_config::Member};
 
 pub(crate) const NODES: Range<u64> = 1..6;
 
-/// What a schedule may change of the cluster before it starts.
+/// The settings that a test may change before the cluster starts.
 pub(crate) struct Plan {
     pub(crate) seed: u64,
-    /// As in production unless a mutant is wanted.
+    /// openraft's settings: as in production, unless the test wants a mutant.
     pub(crate) config: Config,
     /// Time of a message.
     pub(crate) delay: Range<Duration>,
@@ -61,12 +61,12 @@ const fn us(us: u64) -> Duration {
     Duration::from_micros(us)
 }
 
-/// What a crash leaves of `state.db`.
+/// The content of `state.db` after a crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Rows {
-    /// All that was committed, as after kill -9.
+    /// All committed rows, as after kill -9.
     All,
-    /// What was there when the node started, as after a power loss without a checkpoint since (`synchronous` is NORMAL).
+    /// The rows from the node's start, as after a power loss without a checkpoint since (`synchronous` is NORMAL).
     OfTheStart,
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn simulate<T>(body: impl Future<Output = T>) -> T {
 }
 
 impl Cluster {
-    /// Five empty nodes that have become one cluster.
+    /// Starts five empty nodes as one cluster.
     pub(crate) async fn form(plan: Plan) -> Arc<Self> {
         let Plan {
             seed,
@@ -142,7 +142,7 @@ impl Cluster {
         &self.disks[&id]
     }
 
-    /// From the node's next start on.
+    /// Applies `mutation` from the node's next start on.
     pub(crate) fn mutate(&self, id: u64, mutation: Mutation) {
         self.mutations.lock().insert(id, mutation);
     }
@@ -182,7 +182,7 @@ impl Cluster {
         }
     }
 
-    /// One node stops where it is, its unflushed writes are gone or not.
+    /// Crashes a node. `tail` and `rows` decide which unflushed writes survive.
     pub(crate) fn crash(&self, id: u64, tail: Tail, rows: Rows) {
         let Some(node) = self.network.node(id) else {
             return;
@@ -217,7 +217,7 @@ impl Cluster {
             .try_for_each(|(file, saved)| copy_or_remove(file, saved))
     }
 
-    /// New files: who still has the old ones open changes nothing in them.
+    /// Restores the saved state as new files, so that old open connections cannot change the files.
     fn restore_state(&self, id: u64) -> io::Result<()> {
         let files = self.state_files(id);
         for (file, _) in &files {
@@ -229,7 +229,7 @@ impl Cluster {
             .try_for_each(|(file, saved)| copy_or_remove(saved, file))
     }
 
-    /// What must hold of a node at every time.
+    /// Checks the invariants that a node must satisfy at all times.
     pub(crate) fn check_alive(&self, node: &Node) {
         if let Some(reason) = node.ended() {
             self.journal.fail(Violation::Ended {
@@ -252,7 +252,7 @@ impl Cluster {
         }
     }
 
-    /// The node that leads the highest term, if it knows that it does.
+    /// The node in the leader state that has the highest term.
     pub(crate) fn known_leader(&self) -> Option<Arc<Node>> {
         let nodes = self.network.nodes();
         let leads = |node: &&Arc<Node>| node.metrics().state == ServerState::Leader;
@@ -263,12 +263,12 @@ impl Cluster {
             .cloned()
     }
 
-    /// Waits for a leader; a cluster that has a majority gets one.
+    /// Waits for a leader, which any cluster with a majority must elect.
     pub(crate) async fn leader(&self) -> Arc<Node> {
         self.leader_among(&NODES.collect::<Vec<_>>()).await
     }
 
-    /// Waits for a leader that is one of `ids` and whose followers know it.
+    /// Waits until one of `ids` leads, and a majority knows the leader.
     pub(crate) async fn leader_among(&self, ids: &[u64]) -> Arc<Node> {
         let found = || {
             let leader = self
@@ -283,7 +283,7 @@ impl Cluster {
             .expect("a cluster with a majority elects a leader")
     }
 
-    /// Waits until `found` gives something. Without it within `limit` of simulated time, the failure is noted.
+    /// Waits until `found` returns a value. Records a failure after `limit` of simulated time.
     pub(crate) async fn until<T>(
         &self,
         what: &str,
@@ -304,7 +304,7 @@ impl Cluster {
         }
     }
 
-    /// Repairs the network and starts who is down.
+    /// Repairs the network, and starts the nodes that are down.
     pub(crate) async fn heal(&self) {
         self.network.heal();
         for id in NODES.filter(|id| !self.is_up(*id)) {
@@ -313,7 +313,7 @@ impl Cluster {
         self.journal.note("healed".into());
     }
 
-    /// After healing: all nodes run and have applied the same entries.
+    /// Waits until all nodes run and have applied the same entries.
     pub(crate) async fn settle(&self) {
         let settled = || {
             let positions: Vec<_> = self
@@ -384,7 +384,7 @@ fn remove(file: &Path) -> io::Result<()> {
 const DISK: u64 = 1;
 const HOST: u64 = 2;
 
-/// In memory where the system has such a place: SQLite's syncs cost nothing there.
+/// Creates the nodes' directories, in memory if possible, where SQLite's syncs cost nothing.
 fn directory() -> TempDir {
     let memory = Path::new("/dev/shm");
     let made = if memory.is_dir() {

@@ -1,4 +1,5 @@
-//! Seeded random numbers, one independent stream a purpose, so that one more draw here does not change all draws there.
+//! Seeded random numbers with an independent stream for each purpose, so that an added draw does not change the other
+//! streams.
 
 use std::{
     ops::Range,
@@ -28,7 +29,7 @@ impl SeededRandom {
         mix(self.0.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP))
     }
 
-    /// 0 … `end` - 1.
+    /// A number below `end`.
     pub(crate) fn below(&self, end: u64) -> u64 {
         self.next() % end.max(1)
     }

@@ -1,5 +1,5 @@
-//! The disk under a simulated log: what was written is durable only after a flush, which takes time on the simulated clock. A crash
-//! keeps a beginning of what was written since.
+//! A simulated disk for the log. Writes are durable only after a flush, which takes simulated time. A crash keeps at
+//! most a prefix of the unflushed writes.
 
 use std::{
     collections::BTreeMap,
@@ -18,22 +18,22 @@ use parking_lot::Mutex;
 use super::dice::SeededRandom;
 use crate::log_store::{Backend, BackendReader, MetaKey, Scanned, WriterLoop};
 
-/// What survives a crash of the writes that were not flushed.
+/// The unflushed writes that survive a crash.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Tail {
     Dropped,
-    /// Any number of them, in order.
+    /// A prefix of random length survives.
     SomeKept,
 }
 
-/// Outlives the processes that write it. Clones are one disk.
+/// A disk, which outlives the simulated processes. Clones share the content.
 #[derive(Clone)]
 pub(crate) struct Disk(Arc<Inner>);
 
 struct Inner {
     content: Mutex<Content>,
     flush: Mutex<Range<Duration>>,
-    /// The mutant: says that it has flushed, and then flushes.
+    /// The mutant: acknowledges a flush before flushing.
     lies: AtomicBool,
     dice: SeededRandom,
 }
@@ -86,7 +86,7 @@ impl Disk {
         self.0.lies.store(true, Ordering::Relaxed);
     }
 
-    /// The process that wrote is dead; how many writes were lost.
+    /// Drops unflushed writes as a crash would, and returns the number of lost writes.
     pub(crate) fn crash(&self, tail: Tail) -> usize {
         let mut content = self.0.content.lock();
         let unflushed = content.unflushed.len();
@@ -112,7 +112,7 @@ impl Disk {
             .map_or(0, |last| last + 1)
     }
 
-    /// The log writer's task: as its thread, but flushing takes simulated time.
+    /// Replaces the log writer's thread by a task whose flushes take simulated time.
     pub(crate) async fn write(self, mut writes: WriterLoop) {
         while let Some(first) = writes.commands.recv().await {
             let mut batch = vec![first];

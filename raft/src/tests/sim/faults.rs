@@ -1,4 +1,4 @@
-//! Random faults: what a bad week does to a cluster, in some seconds.
+//! Injects random crashes, partitions, message loss, leadership transfers and snapshots.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use super::{
     disk::Tail,
 };
 
-/// One fault after the other until `end`; those that need repair are repaired after a while.
+/// Injects one fault after another until `end`. Each lasting fault is repaired after a while.
 pub(crate) async fn run(cluster: Arc<Cluster>, end: Instant) {
     let dice = SeededRandom::of(cluster.seed, &[FAULTS]);
     let mut repairs = Vec::new();
     while Instant::now() < end {
-        // Some come in quick succession, some find a cluster at work.
+        // Some faults come in quick succession, and others hit a cluster that has recovered.
         let quiet = if dice.percent(30) { 300 } else { 3000 };
         tokio::time::sleep(ms(50 + dice.below(quiet))).await;
         repairs.extend(strike(&cluster, &dice));
@@ -30,7 +30,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, end: Instant) {
     }
 }
 
-/// One fault, and what will repair it.
+/// Injects one fault, and returns the tasks that will repair the fault.
 fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
     let any = NODES.start + dice.below(NODES.count() as u64);
     let leader = cluster.known_leader().map(|leader| leader.id);
@@ -76,7 +76,7 @@ fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
             cluster
                 .journal
                 .note(format!("leadership is handed from {} to {any}", node.id));
-            // A leader that has just lost its part refuses.
+            // A leader that has just been deposed refuses the transfer.
             drop(
                 node.host
                     .clone()
@@ -91,7 +91,7 @@ fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
     }
 }
 
-/// Crashes nodes; each comes back at once or after a while.
+/// Crashes nodes, each of which restarts at once or after a while.
 fn crash(cluster: &Arc<Cluster>, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHandle<()>> {
     let running = ids.iter().copied().filter(|id| cluster.is_up(*id));
     let crash = |id| {
@@ -132,7 +132,7 @@ fn repair_later(cluster: &Arc<Cluster>, dice: &SeededRandom) -> JoinHandle<()> {
     })
 }
 
-/// Writes a snapshot and purges the log up to it, so that who lags gets the snapshot.
+/// Writes a snapshot and purges the log, so that lagging nodes need the snapshot.
 fn snapshot(cluster: &Arc<Cluster>, id: u64) {
     let Some(node) = cluster.network.node(id) else {
         return;

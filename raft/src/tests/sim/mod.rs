@@ -1,12 +1,12 @@
-//! A cluster of five on a simulated clock: the real openraft, configuration, log store, machine, `state.db`
-//! and proposer, over a network and disks that fail as a seed says.
+//! A cluster of five on a simulated clock: the real openraft, configuration, log store, machine, `state.db` and
+//! proposer, over a network and disks that fail as a seed says.
 //!
 //! ```text
 //! clients ─► Node (proposer, openraft, machine, state.db) ─► Network (delay, loss, cuts) ─► other nodes
 //!                       └─► LogStore ─► Disk (flushes late, forgets its unflushed tail)
-//! faults: crash, cut, isolate, partition, lose, transfer, snapshot        checker: what clients were told = what is there
+//! faults: crash, cut, isolate, partition, lose, transfer, snapshot        checker: answers to clients = stored rows
 //! ```
-//! What is not the production's: threads, time, random numbers, sockets, and the disk under the log.
+//! Only threads, time, random numbers, sockets and the log's disk differ from production.
 
 mod checker;
 mod client;

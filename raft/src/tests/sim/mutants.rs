@@ -1,4 +1,4 @@
-//! One schedule a rule: the checker must be content with it, and must object when the rule is broken.
+//! A scenario for each rule. The checker must accept the scenario, and must object when a mutant breaks the rule.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::peer_port::install::install_snapshot;
 
-/// All messages and flushes take the same, short time: what a schedule says is what happens.
+/// Gives all messages and flushes the same short time, so that a scenario controls the order of events.
 fn plan() -> Plan {
     Plan {
         delay: ms(1)..ms(2),
@@ -22,7 +22,7 @@ fn plan() -> Plan {
     }
 }
 
-/// Repairs everything, waits until it is quiet, and compares.
+/// Repairs all faults, waits until the nodes agree, and returns the violations.
 async fn verdict(cluster: &Cluster) -> Vec<Violation> {
     cluster.heal().await;
     cluster.settle().await;
@@ -31,7 +31,7 @@ async fn verdict(cluster: &Cluster) -> Vec<Violation> {
     cluster.journal.failures()
 }
 
-/// The leader, and the others in order.
+/// The leader, and the ids of the other nodes in order.
 async fn roles(cluster: &Cluster) -> (Arc<Node>, [u64; 4]) {
     let leader = cluster.leader().await;
     let others: Vec<u64> = NODES.filter(|id| *id != leader.id).collect();
@@ -45,8 +45,8 @@ fn index_of(outcome: &Outcome) -> u64 {
     }
 }
 
-/// R1. The leader sends an entry before its own flush, and comes back without it before anybody misses it.
-/// This rule has no mutant, because no setting makes openraft break it.
+/// R1. The leader sends an entry before flushing, and restarts without the entry before any election. This rule has no
+/// mutant, because no setting makes openraft break the rule.
 fn leader_that_lost_its_tail_comes_back_at_once() -> Vec<Violation> {
     simulate(async {
         let cluster = Cluster::form(plan()).await;
@@ -79,7 +79,7 @@ fn a_restarted_leader_does_not_go_on_in_its_term() {
     assert_eq!(leader_that_lost_its_tail_comes_back_at_once(), []);
 }
 
-/// A quorum of three acknowledges; then its power is lost.
+/// A quorum of three acknowledges a write, and then loses power.
 fn quorum_loses_power_after_an_acknowledgement(lies: bool) -> Vec<Violation> {
     simulate(async {
         let cluster = Cluster::form(plan()).await;
@@ -154,7 +154,7 @@ fn a_node_that_skips_an_entry_is_noticed() {
     );
 }
 
-/// R2. A follower hears that an entry is committed by others before its own disk has it.
+/// R2. A follower learns that an entry is committed before the follower has flushed the entry.
 fn follower_hears_of_a_commit_before_its_own_flush(mutation: Mutation) -> Vec<Violation> {
     simulate(async {
         let cluster = Cluster::form(plan()).await;
@@ -195,11 +195,11 @@ fn apply_is_never_ahead_of_the_own_log() {
     );
 }
 
-/// A node that reaches nobody for a while.
+/// A node is isolated for a while.
 fn isolated_node_comes_back(plan: Plan, prepare: impl FnOnce(&Cluster)) -> Vec<Violation> {
     simulate(async {
         let cluster = Cluster::form(plan).await;
-        // A node campaigns only once it has the entry that makes it a voter.
+        // A node campaigns only after receiving the entry that makes the node a voter.
         cluster.settle().await;
         prepare(&cluster);
         let (leader, [alone, others @ ..]) = roles(&cluster).await;
@@ -253,7 +253,7 @@ fn an_isolated_node_does_not_raise_its_term() {
     assert!(raised(&failures), "{failures:?}");
 }
 
-/// The answer of a forwarded write gets lost, and its client asks again.
+/// The answer to a forwarded write is lost, and the client retries.
 fn answer_is_lost_on_its_way(ids: Ids) -> Vec<Violation> {
     simulate(async {
         let cluster = Cluster::form(plan()).await;
@@ -290,12 +290,12 @@ fn a_write_that_is_asked_for_again_takes_effect_once() {
     );
 }
 
-/// The first attempt waits in the leader's queue when the second one finds it full.
+/// The first attempt waits in the leader's queue while the second attempt finds the queue full.
 fn queue_is_full_for_a_repetition(forgetful: bool) -> Vec<Violation> {
     simulate(async {
         let cluster = Cluster::form(plan()).await;
         let (leader, [door, ..]) = roles(&cluster).await;
-        // Nothing that the leader proposes gets through: its proposer waits, and its queue fills.
+        // No proposal of the leader gets through, so the proposer waits and the queue fills.
         NODES.for_each(|id| cluster.network.cut(leader.id, id));
         let write = |number, door, then, patience| {
             let cluster = cluster.clone();
@@ -331,7 +331,7 @@ fn a_refusal_says_nothing_about_an_earlier_attempt() {
     );
 }
 
-/// Two writes, one after the other.
+/// Makes two writes, one after the other.
 fn two_writes(ids: Ids) -> Vec<Violation> {
     simulate(async {
         let cluster = Cluster::form(plan()).await;
@@ -361,7 +361,8 @@ fn a_request_id_that_is_used_twice_is_noticed() {
     );
 }
 
-/// openraft's issue 2080: the old leader reaches only a bridge, which hears it and the two others that could elect; the fifth is alone.
+/// openraft's issue 2080: the old leader reaches only a bridge node, which also reaches two other nodes. These three
+/// could elect a leader; the fifth node is isolated.
 fn old_leader_reaches_only_a_bridge(probe: bool) -> Vec<Violation> {
     simulate(async {
         let mut plan = plan();
@@ -406,8 +407,8 @@ fn a_majority_behind_a_bridge_elects() {
     );
 }
 
-/// A follower with a slow disk gets a snapshot of entries that it knows to be committed. Returns
-/// whether it has applied, and so flushed, them when it answers.
+/// A follower with a slow disk gets a snapshot of entries that are known to be committed. Returns whether the follower
+/// has applied, and so flushed, the entries before answering.
 fn follower_answers_a_needless_snapshot(waits: bool) -> bool {
     simulate(async {
         let cluster = Cluster::form(plan()).await;

@@ -1,5 +1,5 @@
-//! The network between simulated nodes: every message is encoded as for the real one, takes its time, may be lost, and is answered
-//! by whoever lives at its address when it arrives.
+//! The simulated network. Every message is encoded as in production, is delayed, may be lost, and is answered by the
+//! node that runs at the address on arrival.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,25 +37,25 @@ use crate::{
 
 type Rpc = RPCError<TypeConfig>;
 
-/// All wires. Clones are one network.
+/// All links between the nodes. Clones share one network.
 #[derive(Clone)]
 pub(crate) struct Network(Arc<Mutex<Wires>>);
 
 struct Wires {
     seed: u64,
     nodes: BTreeMap<u64, Arc<Node>>,
-    /// From, to: nothing passes in this direction.
+    /// The directions (from, to) in which nothing passes.
     cut: BTreeSet<(u64, u64)>,
     delay: Range<Duration>,
     loss_percent: u64,
     dice: BTreeMap<(u64, u64), SeededRandom>,
-    /// The mutant: peers' pre-votes are not asked for but taken as granted, as openraft does without an implementation.
+    /// The mutant: counts every pre-vote as granted without asking, as openraft's default does.
     grants_pre_votes: bool,
 }
 
 /// Why there is no answer.
 enum Gone {
-    /// A message is lost: the caller will wait in vain.
+    /// A message is lost, so the caller waits in vain.
     Silence,
     Refused(&'static str),
 }
@@ -95,7 +95,7 @@ impl Network {
         self.0.lock().cut.insert((from, to));
     }
 
-    /// Cuts both directions between every two that are not in one group.
+    /// Cuts both directions between any two nodes that share no group.
     pub(crate) fn partition(&self, groups: &[&[u64]]) {
         let together = |a: u64, b: u64| {
             groups
@@ -127,7 +127,7 @@ impl Network {
         self.0.lock().grants_pre_votes = true;
     }
 
-    /// Whether a message arrives; returns when it does.
+    /// Waits for a message's delay, and returns whether the message arrives.
     async fn travel(&self, from: u64, to: u64) -> bool {
         let (delay, lost) = {
             let mut wires = self.0.lock();
@@ -142,8 +142,8 @@ impl Network {
         !lost && !self.0.lock().cut.contains(&(from, to))
     }
 
-    /// Sends `request`, lets `serve` answer it in a task of the node at `to`, and brings the answer back. A caller that gives up
-    /// stops nothing of this.
+    /// Sends `request`, runs `serve` in a task of node `to`, and carries the answer back. The exchange goes on even if
+    /// the caller gives up.
     fn round<Q, A, F>(
         &self,
         from: u64,
@@ -183,7 +183,7 @@ impl Network {
         Round(told)
     }
 
-    /// A client's write at a follower goes to the leader; `None` = no answer.
+    /// Forwards a client's write from a follower to the leader; `None` = the connection failed.
     pub(crate) async fn forward(
         &self,
         from: u64,
@@ -201,13 +201,13 @@ impl Network {
 
 struct Round<A>(oneshot::Receiver<Result<A, Gone>>);
 
-/// Makes wires for one node.
+/// openraft's network factory for one node.
 pub(crate) struct Dialer {
     pub(crate) network: Network,
     pub(crate) from: u64,
 }
 
-/// One wire from one node to another.
+/// openraft's client from one node to another.
 pub(crate) struct Wire {
     network: Network,
     from: u64,
@@ -268,7 +268,7 @@ fn malformed(e: convert::Malformed) -> Rpc {
     NetworkError::from_string(e).into()
 }
 
-/// What openraft answered, if it still runs.
+/// openraft's answer; `None` if openraft has ended.
 fn answered<T>(result: Result<T, RaftError<TypeConfig>>) -> Option<T> {
     result.ok()
 }
@@ -374,7 +374,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         convert::transfer_response_from(&answer).map_err(malformed)
     }
 
-    /// The file itself is not sent: the receiver reads it.
+    /// Sends only the header; the receiver reads the sender's file directly.
     async fn full_snapshot(
         &mut self,
         vote: Vote,

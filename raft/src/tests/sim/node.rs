@@ -1,4 +1,5 @@
-//! One life of a node: openraft, the log store, the machine with its `state.db` and the proposer, as `core` puts them together.
+//! A simulated node from start to stop: openraft, the log store, the state machine and the proposer,
+//! assembled as in `core`.
 
 use std::{
     io,
@@ -28,7 +29,7 @@ use crate::{
     type_config::Metrics,
 };
 
-/// What a life is made of.
+/// The parts from which a node starts.
 pub(crate) struct Parts {
     pub(crate) id: u64,
     pub(crate) host: Arc<Host>,
@@ -39,12 +40,12 @@ pub(crate) struct Parts {
     pub(crate) mutation: Mutation,
 }
 
-/// What is broken in the machine of a node, to see that it is noticed.
+/// A deliberate fault in a node's state machine, which the checker must detect.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) enum Mutation {
     #[default]
     None,
-    /// Apply does not wait for the own log (R2).
+    /// Apply does not wait for the node's log (R2).
     AppliesUnflushed,
     /// This entry is not applied.
     Skips { index: u64 },
@@ -58,7 +59,7 @@ pub(crate) struct Node {
     pub(crate) snapshots: Arc<Snapshots>,
     proposer: Proposer,
     network: Network,
-    /// Why its part in consensus is over.
+    /// The reason why the node's consensus has stopped.
     ended: Mutex<Option<String>>,
 }
 
@@ -130,7 +131,7 @@ impl Node {
         self.ended.lock().clone()
     }
 
-    /// One attempt at a client's write; `None` = nothing was proposed.
+    /// Makes one attempt at a client's write; `None` = nothing was proposed.
     pub(crate) async fn execute(&self, request: Request) -> Option<Outcome> {
         match self.metrics().current_leader? {
             leader if leader == self.id => decided(self.proposer.execute(request).await),
@@ -165,7 +166,7 @@ impl Node {
     }
 }
 
-/// The answer when none came.
+/// The outcome of an attempt without an answer.
 pub(crate) fn unknown() -> Outcome {
     Outcome::Unknown(quorumsql_store::command::Rejection::read_only("no answer"))
 }

@@ -1,5 +1,5 @@
-//! Tokio as openraft's runtime, with two additions for tasks of a simulated host: seeded random numbers, and a death that stops all
-//! of them at once. Every other test of this crate gets plain tokio.
+//! Tokio as openraft's runtime, with two additions for the tasks of a simulated host: seeded random numbers, and a kill
+//! that stops all tasks at once. All other tests of this crate get plain tokio.
 
 use std::{
     future::Future,
@@ -25,7 +25,7 @@ tokio::task_local! {
     static HOST: Arc<Host>;
 }
 
-/// One life of a simulated process: everything that it runs dies with it.
+/// A simulated process from start to stop. Killing the host aborts all of the host's tasks.
 pub(crate) struct Host {
     dice: SeededRandom,
     dead: AtomicBool,
@@ -41,7 +41,7 @@ impl Host {
         })
     }
 
-    /// Runs a task that belongs to this host, as do those that it spawns through openraft.
+    /// Spawns a task on this host. Tasks that the task spawns through openraft belong to the host too.
     pub(crate) fn spawn<T: Send + 'static>(
         self: &Arc<Self>,
         task: impl Future<Output = T> + Send + 'static,
@@ -58,7 +58,7 @@ impl Host {
         handle
     }
 
-    /// As kill -9: no task of this host takes another step.
+    /// Stops the host like kill -9: no task takes another step.
     pub(crate) fn kill(&self) {
         self.dead.store(true, Ordering::Relaxed);
         self.tasks.lock().drain(..).for_each(|task| task.abort());
@@ -71,7 +71,6 @@ pub(crate) fn blocking_pause() -> Option<Duration> {
         .ok()
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
 

@@ -22,11 +22,11 @@ use super::{
     faults,
 };
 
-/// Simulated time of faults, a seed.
+/// The simulated time during which faults happen, for each seed.
 const FAULTS_MS: u64 = 12_000;
 const CLIENTS: u64 = 4;
 
-/// `QUORUMSQL_SIM_SEEDS` takes another number of seeds, `QUORUMSQL_SIM_SEED` one.
+/// `QUORUMSQL_SIM_SEEDS` sets the number of seeds, and `QUORUMSQL_SIM_SEED` runs a single seed.
 #[test]
 fn nothing_acknowledged_is_lost_under_random_faults() {
     let number = |name: &str| {
@@ -85,7 +85,8 @@ fn one_seed_has_one_history() {
     assert_ne!(first.events(), run(6, ms(1000)).events());
 }
 
-/// One seed: clients write while faults happen, then all is repaired, and everything must be there.
+/// Runs one seed: clients write during faults, then all faults are repaired and the result is
+/// checked.
 fn run(seed: u64, duration: Duration) -> Arc<Journal> {
     simulate(async {
         let cluster = Cluster::form(Plan::new(seed)).await;

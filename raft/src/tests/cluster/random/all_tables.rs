@@ -1,5 +1,6 @@
-//! Random transactions and rollbacks over every table of the schema, across a snapshot and a restart. A transaction commits what it
-//! has seen, a rollback gives the rows of its revision, and all nodes have the same file.
+//! Random transactions and rollbacks over every table of the schema, across a snapshot and a restart. A transaction
+//! must commit exactly the rows of its draft, a rollback must restore the rows of the revision, and all nodes must have
+//! the same file.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ impl Generator {
         &items[self.0.below(items.len())]
     }
 
-    /// One of few values, so that keys collide, or a literal of the column's own CHECK and DEFAULT.
+    /// Picks a value from a small set, so that keys collide, or a literal from the column's CHECK and DEFAULT.
     fn value(&mut self, column: &ColumnDescription) -> String {
         let texts = column
             .clause
@@ -126,7 +127,7 @@ struct Run {
 }
 
 impl Run {
-    /// Commits what `write` does through a random node. Returns the revision after it.
+    /// Commits the changes of `write` through a random node, and returns the resulting revision.
     async fn transaction(
         &mut self,
         nodes: &[Node],
@@ -180,7 +181,7 @@ impl Run {
         for _ in 0..3 {
             self.transaction(nodes, |dice, draft| {
                 for table in &Schema::newest().tables {
-                    // Many are refused, and must leave no trace.
+                    // Many statements are refused, and must leave no trace.
                     let _ = draft.execute(&sql(dice.change(table)));
                     if dice.below(4) == 0 {
                         let _ = draft.execute(&dice.copy());
@@ -214,7 +215,7 @@ impl Run {
     }
 }
 
-/// Loads rows into every table that takes them. The others have theirs from the start.
+/// Loads rows into every table that accepts inserts. The other tables have rows from the start.
 fn fill(dice: &mut Generator, draft: &mut Draft) {
     let schema = Schema::newest();
     for table in schema
@@ -255,7 +256,7 @@ async fn random_transactions_and_rollbacks_over_all_tables() {
         revisions: BTreeMap::new(),
     };
     let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
-    // This gives proxysql_servers a row.
+    // This override gives proxysql_servers a row.
     let port = Op::NodeOverride {
         node_id: 1,
         name: "admin-mysql_ifaces".into(),
@@ -275,7 +276,7 @@ async fn random_transactions_and_rollbacks_over_all_tables() {
     snapshot_and_purge(&nodes).await;
     absent.start().await;
     nodes.push(absent);
-    // Through the node whose history came with the snapshot.
+    // Rolls back through the node that received its history in the snapshot.
     run.roll_back(&nodes[2..], filled).await;
     run.round(&nodes).await;
     assert_equal_files(&nodes, seed).await;

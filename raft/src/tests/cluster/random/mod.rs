@@ -1,5 +1,5 @@
-//! Any sequence of admin statements through any nodes leaves every node with the same file, and the same tables as one node that
-//! executes them in the order of their commits: also after a node was restarted, and after one got a snapshot.
+//! Random admin statements through random nodes must leave the same file on every node, and the same tables as on a
+//! single node that executes the statements in commit order. Restarts and snapshots come in between.
 
 mod all_tables;
 
@@ -38,7 +38,7 @@ impl Generator {
         }
     }
 
-    /// Valid or not: refusals are part of the game.
+    /// A random statement, which may be invalid.
     fn statement(&mut self) -> (String, Vec<Value>) {
         let (n, m) = (self.below(6), self.below(6));
         let layer = self.0.of(&["", "", "disk.", "main."]);
@@ -115,7 +115,7 @@ impl Generator {
     }
 }
 
-/// What was asked, by the number that is its request's client id.
+/// The submitted operations, indexed by the number in the request's client id.
 #[derive(Default)]
 struct Asked {
     next: AtomicU64,
@@ -138,7 +138,8 @@ impl Asked {
         }
     }
 
-    /// Everything that reached the log, in its order: each request has a client of its own, and nodes remember the last request of each.
+    /// The operations that reached the log, in log order. Each request has its own client id, and nodes remember each
+    /// client's last request.
     fn in_commit_order(&self, connection: &Connection) -> Vec<Op> {
         let sql = r#"SELECT client_id FROM request_ids WHERE substr(client_id, 1, 8) = x'eeeeeeeeeeeeeeee' ORDER BY "index""#;
         let mut statement = connection.prepare(sql).unwrap();
@@ -152,7 +153,7 @@ impl Asked {
     }
 }
 
-/// `count` statements through `nodes`, three at a time.
+/// Runs `count` statements through `nodes`, three at a time.
 async fn run(nodes: &[Node], asked: &Asked, dice: &mut Generator, count: usize) {
     for _ in 0..count / 3 {
         let together = (0..3).map(|_| {
@@ -231,7 +232,7 @@ fn tables(connection: &Connection) -> Vec<String> {
     all
 }
 
-/// The same file everywhere at the same index; a tick may come in between.
+/// Asserts that all nodes have the same file at the same index. Retries, because a tick may come between two reads.
 async fn assert_equal_files(nodes: &[Node], seed: u64) {
     let begin = Instant::now();
     loop {
@@ -260,7 +261,7 @@ async fn assert_equal_files(nodes: &[Node], seed: u64) {
     }
 }
 
-/// Cuts the log of every node up to a snapshot of what is applied.
+/// Takes a snapshot on every node, and purges all applied entries.
 async fn snapshot_and_purge(nodes: &[Node]) {
     for node in nodes {
         let core = node.on().core().clone();
@@ -296,7 +297,7 @@ async fn one_seed(seed: u64, log_store: LogStoreKind) {
     run(&nodes, &asked, &mut dice, 60).await;
     assert_equal_files(&nodes, seed).await;
 
-    // One is away while the others go on and cut their logs: it comes back by a snapshot.
+    // A node is down while the others go on and purge their logs, so the node needs a snapshot.
     let away = dice.0.below(3);
     let mut absent = nodes.remove(away);
     absent.kill();
@@ -313,7 +314,7 @@ async fn one_seed(seed: u64, log_store: LogStoreKind) {
     run(&nodes, &asked, &mut dice, 45).await;
     assert_equal_files(&nodes, seed).await;
 
-    // Another is restarted and reads its own log again.
+    // Another node is restarted and reads its own log again.
     let again = dice.0.below(2);
     nodes[again].kill();
     nodes[again].start().await;
