@@ -5,6 +5,7 @@ use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::functions::{ClientFacts, register};
 use quorumsql_sql::lexer::{Kind, Token, tokens};
 use quorumsql_store::tables::Schema;
+use quorumsql_wire::sql::quote;
 use rusqlite::Connection;
 
 use super::tables::{TableSchema, virtual_tables};
@@ -112,10 +113,8 @@ impl<'a> Rewriter<'a> {
         else {
             return false;
         };
-        let literal = value(token.text).map_or_else(
-            || "NULL".to_owned(),
-            |text| format!("'{}'", text.replace('\'', "''")),
-        );
+        let literal =
+            value(token.text).map_or_else(|| "NULL".to_owned(), |text| quote::string(&text));
         self.variables += 1;
         self.unknown += usize::from(literal == "NULL");
         let before = self.at.checked_sub(1).and_then(|at| self.found.get(at));
@@ -124,7 +123,7 @@ impl<'a> Rewriter<'a> {
             next.is_sign(',') || next.is_sign(';') || next.is("LIMIT") || next.is("FROM")
         });
         let name = if starts && ends {
-            format!(" AS \"{}\"", token.text.replace('"', "\"\""))
+            format!(" AS {}", quote::pgsql_identifier(token.text))
         } else {
             String::new()
         };
@@ -360,11 +359,8 @@ pub(crate) fn with_parameters(sql: &str, mut value: impl FnMut(usize) -> String)
             _ if token.text == "?" => count,
             _ => continue,
         };
-        out.push_str(&format!(
-            "{}'{}'",
-            &sql[copied..token.start],
-            value(position).replace('\'', "''")
-        ));
+        out.push_str(&sql[copied..token.start]);
+        out.push_str(&quote::string(&value(position)));
         (copied, count) = (token.end(), count + 1);
         if count == MAX_COMMAND_PARAMETERS {
             break;

@@ -178,6 +178,8 @@ fn unavailable(command: &str, advice: &str) -> Command {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_wire::sql::quote;
+
     use super::*;
 
     #[test]
@@ -231,7 +233,7 @@ mod tests {
     fn any_quoted_name_is_read_back_or_refused() {
         bolero::check!().with_type::<String>().for_each(|name| {
             let _ = parse(&format!("PAUSE {name}"), true);
-            match parse(&format!("pause \"{}\";", name.replace('"', "\"\"")), false) {
+            match parse(&format!("pause {};", quote::pgsql_identifier(name)), false) {
                 Some(Command::Pgbouncer(read)) => {
                     assert_eq!(read, ConsoleCommand::Pause(Some(name.clone())))
                 }

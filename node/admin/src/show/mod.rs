@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::{Face, Rows};
 use quorumsql_store::tables::is_secret_variable;
+use quorumsql_wire::sql::quote;
 use rusqlite::Connection;
 use rusqlite::types::Value;
 
@@ -143,15 +144,15 @@ impl<'a> Listing<'a> {
         let condition = match filter {
             ShowFilter::None => String::new(),
             ShowFilter::Like(pattern) => format!(
-                "WHERE \"{}\" LIKE '{}' ESCAPE '\\'",
-                columns[0],
-                pattern.replace('\'', "''")
+                "WHERE {} LIKE {} ESCAPE '\\'",
+                quote::pgsql_identifier(columns[0]),
+                quote::string(pattern)
             ),
             ShowFilter::Where(condition) => format!("WHERE {condition}"),
         };
         let list = columns
             .iter()
-            .map(|name| format!("\"{name}\""))
+            .map(|name| quote::pgsql_identifier(name))
             .collect::<Vec<_>>()
             .join(", ");
         let alias = if columns == NAME_AND_VALUE {

@@ -3,6 +3,7 @@
 use quorumsql_sql::Rows;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_store::tables::Schema;
+use quorumsql_wire::sql::quote;
 use rusqlite::Connection;
 use rusqlite::types::Value;
 
@@ -137,8 +138,8 @@ pub(super) fn fields(
         return Err(EngineError::Sql("Table does not exist".into()));
     }
     let sql = format!(
-        "SELECT name, 'varchar(255)', iif(\"notnull\", 'NO', 'YES'), iif(pk, 'PRI', ''), dflt_value, '' FROM pragma_table_info('{}')",
-        table.replace('\'', "''")
+        "SELECT name, 'varchar(255)', iif(\"notnull\", 'NO', 'YES'), iif(pk, 'PRI', ''), dflt_value, '' FROM pragma_table_info({})",
+        quote::string(table)
     );
     let found = run(context, connection, template, sql)?;
     Ok(Rows::text(

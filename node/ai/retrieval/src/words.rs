@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use quorumsql_wire::sql::quote;
 use rusqlite::Connection;
 
 /// The FTS5 tokenizer of a source that names none.
@@ -57,13 +58,13 @@ pub(crate) fn check_tokenizer(tokenizer: &str) -> Result<(), String> {
 /// Creates the FTS5 table. The table has external content instead of none: FTS5 needs the old text
 /// of a deleted row to keep the totals exact from which scores are computed.
 pub(crate) fn create_words(connection: &Connection, tokenizer: &str) -> rusqlite::Result<()> {
-    let tokenizer = match tokenizer {
-        "" => DEFAULT_TOKENIZER.into(),
-        other => other.replace('\'', "''"),
-    };
+    let tokenizer = quote::string(match tokenizer {
+        "" => DEFAULT_TOKENIZER,
+        other => other,
+    });
     connection.execute_batch(&format!(
         "CREATE VIRTUAL TABLE words USING fts5(title, body, content = 'chunk_texts',
-             content_rowid = 'id', tokenize = '{tokenizer}');
+             content_rowid = 'id', tokenize = {tokenizer});
          INSERT INTO words (words, rank) VALUES ('hashsize', {PENDING_BYTES})"
     ))
 }
