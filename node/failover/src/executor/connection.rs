@@ -1,5 +1,5 @@
-//! A connection of the executor: known session settings, rows by column name, and errors as clauses
-//! for the operator.
+//! A connection of the executor, with known session settings and with rows whose columns are read
+//! by name.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -11,16 +11,17 @@ use quorumsql_topology::promotion::{Lack, LackKind, Purpose};
 
 use super::error::{ExecutorError, error_code};
 
-/// The pause between two looks at something that a server is about to do.
+/// The pause between two polls while the executor waits for a server.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) struct Connection {
     probe: ProbeConnection,
-    /// The statement that overrides the account's and the server's defaults, until it has run.
+    /// The statement that overrides the account's and the server's defaults; `None` once it has
+    /// run.
     setup: Option<&'static str>,
 }
 
-/// Values by their names in lower case. NULL is absent.
+/// The values of a row, by column name in lower case. A NULL value is absent.
 #[derive(Clone, Default)]
 pub(super) struct Row(BTreeMap<String, String>);
 
@@ -70,7 +71,7 @@ impl Connection {
         })
     }
 
-    /// Runs a statement that may hold `password`. An error calls the statement `title`.
+    /// Runs a statement that may hold `password`. An error names the statement by `title`.
     pub(super) async fn execute_secret(
         &mut self,
         title: &str,
@@ -162,8 +163,8 @@ pub(super) fn unreachable_socket() -> Lack {
     )
 }
 
-/// The lack of a replica whose connection has `settings` that `replication_options` does not;
-/// `None` if the text is empty.
+/// The lack of a replica whose connection has `settings` that are missing from
+/// `replication_options`; `None` if `settings` is empty.
 pub(super) fn unlisted_settings(settings: &str) -> Option<Lack> {
     (!settings.is_empty()).then(|| {
         advisory(

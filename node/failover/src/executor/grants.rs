@@ -7,7 +7,8 @@ pub(super) const PGSQL_ROLES: [&str; 2] = ["pg_monitor", "pg_checkpoint"];
 
 pub(super) const PGSQL_PARAMETERS: [&str; 2] = ["primary_conninfo", "synchronous_standby_names"];
 
-/// The functions that the executor calls. It reads the WAL to recognise a torn record.
+/// The functions that the executor calls. Reading the WAL lets the executor recognise a torn
+/// record.
 pub(super) const PGSQL_FUNCTIONS: [&str; 3] = [
     "pg_reload_conf()",
     "pg_promote(boolean, integer)",
@@ -21,9 +22,9 @@ pub(super) const PGSQL_REWIND_FUNCTIONS: [&str; 3] = [
     "pg_read_binary_file(text)",
 ];
 
-/// The statements that give an existing account all that the executor needs. They are run on the
-/// writer, for PostgreSQL in the database `postgres`. MySQL's account is `user@'%'`, and
-/// the caller prints [`quorumsql_servers::advice::MYSQL_PREAMBLE`] first.
+/// The statements that give an existing account all privileges that the executor needs. The
+/// statements are run on the writer, for PostgreSQL in the database `postgres`. MySQL's account is
+/// `user@'%'`, and the caller prints [`quorumsql_servers::advice::MYSQL_PREAMBLE`] first.
 pub fn grants(protocol: Protocol, is_mariadb: bool, user: &str) -> Vec<String> {
     if protocol == Protocol::Mysql {
         let privileges = mysql_privileges(is_mariadb).join(", ");

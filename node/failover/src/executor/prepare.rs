@@ -1,5 +1,5 @@
-//! `FAILOVER PREPARE`: what each server lacks, as this node sees it. It needs no leader, and
-//! changes nothing.
+//! `FAILOVER PREPARE`: the grants and settings that each server is missing, as this node sees them.
+//! The command needs no leader, and changes nothing.
 
 use futures::future::join_all;
 use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
@@ -18,7 +18,7 @@ use super::pgsql::Pgsql;
 use super::server::{Login, Server as _};
 use super::sessions::within;
 
-/// How the executor logs in to `server` now.
+/// The executor's current login for `server`.
 pub(super) fn login(
     effective: &Effective,
     id: DomainId,
@@ -47,7 +47,7 @@ pub(super) fn login(
 /// The grants and settings that `server` lacks, read on a connection of the executor's `account`.
 ///
 /// # Errors
-/// The server does not answer a question.
+/// A query fails.
 pub async fn lacks(
     connection: ProbeConnection,
     server: ProbedServer,
@@ -70,12 +70,12 @@ async fn read_lacks(connection: ProbeConnection, login: Login) -> Result<Vec<Lac
         Protocol::Mysql => Mysql::new(connection, login).lacks().await?,
         Protocol::Pgsql => Pgsql::new(connection, login).lacks().await?,
     };
-    // The rehearsal names an optional grant while something needs it.
+    // Only the rehearsal names an optional grant, and only while a problem needs the grant.
     lacks.retain(|lack| !matches!(lack.kind, LackKind::Optional(_)));
     Ok(lacks)
 }
 
-/// The rows of the answer.
+/// The rows of the answer to `FAILOVER PREPARE`.
 pub(crate) async fn problems(
     dataplane: &DataPlane,
     effective: &Effective,
@@ -132,8 +132,8 @@ pub(crate) async fn problems(
         .map_err(|_| "the check has failed; see this node's log".into())
 }
 
-/// Problems with their remedies. The holder ends the account's other sessions when it connects, so
-/// there is a second try.
+/// The problems of one server, with their remedies. The check gets a second try, because the
+/// leader's executor ends the account's other sessions when it connects.
 async fn of_server(
     connector: &ProbeConnector,
     login: &Login,

@@ -1,10 +1,12 @@
-//! Ends the sessions that hold up a replica, once writes have waited for the timeout.
+//! Ends the sessions that block a replica, once writes have waited for the timeout.
 //!
 //! Servers seldom say which session is in the way, so an inspection lists suspects, the likeliest
-//! first. The executor ends one, looks again, and doubles the number each time. The log names the
-//! sessions before they are ended, so the history is complete even if the holder dies.
+//! first. The executor ends one session, inspects again, and doubles the number each time. The Raft
+//! log names the sessions before they are ended, so the history is complete even if the leader
+//! dies.
 //!
-//! The invariant needs no argument here: a session on a replica has no commit that waits.
+//! Ending a session cannot lose an acknowledged write, because a session on a replica has no
+//! waiting commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +28,7 @@ const MAX_NAMED: usize = 3;
 /// Why a replica applies nothing, or cannot be stopped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Hold {
-    /// A person has paused PostgreSQL's replay. The executor never resumes replay.
+    /// An operator has paused PostgreSQL's replay. The executor never resumes replay.
     Paused,
     /// Replication waits for one of these sessions. The list is empty if the executor sees none.
     Blocked(Vec<Blocker>),
@@ -39,7 +41,7 @@ pub struct Blocker {
     pub id: u64,
     /// `user@host`.
     pub account: String,
-    /// Rises through the list. Sessions of equal rank are ended together.
+    /// The order of suspicion, rising through the list. Sessions of equal rank are ended together.
     pub rank: usize,
     /// False if even the optional grant does not let the executor end the session.
     pub may_end: bool,
@@ -74,7 +76,7 @@ pub(super) fn end(situation: &Situation<'_>, memory: &Memory, waited: Duration) 
     })
 }
 
-/// What holds up the replicas and takes an operator, each after a semicolon.
+/// The blockers that need an operator, as clauses that each begin with a semicolon.
 pub(super) fn clauses(situation: &Situation<'_>, memory: &Memory) -> String {
     let clause = |(server, own): (&ServerAddress, &Inspection)| {
         let unseen = || {
@@ -88,8 +90,8 @@ pub(super) fn clauses(situation: &Situation<'_>, memory: &Memory) -> String {
     needed(situation).filter_map(clause).collect()
 }
 
-/// The grant that would show whether a session causes a replica's backlog. Without it, MySQL and
-/// MariaDB do not show what their parallel appliers wait for.
+/// The grant that would show whether a session causes a replica's backlog. Without the grant, MySQL
+/// and MariaDB hide the waits of their parallel appliers.
 pub(super) fn grant_to_see<'a>(
     situation: &Situation<'_>,
     replica: &'a Inspection,
@@ -99,7 +101,7 @@ pub(super) fn grant_to_see<'a>(
     (is_unexplained && !situation.is_pgsql()).then_some(&lack.remedy)
 }
 
-/// The problem and its remedy, if a replica has a hold that the executor cannot lift.
+/// The problem and its remedy, if the executor cannot unblock a replica.
 pub(super) fn obstacle(
     replica: &Inspection,
     ended: Option<&BTreeSet<u64>>,
@@ -132,7 +134,8 @@ fn needed<'a>(
 ) -> impl Iterator<Item = (&'a ServerAddress, &'a Inspection)> {
     let promotion = situation.promotion();
     situation.answers().filter(move |(server, own)| {
-        // A target of MySQL or MariaDB is writable before its barrier meets a backup's lock.
+        // On MySQL and MariaDB, the target is already writable when its barrier meets a backup's
+        // lock.
         let is_target = promotion.target.as_ref() == Some(server) && !promotion.goes_back();
         let is_replica = !own.is_writable && promotion.old_writer.as_ref() != Some(server);
         let could_confirm =
@@ -157,7 +160,7 @@ fn next_batch<'a>(replica: &'a Inspection, ended: Option<&BTreeSet<u64>>) -> Vec
         .collect()
 }
 
-/// `session 7 of app@10.0.0.1, session 9 of backup@localhost`.
+/// Formats `session 7 of app@10.0.0.1, session 9 of backup@localhost`.
 fn names(sessions: &[&Blocker]) -> String {
     let name = |session: &&Blocker| format!("session {} of {}", session.id, session.account);
     sessions.iter().map(name).collect::<Vec<_>>().join(", ")

@@ -1,5 +1,6 @@
-//! The settings of a replica's connection that a promotion would drop. `CHANGE REPLICATION SOURCE`
-//! keeps those that it does not name, but a former primary has only `replication_options`.
+//! Finds the settings of a replica's connection that a promotion would drop.
+//! `CHANGE REPLICATION SOURCE` keeps the settings that it does not name, but a former primary has
+//! only `replication_options`.
 
 use quorumsql_config::Protocol;
 use quorumsql_topology::promotion::{Lack, replication_options};
@@ -34,7 +35,7 @@ const TEXTS: [(&str, &str); 11] = [
 ];
 
 /// The settings of `channel` that the domain's `options` lack or contradict. A former primary gets
-/// the switches `defaults` unless `options` names them.
+/// the switches in `defaults`, unless `options` overrides them.
 pub(super) fn unlisted(
     channel: &Channel,
     options: &str,

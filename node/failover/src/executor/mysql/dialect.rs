@@ -9,7 +9,7 @@ pub(super) enum Dialect {
     Mariadb,
 }
 
-/// MySQL's words and MariaDB's.
+/// Pairs of a MySQL word and the MariaDB word for the same thing.
 const WORDS: [(&str, &str); 2] = [("source", "master"), ("replica", "slave")];
 
 /// The session settings of both products, followed by `$own`.
@@ -50,7 +50,7 @@ impl Dialect {
         }
     }
 
-    /// The most bytes of a replica's password.
+    /// The longest password that a replica can use, in bytes.
     pub(super) fn max_password(self) -> usize {
         match self {
             Self::Mysql => 32,
@@ -66,8 +66,8 @@ impl Dialect {
         }
     }
 
-    /// The statement that names a replica's source. Only a replica with both threads stopped
-    /// accepts `turns_on_gtids`.
+    /// The statement that sets a replica's source. Only a replica with both threads stopped accepts
+    /// `turns_on_gtids`.
     pub(super) fn change_source(
         self,
         source: &ServerAddress,

@@ -15,8 +15,8 @@ pub(super) const SOURCE_FLAG: &str = "rpl_semi_sync_source_enabled";
 pub(super) const REPLICA_FLAG: &str = "rpl_semi_sync_replica_enabled";
 pub(super) const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
 
-/// The values with which commits wait for one replica, for ever, before they are visible. MariaDB
-/// has no count of replicas.
+/// The settings with which a commit waits for one replica, without a timeout, before the commit is
+/// visible. MariaDB has no setting for the number of replicas.
 pub(super) const PROTECTING: [(&str, &str); 4] = [
     (TIMEOUT, FOR_EVER),
     ("rpl_semi_sync_source_wait_point", "AFTER_SYNC"),
@@ -24,13 +24,13 @@ pub(super) const PROTECTING: [(&str, &str); 4] = [
     ("rpl_semi_sync_source_wait_for_replica_count", "1"),
 ];
 
-/// Global variables by their names in MySQL's words.
+/// Global variables, under MySQL's names.
 pub(super) struct Variables {
     pub(super) values: Row,
     origins: Row,
 }
 
-/// The counters of semi-synchronous replication, by their names in MySQL's words.
+/// The status counters of semi-synchronous replication, under MySQL's names.
 pub(super) struct Status(Row);
 
 /// A row of `SHOW REPLICA STATUS`, with columns in MySQL's words.
@@ -49,12 +49,13 @@ impl Variables {
         matches!(self.origins.text(name), "SQL" | "DYNAMIC")
     }
 
-    /// Later versions of MariaDB have several values of `read_only` that mean on.
+    /// Compares with `OFF`, because later versions of MariaDB have several values of `read_only`
+    /// that mean on.
     pub(super) fn is_writable(&self) -> bool {
         self.values.text("read_only") == "OFF"
     }
 
-    /// Whether the replica's flag is on, and has been set since the start of the process.
+    /// Whether the replica's semi-sync flag is on, and SQL has set it since the process started.
     pub(super) fn has_flag(&self) -> bool {
         self.values.is_on(REPLICA_FLAG) && self.is_set_by_sql(REPLICA_FLAG)
     }
@@ -104,7 +105,7 @@ impl Channel {
         self.0.is_on("auto_position") || self.0.get("using_gtid").is_some_and(|mode| mode != "No")
     }
 
-    /// The name of a further source; empty for the default one.
+    /// The name of an additional channel; empty for the default channel.
     pub(super) fn name(&self) -> &str {
         (self.0.get("channel_name")).unwrap_or_else(|| self.0.text("connection_name"))
     }
@@ -191,7 +192,8 @@ impl Mysql {
         Ok((self.connection.rows(sql).await?.iter().map(channel)).collect())
     }
 
-    /// The replica's only source. No operation is safe on a server that has further ones.
+    /// The replica's only channel. Fails on a server with additional channels, where no operation
+    /// is safe.
     pub(super) async fn channel(&mut self) -> Result<Option<Channel>, ExecutorError> {
         let mut channels = self.channels().await?;
         match channels.iter().find(|channel| !channel.name().is_empty()) {
@@ -203,7 +205,8 @@ impl Mysql {
         }
     }
 
-    /// Neither product counts a transaction as received before its last event has arrived.
+    /// Reads the server's positions. Neither product counts a transaction as received before its
+    /// last event has arrived.
     pub(super) async fn positions(
         &mut self,
         channel: Option<&Channel>,
@@ -214,8 +217,9 @@ impl Mysql {
                 @@global.gtid_slave_pos AS replicated, @@global.gtid_binlog_state AS state";
             return mariadb_positions(&self.connection.row(sql).await?, column("gtid_io_pos"));
         }
-        // A commit that waits for a replica owns its GTID, and is read first because it moves on to
-        // gtid_executed. An applier also owns a transaction of which it has only a part.
+        // A commit that waits for a replica owns its GTID. gtid_owned is read first, because the
+        // GTID later moves to gtid_executed. A running applier is left out, because it also owns
+        // transactions that have arrived only in part.
         let owned = if channel.is_some_and(Channel::sql_runs) {
             "''"
         } else {
@@ -238,7 +242,7 @@ impl Mysql {
     }
 
     pub(super) async fn inspection(&mut self) -> Result<Inspection, ExecutorError> {
-        // The positions are read last, so those of a read-only or revoked server are final.
+        // The positions are read last, so that they are final for a read-only or revoked server.
         let variables = self.variables(&["server_uuid"]).await?;
         let status = self.status().await?;
         let channel = self.channel().await?;
@@ -263,7 +267,7 @@ fn inspection(
     let has_started_as_replica = status.0.text("rpl_status") != "AUTH_MASTER"
         || (variables.values.is_on(REPLICA_FLAG) && !variables.has_flag());
     let backlog = channel.map_or(Backlog::Applied, |one| one.backlog(&positions, dialect));
-    // Revoking includes the start of an SQL thread that has work left.
+    // A replica counts as revoked only once an SQL thread with work left has been started.
     let is_cut_off = channel
         .is_none_or(|one| !one.io_runs() && (one.sql_runs() || backlog != Backlog::Applying));
     Inspection {
@@ -290,22 +294,22 @@ fn inspection(
     }
 }
 
-/// One column of a list of variables.
+/// Collects one column of a list of variables, by variable name.
 fn by_name(rows: &[Row], column: &str) -> Row {
     let entries = rows.iter();
     (entries.map(|row| (common_name(row.text("variable_name")), row.text(column)))).collect()
 }
 
-/// A replica that was restored from a backup has its position only in `gtid_slave_pos`, and a
-/// former writer only in its binary log.
+/// Combines MariaDB's position variables. A replica that was restored from a backup has its
+/// position only in `gtid_slave_pos`, and a former writer only in its binary log.
 fn mariadb_positions(row: &Row, fetched: &str) -> Result<Positions, ExecutorError> {
     let (logged, replicated) = (row.required("logged")?, row.required("replicated")?);
     let by_domain = |domain, _| (domain, 0);
     let applied = latest(&[logged, replicated], by_domain)?;
     let history = [row.required("state")?, &applied];
     let history = Position::GtidList(latest(&history, |domain, server| (domain, server))?);
-    // An errant transaction takes the next number of its domain, and must not hide a fetched one
-    // with the same number or a lower one: the replica may have confirmed that.
+    // An errant transaction takes the next number of its domain. It must not hide a fetched
+    // transaction with the same or a lower number, which the replica may have confirmed.
     let is_pending = |gtid: &&str| !history.includes(&Position::GtidList((*gtid).into()));
     let pending: Vec<_> = fetched
         .split(',')

@@ -1,4 +1,4 @@
-//! The changes of a MySQL or MariaDB server.
+//! The operations that change a MySQL or MariaDB server.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,7 +13,8 @@ use super::{FOR_EVER, Mysql};
 use crate::executor::connection::pause;
 use crate::executor::error::ExecutorError;
 
-/// How long a promotion tries to get rid of a partial transaction with the help of one acker.
+/// How long a promotion tries to roll back a partial transaction with the help of one synchronous
+/// replica.
 const ROLLBACK_PATIENCE: Duration = Duration::from_millis(700);
 
 impl Mysql {
@@ -29,7 +30,8 @@ impl Mysql {
 
     async fn stop_io_thread(&mut self) -> Result<(), ExecutorError> {
         if self.dialect == Dialect::Mariadb {
-            // The thread says goodbye on a new connection, which a silent source holds up.
+            // A stopping IO thread opens a new connection to its source, and a silent source would
+            // hold that up.
             (self.set(&[("rpl_semi_sync_replica_kill_conn_timeout", "1")])).await?;
         }
         self.connection.execute("STOP REPLICA IO_THREAD").await
@@ -50,13 +52,14 @@ impl Mysql {
         .await
     }
 
-    /// Never ends semi-sync to get on: the clients of waiting commits would hear success.
+    /// Makes the server read-only. Semi-sync is never turned off to speed this up, because the
+    /// clients of waiting commits would then be told of success.
     pub(super) async fn stop_writes(&mut self) -> Result<(), ExecutorError> {
         let variable = match self.dialect {
             Dialect::Mysql => "super_read_only",
             Dialect::Mariadb => "read_only",
         };
-        // A commit that waits makes this fail after lock_wait_timeout, unless the server is
+        // A waiting commit makes this statement fail after lock_wait_timeout, unless the server is
         // read-only already.
         let result = self.set(&[(variable, "1")]).await;
         if self.status().await?.commits_wait() {
@@ -101,7 +104,8 @@ impl Mysql {
         }
     }
 
-    /// Sets the timeout in either case: an inspection knows a restart by its absence.
+    /// Turns the wait for a replica on or off. The timeout is set in both cases, because an
+    /// inspection recognises a restart by the missing timeout.
     pub(super) async fn require(&mut self, waits: bool) -> Result<(), ExecutorError> {
         let mut variables = PROTECTING.to_vec();
         if self.dialect == Dialect::Mariadb {
@@ -121,7 +125,7 @@ impl Mysql {
         &mut self,
         ackers: Option<&BTreeSet<ServerAddress>>,
     ) -> Result<(), ExecutorError> {
-        // From here on, an inspection knows a restart.
+        // From here on, an inspection can recognise a restart.
         self.set(&[(TIMEOUT, FOR_EVER)]).await?;
         if let Some(channel) = self.channel().await? {
             if self.dialect == Dialect::Mysql && channel.sql_runs() {
@@ -138,9 +142,9 @@ impl Mysql {
         self.set(&[("read_only", "0")]).await
     }
 
-    /// MySQL's `STOP REPLICA` waits a minute for the rest of a transaction that was cut off (bug
-    /// 96400). The applier rolls such a transaction back as soon as any source greets it. An acker
-    /// can be that source, because it has nothing that this server lacks.
+    /// Rolls back a transaction that arrived only in part. MySQL's `STOP REPLICA` would wait a
+    /// minute for the rest (bug 96400), but the applier rolls back as soon as any source greets it.
+    /// A synchronous replica can be that source, because it has nothing that this server lacks.
     async fn roll_back_partial_transaction(
         &mut self,
         acker: &ServerAddress,
@@ -180,7 +184,7 @@ impl Mysql {
             return self.set(&[(SOURCE_FLAG, "0")]).await;
         }
         if is_acker {
-            // The relay log of an acker may hold the only copy of acknowledged writes.
+            // The relay log of a synchronous replica may hold the only copy of acknowledged writes.
             self.revoke().await?;
         } else if before.is_some() {
             self.stop_io_thread().await?;
@@ -193,7 +197,7 @@ impl Mysql {
             let is_wanted = within.map_or(has_source || is_applied, |within| {
                 within.includes(&positions.received)
             });
-            // MySQL changes its source while the SQL thread runs, which also spares it the wait for
+            // MySQL can change its source while the SQL thread runs, which also avoids the wait for
             // a partial transaction. MariaDB cannot.
             let is_needed = self.dialect == Dialect::Mysql || (is_acker && !is_applied);
             channel.sql_runs() && channel.uses_gtids() && (is_acker || is_wanted) && is_needed
@@ -226,8 +230,8 @@ impl Mysql {
         self.connection.execute("START REPLICA").await
     }
 
-    /// Sets the position that MariaDB asks its source for. That rewrites a table, so it is spared
-    /// where the position is right.
+    /// Sets the position that MariaDB requests from its source. Setting it rewrites a table, so a
+    /// correct position is left alone.
     async fn resume_at(&mut self, applied: &Position) -> Result<(), ExecutorError> {
         let sql = "SELECT @@global.gtid_slave_pos AS position";
         let present = Position::GtidList(self.connection.row(sql).await?.text("position").into());

@@ -1,6 +1,6 @@
-//! The settings that a standby has in its own `primary_conninfo`. The executor keeps them when it
+//! Handles the settings in a standby's own `primary_conninfo`, which the executor keeps when it
 //! takes the standby over. A promotion empties `primary_conninfo`, and a former primary never had
-//! them, so they are named until `replication_options` has them.
+//! the settings, so they are reported until `replication_options` has them.
 
 use quorumsql_config::Protocol;
 use quorumsql_topology::promotion::{
@@ -11,11 +11,11 @@ use super::settings::{TIMEOUTS, pair};
 use crate::executor::connection::{blocking, unlisted_settings};
 use crate::executor::error::ExecutorError;
 
-/// The keywords that choose the source and the account, which are the executor's choice.
+/// The keywords for the source and the account, which the executor sets.
 const REPLACED: &str = "application_name dbname fallback_application_name host hostaddr \
     load_balance_hosts passfile password port replication target_session_attrs user";
 
-/// The defaults of libpq, which `pg_basebackup -R` writes out. Some depend on the build.
+/// The defaults of libpq, which `pg_basebackup -R` writes out. Some defaults depend on the build.
 const DEFAULTS: &str = "channel_binding=prefer channel_binding=disable gssdelegation=0 \
     gssencmode=prefer gssencmode=disable gsslib=gssapi krbsrvname=postgres \
     ssl_min_protocol_version=TLSv1.2 sslcertmode=allow sslcompression=0 sslmode=prefer \
@@ -46,7 +46,7 @@ fn text<'a>(settings: impl IntoIterator<Item = &'a ReplicationOption>) -> String
     pairs.collect::<Vec<_>>().join(" ")
 }
 
-/// The domain's `options`, followed by the settings of `conninfo` that they do not name.
+/// The domain's `options`, followed by the settings of `conninfo` that `options` does not name.
 pub(super) fn with_kept(options: &str, conninfo: &str) -> Result<String, ExecutorError> {
     let mut all =
         replication_options(Protocol::Pgsql, options).map_err(ExecutorError::Precondition)?;
@@ -60,7 +60,8 @@ pub(super) fn with_kept(options: &str, conninfo: &str) -> Result<String, Executo
 }
 
 /// The settings of `conninfo` that the domain's `options` lack or contradict. A setting that cannot
-/// be kept blocks, so that the executor leaves the standby alone. Its value may be a secret.
+/// be kept is a blocking lack, so that the executor leaves the standby alone. The value of such a
+/// setting may be a secret, and is not shown.
 pub(super) fn unlisted(conninfo: &str, options: &str) -> Option<Lack> {
     let is_uri = ["postgres://", "postgresql://"].map(|scheme| conninfo.starts_with(scheme));
     if is_uri.contains(&true) && conninfo.contains('?') {

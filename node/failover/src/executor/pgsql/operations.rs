@@ -1,4 +1,4 @@
-//! The changes of a PostgreSQL server.
+//! The operations that change a PostgreSQL server.
 
 use std::collections::BTreeSet;
 
@@ -13,16 +13,18 @@ use crate::executor::error::ExecutorError;
 pub(super) const CONNINFO: &str = "primary_conninfo";
 const STANDBY_NAMES: &str = "synchronous_standby_names";
 
-/// The time of this session's last reload, in a form that no setting changes.
+/// The time of this session's last reload, in a format that no setting affects.
 const LOADED: &str = "extract(epoch FROM pg_conf_load_time()) AS loaded";
 
-/// The checkpointer reads the configuration before either of these waits.
+/// Returns a row while the checkpointer is in one of the two waits before which it reads the
+/// configuration.
 const CHECKPOINTER_RESTS: &str = "SELECT 1 FROM pg_stat_activity \
     WHERE backend_type = 'checkpointer' \
     AND wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')";
 
-/// Commits that a standby had flushed before it was listed end only at its next reply, which an idle
-/// one sends every ten seconds. An empty transaction makes it reply, and waits for nothing itself.
+/// Prompts a reply from the standbys. A commit that a standby had flushed before being listed
+/// completes only at the standby's next reply, which an idle standby sends every ten seconds. An
+/// empty transaction causes a reply, and does not wait.
 const NUDGE: &str = "SELECT pg_current_xact_id() \
     WHERE EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')";
 
@@ -35,7 +37,7 @@ impl Pgsql {
             return Ok(());
         }
         // The postmaster signals its children one by one. When this session gets the second signal,
-        // all of them have the first.
+        // all children have the first.
         let (reload, look) = (
             format!("SELECT {LOADED}, pg_reload_conf()"),
             format!("SELECT {LOADED}"),
@@ -99,7 +101,7 @@ impl Pgsql {
         self.require_with(ackers, &[]).await
     }
 
-    /// Requires `ackers`, and changes `others` with the same reload.
+    /// Makes commits wait for `ackers`, and changes the settings `others` with the same reload.
     async fn require_with(
         &mut self,
         ackers: Option<&Ackers>,
@@ -110,14 +112,15 @@ impl Pgsql {
         };
         let names: Vec<_> = ackers.iter().map(standby_name).collect();
         // Commits begin to wait only when the checkpointer has seen a list. The marker keeps an
-        // inspection from trusting the list before that, also if this session ends.
+        // inspection from trusting the list before then, even if this session ends.
         let before = self.setting(STANDBY_NAMES).await?;
         if before.is_empty() {
             let marked = any_of(&[&names[..], &[PENDING.into()]].concat());
             self.set(&[(STANDBY_NAMES, &marked)]).await?;
             self.connection.execute("CHECKPOINT").await?;
         } else if before.contains(PENDING) {
-            // On a busy server, a further checkpoint would outlast the deadline as the first did.
+            // On a busy server, another checkpoint would miss the deadline as the first did, so
+            // only wait.
             self.await_row(CHECKPOINTER_RESTS).await?;
         }
         let list = any_of(&names);
@@ -134,7 +137,8 @@ impl Pgsql {
 
     pub(super) async fn promote(&mut self, ackers: Option<&Ackers>) -> Result<(), ExecutorError> {
         let conninfo = self.setting(CONNINFO).await?;
-        // A change of the source would cost a further call of the slow archive.
+        // A standby that streams from itself keeps that source, because a change would cost another
+        // call of the slow archive.
         let kept = if self.is_own(&conninfo) {
             &conninfo
         } else {
@@ -209,7 +213,8 @@ fn lsn(position: &Position) -> Result<u64, ExecutorError> {
     }
 }
 
-/// The names of standbys as an array. They consist of letters, digits and underscores.
+/// Formats the names of standbys as an SQL array. The names consist of letters, digits and
+/// underscores, and need no quoting.
 fn array(names: &[String]) -> String {
     format!("'{{{}}}'::text[]", names.join(","))
 }

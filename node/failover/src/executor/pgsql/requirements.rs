@@ -29,7 +29,7 @@ const WEAK_DEFAULTS: &str = "SELECT rolname, datname, split_part(entry, '=', 2) 
     WHERE entry ~* '^synchronous_commit=' AND entry !~* '=(on|true|yes|1|remote_apply)$' \
     ORDER BY 1, 2 LIMIT 20";
 
-/// Values and origins of settings, by name.
+/// The values and origins of settings, by name.
 struct Settings {
     values: Row,
     sources: Row,
@@ -68,7 +68,8 @@ pub(super) async fn lacks(
     Ok(lacks)
 }
 
-/// One row, with a column that is named like each role, parameter and function.
+/// The query for the role's privileges: one row, with a column named after each role, parameter and
+/// function.
 fn privileges_query() -> String {
     let column = |test: &str, name: &str, privilege: &str| {
         format!("{test}('{name}', '{privilege}') AS \"{name}\"")
@@ -146,7 +147,8 @@ impl Settings {
     fn lacks(&self) -> Vec<Lack> {
         let mut lacks = Vec::new();
         let is = |name, value| self.values.text(name) == value;
-        // A setting, its good values with the recommended one first, and what a bad one does.
+        // Each entry has a setting, its good values with the recommended value first, and the
+        // effect of a bad value.
         let needed: [(_, &[_], _); 5] = [
             (
                 "synchronous_commit",
@@ -254,8 +256,8 @@ impl Settings {
     }
 }
 
-/// Does not block, because such commits are exempt by choice, like those of a client that turns
-/// `synchronous_commit` off.
+/// The lack for a role or database with a weak `synchronous_commit`. The lack is only advisory,
+/// because such commits are exempt by choice, as when a client turns `synchronous_commit` off.
 fn weak_default(row: &Row) -> Lack {
     let [role, database] = ["rolname", "datname"].map(|name| row.get(name).map(pgsql_identifier));
     let owner = match (role, database) {

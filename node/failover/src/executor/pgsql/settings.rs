@@ -8,14 +8,15 @@ use sha2::{Digest, Sha256};
 
 use crate::executor::error::ExecutorError;
 
-/// The name that no standby has: commits wait, and nobody can confirm them.
+/// A name that no standby has, so that commits wait and nobody can confirm them.
 pub(super) const NOBODY: &str = "quorumsql_none";
 
-/// Stands in the list until the checkpointer is known to have put the list in force.
+/// A marker that stays in the list until the checkpointer is known to have put the list in force.
 pub(super) const PENDING: &str = "quorumsql_pending";
 
-/// The worker that copies slots has no timeout of its own, and reads no new `primary_conninfo` while
-/// it waits for a primary whose host is lost. The kernel's defaults would end that after two hours.
+/// Connection timeouts for the worker that copies slots. The worker has no timeout of its own, and
+/// reads no new `primary_conninfo` while it waits for a primary whose host is lost. With the
+/// kernel's defaults, that wait would last two hours.
 pub(super) const TIMEOUTS: [(&str, &str); 2] =
     [("keepalives_idle", "30"), ("tcp_user_timeout", "60000")];
 
@@ -48,7 +49,7 @@ pub(super) fn any_of(names: &[String]) -> String {
     format!("ANY 1 ({})", names.join(", "))
 }
 
-/// What commits wait for under this `synchronous_standby_names`.
+/// Parses `synchronous_standby_names` into the standbys that commits wait for.
 pub(super) fn waiting(setting: &str, known: &BTreeSet<ServerAddress>) -> Waiting {
     let ackers = || {
         let names = setting.strip_prefix("ANY 1 (")?.strip_suffix(')')?;
@@ -92,7 +93,7 @@ pub(super) fn conninfo(
     with_defaults(&pairs.join(" "), account)
 }
 
-/// One setting of a `primary_conninfo`.
+/// Formats one setting of a `primary_conninfo`.
 pub(super) fn pair((name, value): (&str, &str)) -> String {
     let value = value.replace('\\', r"\\").replace('\'', r"\'");
     format!("{name}='{value}'")
@@ -104,7 +105,7 @@ pub(super) fn lacks_database(conninfo: &str) -> bool {
     !options.is_empty() && options.iter().all(|option| option.name != "dbname")
 }
 
-/// `conninfo` with the settings for the copying of slots that it does not name.
+/// Adds to `conninfo` the missing settings that the copying of slots needs.
 pub(super) fn with_defaults(
     conninfo: &str,
     account: &ProbeAccount,
@@ -129,7 +130,7 @@ pub(super) fn with_defaults(
     Ok(text)
 }
 
-/// The server that a `primary_conninfo` names; `None` if it is not one host with a port.
+/// The server that a `primary_conninfo` names; `None` unless that is one host with a port.
 pub(super) fn source_address(conninfo: &str) -> Option<ServerAddress> {
     let options = parse_conninfo(conninfo)?;
     let value = |name: &str| {

@@ -1,5 +1,5 @@
-//! Rehearses a failover on the latest inspections, so that an operator learns while the writer
-//! lives what would refuse it, delay it, or be left behind. A rehearsal changes nothing.
+//! Rehearses a failover on the latest inspections, without changing anything. An operator thus
+//! learns, while the writer is alive, what would refuse or delay a failover, or be left behind.
 
 mod backlog;
 mod errant;
@@ -18,16 +18,16 @@ use crate::words;
 /// The result of a rehearsal.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rehearsal {
-    /// The worst come first.
+    /// The problems found, the worst first.
     pub problems: Vec<Problem>,
     /// The servers' lacks of the kind [`LackKind::Reminder`], which do not change the result.
     pub reminders: Vec<Problem>,
 }
 
-/// One finding of a rehearsal.
+/// A finding of a rehearsal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
-    /// `None` = the whole domain.
+    /// The affected server; `None` for the whole domain.
     pub server: Option<ServerAddress>,
     /// The check that has found the problem.
     pub cause: Cause,
@@ -35,7 +35,7 @@ pub struct Problem {
     pub effect: Effect,
     /// A clause about the server, such as "it has errant transactions".
     pub problem: String,
-    /// The statement or action that mends the problem.
+    /// The statement or action that fixes the problem.
     pub remedy: String,
 }
 
@@ -54,11 +54,11 @@ words! {
 words! {
     /// The kind of a problem.
     Cause {
-        /// The choice of the target refuses.
+        /// No target could be chosen.
         Choice = "choice",
         /// A freeze, a block, a downtime or `active = 0` keeps a failover from beginning.
         Suspended = "suspended",
-        /// A server's [`Lack`], which `FAILOVER PREPARE` and `ctl doctor` also read by themselves.
+        /// A server's [`Lack`], which `FAILOVER PREPARE` and `ctl doctor` also read directly.
         Requirement = "requirement",
         Errant = "errant",
         Backlog = "backlog",
@@ -83,7 +83,7 @@ impl Rehearsal {
 }
 
 impl Problem {
-    /// A problem of one server.
+    /// Creates a problem of one server.
     pub(super) fn new(
         server: &ServerAddress,
         cause: Cause,
@@ -131,7 +131,8 @@ pub(super) fn rehearse(situation: &Situation<'_>, memory: &mut Memory) -> Option
     })
 }
 
-/// The members' lacks that are `wanted`. If a lack refuses a failover, the choice says so besides.
+/// The problems for the members' lacks that are `wanted`. If a lack would refuse a failover, the
+/// rehearsed choice reports that separately.
 fn requirements(situation: &Situation<'_>, wanted: fn(&Lack) -> bool) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (server, Inspection { lacks, .. }) in situation.answers() {

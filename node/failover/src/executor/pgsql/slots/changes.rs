@@ -1,4 +1,4 @@
-//! The changes of a PostgreSQL server's replication slots.
+//! The operations that change a PostgreSQL server's replication slots.
 
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::SlotChange;
@@ -44,7 +44,8 @@ impl Pgsql {
         let conninfo = self.setting("primary_conninfo").await?;
         let conninfo = settings::with_defaults(&conninfo, &self.login.account)?;
         self.set(&[("primary_conninfo", &conninfo)]).await?;
-        // In this order: a worker that starts without feedback ends, and rests for ten seconds.
+        // The order matters: a worker that starts without feedback ends, and restarts only after
+        // ten seconds.
         for name in [FEEDBACK, SYNC] {
             if self.setting(name).await? != "on" {
                 self.alter_system(&format!("SET {name} = '{ON}'")).await?;
@@ -71,7 +72,8 @@ impl Pgsql {
     }
 }
 
-/// The test of recovery protects the slots of a standby that was promoted since its inspection.
+/// The statement that drops a slot. The check for recovery protects the logical slots of a standby
+/// that was promoted since its inspection.
 fn drop_slot(name: &str) -> String {
     format!(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
@@ -87,7 +89,8 @@ fn create_slot(name: &str) -> String {
     )
 }
 
-/// On a primary only the member may move its slot, because consumers rely on the position.
+/// The statement that advances a standby's slot. On a primary only the member may move its slot,
+/// because consumers rely on the position.
 fn advance_slot(name: &str, goal: u64) -> String {
     let goal = Position::Lsn(goal);
     format!(
