@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use chrono::NaiveDate;
 use rustix::fs::{Mode, OFlags};
 use toml::value::{Datetime, Offset};
 
@@ -203,11 +204,8 @@ fn unix_time(text: &str) -> Option<u64> {
         Offset::Z => 0,
         Offset::Custom { minutes } => i64::from(minutes),
     };
-    // With years that begin in March, the leap day is the last.
-    let year = i64::from(date.year) - i64::from(date.month < 3);
-    let month = (i64::from(date.month) + 9) % 12;
-    let leap_days = year / 4 - year / 100 + year / 400;
-    let days = 365 * year + leap_days + (153 * month + 2) / 5 + i64::from(date.day) - 719_469;
+    let date = NaiveDate::from_ymd_opt(date.year.into(), date.month.into(), date.day.into())?;
+    let days = i64::from(date.to_epoch_days());
     let minutes = (24 * days + i64::from(time.hour)) * 60 + i64::from(time.minute) - offset;
     u64::try_from(60 * minutes + i64::from(time.second.unwrap_or(0))).ok()
 }

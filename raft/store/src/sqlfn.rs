@@ -1,5 +1,6 @@
 //! The SQL functions that the admin interface adds to SQLite.
 
+use chrono::{DateTime, Datelike as _};
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Result};
@@ -52,35 +53,12 @@ fn from_unixtime(context: &Context<'_>) -> String {
 /// Seconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC; `None` = no such date.
 #[must_use]
 pub fn utc_text(seconds: i64) -> Option<String> {
-    let (year, month, day) = civil_date(seconds.div_euclid(86_400))?;
-    let second = seconds.rem_euclid(86_400);
-    Some(format!(
-        "{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}",
-        second / 3600,
-        second / 60 % 60,
-        second % 60
-    ))
-}
-
-/// Converts days since 1970-01-01 to year, month and day of the proleptic Gregorian calendar. The
-/// algorithm counts in eras of 400 years, with years that begin on 1 March.
-fn civil_date(days: i64) -> Option<(i64, i64, i64)> {
-    let days = days.checked_add(719_468)?;
-    let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
-    Some((
-        year_of_era + era * 400 + i64::from(month <= 2),
-        month,
-        day_of_year - (153 * shifted_month + 2) / 5 + 1,
-    ))
+    // The calendar repeats every 400 years. Counting those cycles apart lifts chrono's limit on years.
+    const CYCLE: i64 = 146_097 * 86_400;
+    let time = DateTime::from_timestamp_secs(seconds.rem_euclid(CYCLE))?;
+    let year = i64::from(time.year()) + 400 * seconds.div_euclid(CYCLE);
+    let (month, day) = (time.month(), time.day());
+    Some(format!("{year:04}-{month:02}-{day:02} {}", time.time()))
 }
 
 /// The bytes of an argument, if it is a text or a blob.

@@ -2,6 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use chrono::DateTime;
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -151,21 +152,6 @@ pub(super) fn unix_micros() -> u64 {
 /// Formats microseconds since the Unix epoch as `YYYY-MM-DD HH:MM:SS.uuuuuu` in UTC.
 #[must_use]
 pub fn timestamp(micros: u64) -> String {
-    let (seconds, fraction) = (micros / 1_000_000, micros % 1_000_000);
-    // Years begin in March here, so that the leap day is the last. 400 years have 146,097 days,
-    // and 1970 began on day 719,468 after the first of March of the year 0.
-    let days = seconds / 86_400 + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    format!(
-        "{:04}-{:02}-{:02} {:02}:{:02}:{:02}.{fraction:06}",
-        era * 400 + year + u64::from(month >= 10),
-        (month + 2) % 12 + 1,
-        day - (153 * month + 2) / 5 + 1,
-        seconds / 3_600 % 24,
-        seconds / 60 % 60,
-        seconds % 60,
-    )
+    let time = DateTime::from_timestamp_secs((micros / 1_000_000) as i64).unwrap_or_default();
+    format!("{}.{:06}", time.naive_utc(), micros % 1_000_000)
 }

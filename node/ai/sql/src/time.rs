@@ -1,6 +1,6 @@
 //! Parses and prints times in the forms that database servers use. Pure.
 
-use chrono::DateTime;
+use chrono::{DateTime, Months, NaiveDate};
 
 /// MySQL's `TIMESTAMP` of 0.
 const ZERO: &str = "0000-00-00 00:00:00";
@@ -20,14 +20,11 @@ pub fn parse_time(text: &str) -> Option<i64> {
         Some(("-", offset)) => -seconds_of(offset)?,
         Some(_) => return None,
     };
-    // Counting years from March puts the leap day at the end of the year.
-    let (year, month) = if month > 2 {
-        (year, month - 3)
-    } else {
-        (year - 1, month + 9)
-    };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
-    let seconds = (days - 719_469) * 86_400 + seconds_of(clock)? - east;
+    // MySQL can store a month of 0 and a day beyond its month, and its year 0 has no leap day.
+    let december = NaiveDate::from_ymd_opt(year as i32 - 1, 12, 1)?;
+    let first = december.checked_add_months(Months::new(month as u32))?;
+    let days = i64::from(first.to_epoch_days()) + day - 1 + i64::from(year == 0 && month <= 2);
+    let seconds = days * 86_400 + seconds_of(clock)? - east;
     (day > 0).then_some(seconds * 1_000_000 + microseconds)
 }
 
