@@ -1,5 +1,7 @@
 //! SQL that an operator is advised to run on a database server. The node never runs it.
 
+use quorumsql_wire::sql::quote::mysql_identifier;
+
 /// Precedes all advice for MySQL and MariaDB.
 ///
 /// On MariaDB and MySQL 5.7, a GRANT creates a missing account without a password unless `sql_mode`
@@ -11,14 +13,4 @@ pub const MYSQL_PREAMBLE: &str = "SET SESSION sql_mode = 'TRADITIONAL';";
 pub fn mysql_grant(privileges: &str, user: &str, host: &str) -> String {
     let [user, host] = [user, host].map(mysql_identifier);
     format!("{MYSQL_PREAMBLE} GRANT {privileges} TO {user}@{host}")
-}
-
-/// A name in backticks, which mean the same in every `sql_mode`.
-pub fn mysql_identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
-/// A name in PostgreSQL's double quotes.
-pub fn pgsql_identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_wire::sql::quote;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::tls::NoTlsStream;
 use tokio_postgres::{Client, Connection, NoTls, Socket};
@@ -94,10 +95,10 @@ fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {
     for (protocol, servers) in [("mysql", &backends.mysql), ("pgsql", &backends.pgsql)] {
         for (position, (host, port)) in servers.iter().enumerate() {
             let hostgroup = if position == 0 { WRITER } else { READER };
-            statements.push(format!("INSERT INTO {protocol}_servers (hostgroup_id, hostname, port, comment) VALUES ({hostgroup}, {}, {port}, 'server {} of the demo')", quote(host), position + 1));
+            statements.push(format!("INSERT INTO {protocol}_servers (hostgroup_id, hostname, port, comment) VALUES ({hostgroup}, {}, {port}, 'server {} of the demo')", quote::string(host), position + 1));
         }
         statements.push(format!("INSERT INTO {protocol}_replication_hostgroups (writer_hostgroup, reader_hostgroup, comment) VALUES ({WRITER}, {READER}, 'demo')"));
-        let (name, password) = (quote(&user.0), quote(&user.1));
+        let (name, password) = (quote::string(&user.0), quote::string(&user.1));
         statements.push(match protocol {
             "mysql" => format!("INSERT INTO mysql_users (username, password, default_hostgroup, default_schema) VALUES ({name}, {password}, {WRITER}, 'demo')"),
             _ => format!("INSERT INTO {protocol}_users (username, password, default_hostgroup) VALUES ({name}, {password}, {WRITER})"),
@@ -141,11 +142,6 @@ fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {
         statements.push(format!("SAVE {module} TO DISK"));
     }
     statements
-}
-
-/// An SQL string.
-fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_wire::sql::quote;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +15,6 @@ use super::nodes::POLL;
 
 /// The statements that stage the source, and its model if there is one.
 pub(super) fn configuration(model: &ModelArgs) -> Vec<String> {
-    let literal = |text: &str| format!("'{}'", text.replace('\'', "''"));
     let doc_map = json!({
         "doc_id": {"format": "runbooks:{id}"},
         "title": {"concat": [{"col": "title"}]},
@@ -26,8 +26,8 @@ pub(super) fn configuration(model: &ModelArgs) -> Vec<String> {
     let endpoint = model.model.as_deref().map(|url| {
         format!(
             "INSERT INTO genai_endpoints (endpoint_id, base_url, model) VALUES ('demo', {}, {})",
-            literal(url),
-            literal(&model.model_name)
+            quote::string(url),
+            quote::string(&model.model_name)
         )
     });
     let source = format!(

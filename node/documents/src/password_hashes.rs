@@ -1,6 +1,6 @@
 //! What is stored of passwords that no server asks for: the hashes that `mysql_users` and `pgsql_users` take.
 
-use quorumsql_wire::mysql::auth::{StoredPassword, native_stage1, native_stage2};
+use quorumsql_wire::mysql::auth::{StoredPassword, native_hash_text};
 use quorumsql_wire::pgsql::password::StoredPassword as PgsqlPassword;
 use quorumsql_wire::pgsql::scram::Verifier;
 
@@ -71,11 +71,7 @@ fn native(password: &str) -> Option<String> {
     let StoredPassword::Clear(clear) = StoredPassword::parse(password.as_bytes()) else {
         return None;
     };
-    let digits: String = native_stage2(&native_stage1(&clear))
-        .iter()
-        .map(|byte| format!("{byte:02X}"))
-        .collect();
-    Some(format!("*{digits}"))
+    Some(native_hash_text(&clear))
 }
 
 fn scram(password: &str) -> Option<String> {

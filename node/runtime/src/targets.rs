@@ -10,6 +10,7 @@ use quorumsql_config::{
 };
 use quorumsql_topology::discovery::{LagLimit, SourceKind};
 use quorumsql_topology::{CheckType, Domain, DomainId, DomainKind, ServerId};
+use quorumsql_wire::sql::quote::mysql_identifier;
 
 use super::Effective;
 use super::source::{Committed, Side};
@@ -340,8 +341,11 @@ impl MonitorSettings {
             ),
             galera: role("galera_healthcheck", 5_000),
             group: role("groupreplication_healthcheck", 5_000),
-            heartbeat: heartbeat
-                .map(|table| format!("`{}`", table.replace('`', "").replace('.', "`.`"))),
+            heartbeat: heartbeat.map(|table| {
+                let table = table.replace('`', "");
+                let parts: Vec<_> = table.split('.').map(mysql_identifier).collect();
+                parts.join(".")
+            }),
             channels: text("monitor_replication_channels", "")
                 .split(',')
                 .map(|name| name.trim().to_owned())

@@ -1,10 +1,10 @@
 //! The privileges with which a MySQL account writes despite `read_only`, and the SQL that takes
 //! them away.
 
-use quorumsql_servers::advice::mysql_identifier;
 use quorumsql_servers::probe::ProbeConnection;
 use quorumsql_servers::sharing::Grants;
 use quorumsql_servers::versions::ServerVersion;
+use quorumsql_wire::sql::quote::mysql_identifier;
 use serde::{Deserialize, Serialize};
 
 use crate::statements::Product;

@@ -5,7 +5,8 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
-use quorumsql_servers::advice::{MYSQL_PREAMBLE, mysql_identifier};
+use quorumsql_servers::advice::MYSQL_PREAMBLE;
+use quorumsql_wire::sql::quote::mysql_identifier;
 
 use crate::answer::{Access, Cause, Defect, Refusal, Visit};
 use crate::findings::{ADD_THE_LINE, Check, Finding, Findings, RUN_THE_SQL, Severity};

@@ -3,6 +3,7 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::{Document, Row};
+use quorumsql_wire::sql::quote;
 
 use crate::findings::{Check, Finding, Findings};
 use crate::group::{Account, DATABASE_COMMENT, Group, Kind};
@@ -238,10 +239,9 @@ impl Planner<'_> {
     /// Returns whether the user's statements go to this domain.
     fn update_user(&mut self, user: &Row, findings: &mut Findings) -> bool {
         let (protocol, name) = (self.wish.protocol, &self.wish.user);
-        let (table, literal) = (prefix(protocol), name.replace('\'', "''"));
+        let (table, literal) = (prefix(protocol), quote::string(name));
         let mut report = |finding: Finding, change: String| {
-            let statement =
-                format!("UPDATE {table}_users SET {change} WHERE username = '{literal}'");
+            let statement = format!("UPDATE {table}_users SET {change} WHERE username = {literal}");
             findings.add(
                 finding
                     .of(protocol)

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::password_hashes;
-use quorumsql_servers::advice::{mysql_identifier, pgsql_identifier};
 use quorumsql_servers::versions::{ServerVersion, is_mariadb};
 use quorumsql_wire::mysql::auth::{Sha2Hash, native_hash_text};
+use quorumsql_wire::sql::quote::{self, mysql_identifier, pgsql_identifier};
 use serde::{Deserialize, Serialize};
 
 use crate::group::{Account, Origin};
@@ -35,7 +35,7 @@ pub(crate) enum Product {
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    quote::hex(bytes).to_lowercase()
 }
 
 /// Whether a name needs no quotes in PostgreSQL and its `pg_hba.conf`. The keywords are the
@@ -108,7 +108,7 @@ impl Product {
             if text.contains(['\'', '\\']) {
                 mysql_identifier(text)
             } else {
-                format!("'{text}'")
+                quote::string(text)
             }
         };
         match self {

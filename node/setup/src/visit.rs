@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol};
-use quorumsql_servers::advice::mysql_identifier;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 use quorumsql_servers::sharing::Grants;
 use quorumsql_servers::versions::ServerVersions;
+use quorumsql_wire::sql::quote::mysql_identifier;
 use tokio::time::{Instant, timeout};
 
 use crate::answer::{Access, Cause, Defect, Lack, Login, Refusal, State, Visit};

@@ -12,6 +12,7 @@ use mysql_async::prelude::FromRow;
 use quorumsql_harness::cluster::own_net;
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::{ManagedServer, Product, RejoinService};
+use quorumsql_wire::sql::quote;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -108,8 +109,8 @@ impl Site {
         };
         site.wait_writer().await?;
         let mut statements = product.managing_statements();
-        let options = options.replace('\'', "''");
-        let update = format!("UPDATE failover_domains SET replication_options = '{options}'");
+        let options = quote::string(&options);
+        let update = format!("UPDATE failover_domains SET replication_options = {options}");
         statements.insert(statements.len() - 1, update);
         for sql in statements {
             until(&sql, async || site.ask::<Row>(&sql).await).await?;

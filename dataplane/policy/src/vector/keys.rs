@@ -4,6 +4,7 @@
 //! character set can change its meaning.
 
 use quorumsql_wire::mysql::column::kind;
+use quorumsql_wire::sql::quote::{hex, mysql_hex_string};
 
 /// The kind of value in the indexed table's key column.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,16 +64,10 @@ impl KeyType {
         match self {
             Self::Number if is_number => key.to_owned(),
             Self::Binary if is_hex => format!("X'{key}'"),
-            Self::Padded | Self::Text => format!("_utf8mb4 X'{}'", hex(key.as_bytes())),
+            Self::Padded | Self::Text => mysql_hex_string(key),
             Self::Number | Self::Binary => "NULL".to_owned(),
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let halves = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    let digit = |half: u8| char::from(b"0123456789ABCDEF"[usize::from(half)]);
-    halves.map(digit).collect()
 }
 
 #[cfg(test)]

@@ -1,26 +1,30 @@
 //! Builds the statements that a server runs in place of a statement with `DISTANCE()`.
 
 use quorumsql_wire::sql::NearestRows;
+use quorumsql_wire::sql::quote::mysql_identifier;
 
 use super::keys::KeyType;
 use super::{IndexedColumn, Neighbor};
 
-fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
 impl IndexedColumn {
     fn path(&self) -> String {
-        format!("{}.{}", quoted(&self.schema), quoted(&self.table))
+        format!(
+            "{}.{}",
+            mysql_identifier(&self.schema),
+            mysql_identifier(&self.table)
+        )
     }
 
     /// A query that fails unless the account may read all indexed columns. It reads no table row,
     /// and returns one row that begins with the key's character set and the key column.
     pub fn rights_check(&self) -> String {
         let table = self.path();
-        let column = |name: &String| format!(", {table}.{}", quoted(name));
+        let column = |name: &String| format!(", {table}.{}", mysql_identifier(name));
         let names = [&self.key].into_iter().chain(&self.columns);
-        let (key, columns) = (quoted(&self.key), names.map(column).collect::<String>());
+        let (key, columns) = (
+            mysql_identifier(&self.key),
+            names.map(column).collect::<String>(),
+        );
         format!(
             "SELECT CAST(CHARSET({table}.{key}) AS BINARY){columns} \
              FROM (SELECT 1) AS one_row_to_join LEFT JOIN {table} ON 0 = 1 LIMIT 1"
@@ -54,7 +58,12 @@ pub struct Rewriter<'a> {
 impl<'a> Rewriter<'a> {
     /// `shape` locates the clauses of `sql`, and `key` is the name of the key column.
     pub fn new(sql: &'a [u8], shape: &'a NearestRows, key: &str, key_type: KeyType) -> Self {
-        let key = [&sql[shape.qualifier.clone()], b".", quoted(key).as_bytes()].concat();
+        let key = [
+            &sql[shape.qualifier.clone()],
+            b".",
+            mysql_identifier(key).as_bytes(),
+        ]
+        .concat();
         Self {
             sql,
             shape,

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
+use quorumsql_wire::sql::quote::pgsql_identifier;
 use quorumsql_wire::sql::{Code, NameKey, is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
 
 use super::accounts::{AccountKind, Accounts, Failure, Rows};
@@ -72,7 +73,7 @@ pub(super) async fn read(
     answer.refusal = Some(format!(
         "{}. The account needs CONNECT on the database, and: GRANT SELECT ON {TABLES} TO {}",
         refusals.join("; "),
-        crate::advice::pgsql_identifier(monitor.unwrap_or(accounts.user(AccountKind::Client))),
+        pgsql_identifier(monitor.unwrap_or(accounts.user(AccountKind::Client))),
     ));
     Ok(answer)
 }

@@ -7,11 +7,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use quorumsql_wire::sql::quote::mysql_identifier;
+
 use super::accounts::Rows;
 use super::catalog::Schema;
 use super::grants::Grants;
 use super::object::Object;
-use crate::advice::{mysql_grant, mysql_identifier};
+use crate::advice::mysql_grant;
 
 /// The privileges that `information_schema.COLUMNS` lists.
 const OF_COLUMNS: [&str; 4] = ["SELECT", "INSERT", "UPDATE", "REFERENCES"];

@@ -7,7 +7,7 @@ use quorumsql_servers::pins::mysql::{ConnectionAffinity, Failed, LockList, Tempo
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::params::{ParameterKind, Value};
 use quorumsql_wire::sql::{
-    Effects, Encoding, ScanOptions, StatementClass, TableName, TemporaryTables, lock_names,
+    Effects, Encoding, ScanOptions, StatementClass, TableName, TemporaryTables, lock_names, quote,
     temporary_tables,
 };
 
@@ -181,16 +181,18 @@ fn literal(value: Value<'_>, kind: ParameterKind, backslash_escapes: bool) -> Op
             Value::Bytes(bytes),
             ParameterKind::Text | ParameterKind::BigNumber | ParameterKind::Binary,
         ) if bytes.len() <= MAX_PARAMETER => {
-            let mut text = str::from_utf8(bytes).ok()?.replace('\'', "''");
-            if backslash_escapes {
-                text = text.replace('\\', "\\\\");
-            }
+            let text = str::from_utf8(bytes).ok()?;
+            let text = if backslash_escapes {
+                quote::mysql_string(text)
+            } else {
+                quote::string(text)
+            };
             let charset = if kind == ParameterKind::Binary {
                 "_binary"
             } else {
                 ""
             };
-            Some(format!("{charset}'{text}'"))
+            Some(format!("{charset}{text}"))
         }
         _ => None,
     }

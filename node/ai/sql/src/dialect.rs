@@ -2,7 +2,7 @@
 
 use quorumsql_ai_tool::glob;
 use quorumsql_proto::ai::{Protocol, Target};
-use quorumsql_wire::sql::{Dialect, ScanOptions, StatementFacts, scan_mysql, scan_pgsql};
+use quorumsql_wire::sql::{Dialect, ScanOptions, StatementFacts, quote, scan_mysql, scan_pgsql};
 
 /// MySQL's schemas that hold accounts, or other sessions' statements.
 const MYSQL_SYSTEM_SCHEMAS: [&str; 3] = ["mysql", "performance_schema", "sys"];
@@ -12,14 +12,6 @@ pub fn dialect(target: &Target) -> Dialect {
     match target.protocol() {
         Protocol::Mysql => Dialect::Mysql,
         Protocol::Pgsql => Dialect::Pgsql,
-    }
-}
-
-/// `name` as a quoted identifier.
-pub fn quote(dialect: Dialect, name: &str) -> String {
-    match dialect {
-        Dialect::Mysql => format!("`{}`", name.replace('`', "``")),
-        Dialect::Pgsql => format!("\"{}\"", name.replace('"', "\"\"")),
     }
 }
 
@@ -78,9 +70,9 @@ impl Syntax {
     #[must_use]
     pub fn name(self, name: &str) -> String {
         match self {
-            Self::Mysql => quote(Dialect::Mysql, name),
-            Self::Pgsql => quote(Dialect::Pgsql, name),
-            Self::Sqlite(dialect) => quote(dialect, name),
+            Self::Mysql => quote::identifier(Dialect::Mysql, name),
+            Self::Pgsql => quote::identifier(Dialect::Pgsql, name),
+            Self::Sqlite(dialect) => quote::identifier(dialect, name),
         }
     }
 
@@ -94,10 +86,9 @@ impl Syntax {
     /// A string literal.
     #[must_use]
     pub fn text(self, text: &str) -> String {
-        let text = text.replace('\'', "''");
         match self {
-            Self::Mysql => format!("'{}'", text.replace('\\', r"\\").replace('\0', r"\0")),
-            Self::Pgsql | Self::Sqlite(_) => format!("'{text}'"),
+            Self::Mysql => quote::mysql_string(text).replace('\0', r"\0"),
+            Self::Pgsql | Self::Sqlite(_) => quote::string(text),
         }
     }
 }

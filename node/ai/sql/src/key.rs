@@ -3,8 +3,10 @@
 //! A stored text never depends on the session. A `TIMESTAMP` or `timestamptz` is stored as a
 //! session in UTC prints it.
 
+use quorumsql_wire::sql::quote::hex;
+
 use crate::dialect::Syntax;
-use crate::raw::{Cell, ValueKind, hex};
+use crate::raw::{Cell, ValueKind};
 use crate::time::{in_utc, parse_time, with_offset};
 
 /// An upper bound of the shift of a clock for daylight saving, in seconds.

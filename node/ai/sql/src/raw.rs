@@ -110,11 +110,3 @@ pub fn from_hex(text: &[u8]) -> Vec<u8> {
         .map(|[high, low]| digit(*high) << 4 | digit(*low))
         .collect()
 }
-
-/// `bytes` as upper-case hexadecimal digits. Stored keys and ids depend on this form.
-pub fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .map(|digit| char::from(b"0123456789ABCDEF"[usize::from(digit)]))
-        .collect()
-}

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use quorumsql_ai_tool::ToolError;
+use quorumsql_wire::sql::quote::hex;
 use serde_json::{Value, json};
 
-use crate::raw::{Cell, Page, PageBuilder, ValueKind, from_hex, hex};
+use crate::raw::{Cell, Page, PageBuilder, ValueKind, from_hex};
 
 /// Most columns of a result.
 const MAX_COLUMNS: usize = 512;

@@ -2,6 +2,7 @@
 
 use quorumsql_sql::lexer::{Kind, Token, tokens};
 use quorumsql_sql::{Face, Rows, SqlError, Value};
+use quorumsql_wire::sql::quote;
 
 use super::Server;
 use super::dialect::verb;
@@ -75,7 +76,7 @@ pub(super) fn variable(name: &str, facts: &SessionFacts<'_>) -> Option<String> {
         .find(|(known, _)| *known == bare)?;
     Some(match value {
         Value::Integer(number) => number.to_string(),
-        Value::Text(text) => format!("'{}'", text.replace('\'', "''")),
+        Value::Text(text) => quote::string(&text),
         _ => "NULL".into(),
     })
 }

@@ -1,6 +1,7 @@
 //! What MySQL and PostgreSQL write and SQLite does not know: taken out or replaced before SQLite sees it. Pure.
 
 use quorumsql_sql::lexer::{Kind, Token, tokens};
+use quorumsql_wire::sql::quote;
 
 /// The statement for SQLite. `variable` gives the value of a `@@name` as an SQL literal; unknown ones are left alone.
 pub(super) fn rewrite(sql: &str, variable: &dyn Fn(&str) -> Option<String>) -> String {
@@ -136,8 +137,8 @@ fn edit(
                     .get(at + 1)
                     .is_some_and(|next| next.kind == Kind::String && next.start == token.end()) =>
         {
-            let text = unescaped(&tokens[at + 1].unquoted()).replace('\'', "''");
-            edits.replace(token.start, tokens[at + 1].end(), &format!("'{text}'"));
+            let text = unescaped(&tokens[at + 1].unquoted());
+            edits.replace(token.start, tokens[at + 1].end(), &quote::string(&text));
             2
         }
         _ if sign(1, '.') && token.is_name() && is_schema(&token.unquoted()) => {

@@ -1,7 +1,7 @@
 //! The privileges of the executor's account, which also serves replication.
 
 use quorumsql_config::Protocol;
-use quorumsql_servers::advice::{mysql_identifier, pgsql_identifier};
+use quorumsql_wire::sql::quote::{mysql_identifier, pgsql_identifier};
 
 pub(super) const PGSQL_ROLES: [&str; 2] = ["pg_monitor", "pg_checkpoint"];
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorumsql_documents::Row;
+use quorumsql_wire::sql::quote;
 use serde_json::Value;
 
 use crate::answer::{Capacity, State};
@@ -230,8 +231,8 @@ pub(crate) fn check(
         let finding = if let Some(size) = demand.fitting_size(|_| true) {
             let name = prefix(group.protocol);
             let statement = format!(
-                "UPDATE {name}_servers SET max_connections = {size} WHERE hostname = '{}' AND port = {}",
-                server.host.replace('\'', "''"),
+                "UPDATE {name}_servers SET max_connections = {size} WHERE hostname = {} AND port = {}",
+                quote::string(&server.host),
                 server.port
             );
             finding.admin_action(name, "servers", &statement)

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use anyhow::ensure;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_wire::sql::quote;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -40,8 +41,8 @@ pub(crate) fn run(runtime: &Runtime, folder: &Path, model: Option<&str>) -> anyh
     if let Some(url) = model {
         stand.admin(&[&format!(
             "INSERT INTO genai_endpoints (endpoint_id, base_url, model, is_cloud, max_rps, timeout_ms) \
-             VALUES ('minilm', '{}', 'all-MiniLM-L6-v2', 0, 10000, 120000)",
-            url.replace('\'', "''")
+             VALUES ('minilm', {}, 'all-MiniLM-L6-v2', 0, 10000, 120000)",
+            quote::string(url)
         )])?;
         embedding = json!({"enabled": true, "endpoint": "minilm", "dim": 384});
     }

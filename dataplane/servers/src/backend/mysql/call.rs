@@ -10,6 +10,7 @@ use quorumsql_wire::mysql::packet::{HEADER_LEN, decode_packet};
 use quorumsql_wire::mysql::reader::Reader;
 use quorumsql_wire::mysql::scanner::{MAX_CONTROL, ResponseKind, ResponseScanner, ServerResponse};
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
+use quorumsql_wire::sql::quote;
 use thiserror::Error;
 
 use super::Backend;
@@ -271,10 +272,10 @@ impl Backend {
 
     /// Whether every table of this name is InnoDB's, and so is full only when the disk is.
     pub async fn fills_disk(&mut self, table: &str) -> Result<bool, BrokenBackend> {
-        let name: String = table.bytes().map(|byte| format!("{byte:02x}")).collect();
+        let name = quote::mysql_hex_string(table);
         let sql = format!(
             "SELECT MIN(ENGINE = 'InnoDB') AS on_disk FROM information_schema.TABLES \
-             WHERE TABLE_NAME = _utf8mb4 x'{name}' HAVING on_disk LIMIT 1"
+             WHERE TABLE_NAME = {name} HAVING on_disk LIMIT 1"
         );
         self.shows_full_disk(&sql).await
     }

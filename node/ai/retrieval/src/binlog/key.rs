@@ -2,8 +2,8 @@
 
 use mysql_common::binlog::value::BinlogValue;
 use mysql_common::value::Value;
-use quorumsql_ai_sql::raw::hex;
 use quorumsql_ai_sql::time::mysql_timestamp;
+use quorumsql_wire::sql::quote::hex;
 
 /// The type of a key column. A row image shows neither signedness nor character set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_ai_sql::raw::hex;
 use quorumsql_proto::admin::{GetIngestRequest, IngestRun, StartIngestRequest};
 use quorumsql_proto::ai::Topic;
+use quorumsql_wire::sql::quote::hex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};

@@ -21,7 +21,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_ai_sql::raw::hex;
+use quorumsql_wire::sql::quote::hex;
 
 use self::cache::Cache;
 use self::health::Health;

@@ -4,8 +4,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_ai_sql::raw::{Page, hex};
+use quorumsql_ai_sql::raw::Page;
 use quorumsql_ai_tool::now_ms;
+use quorumsql_wire::sql::quote::hex;
 use serde_json::json;
 use tokio::time::Instant;
 

@@ -1,7 +1,8 @@
 //! Tests of the pure parts: chunks, documents, cursors and decisions.
 
-use quorumsql_ai_sql::raw::{Cell, ValueKind, hex};
+use quorumsql_ai_sql::raw::{Cell, ValueKind};
 use quorumsql_proto::ai;
+use quorumsql_wire::sql::quote::hex;
 use serde_json::{Value, json};
 
 use super::cursor::{Pass, Place};

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use quorumsql_ai_sql::dialect::Syntax;
-use quorumsql_ai_sql::raw::hex;
+use quorumsql_wire::sql::quote::hex;
 
 use crate::batch::{Document, Hash, Model};
 use crate::config::{Sink, SinkFormat};

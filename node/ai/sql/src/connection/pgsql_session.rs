@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use quorumsql_proto::ai::Target;
-use quorumsql_wire::sql::Dialect;
+use quorumsql_wire::sql::{Dialect, quote};
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::pgsql::Client;
 use super::{DESCRIPTION, Texts};
-use crate::dialect::{is_schema_allowed, quote};
+use crate::dialect::is_schema_allowed;
 use crate::rows::Collector;
 
 /// Sets the transaction's zone, path, timeout and date style. Each builds on the role's own value,
@@ -69,7 +69,7 @@ pub(super) async fn configure(
 ) -> Result<(String, Vec<String>), Failure> {
     let parameters = [
         json!((!target.time_zone.is_empty()).then(|| posix_zone(&target.time_zone))),
-        json!(schema.map(|name| quote(Dialect::Pgsql, name))),
+        json!(schema.map(|name| quote::identifier(Dialect::Pgsql, name))),
         json!(narrowed_path(client, target).await?),
         json!(limit.as_millis() as u64),
     ];
@@ -96,7 +96,7 @@ async fn narrowed_path(client: &mut Client, target: &Target) -> Result<Option<St
     let kept: Vec<_> = all
         .iter()
         .filter(|row| !row.flag(1) || is_schema_allowed(target, &row.text(0)))
-        .map(|row| quote(Dialect::Pgsql, &row.text(0)))
+        .map(|row| quote::identifier(Dialect::Pgsql, &row.text(0)))
         .collect();
     Ok((kept.len() < all.len()).then(|| kept.join(", ")))
 }

@@ -2,7 +2,7 @@
 //! tokens.
 
 use quorumsql_ai_tool::first_chars;
-use quorumsql_wire::sql::Dialect;
+use quorumsql_wire::sql::{Dialect, quote};
 
 use super::{Column, ForeignKey, Index, Table, TableKind, sql_name, sql_names};
 
@@ -149,7 +149,7 @@ impl Writer<'_> {
 }
 
 fn labels(all: &[String]) -> String {
-    let literal = |label: &String| format!("'{}'", label.replace('\'', "''"));
+    let literal = |label: &String| quote::string(label);
     let shown: Vec<_> = all.iter().take(MAX_LABELS).map(literal).collect();
     match all.len() {
         0 => String::new(),

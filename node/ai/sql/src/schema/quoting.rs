@@ -1,9 +1,7 @@
 //! Writes names as a statement must: quoted only where the server needs it, because a model copies
 //! the quotes that it sees and pays for them.
 
-use quorumsql_wire::sql::Dialect;
-
-use crate::dialect::quote;
+use quorumsql_wire::sql::{Dialect, quote};
 
 /// The words that some version of MySQL or MariaDB does not read as a name, sorted. MariaDB cannot
 /// be asked which of its keywords these are.
@@ -83,7 +81,7 @@ pub fn sql_name(dialect: Dialect, name: &str) -> String {
     if is_plain {
         name.to_owned()
     } else {
-        quote(dialect, name)
+        quote::identifier(dialect, name)
     }
 }
 

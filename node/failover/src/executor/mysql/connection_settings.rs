@@ -4,8 +4,9 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_topology::promotion::{Lack, replication_options};
+use quorumsql_wire::sql::quote;
 
-use super::dialect::{Dialect, literal};
+use super::dialect::Dialect;
 use super::inspection::Channel;
 use crate::executor::connection::unlisted_settings;
 
@@ -53,7 +54,7 @@ pub(super) fn unlisted(
     });
     let texts = TEXTS.into_iter().filter_map(|(column, name)| {
         let value = channel.0.text(column);
-        (!value.is_empty() && listed(name) != Some(value)).then(|| (name, literal(value)))
+        (!value.is_empty() && listed(name) != Some(value)).then(|| (name, quote::string(value)))
     });
     let assignment = |(name, value): (&str, String)| {
         format!("{}={value}", dialect.variable(name).to_ascii_uppercase())

@@ -2,6 +2,7 @@
 
 use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
 use quorumsql_topology::promotion::replication_options;
+use quorumsql_wire::sql::quote;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Dialect {
@@ -25,7 +26,7 @@ macro_rules! setup {
 }
 
 impl Dialect {
-    /// Overrides the defaults of the server and the account. [`literal`] relies on the `sql_mode`.
+    /// Overrides the defaults of the server and the account. [`quote::string`] relies on the `sql_mode`.
     /// A time limit would interrupt the executor's waits.
     pub(super) fn setup(self) -> &'static str {
         match self {
@@ -76,12 +77,12 @@ impl Dialect {
         turns_on_gtids: bool,
     ) -> Result<String, String> {
         let mut settings = vec![
-            ("SOURCE_HOST", literal(&source.host)),
+            ("SOURCE_HOST", quote::string(&source.host)),
             ("SOURCE_PORT", source.port.to_string()),
-            ("SOURCE_USER", literal(&account.user)),
+            ("SOURCE_USER", quote::string(&account.user)),
             (
                 "SOURCE_PASSWORD",
-                literal(account.password.text().unwrap_or_default()),
+                quote::string(account.password.text().unwrap_or_default()),
             ),
             ("SOURCE_CONNECT_RETRY", "1".into()),
         ];
@@ -100,7 +101,7 @@ impl Dialect {
             let value = if option.is_number {
                 option.value.clone()
             } else {
-                literal(&option.value)
+                quote::string(&option.value)
             };
             settings.push((&option.name, value));
         }
@@ -125,11 +126,6 @@ fn translate(name: &str, words: [(&str, &str); 2]) -> String {
         found.map_or(part, |(_, to)| to)
     });
     parts.collect::<Vec<_>>().join("_")
-}
-
-/// A string constant for a session with `NO_BACKSLASH_ESCAPES`.
-pub(super) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 #[cfg(test)]

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::{Backlog, Inspection, Source, Waiting};
+use quorumsql_wire::sql::quote;
 
-use super::dialect::{Dialect, common_name, literal};
+use super::dialect::{Dialect, common_name};
 use super::{FOR_EVER, Mysql};
 use crate::executor::connection::Row;
 use crate::executor::error::ExecutorError;
@@ -155,7 +156,8 @@ impl Mysql {
     pub(super) async fn variables(&mut self, others: &[&str]) -> Result<Variables, ExecutorError> {
         let always = ["read_only", "server_id", SOURCE_FLAG, REPLICA_FLAG];
         let names = (always.iter().chain(others)).chain(PROTECTING.iter().map(|(name, _)| name));
-        let names: Vec<_> = (names.map(|name| literal(&self.dialect.variable(name)))).collect();
+        let names: Vec<_> =
+            (names.map(|name| quote::string(&self.dialect.variable(name)))).collect();
         let select = match self.dialect {
             Dialect::Mysql => {
                 "SELECT variable_name, variable_value AS value, variable_source AS origin \
@@ -227,7 +229,7 @@ impl Mysql {
         };
         // GTID_SUBTRACT merges adjacent intervals.
         let applied = format!("{owned}, ',', @@global.gtid_executed");
-        let retrieved = literal(column("retrieved_gtid_set"));
+        let retrieved = quote::string(column("retrieved_gtid_set"));
         let sql = format!(
             "SELECT GTID_SUBTRACT(CONCAT({applied}), '') AS applied, \
              GTID_SUBTRACT(CONCAT({applied}, ',', {retrieved}), '') AS received"

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::Backlog;
+use quorumsql_wire::sql::quote;
 
-use super::dialect::{Dialect, literal};
+use super::dialect::Dialect;
 use super::inspection::{Channel, PROTECTING, REPLICA_FLAG, SOURCE_FLAG, TIMEOUT};
 use super::{FOR_EVER, Mysql};
 use crate::executor::connection::pause;
@@ -238,7 +239,7 @@ impl Mysql {
         if present.includes(applied) {
             return Ok(());
         }
-        let position = literal(&applied.to_string());
+        let position = quote::string(&applied.to_string());
         self.set(&[("gtid_replica_pos", &position)]).await
     }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use quorumsql_servers::advice::mysql_grant;
 use quorumsql_topology::promotion::{Lack, LackKind};
+use quorumsql_wire::sql::quote;
 
-use super::dialect::{Dialect, literal};
+use super::dialect::Dialect;
 use super::inspection::{Channel, REPLICA_FLAG, SOURCE_FLAG, Variables};
 use super::{Mysql, connection_settings, events};
 use crate::executor::connection::{blocking, cannot_end_sessions, unreachable_socket};
@@ -232,7 +233,7 @@ fn wrong_replication(variables: &Variables, channels: &[Channel], dialect: Diale
     for channel in channels {
         let delay = channel.0.text("sql_delay");
         if !channel.name().is_empty() {
-            let name = literal(channel.name());
+            let name = quote::string(channel.name());
             lacks.push(blocking(
                 format!(
                     "it has the replication channel {name}, and only the default one is managed"

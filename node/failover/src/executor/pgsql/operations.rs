@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
+use quorumsql_wire::sql::quote;
 
-use super::settings::{self, NOBODY, PENDING, any_of, literal, standby_name};
+use super::settings::{self, NOBODY, PENDING, any_of, standby_name};
 use super::{Pgsql, connection_settings};
 use crate::executor::connection::pause;
 use crate::executor::error::ExecutorError;
@@ -63,7 +64,7 @@ impl Pgsql {
         for &(name, value) in settings {
             if self.setting(name).await? != value {
                 let title = format!("ALTER SYSTEM SET {name}");
-                let sql = format!("{title} = {}", literal(value));
+                let sql = format!("{title} = {}", quote::pgsql_string(value));
                 self.is_reloaded = false;
                 let password = self.login.account.password.text().unwrap_or_default();
                 (self.connection.execute_secret(&title, &sql, password)).await?;

@@ -1,7 +1,7 @@
 //! The grants and settings that a PostgreSQL server lacks. Any role may run these statements.
 
-use quorumsql_servers::advice::pgsql_identifier;
 use quorumsql_topology::promotion::{Lack, LackKind};
+use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::{connection_settings, settings, slots};
 use crate::executor::connection::{

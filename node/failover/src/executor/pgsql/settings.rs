@@ -23,11 +23,6 @@ pub(super) const TIMEOUTS: [(&str, &str); 2] =
 /// The WAL receiver cuts off a longer `primary_conninfo`.
 const MAX_CONNINFO: usize = 1023;
 
-/// A string constant that means the same for either value of `standard_conforming_strings`.
-pub(super) fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
-}
-
 /// The `application_name` of the standby at `address`.
 pub(super) fn standby_name(address: &ServerAddress) -> String {
     let hash = Sha256::digest(address.to_string());
@@ -194,6 +189,5 @@ mod tests {
         assert_eq!(with_defaults(&text, &account).unwrap(), text);
         let text = conninfo(&address(1), &address(2), &account, "passfile=/p").unwrap();
         assert!(!text.contains("password"), "{text}");
-        assert_eq!(literal(r"a'\"), r"E'a''\\'");
     }
 }

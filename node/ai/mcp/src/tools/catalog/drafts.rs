@@ -1,9 +1,9 @@
 //! Builds the entry that each writing `llm.*` tool stores, from the tool's arguments.
 
 use quorumsql_ai_retrieval::words::words;
-use quorumsql_ai_sql::raw::hex;
 use quorumsql_ai_sql::read_only::check_read_only;
 use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_wire::sql::quote::hex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 

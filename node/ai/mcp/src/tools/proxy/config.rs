@@ -3,8 +3,9 @@
 
 use quorumsql_ai_tool::{Kind, Parameter, ToolError};
 use quorumsql_proto::ai;
+use quorumsql_wire::sql::quote;
 
-use super::select::{LIMIT, Select, Table, quoted, read};
+use super::select::{LIMIT, Select, Table, read};
 use crate::call::Call;
 use crate::output::{OFFSET, Output};
 use crate::scope::Scope;
@@ -171,7 +172,7 @@ async fn set_variable(call: &Call) -> Result<Output, ToolError> {
             .map(ToString::to_string)
             .unwrap_or_default(),
     };
-    propose(call, format!("SET {name} = {}", quoted(&value))).await
+    propose(call, format!("SET {name} = {}", quote::string(&value))).await
 }
 
 async fn propose(call: &Call, sql: String) -> Result<Output, ToolError> {

@@ -111,11 +111,6 @@ async fn read_bound(
     Ok(rows.into_inner().into())
 }
 
-/// Quotes a string literal, for admin statements that take no parameters.
-pub(super) fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
 /// The rows of an admin statement, each as a JSON object.
 #[derive(Debug, Default)]
 pub(super) struct Table {

@@ -3,8 +3,9 @@
 //! The node keeps other clients' statements only as digests, so no tool here can show their values.
 
 use quorumsql_ai_tool::{Arguments, Kind, Parameter, ToolError};
+use quorumsql_wire::sql::quote;
 
-use super::select::{DB_TYPE, LIMIT, Select, db_type, output, quoted, read, schema_column};
+use super::select::{DB_TYPE, LIMIT, Select, db_type, output, read, schema_column};
 use crate::call::Call;
 use crate::output::{OFFSET, Output};
 use crate::scope::Scope;
@@ -389,7 +390,7 @@ async fn failovers(call: &Call) -> Result<Output, ToolError> {
 }
 
 async fn explain_rules(call: &Call) -> Result<Output, ToolError> {
-    let statement = quoted(call.arguments.required_text("sql")?);
+    let statement = quote::string(call.arguments.required_text("sql")?);
     let mut sql = format!("EXPLAIN {} RULES {statement}", db_type(call));
     for (argument, word) in [
         ("username", "USER"),
@@ -397,7 +398,7 @@ async fn explain_rules(call: &Call) -> Result<Output, ToolError> {
         ("client_addr", "CLIENT"),
     ] {
         if let Some(value) = call.arguments.text(argument) {
-            sql = format!("{sql} {word} {}", quoted(value));
+            sql = format!("{sql} {word} {}", quote::string(value));
         }
     }
     Ok(read(call, sql).await?.output(call, "steps"))

@@ -2,9 +2,10 @@
 //! lists, and only names from those lists go into a statement, quoted.
 
 use quorumsql_ai_sql::connection::Connection;
-use quorumsql_ai_sql::dialect::{is_schema_allowed, quote};
+use quorumsql_ai_sql::dialect::is_schema_allowed;
 use quorumsql_ai_sql::schema::{Column, Part, Schema, Table, read_tables};
 use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_wire::sql::quote;
 
 use super::lookup::{check_schema, locate, not_found, parse_name};
 use super::named_schema;
@@ -91,14 +92,18 @@ impl NamedTable {
 
     /// The column's quoted name.
     pub(super) fn quoted(&self, column: &Column) -> String {
-        quote(self.connection.dialect(), &column.name)
+        quote::identifier(self.connection.dialect(), &column.name)
     }
 
     /// The table's quoted name, with its schema.
     pub(super) fn quoted_table(&self) -> String {
         let [schema, table] = [&self.schema, &self.table.name];
         let dialect = self.connection.dialect();
-        format!("{}.{}", quote(dialect, schema), quote(dialect, table))
+        format!(
+            "{}.{}",
+            quote::identifier(dialect, schema),
+            quote::identifier(dialect, table)
+        )
     }
 
     /// Adds the table's caveat to a result about the table.

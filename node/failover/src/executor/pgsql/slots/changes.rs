@@ -2,11 +2,12 @@
 
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::SlotChange;
+use quorumsql_wire::sql::quote;
 
 use super::{AWAITED, FEEDBACK, ON, SLOT_NAME, SYNC};
 use crate::executor::error::ExecutorError;
 use crate::executor::pgsql::Pgsql;
-use crate::executor::pgsql::settings::{self, literal, standby_name};
+use crate::executor::pgsql::settings::{self, standby_name};
 
 impl Pgsql {
     pub(in crate::executor::pgsql) async fn change_slots(
@@ -78,7 +79,7 @@ fn drop_slot(name: &str) -> String {
     format!(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
          WHERE slot_name = {} AND NOT active AND (slot_type = 'physical' OR pg_is_in_recovery())",
-        literal(name)
+        quote::pgsql_string(name)
     )
 }
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use quorumsql_servers::advice::pgsql_identifier;
 use quorumsql_topology::promotion::{Lack, Slot, SlotKind, Slots, UsedSlot};
+use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::{PARAMETERS, SLOT_NAME, SYNC, Settings, read};
 use crate::executor::connection::{Connection, advisory, blocking};
