@@ -46,6 +46,9 @@ pub(crate) struct Visit {
 pub(crate) struct Lack {
     pub(crate) problem: String,
     pub(crate) remedy: String,
+    /// The remedy is a `GRANT` or `ALTER ROLE`. An older member does not say so.
+    #[serde(default)]
+    pub(crate) is_account_sql: bool,
     /// The executor does not rely on the server meanwhile.
     pub(crate) blocks: bool,
 }

@@ -202,12 +202,11 @@ impl<'a> Executor<'a> {
             Severity::Warning
         };
         let finding = Finding::new(severity, Check::Promotion, &lack.problem);
-        // Every finding with SQL gets the preamble later, in a line of its own.
-        let statement = lack.remedy.trim_start_matches(MYSQL_PREAMBLE).trim_start();
-        let is_grant = (["GRANT ", "ALTER ROLE "].iter()).any(|it| statement.starts_with(it));
-        if !is_grant {
+        if !lack.is_account_sql {
             return finding.action(&lack.remedy);
         }
+        // Every finding with SQL gets the preamble later, in a line of its own.
+        let statement = lack.remedy.trim_start_matches(MYSQL_PREAMBLE).trim_start();
         let place = (self.product == Product::Postgresql).then(|| IN_DATABASE.to_owned());
         finding
             .action(RUN_THE_SQL)

@@ -8,6 +8,7 @@ use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 use quorumsql_servers::sharing::Grants;
 use quorumsql_servers::versions::ServerVersions;
+use quorumsql_topology::promotion::Remedy;
 use quorumsql_wire::sql::quote::mysql_identifier;
 use tokio::time::{Instant, timeout};
 
@@ -143,7 +144,8 @@ impl Visitor<'_> {
         let rows = lacks.into_iter().map(|lack| Lack {
             blocks: lack.blocks(),
             problem: lack.problem,
-            remedy: lack.remedy,
+            remedy: lack.remedy.to_string(),
+            is_account_sql: matches!(lack.remedy, Remedy::AccountSql(_)),
         });
         Ok(rows.collect())
     }

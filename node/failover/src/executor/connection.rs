@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, QueryRows};
-use quorumsql_topology::promotion::{Lack, LackKind, Purpose};
+use quorumsql_topology::promotion::{Lack, LackKind, Purpose, Remedy};
 
 use super::error::{ExecutorError, error_code};
 
@@ -131,7 +131,7 @@ pub(super) async fn pause() {
 }
 
 /// A lack that keeps the executor from relying on the server.
-pub(super) fn blocking(problem: impl Into<String>, remedy: impl Into<String>) -> Lack {
+pub(super) fn blocking(problem: impl Into<String>, remedy: impl Into<Remedy>) -> Lack {
     Lack {
         problem: problem.into(),
         remedy: remedy.into(),
@@ -140,7 +140,7 @@ pub(super) fn blocking(problem: impl Into<String>, remedy: impl Into<String>) ->
 }
 
 /// A lack that the executor can work with.
-pub(super) fn advisory(problem: impl Into<String>, remedy: impl Into<String>) -> Lack {
+pub(super) fn advisory(problem: impl Into<String>, remedy: impl Into<Remedy>) -> Lack {
     Lack {
         kind: LackKind::Advisory,
         ..blocking(problem, remedy)
@@ -151,7 +151,10 @@ pub(super) fn advisory(problem: impl Into<String>, remedy: impl Into<String>) ->
 pub(super) fn cannot_end_sessions(grant: String) -> Lack {
     Lack {
         kind: LackKind::Optional(Purpose::EndSessions),
-        ..blocking("the executor may not end other accounts' sessions", grant)
+        ..blocking(
+            "the executor may not end other accounts' sessions",
+            Remedy::AccountSql(grant),
+        )
     }
 }
 

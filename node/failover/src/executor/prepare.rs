@@ -141,7 +141,9 @@ async fn of_server(
     let attempt = async || match connector.connect(&login.server, &login.account).await {
         Ok(connection) => {
             let lacks = read_lacks(connection, login.clone()).await?.into_iter();
-            Ok(lacks.map(|lack| (lack.problem, lack.remedy)).collect())
+            Ok(lacks
+                .map(|lack| (lack.problem, lack.remedy.to_string()))
+                .collect())
         }
         Err(error @ ConnectError::Server { .. }) => {
             let remedy = match login.server.protocol {

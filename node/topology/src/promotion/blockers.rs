@@ -14,7 +14,7 @@ use std::time::Duration;
 use quorumsql_types::ServerAddress;
 
 use super::situation::entry;
-use super::{Backlog, Inspection, Memory, Operation, Purpose, Situation, Work};
+use super::{Backlog, Inspection, Memory, Operation, Purpose, Remedy, Situation, Work};
 use crate::Reason;
 use crate::decide::Action;
 
@@ -82,7 +82,10 @@ pub(super) fn clauses(situation: &Situation<'_>, memory: &Memory) -> String {
         let unseen = || {
             let grant =
                 grant_to_see(situation, own).filter(|_| situation.promotion().step.is_some())?;
-            Some(("a session may block the SQL thread".into(), grant.into()))
+            Some((
+                "a session may block the SQL thread".into(),
+                grant.to_string(),
+            ))
         };
         let (problem, remedy) = obstacle(own, memory.ended.get(server)).or_else(unseen)?;
         Some(format!("; on {server}, {problem} (to do: {remedy})"))
@@ -95,7 +98,7 @@ pub(super) fn clauses(situation: &Situation<'_>, memory: &Memory) -> String {
 pub(super) fn grant_to_see<'a>(
     situation: &Situation<'_>,
     replica: &'a Inspection,
-) -> Option<&'a str> {
+) -> Option<&'a Remedy> {
     let is_unexplained = replica.backlog == Backlog::Applying && replica.hold.is_none();
     let lack = replica.missing_grant(Purpose::EndSessions)?;
     (is_unexplained && !situation.is_pgsql()).then_some(&lack.remedy)

@@ -1,6 +1,7 @@
 //! What the executor reads from a server, in words that fit all three products.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use quorumsql_types::ServerAddress;
 
@@ -117,9 +118,31 @@ pub struct Lack {
     /// What is wrong, as a clause about the server.
     pub problem: String,
     /// The statement or setting that mends it.
-    pub remedy: String,
+    pub remedy: Remedy,
     /// How much the lack matters.
     pub kind: LackKind,
+}
+
+/// The fix for a [`Lack`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Remedy {
+    /// A `GRANT` or `ALTER ROLE`, which `ctl setup` adds to the SQL that it prints.
+    AccountSql(String),
+    /// Any other statement, or an instruction in words.
+    Advice(String),
+}
+
+impl<T: AsRef<str>> From<T> for Remedy {
+    fn from(text: T) -> Self {
+        Self::Advice(text.as_ref().into())
+    }
+}
+
+impl fmt::Display for Remedy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::AccountSql(text) | Self::Advice(text)) = self;
+        f.write_str(text)
+    }
 }
 
 /// How much a [`Lack`] matters, and so who is told of it.

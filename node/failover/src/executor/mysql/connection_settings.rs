@@ -77,7 +77,8 @@ mod tests {
             ("source_ssl_cert", ""),
         ]));
         let named = |options, defaults: &[&str]| {
-            unlisted(&channel, options, defaults, Dialect::Mariadb).map(|lack| lack.remedy)
+            unlisted(&channel, options, defaults, Dialect::Mariadb)
+                .map(|lack| lack.remedy.to_string())
         };
         let all = "MASTER_SSL=1, MASTER_SSL_VERIFY_SERVER_CERT=1, MASTER_SSL_CA='/it''s'";
         assert!(named("", &[]).unwrap().contains(all));

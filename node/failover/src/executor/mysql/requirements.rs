@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorumsql_servers::advice::mysql_grant;
-use quorumsql_topology::promotion::{Lack, LackKind};
+use quorumsql_topology::promotion::{Lack, LackKind, Remedy};
 use quorumsql_wire::sql::quote;
 
 use super::dialect::Dialect;
@@ -76,7 +76,7 @@ impl Mysql {
         if !missing.is_empty() {
             lacks.push(blocking(
                 format!("the account {account} lacks {missing}"),
-                mysql_grant(&format!("{missing} ON *.*"), user, host),
+                Remedy::AccountSql(mysql_grant(&format!("{missing} ON *.*"), user, host)),
             ));
         }
 
@@ -215,7 +215,7 @@ fn wrong_start_options(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
             let name = dialect.variable(flag);
             lacks.push(Lack {
                 problem: format!("it starts with {name} on, which only the executor may set"),
-                remedy: format!("remove {name} from the option file, and restart"),
+                remedy: format!("remove {name} from the option file, and restart").into(),
                 // Such a replica confirms commits without being an acker.
                 kind: if flag == REPLICA_FLAG {
                     LackKind::Blocking

@@ -101,7 +101,7 @@ mod tests {
         let own = "sslmode='verify-full' sslrootcert='/a b'";
         assert_eq!(with_kept("", &conninfo).unwrap(), own);
         let lack = unlisted(&conninfo, "").unwrap();
-        assert!(lack.remedy.contains(own) && !lack.blocks());
+        assert!(lack.remedy.to_string().contains(own) && !lack.blocks());
         assert_eq!(unlisted(&conninfo, own), None);
 
         let weaker = "sslmode='require' sslrootcert='/a b'";

@@ -1,6 +1,6 @@
 //! The grants and settings that a PostgreSQL server lacks. Any role may run these statements.
 
-use quorumsql_topology::promotion::{Lack, LackKind};
+use quorumsql_topology::promotion::{Lack, LackKind, Remedy};
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::{connection_settings, settings, slots};
@@ -103,25 +103,27 @@ fn missing_grants(held: &Row) -> Vec<Lack> {
     if !held.is_on("replicates") {
         lacks.push(blocking(
             format!("the role {role} may not replicate"),
-            format!("ALTER ROLE {role} REPLICATION"),
+            Remedy::AccountSql(format!("ALTER ROLE {role} REPLICATION")),
         ));
     }
     if let Some(roles) = missing(&PGSQL_ROLES) {
         if !held.is_on("rolinherit") {
             lacks.push(blocking(
                 format!("the role {role} inherits no privileges"),
-                format!("ALTER ROLE {role} INHERIT"),
+                Remedy::AccountSql(format!("ALTER ROLE {role} INHERIT")),
             ));
         }
         lacks.push(blocking(
             format!("the role {role} lacks the privileges of {roles}"),
-            format!("GRANT {roles} TO {role}"),
+            Remedy::AccountSql(format!("GRANT {roles} TO {role}")),
         ));
     }
     if let Some(parameters) = missing(&PGSQL_PARAMETERS) {
         lacks.push(blocking(
             format!("the role {role} may not change {parameters}"),
-            format!("GRANT ALTER SYSTEM ON PARAMETER {parameters} TO {role}"),
+            Remedy::AccountSql(format!(
+                "GRANT ALTER SYSTEM ON PARAMETER {parameters} TO {role}"
+            )),
         ));
     }
     for (functions, kind, note) in [
@@ -136,7 +138,7 @@ fn missing_grants(held: &Row) -> Vec<Lack> {
             problem: format!(
                 "the role {role} may not call {functions} in the database {database}{note}"
             ),
-            remedy: format!("GRANT EXECUTE ON FUNCTION {functions} TO {role}"),
+            remedy: Remedy::AccountSql(format!("GRANT EXECUTE ON FUNCTION {functions} TO {role}")),
             kind,
         }));
     }
@@ -260,6 +262,7 @@ impl Settings {
 /// because such commits are exempt by choice, as when a client turns `synchronous_commit` off.
 fn weak_default(row: &Row) -> Lack {
     let [role, database] = ["rolname", "datname"].map(|name| row.get(name).map(pgsql_identifier));
+    let is_of_database = role.is_none() && database.is_some();
     let owner = match (role, database) {
         (Some(role), Some(database)) => format!("ROLE {role} IN DATABASE {database}"),
         (Some(role), None) => format!("ROLE {role}"),
@@ -267,8 +270,13 @@ fn weak_default(row: &Row) -> Lack {
         (None, None) => "ROLE ALL".into(),
     };
     let level = row.text("level");
+    let reset = format!("ALTER {owner} RESET synchronous_commit");
     advisory(
         format!("synchronous_commit is {level} for {owner}, whose commits a failover can lose"),
-        format!("ALTER {owner} RESET synchronous_commit"),
+        if is_of_database {
+            Remedy::Advice(reset)
+        } else {
+            Remedy::AccountSql(reset)
+        },
     )
 }

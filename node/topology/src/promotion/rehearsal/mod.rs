@@ -141,7 +141,13 @@ fn requirements(situation: &Situation<'_>, wanted: fn(&Lack) -> bool) -> Vec<Pro
         }
         problems.extend(lacks.iter().filter(|lack| wanted(lack)).map(|lack| {
             let (cause, effect) = (Cause::Requirement, Effect::Degraded);
-            Problem::new(server, cause, effect, &lack.problem, &lack.remedy)
+            Problem::new(
+                server,
+                cause,
+                effect,
+                &lack.problem,
+                lack.remedy.to_string(),
+            )
         }));
     }
     problems

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorumsql_topology::promotion::{Lack, Slot, SlotKind, Slots, UsedSlot};
+use quorumsql_topology::promotion::{Lack, Remedy, Slot, SlotKind, Slots, UsedSlot};
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::{PARAMETERS, SLOT_NAME, SYNC, Settings, read};
@@ -64,7 +64,7 @@ fn judge(slots: &Slots, settings: &Settings, is_standby: bool, role: &str) -> Ve
 }
 
 /// What lets the executor change these parameters; nothing if it can.
-fn remedies(settings: &Settings, names: &[&str], role: &str) -> Vec<String> {
+fn remedies(settings: &Settings, names: &[&str], role: &str) -> Vec<Remedy> {
     let list = |column, value| {
         let names = names.iter().copied();
         let names: Vec<_> = (names.filter(|name| settings.is(name, column) == value)).collect();
@@ -74,7 +74,11 @@ fn remedies(settings: &Settings, names: &[&str], role: &str) -> Vec<String> {
         .map(|names| format!("GRANT ALTER SYSTEM ON PARAMETER {names} TO {role}"));
     let restart = list("is_fixed", true)
         .map(|names| format!("restart the server without {names} on its command line"));
-    grant.into_iter().chain(restart).collect()
+    grant
+        .map(Remedy::AccountSql)
+        .into_iter()
+        .chain(restart.map(Remedy::Advice))
+        .collect()
 }
 
 fn lost_on_primary(slot: &Slot, has_failover_slots: bool) -> Option<Lack> {
