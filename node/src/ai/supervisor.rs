@@ -33,6 +33,26 @@ const CONFIRM_TIME: Duration = Duration::from_secs(2);
 /// A worker that takes no configuration for so long hangs, and is replaced.
 const HANG_TIME: Duration = Duration::from_secs(30);
 
+#[derive(Clone, PartialEq, Eq)]
+enum WorkerState {
+    Off,
+    Starting,
+    Running,
+    Failed(String),
+}
+
+impl WorkerState {
+    /// The state as the statistics show it.
+    fn text(&self) -> &str {
+        match self {
+            Self::Off => "",
+            Self::Starting => STARTING,
+            Self::Running => RUNNING,
+            Self::Failed(why) => why,
+        }
+    }
+}
+
 /// What the supervisor needs of its node.
 pub(crate) struct Parts {
     pub(crate) node: Operator,
@@ -61,7 +81,7 @@ pub(crate) struct Supervisor {
     current_at: Option<Instant>,
     next_tick: Instant,
     /// The worker's state as the link knows it.
-    connected: String,
+    connected: WorkerState,
     /// Since when the worker owes a confirmation.
     owed_since: Option<Instant>,
     /// After a worker's end: how it has ended, the pause, and when that is over.
@@ -97,7 +117,7 @@ impl Supervisor {
             mcp: Arc::default(),
             current_at: None,
             next_tick: Instant::now(),
-            connected: STARTING.into(),
+            connected: WorkerState::Starting,
             owed_since: None,
             last_end: None,
         }
@@ -182,46 +202,48 @@ impl Supervisor {
             let is_new = self.publish(targets, rag, unavailable.clone());
             let addresses = port.clone().unwrap_or_default();
             match self.keep_running(addresses, settings).await {
-                Ok(()) if self.await_worker(is_new).await => RUNNING.into(),
-                Ok(()) => STARTING.into(),
-                Err(why) => why,
+                Ok(()) if self.await_worker(is_new).await => WorkerState::Running,
+                Ok(()) => WorkerState::Starting,
+                Err(why) => WorkerState::Failed(why),
             }
         } else {
             self.switch_off().await;
-            String::new()
+            WorkerState::Off
         };
         self.connect(&worker);
         self.show_mcp(match (port, unavailable) {
-            _ if !settings.is_enabled => String::new(),
-            (Err(why), _) => why,
-            (_, Some(why)) if self.process.is_some() => why,
+            _ if !settings.is_enabled => WorkerState::Off,
+            (Err(why), _) => WorkerState::Failed(why),
+            (_, Some(why)) if self.process.is_some() => WorkerState::Failed(why),
             _ => worker,
         });
     }
 
     /// Lets questions reach the worker, or tells those who ask why they cannot.
-    fn connect(&mut self, state: &str) {
-        if self.connected == state {
+    fn connect(&mut self, state: &WorkerState) {
+        if self.connected == *state {
             return;
         }
         state.clone_into(&mut self.connected);
         self.parts.link.set_own(match (&self.sockets, state) {
-            (Some(sockets), RUNNING) => sockets.worker().map_err(|error| error.to_string()),
-            (_, STARTING) => Err("ai-worker is starting".into()),
-            (_, "") => Err("genai-rag_enabled is false".into()),
-            (_, why) => Err(why.into()),
+            (Some(sockets), WorkerState::Running) => {
+                sockets.worker().map_err(|error| error.to_string())
+            }
+            (_, WorkerState::Starting) => Err("ai-worker is starting".into()),
+            (_, WorkerState::Off) => Err("genai-rag_enabled is false".into()),
+            (_, other) => Err(other.text().into()),
         });
     }
 
-    fn show_mcp(&self, state: String) {
-        let shared = &self.shared;
-        let before = std::mem::replace(&mut shared.statistics.mcp.state().worker, state.clone());
-        match state.as_str() {
-            same if same == before => {}
-            STARTING => {}
-            "" => tracing::info!("MCP is off"),
-            RUNNING => tracing::info!("MCP is served"),
-            why => tracing::warn!("MCP is not served: {why}"),
+    fn show_mcp(&self, state: WorkerState) {
+        let (shared, text) = (&self.shared, state.text());
+        let before = std::mem::replace(&mut shared.statistics.mcp.state().worker, text.into());
+        match &state {
+            _ if text == before => {}
+            WorkerState::Starting => {}
+            WorkerState::Off => tracing::info!("MCP is off"),
+            WorkerState::Running => tracing::info!("MCP is served"),
+            WorkerState::Failed(why) => tracing::warn!("MCP is not served: {why}"),
         }
     }
 

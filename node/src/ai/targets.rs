@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use quorumsql_ai_sql::skip::SkipReason;
 use quorumsql_config::{HostgroupId, Placement, Protocol, RuntimeConfig, TlsMode};
 use quorumsql_dataplane::private::Target;
 use quorumsql_host::secrets::SecretReader;
@@ -10,8 +11,6 @@ use quorumsql_runtime::mcp::McpTarget;
 use quorumsql_stats::mcp::{LoginFault, TargetState};
 
 use super::child::socket_path;
-
-const NOT_CHECKED: &str = "account not checked yet";
 
 /// The file name of a private listener.
 pub(super) const fn socket_name(protocol: Protocol) -> &'static str {
@@ -107,7 +106,7 @@ impl Resolved {
                 },
                 ..skip(&check.skip_reason, check.detail.clone())
             },
-            (Ok(_), Some(_)) => skip(NOT_CHECKED, String::new()),
+            (Ok(_), Some(_)) => skip(SkipReason::NotChecked.as_str(), String::new()),
         };
         TargetState {
             // Without a worker, nobody logs in.
@@ -168,7 +167,7 @@ fn check_servers(
         .peekable();
     if own.peek().is_none() {
         return Err(skip(
-            "hostgroup has no servers",
+            SkipReason::NoServers.as_str(),
             format!("hostgroup {}", hostgroup.0),
         ));
     }
@@ -183,7 +182,7 @@ fn check_servers(
             return Err(skip("server has weaker TLS than the auth profile", advice));
         }
         if target.avoids_writers && writers.clone().any(|writer| writer.address == *address) {
-            return Err(skip("hostgroup has a writer", address.to_string()));
+            return Err(skip(SkipReason::HasWriter.as_str(), address.to_string()));
         }
     }
     Ok(())
@@ -206,13 +205,14 @@ pub(super) fn warning(
 ) -> Option<String> {
     let (id, hostgroup) = (&target.public.id, target.public.hostgroup);
     let mut pairs = config.side(protocol(&target.public)).pairs.iter();
-    let text = match states.get(id)?.skip_reason.as_str() {
-        "inactive" => return None,
-        "" | NOT_CHECKED => {
+    let reason = states.get(id)?.skip_reason.as_str();
+    let text = match (SkipReason::parse(reason), reason) {
+        (Some(SkipReason::Inactive), _) => return None,
+        (Some(SkipReason::NotChecked), _) | (_, "") => {
             let readers = pairs.find(|pair| pair.writer.0 == hostgroup)?.reader.0;
             format!("agents would read on the writer; its readers are hostgroup {readers}")
         }
-        reason => format!("it cannot be used: {reason}"),
+        _ => format!("it cannot be used: {reason}"),
     };
     Some(format!("mcp_target_profiles ({id}): {text}"))
 }

@@ -13,7 +13,7 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, exclusive_database};
 
-use super::deadline::{CANCELLED, Deadline};
+use super::deadline::Deadline;
 use super::messages::{LONGEST, MessageStep};
 use super::request::Request;
 use super::{AttachedServer, Exchange, PgsqlCore, PgsqlSession, Phase};
@@ -106,7 +106,7 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn give_up_connection(&mut self) {
         // Cancel a running statement, which would keep running if the socket were only closed.
-        let _ends_anyway = self.cancel_statement(CANCELLED);
+        let _ends_anyway = self.cancel_statement(None);
         self.core
             .account
             .pool

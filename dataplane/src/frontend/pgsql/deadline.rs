@@ -11,7 +11,6 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 
-use super::cache::timeout_text;
 use super::{AttachedServer, End, PgsqlSession, shutdown};
 use crate::session::parts::{CANCEL_LIMIT, Cache, Idle, UNACKNOWLEDGED};
 use crate::worker::session::Signal;
@@ -118,7 +117,7 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn on_deadline(&mut self) -> Result<(), End> {
         let cache = self.server.as_ref().map(|server| &server.request.cache);
-        let timed_out = timeout_text(cache.map_or(TimeoutKind::Node, Cache::timeout_kind));
+        let timed_out = Some(cache.map_or(TimeoutKind::Node, Cache::timeout_kind));
         let (code, text) = match self.deadline {
             Deadline::Query => {
                 self.deadline = Deadline::Cancel;
@@ -174,9 +173,7 @@ impl PgsqlSession {
                     .server
                     .as_deref()
                     .is_some_and(AttachedServer::is_checking) => {}
-            Signal::KillQuery if self.phase.waiting().is_none() => {
-                self.cancel_statement(CANCELLED)?
-            }
+            Signal::KillQuery if self.phase.waiting().is_none() => self.cancel_statement(None)?,
             // The statement is not sent yet, so fail it here. Only internal commands can be
             // running.
             Signal::KillQuery => {
@@ -193,10 +190,10 @@ impl PgsqlSession {
         Ok(())
     }
 
-    /// Cancels the session's running statement, if there is one; the client gets `reason`. Nothing
-    /// else is sent until the cancel request has arrived. A commit that waits for its standby is
-    /// not cancelled ([`crate::session::parts::CommitWatch`]).
-    pub(super) fn cancel_statement(&mut self, reason: &'static str) -> Result<(), End> {
+    /// Cancels the session's running statement, if there is one; `timeout` picks the error.
+    /// Nothing else is sent until the cancel request has arrived. A commit that waits for its
+    /// standby is not cancelled ([`crate::session::parts::CommitWatch`]).
+    pub(super) fn cancel_statement(&mut self, timeout: Option<TimeoutKind>) -> Result<(), End> {
         let running = self
             .server
             .as_ref()
@@ -215,7 +212,7 @@ impl PgsqlSession {
         if cancellation.commit.is_waiting() {
             return self.lose(UNACKNOWLEDGED.into());
         }
-        cancellation.reason = reason;
+        cancellation.timeout = timeout;
         let gate = may_commit.then(|| cancellation.commit.gate(self.entry.entry()));
         // Send one cancel request at a time: the session can wait for only one.
         if server.conn.has_no_pending_cancel() {

@@ -22,6 +22,8 @@ use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
+use super::cache::timeout_text;
+use super::deadline::CANCELLED;
 use super::local::LocalBatch;
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message};
 use super::request::Request;
@@ -127,7 +129,10 @@ impl AttachedServer {
             _ if stake != Stake::Nothing || self.request.begins => {
                 ErrorFields::error(sqlstate::SERIALIZATION_FAILURE, self.conn.rollback_text())
             }
-            Some(cancelled) => ErrorFields::error(sqlstate::QUERY_CANCELED, cancelled.reason),
+            Some(cancelled) => {
+                let text = cancelled.timeout.map_or(CANCELLED, timeout_text);
+                ErrorFields::error(sqlstate::QUERY_CANCELED, text)
+            }
             None => ErrorFields::error(
                 sqlstate::CONNECTION_FAILURE,
                 "Lost connection to PostgreSQL server during query",

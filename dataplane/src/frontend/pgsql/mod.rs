@@ -56,6 +56,7 @@ use quorumsql_config::workload::Class;
 use quorumsql_io::{Chunk, ChunkPool, Link, driver};
 use quorumsql_observe::logs::Statement;
 use quorumsql_observe::mirror::Capture;
+use quorumsql_policy::cache::TimeoutKind;
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::names::SettingNames;
 use quorumsql_servers::backend::pgsql::pending::PendingResponse;
@@ -273,8 +274,8 @@ enum Exchange {
 /// The cancellation of the request in flight.
 #[derive(Default)]
 struct Cancellation {
-    /// The error text for the client.
-    reason: &'static str,
+    /// The time limit that has expired; `None` if the cancel has another cause.
+    timeout: Option<TimeoutKind>,
     /// Tells whether the commit waits for a standby. Stays empty if the request cannot commit.
     commit: CommitWatch,
 }

@@ -17,7 +17,7 @@ use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{SessionChange, StatementClass, Transaction};
 
-use super::deadline::CANCELLED;
+use super::cache::timeout_text;
 use super::failover::ends_ack_wait;
 use super::log::{count, log_failure};
 use super::names::made_before_error;
@@ -378,10 +378,10 @@ impl PgsqlSession {
             .take()
             .filter(|_| fields.code == sqlstate::QUERY_CANCELED);
         let prepared = &mut server.conn.state.prepared;
-        let replacement = match (failed.audience, cancelled) {
+        let replacement = match (failed.audience, cancelled.and_then(|it| it.timeout)) {
             (Audience::ClientRefused(refusal), _) => Some(refusal.to_bytes()),
-            (_, Some(cancelled)) if cancelled.reason != CANCELLED => {
-                Some(ErrorFields::error(sqlstate::QUERY_CANCELED, cancelled.reason).to_bytes())
+            (_, Some(timeout)) => {
+                Some(ErrorFields::error(sqlstate::QUERY_CANCELED, timeout_text(timeout)).to_bytes())
             }
             _ => renamed(raw, |number| {
                 let key = prepared.key_of(number)?;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use quorumsql_ai_tool::{Arguments, ErrorCode, ToolError, cut, now_us};
+use quorumsql_ai_sql::skip::SkipReason;
+use quorumsql_ai_tool::{Arguments, ErrorCode, Marker, ToolError, cut, now_us};
 use quorumsql_proto::ai;
 use serde_json::{Map, Value, json};
 use tokio::sync::broadcast;
@@ -398,7 +399,8 @@ async fn admit(
         let connects = tool.target == TargetUse::Connection;
         // The catalog stays readable while a target has no server, but not after an admin sets
         // `active = 0`.
-        if target.skip_reason == "inactive" || (connects && !target.skip_reason.is_empty()) {
+        let is_inactive = SkipReason::parse(&target.skip_reason) == Some(SkipReason::Inactive);
+        if is_inactive || (connects && !target.skip_reason.is_empty()) {
             return Err(target_unavailable(target));
         }
         if connects {
@@ -467,7 +469,7 @@ fn reply(call_id: String, outcome: Result<Output, ToolError>) -> Reply {
             }
             let mut output = Output::own(error.to_json());
             output.untrusted = matches!(error.code, ErrorCode::BackendError | ErrorCode::NotFound)
-                || error.details.contains_key("candidates");
+                || error.has(Marker::Candidates);
             (output, Some(error))
         }
     };

@@ -20,4 +20,5 @@ pub mod raw;
 pub mod read_only;
 pub mod rows;
 pub mod schema;
+pub mod skip;
 pub mod time;

@@ -102,6 +102,27 @@ pub struct ToolError {
     pub details: Map<String, Value>,
 }
 
+/// A detail of a [`ToolError`] by which this process decides what to do next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Marker {
+    /// The error arose while a connection was being opened.
+    WhileConnecting,
+    /// A statement has broken out of its read-only transaction.
+    Security,
+    /// The error lists names from a database, which are untrusted text.
+    Candidates,
+}
+
+impl Marker {
+    const fn key(self) -> &'static str {
+        match self {
+            Self::WhileConnecting => "while_connecting",
+            Self::Security => "security",
+            Self::Candidates => "candidates",
+        }
+    }
+}
+
 impl ToolError {
     /// An error without hint and details.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
@@ -160,6 +181,16 @@ impl ToolError {
     pub fn detail(mut self, key: &str, value: impl Into<Value>) -> Self {
         self.details.insert(key.into(), value.into());
         self
+    }
+
+    /// Adds `marker` to the details.
+    pub fn mark(self, marker: Marker, value: impl Into<Value>) -> Self {
+        self.detail(marker.key(), value)
+    }
+
+    /// Whether the details hold `marker`.
+    pub fn has(&self, marker: Marker) -> bool {
+        self.details.contains_key(marker.key())
     }
 
     /// The error number, if a MySQL server has reported this error.

@@ -14,7 +14,7 @@ mod sizes;
 
 pub use self::arguments::Arguments;
 pub use self::clock::{now_ms, now_us};
-pub use self::error::{ErrorCode, ToolError};
+pub use self::error::{ErrorCode, Marker, ToolError};
 pub use self::names::{glob, plain_name};
 pub use self::parameter::{Kind, Parameter};
 pub use self::schema::input_schema;

@@ -10,6 +10,7 @@ pub(crate) mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_ai_sql::skip::SkipReason;
 use quorumsql_proto::ai;
 
 pub use self::columns::{
@@ -178,9 +179,15 @@ impl RagConfig {
     ///
     /// # Errors
     /// Why the node cannot use the target.
-    pub fn reader(&self, source: &Source) -> Result<ai::Target, String> {
-        let target = self.target(&source.target_id)?;
-        usable(target, &format!("the target {}", target.id))?;
+    pub(crate) fn reader(&self, source: &Source) -> Result<ai::Target, ReaderError> {
+        let target = self
+            .target(&source.target_id)
+            .map_err(ReaderError::Unusable)?;
+        let kind = match SkipReason::parse(&target.skip_reason) {
+            Some(SkipReason::NoServers | SkipReason::HasWriter) => ReaderError::Outage,
+            _ => ReaderError::Unusable,
+        };
+        usable(target, &format!("the target {}", target.id)).map_err(kind)?;
         Ok(ai::Target {
             id: reader_name(&target.id),
             ..ai::Target::clone(target)
@@ -197,6 +204,17 @@ impl RagConfig {
         let login = login.ok_or("the source has no sink")?;
         usable(login, "the sink").map(|()| login.clone())
     }
+}
+
+/// Why ingest cannot read a source's target.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum ReaderError {
+    /// An outage or a failover, which says nothing about the account's rights.
+    #[error("{0}")]
+    Outage(String),
+    /// The target or its login is gone, or must not be used.
+    #[error("{0}")]
+    Unusable(String),
 }
 
 fn usable(target: &ai::Target, name: &str) -> Result<(), String> {

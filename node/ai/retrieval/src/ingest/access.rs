@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{Cursor, Definition, IngestError, State, Status, table};
+use crate::config::ReaderError;
 use crate::context::RagContext;
 use crate::replica::{self, AccessRecord};
 
@@ -30,8 +31,6 @@ const MAX_REASON_CHARS: usize = 400;
 /// Used in place of the server's address if a pooled connection has answered.
 const POOL: &str = "a pooled connection";
 const POOL_TIME: Duration = Duration::from_secs(10);
-/// A target's skip reasons that an outage or a failover produces.
-const OUTAGES: [&str; 2] = ["hostgroup has no servers", "hostgroup has a writer"];
 
 /// The servers' answer to one statement, from the best to the worst.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -184,9 +183,9 @@ impl Access {
         let mut record = stored.clone();
         let stops_reading = match &self.definition.reader {
             Ok(target) => self.check_statements(target, &cursor, &mut record).await,
-            Err(reason) if OUTAGES.iter().any(|outage| reason.ends_with(outage)) => false,
+            Err(ReaderError::Outage(_)) => false,
             Err(_) if !cursor.has_begun() => false,
-            Err(reason) => {
+            Err(ReaderError::Unusable(reason)) => {
                 record.denial = first_chars(reason, MAX_REASON_CHARS);
                 true
             }

@@ -40,7 +40,7 @@ pub(crate) use self::cursor::Cursor;
 pub(crate) use self::progress::{Progress, State, Status};
 use self::task::{Request, Task};
 use crate::binlog::BinlogError;
-use crate::config::{Endpoint, RagConfig, Source};
+use crate::config::{Endpoint, RagConfig, ReaderError, Source};
 use crate::context::RagContext;
 use crate::embed::EmbedError;
 use crate::machine::ReadError;
@@ -137,7 +137,7 @@ impl From<BinlogError> for IngestError {
 #[derive(PartialEq)]
 struct Definition {
     source: Arc<Source>,
-    reader: Result<Target, String>,
+    reader: Result<Target, ReaderError>,
     endpoint: Option<Arc<Endpoint>>,
     model: Option<batch::Model>,
     edition: u32,

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
 use quorumsql_proto::ai::{Login, Target, TargetCheck};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-use crate::connection::{Connection, WHILE_CONNECTING};
+use crate::connection::Connection;
 
 /// Longest time of one check.
 const CHECK_TIME: Duration = Duration::from_secs(30);
@@ -120,7 +120,7 @@ impl Accounts {
                 *outage = None;
                 self.changed.notify_one();
             }
-            (Some(error), false) if error.details.contains_key(WHILE_CONNECTING) => {
+            (Some(error), false) if error.has(Marker::WhileConnecting) => {
                 // Other errors may be the call's own, such as an unknown schema. The check decides.
                 if is_refusal(error) {
                     *outage = Some(error.clone());

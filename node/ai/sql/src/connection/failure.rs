@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
 
 /// The most characters that are kept of a server's message, which may quote a whole value.
 const MAX_MESSAGE_CHARS: usize = 400;
@@ -47,7 +47,8 @@ impl Failure {
             Self::Tool(error) => error,
             Self::Escaped(what) => {
                 tracing::warn!("a statement of an MCP call {what}");
-                ToolError::new(ErrorCode::NotReadOnly, self.to_string()).detail("security", what)
+                ToolError::new(ErrorCode::NotReadOnly, self.to_string())
+                    .mark(Marker::Security, what)
             }
             Self::Io(_) | Self::Protocol(_) => {
                 ToolError::new(ErrorCode::BackendUnavailable, self.to_string())

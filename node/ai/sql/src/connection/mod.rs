@@ -15,7 +15,7 @@ mod socket;
 
 use std::time::Duration;
 
-use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
 use quorumsql_proto::ai::Target;
 use quorumsql_wire::sql::Dialect;
 use serde_json::Value;
@@ -30,9 +30,6 @@ use crate::rows::{Collector, MAX_WARNINGS, ResultOptions, RowSet};
 
 /// The longest wait for a server. The data plane's own wait is longer than most calls may take.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
-
-/// The detail that marks the errors of [`Connection::open`].
-pub(crate) const WHILE_CONNECTING: &str = "while_connecting";
 
 /// Longest time for rolling back, or for ending a statement.
 const CLOSE_TIME: Duration = Duration::from_secs(2);
@@ -171,7 +168,7 @@ impl Connection {
                 ToolError::new(ErrorCode::BackendUnavailable, message)
             }
         };
-        Err(error.detail(WHILE_CONNECTING, true))
+        Err(error.mark(Marker::WhileConnecting, true))
     }
 
     /// The result of the server's `version()`.

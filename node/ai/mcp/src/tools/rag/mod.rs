@@ -11,6 +11,7 @@ use quorumsql_ai_retrieval::query::{
     self, DOC_IDS, GET_CHUNKS, GET_DOCS, Operation, SEARCH_FTS, SEARCH_HYBRID, SEARCH_VECTOR,
     enabled,
 };
+use quorumsql_ai_sql::skip::SkipReason;
 use quorumsql_ai_tool::{Kind, Parameter, ToolError};
 
 use crate::call::Call;
@@ -82,7 +83,8 @@ pub(crate) const TOOLS: &[Tool] = &[
 /// not after an admin sets `active = 0`.
 fn is_visible(config: &RagConfig, user: &User, source: &Source) -> bool {
     let target = config.target(&source.target_id);
-    user.has_target(&source.target_id) && target.is_ok_and(|it| it.skip_reason != "inactive")
+    user.has_target(&source.target_id)
+        && target.is_ok_and(|it| SkipReason::parse(&it.skip_reason) != Some(SkipReason::Inactive))
 }
 
 /// The sources that `user` may search, by id.

@@ -7,7 +7,7 @@ use quorumsql_ai_sql::connection::Connection;
 use quorumsql_ai_sql::dialect::is_schema_allowed;
 use quorumsql_ai_sql::read_only::schema_forbidden;
 use quorumsql_ai_sql::schema::{TableName, find_names, list_names, list_schemas, sql_names};
-use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
 use quorumsql_wire::sql::Dialect;
 use regex::Regex;
 
@@ -61,7 +61,7 @@ pub(super) async fn locate(
     if given_schema.or(own).as_ref() != Some(&name.schema) {
         let candidates = written(dialect, std::slice::from_ref(&name));
         call.check_other_spelling(Some(&name.schema), &name.table)
-            .map_err(|error| error.detail("candidates", candidates))?;
+            .map_err(|error| error.mark(Marker::Candidates, candidates))?;
     }
     Ok(name)
 }
@@ -96,7 +96,8 @@ fn choose(
 ) -> Result<TableName, ToolError> {
     let error = |code, problem: String, names: &[TableName]| {
         let names = written(dialect, names);
-        ToolError::new(code, format!("{problem}: {}", names.join(", "))).detail("candidates", names)
+        ToolError::new(code, format!("{problem}: {}", names.join(", ")))
+            .mark(Marker::Candidates, names)
     };
     if let Some(schema) = schema {
         let is_in_schema = |name: &TableName| name.schema.eq_ignore_ascii_case(schema);

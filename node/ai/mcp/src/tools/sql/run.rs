@@ -5,7 +5,7 @@ use quorumsql_ai_sql::dialect::scan;
 use quorumsql_ai_sql::plan::{self, PlanOptions};
 use quorumsql_ai_sql::read_only::{Statement, StatementKind, check_read_only, explain_forbidden};
 use quorumsql_ai_sql::rows::{ResultOptions, RowSet, json_bytes};
-use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
 use serde_json::{Value, json};
 
 use super::connect;
@@ -132,7 +132,7 @@ pub(super) async fn execute(
     let sql = format!("{} /* quorumsql:mcp:{} */", statement.text, call.id);
     let result = connection.query(&sql, parameters, result_options).await;
     if let Err(error) = &result
-        && error.details.contains_key("security")
+        && error.has(Marker::Security)
     {
         call.report_violation(&error.message);
     }
