@@ -6,13 +6,13 @@ use quorumsql_store::command::TableRows;
 use crate::row::attributes_of;
 use crate::row::each;
 
-/// An older build may have loaded attributes that are malformed. They were meant to keep clients
-/// out, so they admit nobody.
+/// Parses a user's access rules. Malformed attributes, which an older build may have loaded, were
+/// meant to keep clients out, so they admit nobody.
 pub(crate) fn in_force(attributes: &serde_json::Value) -> Access {
     Access::parse(attributes).unwrap_or(Access::NOBODY)
 }
 
-/// Refuses a LOAD of users with such attributes.
+/// Refuses a LOAD of users with malformed access attributes.
 pub(crate) fn check(table: &TableRows) -> Result<(), String> {
     let checked = each(table, |row| {
         let access = Access::parse(&attributes_of(&row)?);
@@ -27,8 +27,8 @@ pub(crate) fn check(table: &TableRows) -> Result<(), String> {
     checked.map(drop)
 }
 
-/// Warns of keys that look like those that keep clients out. Unknown keys are ignored, so a misspelt one would
-/// let anybody try the password, or in without any.
+/// Warns of keys that look like misspelt access attributes. Unknown keys are ignored, so a misspelt
+/// key would let anybody try the password, or log in without one.
 pub(crate) fn misspelt(table: &TableRows) -> Result<Vec<String>, String> {
     const KEYS: [(&str, &str); 3] = [
         ("allow", "allowed_networks"),

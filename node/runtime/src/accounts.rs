@@ -15,7 +15,7 @@ use crate::passwords::reference_of;
 use crate::row::{Row, attributes_of, each};
 use crate::variable_map::{Prefixed, prefix};
 
-/// Parses those of a module's `tables` that say something of accounts.
+/// Parses the tables of users, databases and pools among `tables`.
 pub(super) fn parse(tables: &[TableRows]) -> Result<Accounts, String> {
     let mut accounts = Accounts::default();
     for table in tables {
@@ -43,7 +43,7 @@ fn add_user(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
             .get("backend_user")
             .filter(|_| row.flag("frontend") == Ok(true))
         {
-            // What is no text names no row, and LOAD says so.
+            // A value that is not a string matches no row, so LOAD reports it.
             let backend = backend
                 .as_str()
                 .map_or_else(|| backend.to_string(), str::to_owned);
@@ -105,7 +105,7 @@ fn add_pool(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Stands in for a row of `table` that cannot be built. Merely leaving the row out would pass its
+/// Adds a restrictive placeholder for an invalid row of `table`. Leaving the row out would pass its
 /// clients on to the row `*`.
 pub(super) fn close(accounts: &mut Accounts, table: &str, row: &Row<'_>) {
     let text = |column| row.text(column).unwrap_or_default();
@@ -125,7 +125,7 @@ pub(super) fn close(accounts: &mut Accounts, table: &str, row: &Row<'_>) {
     }
 }
 
-/// The rows' accounts under the variables.
+/// Combines the accounts from the rows with the login variables.
 pub(super) fn with_settings(accounts: &Accounts, from: &Prefixed<'_>) -> Accounts {
     let text = |name| from.text(name).unwrap_or_default().to_owned();
     let settings = LoginSettings {
@@ -146,8 +146,8 @@ pub(super) fn with_settings(accounts: &Accounts, from: &Prefixed<'_>) -> Account
     }
 }
 
-/// Refuses a LOAD whose rows name an account that has no row. Warns of accounts that cannot log
-/// in to a server, and of one that nothing names.
+/// Refuses a LOAD whose rows name an account that has no row. Warns of accounts that cannot log in
+/// to a server, and of the first backend account that nothing names.
 pub(super) fn check(
     accounts: &Accounts,
     tables: &[TableRows],
@@ -190,7 +190,8 @@ pub(super) fn check(
     Ok(warnings)
 }
 
-/// An error if `place` names an account without a row, a warning if its password is of no use.
+/// Checks the account `name` that `place` refers to. A missing row is an error, and a password that
+/// servers cannot accept is a warning.
 pub(super) fn check_account(
     accounts: &Accounts,
     protocol: Protocol,

@@ -1,4 +1,4 @@
-//! Rows of `*_hostgroup_attributes`, and the variables that hold where there is none.
+//! Parses `*_hostgroup_attributes`. Variables supply the values for hostgroups without a row.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,10 +23,9 @@ const OBJECT: &str = "must be a JSON object";
 
 type JsonObject = BTreeMap<String, serde_json::Value>;
 
-/// The rows of one table.
 pub(super) type AttributeRows = BTreeMap<HostgroupId, AttributeRow>;
 
-/// One row. `None` = the key is not in its JSON column.
+/// A row of `*_hostgroup_attributes`. A field is `None` if the row's JSON lacks the key.
 #[derive(Clone, Debug)]
 pub(super) struct AttributeRow {
     pub(super) max_online_servers: usize,
@@ -34,24 +33,25 @@ pub(super) struct AttributeRow {
     /// `max_connections_scope` is `cluster`.
     pub(super) shares_connections: bool,
     pub(super) servers_defaults: ServerDefaults,
-    /// `None` = the variable.
+    /// `None` if the variable `*-init_connect` applies.
     init_connect: Option<ConnectionSetup>,
     ignored: Vec<String>,
     handle_warnings: Option<u32>,
-    /// What does not depend on variables.
+    /// The attributes before the variables are applied.
     plain: HostgroupAttributes,
 }
 
-/// `servers_defaults`: for servers that their role puts into the hostgroup, and that have no row in it.
+/// The column `servers_defaults`. These values apply to a server that is in the hostgroup because
+/// of its role and has no row there.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ServerDefaults {
     pub(super) weight: Option<u32>,
     pub(super) max_connections: Option<u32>,
-    /// It never takes TLS away.
+    /// Can only add TLS: `false` does not override a server's `use_ssl`.
     pub(super) use_ssl: bool,
 }
 
-/// Parses a table; what is stored without effect is added to `warnings`.
+/// Parses the table, and adds settings that have no effect to `warnings`.
 pub(super) fn parse(
     table: &TableRows,
     protocol: Protocol,
@@ -145,9 +145,9 @@ pub(super) fn parse(
     Ok(rows.into_iter().collect())
 }
 
-/// Lays the rows over the variables.
+/// Combines the rows with the variables. A row's value wins.
 pub(super) fn resolve(rows: &AttributeRows, from: &Prefixed<'_>, protocol: Protocol) -> Hostgroups {
-    // LOAD has refused one that cannot be used.
+    // LOAD has already refused an invalid `init_connect`.
     let common =
         init_connect(from.text("init_connect").unwrap_or_default(), protocol).unwrap_or_default();
     let default = HostgroupAttributes::default();
@@ -193,7 +193,7 @@ pub(super) fn resolve(rows: &AttributeRows, from: &Prefixed<'_>, protocol: Proto
     }
 }
 
-/// Reads an `init_connect`; `None` = it is empty.
+/// Parses an `init_connect`; `None` if it is empty.
 pub(super) fn init_connect(
     sql: &str,
     protocol: Protocol,
@@ -246,7 +246,7 @@ pub(super) fn init_connect(
     Ok((setup != ConnectionSetup::default()).then_some(setup))
 }
 
-/// `ignore_session_variables`, under the names by which sessions know them.
+/// Parses `ignore_session_variables` into the variable names that sessions use.
 fn ignored(
     row: &Row<'_>,
     protocol: Protocol,
@@ -277,7 +277,7 @@ fn ignored(
     Ok(ignored)
 }
 
-/// Takes the values of these keys out of the JSON object of a column.
+/// Removes `keys` from a column's JSON object, and checks each value against its range.
 fn numbers<const N: usize>(
     row: &Row<'_>,
     column: &str,

@@ -1,5 +1,5 @@
-//! Rows of `mysql_aws_aurora_hostgroups`: each is a pair on shared storage, with a source of
-//! discovery.
+//! Parses `mysql_aws_aurora_hostgroups`. Each row defines a writer and a reader hostgroup on shared
+//! storage, and a discovery source.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::row::{Row, each};
 
 pub(crate) const TABLE: &str = "mysql_aws_aurora_hostgroups";
 
-/// ProxySQL's table has no column for this time, which is the default of `discovery_sources`.
+/// The default of `discovery_sources.remove_after_ms`, for which ProxySQL's table has no column.
 const REMOVE_AFTER: Duration = Duration::from_secs(30);
 
-/// Adds the active rows to `domains`, and returns why others cannot be added. LOAD refuses those,
-/// but a build leaves them out, because earlier builds have stored any row.
+/// Adds the active rows to `domains`, and returns the errors of the invalid rows. LOAD refuses
+/// invalid rows, but a build only skips them, because older builds stored rows unchecked.
 pub(crate) fn add(domains: &mut Vec<Domain>, table: &TableRows) -> Vec<String> {
     let added = each(table, |row| Ok(add_row(domains, &row).err()));
     added.into_iter().flatten().flatten().collect()

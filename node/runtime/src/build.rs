@@ -1,4 +1,4 @@
-//! Committed rows → the configuration of the data plane. Pure.
+//! Builds the data plane's configuration from the committed rows.
 
 use std::sync::Arc;
 
@@ -10,14 +10,16 @@ use super::{attributes, variables};
 use crate::tls::{Shown, TlsByServer, TlsForClients};
 use crate::variable_map::prefix;
 
-/// What one side's build leaves for the next.
+/// The TLS settings of one protocol, kept between builds so that unchanged files are not read
+/// again.
 #[derive(Clone, Default)]
 pub(crate) struct Carried {
     servers: TlsByServer,
     clients: TlsForClients,
 }
 
-/// Builds both sides, and TLS towards their servers. `carried` comes from the last build; `shown` is what clients that ask for TLS get.
+/// Builds the configuration of both protocols, and the TLS settings for their servers. `carried`
+/// comes from the previous build, and `shown` holds the certificate for clients.
 pub(crate) fn build(
     committed: &Committed,
     shown: Option<&Shown>,
@@ -44,7 +46,7 @@ fn side(
     let side = committed.side(protocol);
     let from = committed.variables.of(protocol);
     let variables = variables::dataplane(&from, protocol);
-    // The default of an unreadable variable may be to switch a protection off.
+    // Admit no user while the variables are unreadable: a default could switch a protection off.
     let module = format!("{} VARIABLES", prefix(protocol).to_ascii_uppercase());
     let users = Some(side.users.as_ref()).filter(|_| !committed.is_out_of_service(&module));
     let config = ProtocolConfig {

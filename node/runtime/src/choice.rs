@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use crate::variable_map::Prefixed;
 
-/// Most entries of `zones`: each choice looks through them.
+/// The most entries of `zones`. Each choice of a server scans all entries.
 const MAX_ZONE_MEMBERS: usize = 1000;
 
-/// Takes `balance` and `zones` out of `settings`. `None` = weights alone decide.
+/// Removes `balance` and `zones` from `settings` and parses them; `None` if weights alone decide.
 pub(super) fn parse(
     settings: &mut BTreeMap<String, Value>,
     [slow_start_ms, latency_window_us]: [Option<u32>; 2],
@@ -36,8 +36,8 @@ pub(super) fn parse(
     Ok((choice != ServerChoice::default()).then(|| Arc::new(choice)))
 }
 
-/// Adds `min_num_servers_lantency_awareness`. Its default of 1000 is meant to be out of reach, and
-/// must not put every hostgroup on the slower way of choosing.
+/// Applies `min_num_servers_lantency_awareness`. The default of 1000 means "never", so that value
+/// must not put every hostgroup on the slower selection path.
 pub(super) fn with_variables(
     choice: Option<&Arc<ServerChoice>>,
     from: &Prefixed<'_>,
@@ -77,7 +77,7 @@ fn zones(json: Value) -> Result<Vec<ZoneMember>, String> {
     Ok(members)
 }
 
-/// An IPv6 address has a port only behind brackets.
+/// Splits `host:port`. An IPv6 address needs brackets to have a port.
 fn split_port(server: &str) -> (&str, Option<u16>) {
     let with_port = server.rsplit_once(':').and_then(|(host, port)| {
         let bare = host

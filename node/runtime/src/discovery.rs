@@ -1,4 +1,4 @@
-//! The sources of discovery, and the rows that they add.
+//! Parses the sources of server discovery, and chooses the settings of discovered servers.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const MAX_SOURCES: usize = 64;
 /// The longest name that DNS allows.
 const MAX_NAME: usize = 253;
 
-/// The settings of a row that a source adds. `None` = the column's default.
+/// The settings of a discovered server's row. `None` leaves the column's default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NewServer {
     /// The row's `weight`.
@@ -28,12 +28,12 @@ pub struct NewServer {
     pub use_ssl: bool,
 }
 
-/// Why the rows of a source do not follow its servers.
+/// Why discovery cannot keep a source's rows up to date.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DiscoveryFault {
-    /// The source has failed or is empty, for this reason.
+    /// The lookup failed or found no server. Holds the reason.
     NoAnswer(String),
-    /// The change of the rows was refused, for this reason.
+    /// The cluster refused to change the rows. Holds the reason.
     Refused(String),
     /// The source has more servers than it may add.
     TooManyServers,
@@ -72,7 +72,7 @@ fn source(row: &Row<'_>) -> Result<Source, String> {
     })
 }
 
-/// The name of a source, from `column`.
+/// Reads a source's name from `column`, and checks that the name fits `kind`.
 pub(crate) fn checked_name(
     row: &Row<'_>,
     column: &str,
@@ -101,8 +101,8 @@ pub fn is_host_name(text: &str) -> bool {
     (1..=MAX_NAME).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
-/// The sources in force: those of `table`, and Aurora's. Marks the domains that they feed. None
-/// feeds a managed domain, whose executor would change the servers that it finds.
+/// Merges the sources of `table` with Aurora's, and marks the domains that they feed. Sources of a
+/// managed domain are dropped, because the executor would reconfigure the discovered servers.
 pub(crate) fn in_force(table: Vec<Source>, domains: &mut [Domain]) -> Vec<Source> {
     let of_aurora = domains.iter().filter_map(|domain| domain.aurora.as_ref());
     let mut sources: Vec<Source> = of_aurora.map(|it| it.source.clone()).chain(table).collect();
@@ -119,7 +119,8 @@ impl Committed {
         self.domains.iter().find(|domain| source.feeds(domain))
     }
 
-    /// The hostgroups in which a server of `source` needs only one row: all of its domain.
+    /// The hostgroups in which a row counts as a row of `source`: all hostgroups of the source's
+    /// domain, or else the source's own hostgroup.
     pub fn hostgroups_of(&self, source: &Source) -> Vec<HostgroupId> {
         let domain = self.domain_of(source);
         domain.map_or_else(|| vec![source.hostgroup], Domain::hostgroups)
@@ -133,8 +134,9 @@ impl Committed {
             .collect()
     }
 
-    /// A new server gets `servers_defaults`, or else no more connections than the servers beside
-    /// it. It gets TLS if any of those does.
+    /// The settings for a newly discovered server: `servers_defaults`, or else the lowest
+    /// `max_connections` of the existing servers. The new server gets TLS if any existing server
+    /// uses TLS.
     pub fn new_server(&self, source: &Source) -> NewServer {
         let attributes = &self.side(source.protocol).servers.attributes;
         let defaults = attributes.get(&source.hostgroup);

@@ -1,4 +1,5 @@
-//! From the rows of the tables of hostgroups, `failover_domains` and `failover_servers` to domains.
+//! Builds failover domains from the `*_hostgroups` tables, `failover_domains` and
+//! `failover_servers`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::rows::ServerRow;
 use crate::row::{Row, each, find_table};
 use crate::variable_map::VariableMap;
 
-/// The tables whose rows are domains, without Aurora's.
+/// The tables in which each row defines a domain, except Aurora's table.
 pub(super) const fn tables(protocol: Protocol) -> &'static [&'static str] {
     match protocol {
         Protocol::Mysql => &[
@@ -40,7 +41,7 @@ pub(super) fn row_name(domain: &Domain) -> String {
     )
 }
 
-/// The domains that the module `… SERVERS` defines, ordered by id, with the default policy. Other tables of `module` are ignored.
+/// The active domains that the module `… SERVERS` defines, ordered by id, with the default policy.
 pub(super) fn parse(
     protocol: Protocol,
     module: &[TableRows],
@@ -54,13 +55,13 @@ pub(super) fn parse(
     Ok(domains)
 }
 
-/// Refuses the rows of Aurora that [`parse`] leaves out.
+/// Refuses the invalid Aurora rows that [`parse`] skips.
 pub(super) fn check_aurora(module: &[TableRows]) -> Result<(), String> {
     let (_, mistakes) = without_members(Protocol::Mysql, module)?;
     mistakes.into_iter().next().map_or(Ok(()), Err)
 }
 
-/// The domains, inactive ones included, and why rows of Aurora are not among them.
+/// Returns all domains, including inactive domains, and the errors of the skipped Aurora rows.
 fn without_members(
     protocol: Protocol,
     module: &[TableRows],
@@ -113,7 +114,8 @@ fn group(row: &Row<'_>) -> Result<Group, String> {
     })
 }
 
-/// Each column of hostgroups is unique by itself, but not across columns and tables.
+/// Refuses a hostgroup that belongs to two domains. The tables' constraints cover only one column
+/// each.
 fn check_hostgroups(domains: &[Domain]) -> Result<(), String> {
     let mut owners = HashMap::new();
     for domain in domains {
@@ -150,7 +152,7 @@ fn members(domain: &Domain, servers: &[ServerRow]) -> Vec<DomainMember> {
     first_rows.into_values().map(member).collect()
 }
 
-/// The module `FAILOVER`, with the variables that give its defaults.
+/// The parsed module `FAILOVER`, with the defaults from the `failover-*` variables.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Policies {
     default: Policy,
@@ -167,7 +169,7 @@ pub(super) struct Promotion {
 }
 
 impl Policies {
-    /// Parses `failover_domains` and `failover_servers`, where `module` has them.
+    /// Parses `failover_domains` and `failover_servers`, if `module` has these tables.
     pub(super) fn parse(module: &[TableRows], variables: &VariableMap) -> Result<Self, String> {
         let mut policies = Self {
             default: variables.default_policy(),
@@ -198,7 +200,7 @@ impl Policies {
         Ok(policies)
     }
 
-    /// `domain` with its policy and its members' promotion rules.
+    /// Returns `domain` with its policy and its members' promotion rules filled in.
     pub(super) fn apply(&self, domain: &Domain, variables: &VariableMap) -> Domain {
         let mut domain = Domain {
             policy: self

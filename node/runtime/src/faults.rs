@@ -1,5 +1,5 @@
-//! Modules whose committed rows this node cannot build, and what is in force instead. The leader refuses such rows, so they come
-//! from another build or from a damaged file.
+//! Modules whose committed rows this node cannot build, and the substitute that is used instead.
+//! The leader refuses invalid rows, so such rows come from another version or from a damaged file.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use crate::modules::split_name;
 /// A module with an invalid row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ModuleFault {
-    /// E.g. `MYSQL USERS`.
+    /// The module's name, such as `MYSQL USERS`.
     pub module: &'static str,
     /// The log index that changed the module last.
     pub index: u64,
@@ -17,22 +17,23 @@ pub struct ModuleFault {
     pub(crate) substitute: Substitute,
 }
 
-/// What is in force for a module with an invalid row.
+/// The configuration that replaces a module with an invalid row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Substitute {
     /// The last build that succeeded.
     Previous,
-    /// The valid rows. The invalid ones refuse the clients that they concern.
+    /// The valid rows. Clients that an invalid row concerns are refused.
     ValidRows,
     /// Nothing that depends on the module is served.
     Nothing,
 }
 
 impl Substitute {
-    /// `has_previous`: this node has served clients with a complete build of the module.
+    /// Picks the substitute for `module`. `has_previous` says that this node has served clients
+    /// with a complete build of the module.
     pub(crate) fn choose(module: &str, has_previous: bool) -> Self {
         match split_name(module) {
-            // The previous build would admit users that are deleted.
+            // The previous build would admit users that have since been deleted.
             (Some(_), "USERS") => Self::ValidRows,
             _ if has_previous => Self::Previous,
             (Some(_), "QUERY RULES") => Self::ValidRows,

@@ -6,7 +6,7 @@ use quorumsql_store::command::TableRows;
 use super::rows;
 use crate::row::{Row, each};
 
-/// The whitelist of those of a module's `tables` that are the firewall's, and LOAD's warnings.
+/// Builds the whitelist from the firewall's tables among `tables`. Also returns LOAD's warnings.
 pub(super) fn parse(tables: &[TableRows]) -> Result<(Whitelist, Vec<String>), String> {
     let users = active(tables, "_whitelist_users", |row| {
         Ok(UserMode {
@@ -51,7 +51,8 @@ fn active<T>(
     Ok(rows.into_iter().flatten().collect())
 }
 
-/// A pattern would match no client, and leave it to the user's other rows without a word.
+/// Refuses patterns and networks. A pattern would match no client, so the user's other rows would
+/// silently apply.
 fn client_address(row: &Row<'_>) -> Result<String, String> {
     let address = row.text("client_address")?;
     let is_network = address.contains('/') && !address.starts_with('/');

@@ -7,7 +7,7 @@ use quorumsql_store::command::TableRows;
 
 use crate::row::each;
 
-/// An active row.
+/// An active row of `scheduler`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Job {
     /// The column `id`.
@@ -20,7 +20,7 @@ pub struct Job {
     pub arguments: Vec<String>,
 }
 
-/// Parses the tables of the module `SCHEDULER`: one, or none before level 4.
+/// Parses the module `SCHEDULER`, which has one table, or none below feature level 4.
 pub(super) fn parse(tables: &[TableRows]) -> Result<Vec<Job>, String> {
     let Some(table) = tables.first() else {
         return Ok(Vec::new());

@@ -1,5 +1,6 @@
-//! Rows in old tables that protect only on builds of a later level. An older member would serve them
-//! without that protection, and would take a user without a password for one who needs none.
+//! Refuses security settings that older members would ignore. The settings live in tables that
+//! older builds also read. An older member would serve such a row without the protection, and would
+//! treat a user without a stored password as needing none.
 
 use quorumsql_store::command::TableRows;
 use quorumsql_store::tables::needs_upgrade;
@@ -7,9 +8,9 @@ use quorumsql_store::tables::needs_upgrade;
 use crate::row::attributes_of;
 use crate::row::each;
 
-/// The level of the user `*` and of `*_servers_ssl_params`.
+/// The feature level that the user `*` and `*_servers_ssl_params` need.
 const LEVEL: u32 = 5;
-/// Attributes of users, with their levels.
+/// User attributes, each with the feature level that it needs.
 const ATTRIBUTES: [(&str, u32); 5] = [
     ("spiffe_id", 5),
     ("allowed_networks", 5),
@@ -17,10 +18,11 @@ const ATTRIBUTES: [(&str, u32); 5] = [
     ("hba", 6),
     (crate::passwords::ATTRIBUTE, 7),
 ];
-/// The scope of curated tools, with its level. An older member would refuse all MCP users for it.
+/// The scope of curated tools, and its feature level. An older member that saw this scope would
+/// refuse all MCP users.
 const NAMED_SCOPE: (&str, u32) = ("query:named", 7);
 
-/// Refuses such rows while the cluster may have older members.
+/// Refuses rows that need a higher feature level than the cluster's `level`.
 pub(super) fn check(level: u32, tables: &[TableRows]) -> Result<(), String> {
     let needs = |what: &str, since: u32| {
         format!(

@@ -1,4 +1,5 @@
-//! Where consensus and the data plane meet: committed rows become its configuration, committed roles place its servers.
+//! Connects consensus to the data plane. Committed rows become the data plane's configuration, and
+//! committed roles place servers in hostgroups.
 //!
 //! ```text
 //! Consensus::watch ─► source (changed modules) ─► build (variables, users, rules) ─► RuntimeConfig ─┐
@@ -6,10 +7,15 @@
 //!        └──────────► states (roles) ─────┼─► placement, narrowing ─► servers ─► Placement ─────────┘         │
 //! monitor ─► Observations ────────────────┘                                        Effective, Consensus::runtime_live
 //! ```
-//! The configuration is built when `Applied::runtime_index` moves. Servers are placed then, and when a role or an observation changes,
-//! which touches neither users nor rules. Each module is built by itself (`modules`), by the code with which the leader has checked it.
-//! A module that cannot be built all the same gets a substitute (`faults`), and the others take effect. If the tables cannot be read at
-//! all, the previous configuration stays. [`Runtime::trouble`] tells of both.
+//!
+//! The configuration is rebuilt when `Applied::runtime_index` advances. Servers are placed after
+//! each rebuild, and also when a role or an observation changes. Placing servers touches neither
+//! users nor rules.
+//!
+//! Each module is built separately (`modules`), by the same code with which the leader checked it.
+//! If a module still cannot be built, it gets a substitute (`faults`) and the other modules take
+//! effect. If the tables cannot be read at all, the previous configuration stays.
+//! [`Runtime::trouble`] reports both cases.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -86,23 +92,24 @@ pub use self::{
     targets::{AuroraCheck, RoleCheck, Schedule, Target, Targets},
 };
 
-/// A configuration that could not be put in force is tried again with what changes next, but not more often than this.
+/// The shortest pause before a configuration that failed to apply is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// A module that cannot be built is read again after this many times the duration of the last build, since it may be large.
+/// A faulty module may be large, so the pause before rereading it is this multiple of the last
+/// build's duration.
 const REREAD_PAUSE: u32 = 10;
 
-/// What is in force on this node, as its `runtime_*` tables show it.
+/// The configuration and roles in force on this node, as the `runtime_*` tables show them.
 #[derive(Clone, Debug, Default)]
 pub struct Effective {
-    /// The committed part; its index is 0 before there is one.
+    /// The committed configuration. The index is 0 until the first configuration is applied.
     pub committed: Arc<Committed>,
     /// The roles by which servers are placed.
     pub states: Arc<States>,
-    /// TLS towards MySQL's and PostgreSQL's servers.
+    /// The TLS settings for servers, by protocol.
     pub(crate) server_tls: [TlsByServer; 2],
-    /// MySQL's and PostgreSQL's servers.
+    /// The placed servers, by protocol.
     pub servers: [PlacedServers; 2],
-    /// By which this node differs from the cluster.
+    /// The local overrides, by which this node differs from the cluster.
     pub overrides: Vec<LocalOverride>,
 }
 
@@ -112,7 +119,8 @@ impl Effective {
         self.server_tls[protocol.index()].of(server)
     }
 
-    /// Index of the failover state by which statements are routed; 0 where an operator has overruled it.
+    /// The log index of the failover state by which statements are routed; 0 while a local override
+    /// is in force.
     pub fn obeyed_index(&self) -> u64 {
         if self.overrides.is_empty() {
             self.states.index
@@ -122,36 +130,38 @@ impl Effective {
     }
 }
 
-/// What is in force and how it came about.
+/// Keeps this node's configuration up to date, and tells other parts of the node about changes.
 pub struct Runtime {
     consensus: Consensus,
     certificates: Arc<Certificates>,
     effective: ArcSwap<Effective>,
     /// Fires with every new `Effective`.
     changes: watch::Sender<Arc<Effective>>,
-    /// Fires when what the monitor has to probe changes.
+    /// Fires when the monitor's targets change.
     targets: watch::Sender<Arc<Targets>>,
-    /// What one build leaves for the next.
+    /// TLS settings that the next build can reuse, by protocol.
     carried: Mutex<[Carried; 2]>,
-    /// Kept open: a new connection would parse the whole schema while clients wait for a writer or a LOAD.
+    /// The connection to the committed tables. A new connection would parse the whole schema while
+    /// clients wait for a writer or a LOAD, so this connection stays open.
     reader: Mutex<Option<rusqlite::Connection>>,
-    /// Why something newer than what is in force is not.
+    /// Why the latest committed change could not be applied.
     trouble: Mutex<Option<String>>,
-    /// What an operator has put in force on this node alone.
+    /// The overrides that an operator has set on this node alone.
     pub overrides: LocalOverrides,
-    /// While the old process of a restart drains: index of the failover state that it obeys.
+    /// The index of the failover state that the old process of a restart obeys while it drains.
     predecessor: Mutex<Option<u64>>,
-    /// The index of the configuration that the MCP server has; `None` = nobody waits for it.
+    /// The index of the MCP server's configuration; `None` if LOAD does not wait for that server.
     mcp_live: Mutex<Option<u64>>,
-    /// The nodes among which the limits of the cluster are divided.
+    /// The number of nodes among which cluster-wide limits are divided.
     live_nodes: watch::Sender<u32>,
-    /// The sources of discovery that fail; none unless this node leads.
+    /// The failing discovery sources. Only the leader has any.
     discovery_faults: Mutex<Vec<(Source, DiscoveryFault)>>,
 }
 
 impl Runtime {
-    /// Builds what the data plane starts with: the committed configuration, or nothing (index 0) where there is none yet or it cannot
-    /// be read, and no member of a domain, because none has been asked.
+    /// Builds the data plane's initial state from the committed configuration. The state is empty
+    /// (index 0) if there is no configuration yet or it cannot be read. Members of domains are left
+    /// out until the monitor has probed them.
     pub fn start(
         consensus: Consensus,
         certificates: Arc<Certificates>,
@@ -193,7 +203,8 @@ impl Runtime {
         )
     }
 
-    /// Keeps `dataplane` on the committed configuration and roles, narrowed by what is observed, for as long as it is polled.
+    /// Applies each committed configuration, role and observation to `dataplane`, for as long as
+    /// the future is polled.
     pub async fn follow(&self, dataplane: &DataPlane, mut observed: watch::Receiver<Observations>) {
         let mut applied = self.consensus.watch();
         let (mut certificates, mut overrides) =
@@ -241,7 +252,7 @@ impl Runtime {
                         (config, effective, generation, failed_at) =
                             (Arc::new(built), Arc::new(next), shown, None);
                     }
-                    // Not live: LOAD says so to its client after its deadline.
+                    // The index is not declared live, so LOAD tells its client at the deadline.
                     Err(error) => {
                         tracing::error!(
                             error,
@@ -308,14 +319,16 @@ impl Runtime {
         if has_new_roles {
             tracing::info!(index = effective.states.index, "failover state in force");
         }
-        // Only now: this is how the node acknowledges that a writer is closed, and how LOAD gets its answer.
+        // Publish only after the swap: publishing acknowledges that a former writer is closed, and
+        // lets LOAD answer.
         self.publish(effective);
         self.declare_live();
         Ok(())
     }
 
-    /// Says which configuration the MCP server has. From the first call on, a change that concerns
-    /// MCP is not live before the server has it. Other changes never wait for it.
+    /// Records the index of the MCP server's configuration. After the first call, a change that
+    /// concerns MCP is live only when the MCP server has it. Other changes never wait for that
+    /// server.
     pub fn set_mcp_live(&self, index: u64) {
         *self.mcp_live.lock() = Some(index);
         self.declare_live();
@@ -349,7 +362,8 @@ impl Runtime {
         Ok(found)
     }
 
-    /// What is committed, and what is in force with it; on an error all stays as it was.
+    /// Builds the committed configuration and the next `Effective`. An error leaves `effective` in
+    /// force.
     fn configured(
         &self,
         effective: &Effective,
@@ -361,13 +375,14 @@ impl Runtime {
         }
         let built = caught(|| self.configure(&mut next));
         if built.is_err() {
-            // It may have been left half done.
+            // The failed build may have left the carried settings half updated.
             *self.carried.lock() = Default::default();
         }
         Ok((built?, next))
     }
 
-    /// Why this node serves with something other than what is committed or observed; `None` = it does not.
+    /// Why this node does not serve exactly the committed configuration and roles; `None` if all is
+    /// well.
     pub fn trouble(&self) -> Option<String> {
         let effective = self.effective.load();
         let faults = effective.committed.faults.iter().map(ToString::to_string);
@@ -375,22 +390,23 @@ impl Runtime {
         (!all.is_empty()).then(|| all.join(". "))
     }
 
-    /// Why this node follows no change of the configuration or of the roles; `None` = it does.
+    /// Why this node cannot apply changes of the configuration or the roles; `None` if it can.
     pub fn standstill(&self) -> Option<String> {
         self.trouble.lock().clone()
     }
 
-    /// Says which sources of discovery fail now.
+    /// Records the discovery sources that currently fail.
     pub fn set_discovery_faults(&self, faults: Vec<(Source, DiscoveryFault)>) {
         *self.discovery_faults.lock() = faults;
     }
 
-    /// The sources of discovery that fail; none unless this node leads.
+    /// The failing discovery sources. Only the leader has any.
     pub fn discovery_faults(&self) -> Vec<(Source, DiscoveryFault)> {
         self.discovery_faults.lock().clone()
     }
 
-    /// Says which failover state the old process of a restart obeys; `None` = there is no such process.
+    /// Records the index of the failover state that the old process of a restart obeys; `None` if
+    /// there is no old process.
     pub fn set_predecessor(&self, index: Option<u64>) {
         *self.predecessor.lock() = index;
     }
@@ -407,12 +423,13 @@ impl Runtime {
             .min(self.predecessor.lock().unwrap_or(u64::MAX))
     }
 
-    /// What is in force on this node.
+    /// The configuration and roles in force on this node.
     pub fn effective(&self) -> Arc<Effective> {
         self.effective.load_full()
     }
 
-    /// As [`Self::effective`], after a short wait for what is applied but not in force yet.
+    /// Like [`Self::effective`], but first waits briefly until everything that Raft has applied is
+    /// in force.
     pub async fn current(&self) -> Arc<Effective> {
         let (applied, mut changes) = (*self.consensus.watch().borrow(), self.watch());
         let in_force = changes.wait_for(|now| {
@@ -424,28 +441,29 @@ impl Runtime {
         self.effective()
     }
 
-    /// Follows what is in force.
+    /// Subscribes to changes of [`Self::effective`].
     pub fn watch(&self) -> watch::Receiver<Arc<Effective>> {
         self.changes.subscribe()
     }
 
-    /// Follows what has to be probed.
+    /// Subscribes to changes of the monitor's targets.
     pub fn targets(&self) -> watch::Receiver<Arc<Targets>> {
         self.targets.subscribe()
     }
 
-    /// What a LOAD of `modules` that is in force now should warn of.
+    /// The warnings for a LOAD of `modules` that has just taken effect.
     pub fn load_warnings(&self, modules: &[String]) -> Vec<String> {
         let effective = self.effective();
         warnings::after_load(&effective.committed, &effective.states, modules)
     }
 
-    /// The same of the names of logs, whose files this node makes in `directory`.
+    /// The warnings about log file names for a LOAD of `modules`. This node writes logs to
+    /// `directory`.
     pub fn log_warnings(&self, modules: &[String], directory: &Path) -> Vec<String> {
         logs::warnings(&self.effective().committed.variables, modules, directory)
     }
 
-    /// Why this node should not get traffic yet; `None` = it should.
+    /// Why this node should not get traffic yet; `None` if it is ready.
     pub fn unready(&self) -> Option<String> {
         let effective = self.effective.load();
         if effective.committed.index == 0 {
@@ -457,7 +475,7 @@ impl Runtime {
             .find_map(|servers| servers.unprobed.clone())
     }
 
-    /// Reads what is committed into `effective` and builds the configuration.
+    /// Reads the committed rows into `effective`, and builds the data plane's configuration.
     #[tracing::instrument(name = "runtime.rebuild", skip_all)]
     fn configure(&self, effective: &mut Effective) -> Result<RuntimeConfig, String> {
         let node_id = self.consensus.identity().node_id;
@@ -498,7 +516,7 @@ impl Runtime {
         Ok(config)
     }
 
-    /// Shows `effective` as what is in force.
+    /// Makes `effective` visible to readers and subscribers.
     fn publish(&self, effective: Effective) {
         let effective = Arc::new(effective);
         self.effective.store(Arc::clone(&effective));
@@ -506,7 +524,7 @@ impl Runtime {
     }
 }
 
-/// Logs what is wrong with `now` and was not wrong `before`.
+/// Logs the faults and risky settings that `now` has and `before` did not have.
 fn log_news(before: &Committed, now: &Committed) {
     for fault in now
         .faults
@@ -530,7 +548,7 @@ fn log_news(before: &Committed, now: &Committed) {
     }
 }
 
-/// Places the servers of `effective`, and notes there where they are.
+/// Places the servers of `effective`, and records the result in `effective.servers`.
 fn place(effective: &mut Effective, observations: &Observations, live_nodes: u32) -> Placement {
     let mut demotions = Vec::new();
     let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
@@ -570,7 +588,8 @@ fn place(effective: &mut Effective, observations: &Observations, live_nodes: u32
     Placement::new(mysql, pgsql).with_demotions(demotions)
 }
 
-/// Makes a panic an error like others: who follows the cluster must go on.
+/// Turns a panic in `work` into an error, because the task that follows the cluster must keep
+/// running.
 fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic

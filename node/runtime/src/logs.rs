@@ -9,7 +9,7 @@ use quorumsql_config::logs::{FileSettings, Format, LogKind, LogSettings, file_na
 
 use crate::variable_map::{Prefixed, VariableMap, prefix};
 
-/// `None` = nothing is logged.
+/// Reads the log settings; `None` if nothing is logged.
 pub(super) fn settings(from: &Prefixed<'_>) -> Option<Arc<LogSettings>> {
     let settings = LogSettings {
         files: LogKind::ALL.map(|kind| file(from, kind)),
@@ -37,7 +37,7 @@ fn file(from: &Prefixed<'_>, kind: LogKind) -> Option<Arc<FileSettings>> {
     let variable = |name: &str| format!("{}_{name}", kind.name());
     let name = file_name(from.text(&variable("filename"))?).ok()?;
     let is_binary = kind == LogKind::Events && from.number("eventslog_format", 1) == 1;
-    // Slow statements are few, and somebody is waiting to see them.
+    // Slow statements are rare and an operator is waiting for them, so flush at once.
     let flush_bytes = if kind == LogKind::Slow { 0 } else { 4096 };
     Some(Arc::new(FileSettings {
         name: name.into(),
@@ -52,7 +52,7 @@ fn file(from: &Prefixed<'_>, kind: LogKind) -> Option<Arc<FileSettings>> {
     }))
 }
 
-/// The variables that name files, with their values.
+/// The `*_filename` variables that are set, with their values.
 fn named<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Vec<(String, &'a str)> {
     let variables = [Protocol::Mysql, Protocol::Pgsql]
         .into_iter()
@@ -66,7 +66,7 @@ fn named<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Vec<(String, &'a str
     variables.filter_map(with_value).collect()
 }
 
-/// The first variable that names no file, or that of another log, and why.
+/// The first `*_filename` variable that is invalid or names another log's file, and the reason.
 pub(super) fn refusal<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Option<(String, String)> {
     let named = named(value_of);
     named
@@ -86,8 +86,8 @@ pub(super) fn refusal<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Option<
         })
 }
 
-/// What a LOAD of `modules` says of the names. A LOAD is checked by the rows of its own module, and
-/// `directory` differs from node to node, so neither of these can refuse it.
+/// The warnings about log file names for a LOAD of `modules`. These cannot be errors: a LOAD is
+/// checked only against its own module's rows, and `directory` differs from node to node.
 pub(super) fn warnings(
     variables: &VariableMap,
     modules: &[String],

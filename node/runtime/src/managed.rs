@@ -1,5 +1,5 @@
-//! LOAD's check of managed domains. Their rows come from several modules, and a LOAD of any of
-//! these can make a domain unfit.
+//! Checks managed domains during a LOAD. A managed domain depends on rows of several modules, and a
+//! LOAD of any of these modules can break it.
 
 use quorumsql_config::Protocol;
 use quorumsql_store::command::TableRows;
@@ -34,7 +34,7 @@ fn check_policies(
     referred: &[TableRows],
 ) -> Result<(), String> {
     let find = |name: &str| find_table(loaded, name).or(find_table(referred, name));
-    // The LOAD of an invalid source is refused by the check of its own module.
+    // An invalid source is ignored here, because the check of its own module refuses it.
     let sources = [loaded, referred].map(|tables| discovery::parse(tables).unwrap_or_default());
     let sources = sources.concat();
     for protocol in [Protocol::Mysql, Protocol::Pgsql] {
@@ -61,7 +61,8 @@ fn check_policies(
     Ok(())
 }
 
-/// `domains` are all of the protocol, and need not have `id` yet.
+/// Checks one managed domain. `domains` holds all domains of the protocol, and need not contain
+/// `id` yet.
 fn check_domain(
     id: DomainId,
     policy: &Policy,

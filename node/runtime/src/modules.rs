@@ -1,7 +1,8 @@
-//! Builds one module from its rows. The leader does so before it commits a LOAD, and every node afterwards.
+//! Builds one module from its rows. The leader builds the module before it commits a LOAD, and
+//! every node builds it afterwards.
 //!
-//! Whether a build succeeds depends on the module's own rows alone, so no module can break another. What must agree across modules
-//! is checked only before the commit, by `Validator::check_references`.
+//! Whether a build succeeds depends only on the module's own rows, so no module can break another.
+//! Agreement between modules is checked only before the commit, by `Validator::check_references`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,9 +30,10 @@ pub(crate) enum Module {
     Users(Protocol, Box<Users>),
     Rules(Protocol, Rules),
     Firewall(Protocol, Whitelist),
-    /// Of MySQL and of PostgreSQL.
+    /// The workload configuration, by protocol.
     Workload([Option<Arc<WorkloadConfig>>; 2]),
-    /// The rows of a small module, which are known to parse. Their values also depend on variables, so each refresh parses them again.
+    /// The rows of a small module, which are known to parse. The parsed values also depend on
+    /// variables, so each refresh parses the rows again.
     Rows(Vec<TableRows>),
 }
 
@@ -39,7 +41,7 @@ pub(crate) enum Module {
 pub(crate) struct Users {
     /// The active frontend rows.
     pub(crate) by_name: HashMap<String, Arc<User>>,
-    /// Without the variables.
+    /// The accounts before the login variables are applied.
     pub(crate) accounts: Accounts,
 }
 
@@ -80,7 +82,8 @@ impl Module {
         })
     }
 
-    /// Stands in for a module that cannot be built, and allows nothing that an invalid row may have been meant to forbid.
+    /// Builds the substitute for a module with invalid rows. The substitute allows nothing that an
+    /// invalid row may have been meant to forbid.
     pub(crate) fn closed(
         name: &str,
         tables: &[TableRows],
@@ -103,7 +106,8 @@ impl Module {
             _ if name.ends_with(" VARIABLES") => {
                 Self::Rows(invalid_rows::without(tables, &invalid()))
             }
-            // Leaving out single rows would lift what they demand: TLS, a role, a firewall's mode.
+            // Leaving out single rows would lift their restrictions, such as TLS, a role or a
+            // firewall mode.
             _ => Self::build(
                 name,
                 &invalid_rows::emptied(tables),
@@ -114,7 +118,8 @@ impl Module {
     }
 }
 
-/// `MYSQL USERS` as its protocol and `USERS`. Other modules keep their whole name.
+/// Splits `MYSQL USERS` into its protocol and `USERS`. Modules without a protocol keep their whole
+/// name.
 pub(crate) fn split_name(name: &str) -> (Option<Protocol>, &str) {
     match name.split_once(' ') {
         Some(("MYSQL", rest)) => (Some(Protocol::Mysql), rest),

@@ -1,15 +1,16 @@
-//! What takes a server out of use on this node alone, whatever its role is. It needs no decision, so it
-//! also works in a frozen domain and without a quorum. Pure.
+//! Takes servers out of use on this node alone, by the monitor's observations and regardless of
+//! their roles. No failover decision is needed, so this also works in a frozen domain and without a
+//! quorum. Pure.
 
 use quorumsql_config::{HostgroupId, ServerStatus};
 use quorumsql_topology::{Domain, DomainKind, DomainState, Observation, ServerFacts, Vote};
 
 use super::rows::ServerRow;
 
-/// A status other than ONLINE, and why.
+/// A status other than ONLINE, with the reason.
 type Exclusion = (ServerStatus, String);
 
-/// The variables that observations are held against.
+/// The limits against which observations are compared.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     /// `default_max_latency_ms`; 0 = none.
@@ -18,17 +19,18 @@ pub(super) struct Limits {
     pub(super) lag_when_null: u64,
 }
 
-/// Where a member stands in its domain.
+/// A member's domain, and the member's part in that domain.
 #[derive(Clone, Copy)]
 pub(super) struct Seat<'d, 's> {
     pub(super) domain: &'d Domain,
     pub(super) state: Option<&'s DomainState>,
     pub(super) writes: bool,
-    /// Some writer of the domain can take the work of one whose applier queue is too long.
+    /// Some writer of the domain keeps up, and can take over from a writer whose applier queue is
+    /// too long.
     pub(super) relieved: bool,
 }
 
-/// For a row in a hostgroup that belongs to no domain.
+/// Why a server in a hostgroup outside all domains is out of use, if it is.
 pub(super) fn outside_domains(
     row: &ServerRow,
     seen: &Observation,
@@ -39,7 +41,7 @@ pub(super) fn outside_domains(
         .or_else(|| slow(row, seen, limits))
 }
 
-/// For a member of a domain in one of the domain's hostgroups.
+/// Why a member of a domain is out of use in `hostgroup`, if it is.
 pub(super) fn in_domain(
     seat: Seat<'_, '_>,
     hostgroup: HostgroupId,
@@ -56,7 +58,7 @@ pub(super) fn in_domain(
         return unreachable(seen);
     }
     let behind = || match seat.domain.kind {
-        // Lag never removes the only writer, and a Galera member's queue is a matter of its role.
+        // Lag never removes the only writer. A Galera member's queue already affects its role.
         DomainKind::Pair(_) if !seat.writes => lagging(row, seen, limits),
         DomainKind::GroupReplication(group) if !seat.writes || seat.relieved => {
             queued(seen, group.max_transactions_behind)
@@ -83,8 +85,8 @@ fn unreachable(seen: &Observation) -> Option<Exclusion> {
     Some((ServerStatus::Unreachable, seen.local.unreachable.clone()?))
 }
 
-/// Ends all work on a writer whose name leads this node to a machine that the cluster has not
-/// admitted.
+/// Ends all work on a writer whose host name resolves, on this node, to a machine that the cluster
+/// has not accepted as the writer.
 fn withheld(seat: Seat<'_, '_>, hostgroup: HostgroupId, seen: &Observation) -> Option<Exclusion> {
     let is_only_writer =
         hostgroup == seat.domain.id.writer && !seat.domain.has_independent_writers();
@@ -93,7 +95,8 @@ fn withheld(seat: Seat<'_, '_>, hostgroup: HostgroupId, seen: &Observation) -> O
         .then(|| (ServerStatus::Unreachable, why.into()))
 }
 
-/// By the server's last answer. A monitor that has been locked out since must not keep the server out for ever.
+/// Shuns a server whose last answer shows that it cannot serve. The answer is ignored once the
+/// monitor is locked out, because an old answer must not keep the server out for ever.
 fn unfit(seat: Seat<'_, '_>, hostgroup: HostgroupId, seen: &Observation) -> Option<Exclusion> {
     let facts = seen
         .facts

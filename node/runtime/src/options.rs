@@ -9,7 +9,7 @@ use crate::variable_map::Prefixed;
 
 const ISOLATION: &str = "default-transaction_isolation";
 
-/// Of a row of `*_users` with these `attributes`.
+/// Reads the options from a row of `*_users` and the row's parsed `attributes`.
 pub(super) fn of_user(row: &Row<'_>, attributes: &Value) -> Result<UserOptions, String> {
     let flag = |column| Ok::<_, String>(row.has(column) && row.flag(column)?);
     Ok(UserOptions {
@@ -23,7 +23,7 @@ fn level(value: &Value) -> Option<Isolation> {
     Isolation::parse(value.as_str()?)
 }
 
-/// A warning for each user whose isolation level is none.
+/// Warns of each user whose isolation level is invalid.
 pub(super) fn check_users(table: &TableRows) -> Result<Vec<String>, String> {
     let warnings = each(table, |row| {
         let attributes: Value = serde_json::from_str(&row.text("attributes")?).unwrap_or_default();

@@ -8,8 +8,8 @@ use crate::row::{Row, each};
 
 pub(crate) const ATTRIBUTE: &str = "password_ref";
 
-/// The reference of a row of `*_users`. A row whose reference is in doubt is invalid, so that it
-/// cannot be taken for a row without a password.
+/// Reads the `password_ref` of a row of `*_users`. A malformed reference makes the row invalid, so
+/// that the row cannot be mistaken for a user without a password.
 pub(crate) fn reference_of(row: &Row<'_>) -> Result<Option<PasswordRef>, String> {
     let error = |why: &str| row.error("attributes", &format!("has a {ATTRIBUTE}, {why}"));
     let text = row.text("attributes")?;
@@ -35,8 +35,8 @@ pub(crate) fn reference_of(row: &Row<'_>) -> Result<Option<PasswordRef>, String>
     Ok(Some(reference))
 }
 
-/// Refuses a LOAD with a reference that is in doubt, also in an inactive row, and warns of
-/// references that admit no client.
+/// Refuses a LOAD with a malformed reference, even in an inactive row. Warns of references with
+/// which no client can log in.
 pub(crate) fn check(table: &TableRows) -> Result<Vec<String>, String> {
     let warnings = each(table, |row| {
         let text = match reference_of(&row)? {

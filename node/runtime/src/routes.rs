@@ -7,14 +7,14 @@ use quorumsql_store::command::TableRows;
 
 use crate::row::{Row, each};
 
-/// An active row.
+/// An active row of `restapi_routes`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProgramRoute {
     /// The column `id`.
     pub id: i64,
     /// `GET` or `POST`.
     pub method: String,
-    /// What follows `/sync/` in the path.
+    /// The part of the path after `/sync/`.
     pub uri: String,
     /// The column `script`.
     pub program: PathBuf,
@@ -22,10 +22,10 @@ pub struct ProgramRoute {
     pub timeout: Duration,
 }
 
-/// Parses the tables of the module `RESTAPI`: one, or none before level 4.
+/// Parses the module `RESTAPI`, which has one table, or none below feature level 4.
 ///
-/// Earlier builds have loaded these rows unchecked. A row with a value of the wrong type is
-/// therefore left out, so that the node still starts; [`check`] refuses new ones.
+/// Older builds loaded these rows unchecked. A row with a value of the wrong type is therefore
+/// skipped, so that the node still starts. [`check`] refuses such a row in a new LOAD.
 pub(super) fn parse(tables: &[TableRows]) -> Result<Vec<ProgramRoute>, String> {
     let Some(table) = tables.first() else {
         return Ok(Vec::new());
@@ -34,7 +34,7 @@ pub(super) fn parse(tables: &[TableRows]) -> Result<Vec<ProgramRoute>, String> {
     Ok(routes.into_iter().flatten().collect())
 }
 
-/// For LOAD.
+/// Refuses a LOAD with a row that [`parse`] would skip.
 pub(super) fn check(table: &TableRows) -> Result<(), String> {
     each(table, |row| route(&row)).map(drop)
 }

@@ -1,4 +1,4 @@
-//! A row's columns by name and type.
+//! Reads a row's columns by name and type.
 
 use std::str::FromStr;
 
@@ -20,7 +20,7 @@ pub(crate) fn find_table<'a>(tables: &'a [TableRows], name: &str) -> Option<&'a 
     tables.iter().find(|table| table.table == name)
 }
 
-/// A row whose columns are asked for by name.
+/// A row of a table, whose columns are read by name.
 pub(crate) struct Row<'a> {
     table: &'a TableRows,
     pub(super) values: &'a [Value],
@@ -62,7 +62,7 @@ impl Row<'_> {
         let number = match self.value(column)? {
             Value::Null => return Ok(None),
             Value::Integer(number) => Some(*number),
-            // INT affinity turns numbers into integers; what is still text is no number.
+            // SQLite's INT affinity has converted every integer, so any other value is invalid.
             Value::Real(_) | Value::Text(_) | Value::Blob(_) => None,
         };
         match number.and_then(|number| N::try_from(number).ok()) {
@@ -109,7 +109,8 @@ impl Row<'_> {
         })
     }
 
-    /// `mysql_query_rules (7): digest must be …`; the first columns name the row.
+    /// Formats a message such as `mysql_query_rules (7): digest must be …`. The first columns
+    /// identify the row.
     pub(crate) fn error(&self, column: &str, message: &str) -> String {
         let width = match self.table.table.as_str() {
             "failover_domains" | "pgsql_pools" => 2,
@@ -122,7 +123,7 @@ impl Row<'_> {
             name if name.ends_with("_servers") || name.ends_with("_fast_routing") => 3,
             _ => 1,
         };
-        // The firewall's tables begin with `active`, which tells no rows apart.
+        // The firewall's tables begin with `active`, which does not identify a row.
         let start = usize::from(
             self.table
                 .columns
@@ -154,7 +155,7 @@ fn show(value: &Value) -> String {
     }
 }
 
-/// `Null` where a rule has none.
+/// Parses the column `attributes`; `Null` if the column is missing, empty or not JSON.
 pub(super) fn attributes_of(row: &Row<'_>) -> Result<serde_json::Value, String> {
     if !row.has("attributes") {
         return Ok(serde_json::Value::Null);

@@ -3,20 +3,20 @@
 use quorumsql_config::rules::WeightedFlag;
 use serde_json::Value;
 
-/// The key of users' and rules' `attributes` that overrides the variable.
+/// The key in a user's or rule's `attributes` that overrides the variable `*-read_consistency`.
 pub(crate) const READ_CONSISTENCY: &str = "read_consistency";
-/// The key of users' and rules' `attributes` that names the class of their statements.
+/// The key in a user's or rule's `attributes` that sets the workload class of statements.
 pub(crate) const WORKLOAD_CLASS: &str = "workload_class";
 const FLAG_OUTS: &str = "flagOUTs";
 const KNOWN: [&str; 3] = [READ_CONSISTENCY, WORKLOAD_CLASS, FLAG_OUTS];
-/// Most entries of `flagOUTs`; a draw reads them all.
+/// The most entries of `flagOUTs`. Each random choice scans all entries.
 const MAX_FLAGS: usize = 1000;
 
-/// What `flagOUTs` must look like.
+/// The error for malformed `flagOUTs`.
 pub(crate) const FLAG_OUTS_FORM: &str =
     r#"has flagOUTs that are no list of up to 1000 entries such as {"id": 1, "weight": 10}"#;
 
-/// The entries of `flagOUTs`; `None` = they are malformed.
+/// The entries of `flagOUTs`; `None` if they are malformed.
 pub(crate) fn flag_outs(attributes: &Value) -> Option<Vec<WeightedFlag>> {
     let Some(entries) = attributes.get(FLAG_OUTS) else {
         return Some(Vec::new());
@@ -32,7 +32,7 @@ pub(crate) fn flag_outs(attributes: &Value) -> Option<Vec<WeightedFlag>> {
     entries.iter().map(entry).collect()
 }
 
-/// The warning about what has no effect in them.
+/// Warns if `attributes` is not an object or has an unknown key.
 pub(crate) fn warning(attributes: &Value) -> Option<String> {
     let Some(keys) = attributes.as_object().map(serde_json::Map::keys) else {
         return (!attributes.is_null()).then(|| "is no JSON object, and has no effect".into());

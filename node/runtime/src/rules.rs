@@ -1,4 +1,4 @@
-//! Module `… QUERY RULES`, and its agreement with `*-query_processor_regex`.
+//! Builds the module `… QUERY RULES`, and checks the rules against `*-query_processor_regex`.
 
 use std::sync::Arc;
 
@@ -12,8 +12,9 @@ use crate::row::{Row, each, find_table};
 use crate::rows;
 use crate::variable_map::{VariableMap, prefix};
 
-/// The active rows and their compiled form. A pattern gets the engine that accepts it, whatever
-/// `query_processor_regex` says: the variable refuses new rules, and stored ones must keep working.
+/// The active rules and their compiled form. Each pattern gets a regex engine that accepts it,
+/// regardless of `query_processor_regex`: that variable only refuses new rules, and stored rules
+/// must keep working.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     pub rows: Arc<Vec<RuleRow>>,
@@ -33,7 +34,8 @@ impl Rules {
         Self::compile(rows, routes, protocol, variables, warnings)
     }
 
-    /// The valid rows of `tables`, and for each `invalid` one a rule that refuses statements.
+    /// Builds the valid rows of `tables`, and replaces each `invalid` row with a rule that refuses
+    /// statements.
     pub(crate) fn closed(
         tables: &[TableRows],
         invalid: &[TableRows],
@@ -108,7 +110,8 @@ impl Rules {
     }
 }
 
-/// Refuses rules together with variables, of the cluster or of one node, that forbid their engine.
+/// Refuses a LOAD after which a rule needs a regex engine that the cluster's or one node's
+/// variables forbid.
 pub(crate) fn check_engines(loaded: &[TableRows], referred: &[TableRows]) -> Result<(), String> {
     for protocol in [Protocol::Mysql, Protocol::Pgsql] {
         let name = format!("{}_query_rules", prefix(protocol));
@@ -122,7 +125,7 @@ pub(crate) fn check_engines(loaded: &[TableRows], referred: &[TableRows]) -> Res
         };
         let module = format!("{} QUERY RULES", prefix(protocol).to_ascii_uppercase());
         let tables = std::slice::from_ref(table);
-        // An invalid row that is stored must not keep the variable from changing.
+        // A stored invalid rule must not prevent a change of the variable.
         let built = Module::build(&module, tables, &variables, &mut Vec::new())
             .or_else(|_| Module::closed(&module, tables, &variables))?;
         if let Module::Rules(_, rules) = built
@@ -148,8 +151,8 @@ fn active_rows(
     Ok(rows)
 }
 
-/// Refuses every statement that the invalid `row` might have matched. The row may have been meant
-/// to block statements, or to keep them from the wrong hostgroup.
+/// Builds a rule that refuses every statement that the invalid `row` might have matched. The row
+/// may have been meant to block statements, or to keep them from the wrong hostgroup.
 fn refusing_rule(row: &Row<'_>, rule_id: i64) -> RuleRow {
     let text = |column| row.text(column).ok();
     RuleRow {

@@ -1,4 +1,4 @@
-//! Placed servers as the data plane takes them, and as `runtime_*_servers` shows them.
+//! Converts placed servers for the data plane and for `runtime_*_servers`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,18 +20,19 @@ use super::variables;
 use crate::tls::TlsByServer;
 use crate::variable_map::prefix;
 
-/// One protocol's servers where they stand now, as the rest of the node asks for them.
+/// The current placement of one protocol's servers, for the rest of the node.
 #[derive(Clone, Debug, Default)]
 pub struct PlacedServers {
-    /// `runtime_*_servers`: placed by roles, SHUNNED by this node's observations. `None` = there is no configuration yet.
+    /// The rows of `runtime_*_servers`: placed by roles, and SHUNNED by this node's observations.
+    /// `None` until there is a configuration.
     pub rows: Option<TableRows>,
     /// Pairs with more than one writer in a cluster that cannot decide yet, e.g. `mysql hostgroup 10: a:3306, b:3306`.
     pub(crate) several_writers: Vec<String>,
-    /// What the log says of hostgroups above their `max_num_online_servers`.
+    /// Log messages about hostgroups that exceed their `max_num_online_servers`.
     pub(super) overfull: Vec<String>,
     /// A member of a domain that has neither answered nor timed out yet.
     pub(crate) unprobed: Option<String>,
-    /// Why a server is out of use in a hostgroup; `None` = it is not.
+    /// Why each server is out of use in a hostgroup; `None` for a server in use.
     troubles: BTreeMap<(HostgroupId, ServerAddress), Option<Arc<str>>>,
 }
 
@@ -41,7 +42,8 @@ impl PlacedServers {
         self.troubles.get(&(hostgroup, server.clone()))?.as_deref()
     }
 
-    /// One line for each server that has stayed in a hostgroup and gone out of use there, or come back. The wording is ProxySQL's.
+    /// Logs each server that has gone out of use, or come back, within the same hostgroup. The
+    /// wording is ProxySQL's.
     pub(super) fn log_changes(&self, before: &Self) {
         for (place @ (HostgroupId(hostgroup), server), trouble) in &self.troubles {
             match (before.troubles.get(place), trouble) {
@@ -57,7 +59,7 @@ impl PlacedServers {
     }
 }
 
-/// Places the servers of `protocol`; `tls` is for those with `use_ssl`.
+/// Places the servers of `protocol`. `tls` applies to servers with `use_ssl`.
 pub(super) fn place(
     committed: &Committed,
     states: &States,
@@ -144,8 +146,8 @@ pub(super) fn place(
     (in_force, layout.demotions, shown)
 }
 
-/// Gives this node its part of each `max_connections` that holds for the cluster. It rounds down,
-/// since the server has no more, but every node may have one.
+/// Gives this node its share of each cluster-wide `max_connections`. The share is rounded down so
+/// that the sum fits the server, but every node gets at least one connection.
 pub(super) fn divide_connections(servers: &mut [Server], rows: &AttributeRows, nodes: u32) {
     for server in servers {
         if rows
@@ -158,7 +160,8 @@ pub(super) fn divide_connections(servers: &mut [Server], rows: &AttributeRows, n
     }
 }
 
-/// `max_num_online_servers`: a hostgroup with more takes no statements at all, because nobody knows which server is the right one.
+/// Closes each hostgroup that has more ONLINE servers than `max_num_online_servers`, because nobody
+/// knows which server is the right one. Returns the log messages.
 fn close_overfull(
     layout: &mut ServerLayout<'_>,
     attributes: &AttributeRows,
@@ -226,7 +229,7 @@ fn server(
         } else {
             ServerTls::DISABLE
         },
-        // A Unix socket gains nothing by it.
+        // Compression gains nothing on a Unix socket.
         compression: compression_level
             .filter(|_| placed.attributes.compression && placed.row.address.port != 0),
         latency_us: placed.latency_us,
@@ -236,7 +239,7 @@ fn server(
     }
 }
 
-/// The operator's row with hostgroup, status and attributes as they are now.
+/// The operator's row with the current hostgroup, status and attributes.
 fn runtime_row(columns: &[String], placed: &Placed<'_>, server: &Server) -> Vec<Value> {
     let cells = columns
         .iter()

@@ -1,5 +1,5 @@
-//! Reads the committed RUNTIME rows, and builds only the modules that changed since the last time. A module that cannot be built
-//! becomes a [`ModuleFault`], and holds no other module back.
+//! Reads the committed RUNTIME rows, and builds only the modules that have changed. A module that
+//! cannot be built becomes a [`ModuleFault`] and does not block other modules.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -27,10 +27,10 @@ use crate::rules::Rules;
 use crate::variable_map::VariableMap;
 use crate::{aurora, discovery};
 
-/// Why nothing that is committed can be put in force.
+/// Why the committed configuration cannot be applied at all.
 #[derive(thiserror::Error, Debug)]
 pub enum SourceError {
-    /// SQLite's.
+    /// SQLite failed to read the tables.
     #[error("cannot read the committed configuration: {0}")]
     Sqlite(#[from] rusqlite::Error),
     /// A row that does not parse.
@@ -43,11 +43,11 @@ pub enum SourceError {
 pub struct Side {
     pub servers: Arc<Servers>,
     pub users: Arc<HashMap<String, Arc<User>>>,
-    /// Without the variables.
+    /// The accounts before the login variables are applied.
     pub(crate) accounts: Arc<Accounts>,
     pub rules: Rules,
     pub(crate) firewall: Arc<Whitelist>,
-    /// `None` = module WORKLOAD has no active row for it.
+    /// `None` if the module WORKLOAD has no active row for this protocol.
     pub(crate) workload: Option<Arc<WorkloadConfig>>,
 }
 
@@ -57,13 +57,13 @@ pub struct Servers {
     /// Column names of `*_servers`.
     pub columns: Vec<String>,
     pub rows: Vec<ServerRow>,
-    /// With the default policy.
+    /// The domains, still with the default policy.
     pub(super) domains: Vec<Domain>,
     pub(super) attributes: AttributeRows,
     pub(super) ssl_params: SslParams,
 }
 
-/// Everything that RUNTIME says, for this node.
+/// The parsed RUNTIME configuration, as it applies to this node.
 #[derive(Clone, Debug, Default)]
 pub struct Committed {
     /// Log index of the last entry that changed RUNTIME or overrides.
@@ -72,7 +72,7 @@ pub struct Committed {
     pub mysql: Side,
     pub pgsql: Side,
     pub variables: Arc<VariableMap>,
-    /// Of both protocols, ordered by id.
+    /// The domains of both protocols, ordered by id.
     pub domains: Arc<Vec<Domain>>,
     pub(super) policies: Policies,
     /// Where the leader discovers servers.
@@ -84,11 +84,12 @@ pub struct Committed {
     pub mcp: Arc<Mcp>,
     /// The value of `index` at which `mcp` was last found changed.
     pub mcp_index: u64,
-    /// This node's rows of `node_overrides` and the cluster's pauses, also in `variables`.
+    /// This node's rows of `node_overrides`, and the cluster's pauses. `variables` includes these
+    /// values.
     pub overrides: Vec<(String, String)>,
-    /// By module: the log index that changed it last.
+    /// The log index of each module's last change.
     indexes: HashMap<String, u64>,
-    /// By module: the rows in force of the small modules.
+    /// The rows in force of each small module.
     small: BTreeMap<&'static str, Arc<Vec<TableRows>>>,
     /// The modules that are not in force as they are committed.
     pub faults: Vec<ModuleFault>,
@@ -104,13 +105,14 @@ impl Committed {
         }
     }
 
-    /// What is committed now, reusing the parts of `self` whose module has not changed.
+    /// Reads the committed configuration, and reuses the parts of `self` whose module has not
+    /// changed.
     pub(crate) fn refresh(
         &self,
         connection: &Connection,
         node_id: u64,
     ) -> Result<Self, SourceError> {
-        // One transaction: all tables are of the same log index.
+        // A single transaction reads all tables at the same log index.
         let transaction = connection.unchecked_transaction()?;
         let indexes = module_indexes(&transaction)?;
         let (index, revision) = transaction.query_row(
@@ -129,7 +131,8 @@ impl Committed {
             indexes: indexes.clone(),
             ..self.clone()
         };
-        // A node's id is the index of its join. What it has built before is history that it has never served.
+        // A node's id is the log index of its join. Builds from before that index only replayed
+        // history, and never served clients.
         let has_served = self.index >= node_id;
         let modules = &Schema::newest().modules;
         let of_variables = modules
@@ -176,7 +179,7 @@ impl Committed {
         }
     }
 
-    /// Lays `local` over the variables, in place of what an earlier call has laid there.
+    /// Overrides variables with `local`, which replaces the `local` of an earlier call.
     pub(super) fn override_variables(
         &mut self,
         local: impl Iterator<Item = (String, String)>,
@@ -185,7 +188,7 @@ impl Committed {
         self.follow_variables()
     }
 
-    /// The side of `protocol`.
+    /// The parsed rows of `protocol`.
     pub fn side(&self, protocol: Protocol) -> &Side {
         match protocol {
             Protocol::Mysql => &self.mysql,
@@ -199,7 +202,8 @@ impl Committed {
         faults.any(|fault| fault.module == module && fault.substitute == Substitute::Nothing)
     }
 
-    /// Under the default policy, a domain would lose its fence and its executor.
+    /// Whether the failover policies cannot be built. The default policy is no substitute: a domain
+    /// would lose its fencing and its executor.
     fn lacks_policies(&self) -> bool {
         self.is_out_of_service("FAILOVER") || self.is_out_of_service("FAILOVER VARIABLES")
     }
@@ -312,7 +316,7 @@ impl Committed {
             .map_err(SourceError::Row)
     }
 
-    /// The cluster's variables under this node's overrides, and those under `local`.
+    /// Merges the cluster's variables, this node's overrides and `local`. The later source wins.
     fn variables_under(
         &self,
         local: impl IntoIterator<Item = (String, String)>,
@@ -329,7 +333,7 @@ impl Committed {
     }
 }
 
-/// SQLite's integers are signed; ours here never are.
+/// Converts an index or a revision, which SQLite stores as a signed integer.
 fn unsigned(value: i64) -> u64 {
     u64::try_from(value).unwrap_or_default()
 }
@@ -356,7 +360,8 @@ fn node_overrides(
     rows.collect()
 }
 
-/// Those of the tables `names` that the cluster has: one that has not finalized an upgrade lacks the newest.
+/// Reads the tables in `names` that exist. A cluster that has not finalized an upgrade lacks the
+/// newest tables.
 pub(crate) fn existing_tables(
     connection: &Connection,
     names: &[&str],
@@ -374,7 +379,7 @@ pub(crate) fn existing_tables(
     Ok(tables)
 }
 
-/// All rows of the RUNTIME layer of `name` (a described table), in key order.
+/// Reads the RUNTIME rows of the table `name`, ordered by `key`.
 fn table(connection: &Connection, name: &str, key: &str) -> Result<TableRows, rusqlite::Error> {
     let mut statement =
         connection.prepare(&format!("SELECT * FROM base_runtime_{name} ORDER BY {key}"))?;
@@ -448,7 +453,8 @@ pub(super) mod tests {
             (3, 1, 1)
         );
         assert_eq!(first.variables.get("mysql-max_connections"), Some("5"));
-        // Rows that change without their module's index moving cannot happen; here it shows what is read.
+        // In production, rows never change without their module's index. Here such a change shows
+        // which modules are read.
         connection
             .execute_batch("DELETE FROM base_runtime_mysql_servers; DELETE FROM base_runtime_mysql_query_rules; UPDATE module_state SET runtime_index = 31 WHERE module = 'MYSQL QUERY RULES'; UPDATE raft_meta SET runtime_index = 31, runtime_revision = 4")
             .unwrap();

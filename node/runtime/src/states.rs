@@ -1,4 +1,4 @@
-//! The committed state of all domains, read from the tables that decisions write.
+//! The committed failover state of all domains, read from the tables that decisions write.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -16,15 +16,15 @@ static UNDECIDED: LazyLock<DomainState> = LazyLock::new(DomainState::default);
 /// All domains at one log index.
 #[derive(Clone, Debug, Default)]
 pub struct States {
-    /// Index of the last entry that changed any of them.
+    /// The index of the last log entry that changed any domain.
     pub index: u64,
-    /// `None` = the cluster has not finalized the upgrade that brings failover.
+    /// `None` if the cluster has not finalized the upgrade that brings failover.
     pub records: Option<Records>,
     parsed: BTreeMap<(String, u32), DomainState>,
 }
 
 impl States {
-    /// What is committed now.
+    /// Reads the committed state.
     pub fn read(connection: &Connection) -> Result<Self, SourceError> {
         let records = failover::read(&*connection.unchecked_transaction()?)?;
         let parsed = records

@@ -1,5 +1,5 @@
-//! Tells the data plane what its admission cannot see itself: the time, replicas' lag, and how many
-//! nodes share the limits of the cluster.
+//! Gives workload admission the inputs that the data plane lacks: periodic steps, the replicas'
+//! lag, and the number of nodes that share the cluster's limits.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use tokio::sync::watch;
 use crate::Runtime;
 use crate::source::Committed;
 
-/// Between two steps while there are breakers or adaptive limits, and otherwise.
+/// The time between two steps: first with breakers or adaptive limits, then without.
 const STEPS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
 
 impl Runtime {
-    /// Steers for as long as it is polled.
+    /// Updates workload admission for as long as the future is polled.
     pub async fn steer(&self, dataplane: &DataPlane, observed: watch::Receiver<Observations>) {
         let mut changes = self.watch();
         loop {
@@ -42,8 +42,8 @@ impl Runtime {
     }
 }
 
-/// The nodes among which a limit is divided. A node that hears no majority cannot tell dead nodes
-/// from those behind a partition, and leaves all their parts.
+/// The number of nodes among which a limit is divided. A node that reaches no majority cannot tell
+/// dead nodes from partitioned nodes, so it counts all members.
 fn sharing_nodes(members: &[MemberStatus]) -> u32 {
     let is_live = |member: &&MemberStatus| member.role != "unreachable";
     let live = members.iter().filter(is_live).count();
@@ -67,7 +67,8 @@ fn lag(
         .local
         .lag
         .first()?;
-    // Only of a pair's reader is it known that it should be replicating.
+    // A NULL lag counts only for a pair's reader, the only server that is known to need
+    // replication.
     let when_null = || {
         let servers = &committed.side(protocol).servers;
         servers

@@ -1,4 +1,5 @@
-//! What the monitor has to probe, and how: derived from committed rows, published when it changes.
+//! The servers that the monitor probes, and the settings of each check. The targets are derived
+//! from the committed rows and published when they change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,48 +17,48 @@ use super::Effective;
 use super::source::{Committed, Side};
 use crate::variable_map::VariableMap;
 
-/// Every server of a domain, and every other one that is not OFFLINE_HARD.
+/// Every member of a domain, and every other server that is not OFFLINE_HARD.
 pub type Targets = HashMap<ServerId, Arc<Target>>;
 
-/// One server, whatever number of hostgroups it is in.
+/// A server to probe. A server in several hostgroups is one target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Target {
     /// Protocol and address.
     pub server: ServerId,
     /// How the monitor's connection is protected.
     pub tls: ServerTls,
-    /// The domains that it is a member of.
+    /// The domains that the server belongs to.
     pub domains: Vec<DomainId>,
-    /// `None` = it is in no domain.
+    /// `None` if the server is in no domain.
     pub role: Option<RoleCheck>,
-    /// It gets the lag check: a `max_replication_lag` or a breaker needs the lag, or no role check
-    /// reads it.
+    /// Whether the server gets the lag check: a `max_replication_lag` or a breaker needs the lag,
+    /// or no role check reads the lag.
     pub lag: bool,
-    /// Set if its lag check reads Aurora's list of instances.
+    /// Set if the lag check reads Aurora's list of instances.
     pub aurora: Option<AuroraCheck>,
-    /// Account and schedules of its checks.
+    /// The account and the schedules of the checks.
     pub settings: Arc<MonitorSettings>,
 }
 
 /// How a server is asked for Aurora's list of instances.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuroraCheck {
-    /// What follows an instance's name in its host name.
+    /// The suffix that turns an instance's name into a host name.
     pub suffix: String,
     /// Replaces the schedule of the lag check.
     pub schedule: Schedule,
-    /// Only a row of `mysql_aws_aurora_hostgroups` has one.
+    /// Set only for a row of `mysql_aws_aurora_hostgroups`.
     pub lag_limit: Option<LagLimit>,
 }
 
 /// How a server is asked for its role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RoleCheck {
-    /// By the `check_type` of its pair.
+    /// Reads the variables that the pair's `check_type` names.
     ReadOnly(CheckType),
-    /// By its `wsrep_*` status.
+    /// Reads the `wsrep_*` status.
     Galera,
-    /// By the tables of Group Replication.
+    /// Reads the tables of Group Replication.
     Group,
 }
 
@@ -84,15 +85,18 @@ pub struct MonitorSettings {
     pub channels: Vec<String>,
     /// `monitor_groupreplication_max_transactions_behind_count`.
     pub queue_count: usize,
+    /// Whether the queue limit applies to read-only members, by
     /// `monitor_groupreplication_max_transactions_behind_for_read_only`.
     pub queue_limits_readers: bool,
-    /// The same variable, for members that are writable.
+    /// Whether the queue limit applies to writable members, by the same variable as
+    /// `queue_limits_readers`.
     pub queue_limits_writers: bool,
     /// `failover-refused_count`.
     pub refused_count: u32,
     /// `shun_recovery_time_sec`.
     pub shun_recovery: Duration,
-    /// With `monitor_wait_timeout`: after what idle time servers are to close the monitor's connection.
+    /// The idle time after which servers close the monitor's connection. Set if
+    /// `monitor_wait_timeout` is on.
     pub wait_timeout: Option<Duration>,
     /// How long rows stay in the `*_log` tables.
     pub history: Duration,
@@ -101,17 +105,17 @@ pub struct MonitorSettings {
 /// When one kind of check runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Schedule {
-    /// Between two checks of a server.
+    /// The time between two checks of a server.
     pub interval: Duration,
     /// The part of the interval over which the servers are spread.
     pub window_percent: u32,
-    /// For one check, name resolution and login included.
+    /// The time limit of one check, including name resolution and login.
     pub timeout: Duration,
-    /// So many bad results in a row have an effect.
+    /// The number of consecutive bad results that it takes to affect a server.
     pub tolerated: u32,
 }
 
-/// What follows from the committed rows.
+/// Derives the targets from the committed rows.
 pub(crate) fn targets(effective: &Effective) -> Targets {
     let is_enabled = |protocol: &Protocol| {
         effective
@@ -129,7 +133,7 @@ pub(crate) fn targets(effective: &Effective) -> Targets {
         .collect()
 }
 
-/// The account of the monitor, unless that is disabled.
+/// The monitor's account; `None` if the monitor is disabled.
 pub(crate) fn monitor_account(
     variables: &VariableMap,
     protocol: Protocol,
@@ -139,7 +143,7 @@ pub(crate) fn monitor_account(
 }
 
 impl Effective {
-    /// The account of `*-executor_username`, unless that is empty.
+    /// The account of `*-executor_username`; `None` if that variable is empty.
     pub fn executor_account(&self, protocol: Protocol) -> Option<ProbeAccount> {
         let from = self.committed.variables.of(protocol);
         let user = from
@@ -148,13 +152,13 @@ impl Effective {
         Some(ProbeAccount {
             user: user.into(),
             password: from.text("executor_password").unwrap_or_default().into(),
-            // Grants on functions hold for one database.
+            // Grants on functions apply to one database, so the executor always uses `postgres`.
             database: "postgres".into(),
         })
     }
 
-    /// How the node's own connections to a server are protected. One whose rows were deleted gets
-    /// TLS if any server does.
+    /// The TLS settings for the node's own connections to `server`. A server whose rows were
+    /// deleted gets TLS if any server uses TLS.
     pub fn tls_in_use(&self, protocol: Protocol, server: &ServerAddress) -> ServerTls {
         let rows = &self.committed.side(protocol).servers.rows;
         let has_row = rows.iter().any(|row| row.address == *server);
@@ -215,7 +219,7 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
     targets
 }
 
-/// Has the servers in the hostgroups of each Aurora source list their cluster's instances.
+/// Makes the servers of each Aurora source report their cluster's instances.
 fn add_aurora_checks(
     committed: &Committed,
     protocol: Protocol,
@@ -274,7 +278,7 @@ impl Target {
 }
 
 impl MonitorSettings {
-    /// The defaults, but for `variables`, which are named without `*-monitor_`.
+    /// The default settings, overridden by `variables`, whose names omit the prefix `*-monitor_`.
     pub fn with(variables: &[(&str, &str)]) -> Self {
         let rows = variables
             .iter()

@@ -1,11 +1,12 @@
-//! Tables and columns of features that are not built. Their rows are stored and replicated, and LOAD says that they do nothing.
+//! Tables and columns of features that are not built. The rows are stored and replicated, and LOAD
+//! warns that they have no effect.
 
 use quorumsql_store::command::{TableRows, Value};
 
-/// The one such table that has nothing to act on.
+/// The only unbuilt table whose rows could never mean anything in quorumsql.
 pub const MEANINGLESS: &str = "coredump_filters";
 
-/// A part of the table's name, and what is missing.
+/// A part of each unbuilt table's name, and why the table has no effect.
 const TABLES: &[(&str, &str)] = &[
     (
         MEANINGLESS,
@@ -14,7 +15,7 @@ const TABLES: &[(&str, &str)] = &[
     ("_ldap_mapping", "there are no LDAP logins"),
 ];
 
-/// What is missing for a table; `None` = it is in force.
+/// Why the table `name` has no effect; `None` if it has an effect.
 #[must_use]
 pub fn table(name: &str) -> Option<&'static str> {
     let found = TABLES.iter().find(|(part, _)| name.contains(part));
@@ -35,7 +36,7 @@ pub fn meaningless_column(table: &str, column: &str) -> Option<&'static str> {
     }
 }
 
-/// The warning for a LOAD of these rows.
+/// The warning for a LOAD of an unbuilt table that has rows.
 pub(crate) fn warning(table: &TableRows) -> Option<String> {
     let name = &table.table;
     let missing = self::table(name).filter(|_| !table.rows.is_empty())?;
@@ -44,7 +45,7 @@ pub(crate) fn warning(table: &TableRows) -> Option<String> {
     ))
 }
 
-/// A warning for each column by which some row asks for what has no meaning here.
+/// Warns of each meaningless column that some row sets.
 pub(crate) fn ignored_values(table: &TableRows) -> Vec<String> {
     let is_used = |column: &str| {
         table

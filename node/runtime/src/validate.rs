@@ -1,4 +1,5 @@
-//! What the leader asks before it commits a change of RUNTIME: the nodes must be able to build each module, and the modules must agree.
+//! The leader's checks before it commits a change of RUNTIME: the nodes must be able to build each
+//! module, and the modules must agree with each other.
 
 use std::collections::HashMap;
 
@@ -11,7 +12,8 @@ use crate::modules::{Module, Users};
 use crate::row::each;
 use crate::variable_map::VariableMap;
 
-/// Builds a module as the nodes will. Also refuses mistakes that a build tolerates, because older builds have stored them. Pure.
+/// Builds a module as the nodes will. Also refuses mistakes that a build must tolerate because
+/// older builds stored them. Pure.
 pub struct RowValidator;
 
 impl Validator for RowValidator {
@@ -79,10 +81,11 @@ impl Validator for RowValidator {
 }
 
 impl RowValidator {
-    /// Checks what operators rely on for protection, which a partial LOAD must not skip.
+    /// Checks the security settings, which even a partial LOAD must not skip.
     ///
     /// # Errors
-    /// The first row whose TLS settings, networks, certificate identity or `password_ref` are invalid.
+    /// The first row whose TLS settings, networks, certificate identity or `password_ref` are
+    /// invalid.
     pub fn check_protections(table: &TableRows) -> Result<(), String> {
         if matches!(table.table.as_str(), "mysql_users" | "pgsql_users") {
             super::access::check(table)?;
@@ -112,7 +115,7 @@ fn check_hostnames(table: &TableRows) -> Result<Vec<String>, String> {
     Ok(warnings.into_iter().flatten().collect())
 }
 
-/// Warns of users of whom none can log in.
+/// Warns if the table has rows but no user can log in.
 fn check_users(table: &TableRows, users: &Users) -> Option<String> {
     (users.by_name.is_empty() && !table.rows.is_empty()).then(|| {
         format!(
@@ -122,7 +125,8 @@ fn check_users(table: &TableRows, users: &Users) -> Option<String> {
     })
 }
 
-/// Refuses a server that two domains would check in different ways, and warns of domains without servers: tools create those first.
+/// Refuses a server that two domains would check in different ways. A domain without servers is
+/// only a warning, because tools create domains first.
 fn check_domains(domains: &[Domain]) -> Result<Vec<String>, String> {
     let check = |domain: &Domain| {
         if let DomainKind::Pair(check) = domain.kind {

@@ -1,5 +1,5 @@
-//! What a LOAD of variables must hold beyond type and range, which the state machine checks itself. Rows of servers, users
-//! and rules are checked in `validate`.
+//! Checks a LOAD of variables beyond type and range, which the state machine checks. Rows of
+//! servers, users and rules are checked in `validate`.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,14 @@ use quorumsql_wire::proxy_protocol::Networks;
 
 use crate::variable_map::prefix;
 
-/// `name:password;name:password`, with text or a stored hash as the password.
+/// Splits `name:password;name:password`. A password is plain text or a stored hash.
 pub fn credentials(list: &str) -> impl Iterator<Item = (&str, &str)> {
     list.split(';')
         .filter_map(|pair| pair.trim().split_once(':'))
 }
 
-/// Checks an override. An override is in force without a LOAD, so it gets a LOAD's checks of a single value.
+/// Checks an override. An override takes effect without a LOAD, so LOAD's checks of a single value
+/// run here.
 ///
 /// # Errors
 /// Why the value cannot be used.
@@ -122,7 +123,8 @@ pub(crate) fn global_variables(table: &TableRows) -> Result<(), String> {
     })
 }
 
-/// What is stored and changes nothing: values that rustls cannot honour, and variables of parts that are not built.
+/// Warns of variables that are stored but have no effect: values that rustls cannot honour, and
+/// variables of features that are not built.
 pub(crate) fn without_effect(table: &TableRows) -> Vec<String> {
     let changed = table.rows.iter().filter_map(|row| match row.as_slice() {
         [Value::Text(name), Value::Text(value), ..] => Schema::newest()
@@ -145,7 +147,7 @@ pub(crate) fn without_effect(table: &TableRows) -> Vec<String> {
     ciphers.chain(others).collect()
 }
 
-/// Listeners with their versions.
+/// Whether `json` maps listeners to server versions.
 fn is_versions(json: &str) -> bool {
     let is_pair = |(listener, version): (&String, &String)| {
         listener.contains([':', '/']) && version.starts_with(|first: char| first.is_ascii_digit())
@@ -154,7 +156,7 @@ fn is_versions(json: &str) -> bool {
         .is_ok_and(|versions| versions.iter().all(is_pair))
 }
 
-/// Servers know `utf8mb3_…` as `utf8_…` too.
+/// Whether `name` is a known collation. Servers also accept `utf8_…` for `utf8mb3_…`.
 fn is_collation(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let full = name

@@ -10,16 +10,16 @@ use quorumsql_topology::{FailoverVariables, Policy};
 
 use crate::row::{each, find_table};
 
-/// Effective variables of one node: the cluster's rows under the node's own.
+/// The variables in force on one node: the cluster's values, overridden by the node's own values.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VariableMap {
     pub(crate) values: BTreeMap<String, String>,
-    /// Parsed once, as every judgement of a domain needs them.
+    /// Parsed once, because every evaluation of a domain needs these variables.
     failover: FailoverVariables,
 }
 
 impl VariableMap {
-    /// Lays `overrides` over the `cluster`'s rows.
+    /// Merges the `cluster`'s rows with `overrides`, which win.
     pub fn new(
         cluster: impl IntoIterator<Item = (String, String)>,
         overrides: impl IntoIterator<Item = (String, String)>,
@@ -39,8 +39,9 @@ impl VariableMap {
         }
     }
 
-    /// The variables of the cluster, then those of each node with overrides, from the tables of a
-    /// LOAD. Each comes with the words that an error adds for it. Unreadable rows are left out.
+    /// Reads the cluster's variables from the tables of a LOAD, followed by the variables of each
+    /// node that has overrides. Each map comes with a suffix for error messages that names the
+    /// node. Unreadable rows are skipped.
     pub(crate) fn of_all_nodes(
         loaded: &[TableRows],
         referred: &[TableRows],
@@ -72,12 +73,12 @@ impl VariableMap {
         nodes.into_iter().map(of_node).collect()
     }
 
-    /// Full name, e.g. `mysql-max_connections`.
+    /// The value of a variable by its full name, such as `mysql-max_connections`.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
 
-    /// The view of one protocol.
+    /// The variables of one protocol.
     pub fn of(&self, protocol: Protocol) -> Prefixed<'_> {
         Prefixed {
             map: self,
@@ -85,7 +86,7 @@ impl VariableMap {
         }
     }
 
-    /// The view of `failover-*`.
+    /// The `failover-*` variables.
     pub(crate) fn of_failover(&self) -> Prefixed<'_> {
         Prefixed {
             map: self,
@@ -93,7 +94,7 @@ impl VariableMap {
         }
     }
 
-    /// The variables that the holder reads.
+    /// The variables for the node that makes failover decisions.
     pub fn failover(&self) -> FailoverVariables {
         self.failover
     }
@@ -136,8 +137,8 @@ pub(crate) const fn prefix(protocol: Protocol) -> &'static str {
     }
 }
 
-/// Variables of one prefix. A value that is missing or unreadable is the default's: LOAD refuses bad values, so an
-/// unreadable one can only come from another version.
+/// The variables with one prefix. A missing or unreadable value gives the default. LOAD refuses bad
+/// values, so an unreadable value can only come from another version.
 pub struct Prefixed<'a> {
     pub(crate) map: &'a VariableMap,
     prefix: &'static str,
@@ -149,7 +150,7 @@ impl<'a> Prefixed<'a> {
         self.map.get(&format!("{}-{name}", self.prefix))
     }
 
-    /// A boolean.
+    /// The value of a boolean variable.
     pub fn flag(&self, name: &str, default: bool) -> bool {
         match self.text(name) {
             Some("true" | "1") => true,
@@ -158,14 +159,14 @@ impl<'a> Prefixed<'a> {
         }
     }
 
-    /// A number.
+    /// The value of a numeric variable.
     pub fn number<N: std::str::FromStr>(&self, name: &str, default: N) -> N {
         self.text(name)
             .and_then(|text| text.parse().ok())
             .unwrap_or(default)
     }
 
-    /// Milliseconds.
+    /// The value of a variable that counts milliseconds.
     pub fn millis(&self, name: &str, default: Duration) -> Duration {
         self.text(name)
             .and_then(|text| text.parse().ok())

@@ -15,7 +15,7 @@ use crate::variable_map::Prefixed;
 
 /// The optional parts of MySQL's protocol.
 pub(crate) fn mysql_protocol(from: &Prefixed<'_>) -> MysqlProtocol {
-    /// What zlib takes for a level of -1.
+    /// The level that zlib uses for -1.
     const ZLIB_DEFAULT: u32 = 6;
     let d = MysqlProtocol::default();
     let level = from.number("protocol_compression_level", i64::from(d.compression_level));
@@ -186,7 +186,6 @@ fn cache_settings(from: &Prefixed<'_>) -> CacheSettings {
     }
 }
 
-/// How digests are made.
 fn digest_options(from: &Prefixed<'_>, protocol: Protocol) -> ScanOptions {
     let d = match protocol {
         Protocol::Mysql => ScanOptions::MYSQL,
@@ -229,7 +228,8 @@ pub(crate) fn server_files(from: &Prefixed<'_>) -> ServerFiles {
     }
 }
 
-/// Without a mode, an authority means `verify_ca` and none `require`.
+/// The TLS mode for servers. Without `ssl_p2s_mode`, the mode is `verify_ca` if a CA is configured,
+/// and otherwise `require`.
 fn server_mode(from: &Prefixed<'_>) -> TlsMode {
     let is_set = |name| from.text(name).is_some_and(|path| !path.is_empty());
     explicit_mode(from).unwrap_or(if is_set("ssl_p2s_ca") || is_set("ssl_p2s_capath") {
@@ -239,7 +239,8 @@ fn server_mode(from: &Prefixed<'_>) -> TlsMode {
     })
 }
 
-/// `ssl_p2s_mode`, if it is set. It also holds for the rows of `*_servers_ssl_params`.
+/// The value of `ssl_p2s_mode`, if set. This mode also applies to the rows of
+/// `*_servers_ssl_params`.
 pub(crate) fn explicit_mode(from: &Prefixed<'_>) -> Option<TlsMode> {
     Some(match from.text("ssl_p2s_mode")? {
         "disable" => TlsMode::Disable,

@@ -1,5 +1,5 @@
-//! What one member has found. Answers travel between members as JSON, and hold no secret. A member
-//! may run an older build, so new fields need a default, and enums get no new variants.
+//! The results of one member's checks. Answers travel between members as JSON and hold no secret. A
+//! member may run an older build, so new fields need a default, and enums get no new variants.
 
 use std::net::IpAddr;
 
@@ -13,31 +13,31 @@ use crate::statements::Product;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Answer {
     pub(crate) listeners: Listeners,
-    /// By group and server; `None` = the time ran out.
+    /// The visits by group and server; `None` if the time ran out.
     pub(crate) visits: Vec<Vec<Option<Visit>>>,
 }
 
 /// A member's addresses, as its bootstrap file spells them.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Listeners {
-    /// By protocol. Several addresses are separated by `;`.
+    /// The client listeners, by protocol. Several addresses are separated by `;`.
     pub(crate) clients: [String; 2],
     pub(crate) http: String,
     pub(crate) web: String,
     pub(crate) web_has_tls: bool,
 }
 
-/// One member's logins to one server.
+/// The results of one member's logins to one server.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Visit {
     /// The product that a MySQL greeting has named.
     pub(crate) product: Option<Product>,
     pub(crate) monitor: Login,
-    /// In the order of the group's users; `None` = no login was tried.
+    /// The logins, in the order of the group's users; `None` if no login was tried.
     pub(crate) users: Vec<Option<Login>>,
-    /// `None` = no account could log in.
+    /// `None` if no account could log in.
     pub(crate) state: Option<State>,
-    /// What the executor's account has found; `None` = no login was tried.
+    /// The server's unmet requirements for promotion; `None` if the executor's login was not tried.
     pub(crate) executor: Option<Result<Vec<Lack>, Refusal>>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Lack {
     /// The remedy is a `GRANT` or `ALTER ROLE`. An older member does not say so.
     #[serde(default)]
     pub(crate) is_account_sql: bool,
-    /// The executor does not rely on the server meanwhile.
+    /// The executor does not rely on the server until the problem is fixed.
     pub(crate) blocks: bool,
 }
 
@@ -60,7 +60,7 @@ pub(crate) type Login = Result<Access, Refusal>;
 pub(crate) struct Access {
     /// MySQL: the host part of the account that the server chose.
     pub(crate) host: String,
-    /// Empty = none was selected.
+    /// The selected database; empty if none was selected.
     pub(crate) database: String,
     pub(crate) defects: Vec<Defect>,
     /// The cause of [`Defect::BypassesReadOnly`].
@@ -72,7 +72,7 @@ pub(crate) struct Access {
     pub(crate) has_competing_grant: bool,
 }
 
-/// What is wrong with the privileges of an account.
+/// A problem with an account's privileges.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Defect {
     /// The monitor lacks `pg_monitor`, or may not read MySQL's replica status.
@@ -95,15 +95,15 @@ pub(crate) enum Defect {
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Refusal {
     pub(crate) cause: Cause,
-    /// The words of the server, or of the system.
+    /// The error message of the server or the operating system.
     pub(crate) text: String,
-    /// The database that was asked for; empty if it was only a guess.
+    /// The requested database; empty if the database was only a guess.
     pub(crate) database: String,
-    /// Whether the server has the account; `None` = unknown.
+    /// Whether the server has the account; `None` if unknown.
     pub(crate) account_exists: Option<bool>,
     /// MySQL: the host part of the account, if the server admits the account without a password.
     pub(crate) passwordless_host: Option<String>,
-    /// MySQL: the host part of the account, if only its database was refused.
+    /// MySQL: the host part of the account, if only the database was refused.
     pub(crate) host: Option<String>,
 }
 
@@ -125,47 +125,48 @@ pub(crate) enum Cause {
     Other,
 }
 
-/// What a server says of itself.
+/// The state that a server reports.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) kind: Kind,
     pub(crate) is_mariadb: bool,
-    /// The monitor's account has read the state, and not a user's.
+    /// The state was read with the monitor's account instead of a user's account.
     pub(crate) is_from_monitor: bool,
     pub(crate) facts: Result<ServerFacts, String>,
-    /// Equal only for the same server.
+    /// An id that is equal only for the same server.
     pub(crate) machine: Option<String>,
-    /// In seconds. The facts lose their own value on the way between members.
+    /// The replication lag in seconds. The lag in `facts` is lost when the facts are serialized.
     pub(crate) lag: Option<u64>,
-    /// The port on which the server listens, which a forwarded one may differ from.
+    /// The server's own port, which may differ from a forwarded port.
     pub(crate) port: Option<u16>,
-    /// The replicas that are connected to it; `None` = unknown.
+    /// The number of connected replicas; `None` if unknown.
     pub(crate) replicas: Option<u32>,
     #[serde(default)]
     pub(crate) traits: Traits,
 }
 
-/// What sets a server apart from others of its product.
+/// The properties in which servers of the same product differ.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Traits {
     /// The server is an instance of Aurora, or a reader like Aurora's.
     pub(crate) shares_storage: bool,
     /// The schema in a GRANT is a plain name, not a pattern.
     pub(crate) has_partial_revokes: bool,
-    /// The server gives the monitor the position that read consistency needs; `None` = unknown.
+    /// The monitor can read the replication position that read consistency needs; `None` if
+    /// unknown.
     pub(crate) has_position: Option<bool>,
     /// The server's answer to the read of a [`crate::Trial`].
     pub(crate) identity: Option<String>,
     pub(crate) capacity: Option<Capacity>,
 }
 
-/// How many connections a server takes.
+/// The server's limit on connections.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Capacity {
     pub(crate) max_connections: u32,
     /// The part of `max_connections` that only superusers or the service may use.
     pub(crate) reserved: u32,
-    /// PostgreSQL only.
+    /// The number of databases. PostgreSQL only.
     pub(crate) databases: u32,
 }
 
@@ -174,7 +175,8 @@ impl Visit {
         std::iter::once(&self.monitor).chain(self.users.iter().flatten())
     }
 
-    /// Grows with how far the logins have come, so that two ways to connect can be compared.
+    /// A score for how far the logins got, by which a visit with TLS and a visit without TLS are
+    /// compared.
     pub(crate) fn progress(&self) -> u32 {
         let of_login = |login: &Login| match login.as_ref().map_err(|refusal| refusal.cause) {
             Ok(_) => 4,

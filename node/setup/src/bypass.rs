@@ -1,5 +1,5 @@
-//! The privileges with which a MySQL account writes despite `read_only`, and the SQL that takes
-//! them away.
+//! The privileges with which a MySQL account can write despite `read_only`, and the SQL that
+//! revokes them.
 
 use quorumsql_servers::probe::ProbeConnection;
 use quorumsql_servers::sharing::Grants;
@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use crate::statements::Product;
 use crate::visit::column;
 
-/// Roles of one account that are checked.
+/// The most roles of one account that are checked.
 const MAX_ROLES: usize = 32;
 
 /// Privileges that an account has, or can get with `SET ROLE`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Bypass {
     pub(crate) privileges: Vec<String>,
-    /// The account's roles as REVOKE names them. MySQL does not show which role holds a privilege,
-    /// and revoking it from the others changes nothing.
+    /// The account's roles, as REVOKE names them. MySQL does not show which role holds a privilege,
+    /// and revoking a privilege from a role that lacks it is harmless.
     roles: Vec<String>,
 }
 
@@ -34,7 +34,7 @@ fn bypassing_privileges(is_mariadb: bool, version: &[u32]) -> &'static [&'static
 }
 
 impl Bypass {
-    /// Asks about the account of `connection`, and changes the session's active roles.
+    /// Reads the privileges of the account of `connection`. Changes the session's active roles.
     pub(crate) async fn read(connection: &mut ProbeConnection) -> Self {
         let is_mariadb = connection.is_mariadb();
         let version = column(connection.query("SELECT VERSION()").await).concat();
@@ -71,7 +71,8 @@ impl Bypass {
         }
     }
 
-    /// One statement for each holder, because a managed service refuses to change its own roles.
+    /// Builds a separate REVOKE for the account and for each role, because a managed service
+    /// refuses to change its own roles.
     pub(crate) fn revocation(&self, account: &str) -> Vec<String> {
         let privileges = self.privileges.join(", ");
         let holders = std::iter::once(account).chain(self.roles.iter().map(String::as_str));

@@ -39,23 +39,25 @@ defaults
     timeout server 8h
 ";
 
-/// HAProxy takes a server out after 30 s if the DNS does not know its name as it is written.
+/// Introduces the backup entries. HAProxy takes a server out after 30 s if DNS does not know the
+/// server's name exactly as written.
 const HAPROXY_BACKUPS: &str = "    # For names that only /etc/hosts or a search domain resolves: their addresses at the start.\n";
 
 fn ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Where others reach a listener.
+/// The address at which other hosts reach a listener.
 struct Endpoint {
-    /// An IPv6 address has its brackets.
+    /// The host; an IPv6 address is in brackets.
     host: String,
     port: u16,
     is_loopback: bool,
 }
 
 impl Endpoint {
-    /// The first TCP address of `listeners` that other hosts can reach, else the first of all.
+    /// The first TCP address of `listeners` that other hosts can reach, or else the first loopback
+    /// address.
     fn of(member: &Member, listeners: &str) -> Option<Self> {
         let endpoint = |text: &str| {
             let (host, port) = text.trim().rsplit_once(':')?;
@@ -128,7 +130,7 @@ pub(crate) fn describe(
     }
 }
 
-/// A URI and a client's command line.
+/// Returns a connection URI and a client's command line.
 fn connection(
     protocol: Protocol,
     endpoints: &[Endpoint],
@@ -181,7 +183,7 @@ fn shell_word(text: &str) -> String {
     }
 }
 
-/// A node's name, in the characters that HAProxy allows.
+/// Replaces the characters that HAProxy does not allow in a name.
 fn word(name: &str) -> String {
     name.replace(
         |it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it),
@@ -223,7 +225,7 @@ fn haproxy(members: &[&Member], protocols: &[Protocol], findings: &mut Findings)
             5432
         };
         let _ = write!(text, "\nlisten {}\n    bind :{port}\n", prefix(*protocol));
-        // A check that cannot reach `/readyz` would take a healthy node out for good.
+        // A check that cannot reach `/readyz` would take a healthy node out permanently.
         let checks_readiness = nodes.iter().all(|(.., health)| health.is_some());
         if checks_readiness {
             text.push_str("    option httpchk GET /readyz\n");

@@ -1,4 +1,4 @@
-//! The list of what the checks have found.
+//! The findings of the checks, merged across nodes.
 
 use quorumsql_config::Protocol;
 use quorumsql_host::escape::one_line;
@@ -39,11 +39,13 @@ pub(crate) struct Finding {
     pub(crate) server: String,
     pub(crate) nodes: Vec<String>,
     pub(crate) message: String,
-    /// The server's own words. They name the node, so they do not count when findings are merged.
+    /// The server's own message. The message names the node, so it is ignored when findings are
+    /// merged.
     pub(crate) detail: String,
     action: String,
     pub(crate) sql: Vec<String>,
-    /// Empty = the writer, which is unknown.
+    /// The server on which to run `sql`. Empty if that server is the writer and the writer is
+    /// unknown.
     pub(crate) sql_server: String,
     pub(crate) pg_hba: Vec<String>,
 }
@@ -91,7 +93,7 @@ impl Finding {
         self
     }
 
-    /// The action is a `statement` for the admin interface, and a LOAD of the module `prefix module`.
+    /// Sets the action to an admin `statement`, followed by a LOAD of the module `prefix module`.
     pub(crate) fn admin_action(self, prefix: &str, module: &str, statement: &str) -> Self {
         let module = format!("{prefix} {module}").to_uppercase();
         self.action(format!(
@@ -148,7 +150,7 @@ fn extend_unique(known: &mut Vec<String>, more: impl IntoIterator<Item = String>
 }
 
 impl Findings {
-    /// Adds `finding`, or merges it into the same finding of another node.
+    /// Adds `finding`, or merges it with an equal finding of another node.
     pub(crate) fn add(&mut self, finding: Finding) {
         let same = self.0.iter_mut().find(|known| {
             (known.protocol, &known.server, &known.message)
@@ -166,7 +168,7 @@ impl Findings {
         self.0.iter().any(|it| it.severity == Severity::Error)
     }
 
-    /// All statements, each once, under comments that say where to run them.
+    /// All statements without duplicates, under comments that say where to run them.
     pub(crate) fn sql(&self) -> String {
         self.sections(|finding| {
             let product = match finding.protocol {
@@ -181,7 +183,7 @@ impl Findings {
         })
     }
 
-    /// All lines for `pg_hba.conf`, each once, under comments that name their server.
+    /// All lines for `pg_hba.conf` without duplicates, under comments that name the server.
     pub(crate) fn pg_hba(&self) -> String {
         self.sections(|finding| {
             let server = match finding.server.as_str() {

@@ -1,5 +1,5 @@
-//! What is to be checked: servers that belong together, and the accounts that log in to them.
-//! Groups travel to the other members, over mutual TLS.
+//! The subject of the checks: groups of related servers, and the accounts that log in to those
+//! servers. Groups are sent to the other members over mutual TLS.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 use crate::findings::{Check, Finding, Findings};
 use crate::tables::{self, Tables, number, text};
 
-/// Servers in one survey.
+/// The most servers in one survey.
 const MAX_SERVERS: usize = 128;
-/// Users of one group.
+/// The most users of one group.
 const MAX_USERS: usize = 50;
 /// The default of `*-monitor_password`.
 pub(crate) const DEFAULT_MONITOR_PASSWORD: &str = "monitor";
-/// Begins the comment of a PostgreSQL user whose database was named. `pgsql_users` has no column
-/// for it, and `ctl doctor` must check the same database.
+/// The prefix of a PostgreSQL user's comment that records `--database`. `pgsql_users` has no column
+/// for the database, and `ctl doctor` must check the same database.
 pub(crate) const DATABASE_COMMENT: &str = "ctl setup, database ";
 
 /// A failover domain, or a hostgroup outside the domains.
@@ -32,7 +32,7 @@ pub(crate) struct Group {
     pub(crate) kind: Kind,
     /// In the order writer, backup, reader, offline; a replication domain has only writer and reader.
     pub(crate) hostgroups: Vec<u32>,
-    /// Of a replication domain.
+    /// The `check_type` of a replication domain.
     pub(crate) check_type: String,
     /// The domain has `writers = many`.
     pub(crate) has_many_writers: bool,
@@ -42,7 +42,7 @@ pub(crate) struct Group {
     pub(crate) demands_tls: bool,
     pub(crate) servers: Vec<Server>,
     pub(crate) monitor: Account,
-    /// Set if the domain is managed, or is to become so.
+    /// The executor's account, if the domain is managed or is to become managed.
     pub(crate) executor: Option<Account>,
     pub(crate) users: Vec<Account>,
 }
@@ -62,7 +62,7 @@ pub(crate) enum Kind {
     Replication,
     Galera,
     GroupReplication,
-    /// The servers are in no domain, and need not be related.
+    /// The servers are in no domain, and may be unrelated.
     Hostgroup,
 }
 
@@ -79,22 +79,23 @@ pub(crate) struct Server {
 pub(crate) struct Account {
     pub(crate) name: String,
     pub(crate) password: String,
-    /// Replaces `password`; each node reads the reference itself. Empty = none.
+    /// A reference that replaces `password`, or empty. Each node resolves the reference for itself.
     #[serde(default)]
     pub(crate) password_ref: String,
-    /// Empty = any database of the user.
+    /// The database to log in to; empty for any database of the user.
     pub(crate) database: String,
     pub(crate) origin: Origin,
 }
 
-/// Where a password comes from, which decides what printed SQL may show of it.
+/// Where a password comes from, which decides how printed SQL shows the password.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Origin {
-    /// From the caller. SQL shows its hash.
+    /// The caller gave the password. SQL shows the hash.
     Given,
-    /// From the configuration, whose secrets the API does not show.
+    /// The configuration holds the password. SQL shows a placeholder, because the API hides stored
+    /// secrets.
     Stored,
-    /// SQL shows the password itself.
+    /// Setup generated the password. SQL shows the password in clear.
     Generated,
 }
 
@@ -203,7 +204,7 @@ impl Group {
             }
         }
         for group in &mut groups {
-            // The operator has taken offline servers out, and may have stopped them.
+            // The operator has taken offline servers out of service, and may have stopped them.
             let in_service = rows
                 .iter()
                 .filter(|row| !text(row, "status").starts_with("OFFLINE"));
@@ -267,8 +268,8 @@ impl Group {
         }
     }
 
-    /// The same servers, to check only that `monitor` can work there, and `executor` if they are
-    /// managed.
+    /// Reduces the group to a check of the accounts: `monitor` must work on its servers, and
+    /// `executor` too if the group is managed.
     pub(crate) fn for_accounts(self, monitor: &Account, executor: Option<&Account>) -> Self {
         Self {
             kind: Kind::Hostgroup,
@@ -279,7 +280,7 @@ impl Group {
     }
 }
 
-/// Leaves out the servers beyond [`MAX_SERVERS`], and says so.
+/// Drops the servers beyond [`MAX_SERVERS`], and adds a warning.
 pub(crate) fn cap_servers(groups: &mut [Group], findings: &mut Findings) {
     let total: usize = groups.iter().map(|group| group.servers.len()).sum();
     if total > MAX_SERVERS {
@@ -290,7 +291,7 @@ pub(crate) fn cap_servers(groups: &mut [Group], findings: &mut Findings) {
     for group in groups {
         if group.servers.len() > left {
             group.servers.truncate(left);
-            // A part of a domain would seem to lack its writer.
+            // A truncated domain might seem to lack its writer.
             group.kind = Kind::Hostgroup;
         }
         left -= group.servers.len();

@@ -5,9 +5,10 @@
 //!                                                               ├─► logins, replication, capacity, promotion ─► findings
 //!                                                               └─► plan ─► Document, endpoints, Trial
 //! ```
+//!
 //! A visit (`visit`, `state`, `bypass`) logs in and reads, and never changes a server. The caller
-//! commits the plan, and then has the `trial` read through the node. Besides `survey`, nothing else
-//! does I/O.
+//! commits the plan, and then runs the `trial`, which reads through the node. Only visits, `survey`
+//! and `trial` do I/O.
 #![forbid(unsafe_code)]
 
 mod answer;
@@ -53,17 +54,17 @@ use self::survey::{Survey, Surveyor};
 use self::tables::Tables;
 pub use self::trial::Trial;
 
-/// Calls that a node works on at once.
+/// The most calls that a node works on at once.
 const MAX_CALLS: usize = 4;
 
-/// The name of the executor's account, unless the cluster has one.
+/// The default name of the executor's account.
 const EXECUTOR: &str = "executor";
 
-/// What `ctl setup` would change.
+/// The changes that `ctl setup` would make.
 pub struct Plan {
-    /// The tables and variables that differ from those in force.
+    /// The tables and variables that differ from the configuration in force.
     pub document: Document,
-    /// For [`Checker::try_read`], if reads are to go to replicas.
+    /// The argument for [`Checker::try_read`], if reads are to go to replicas.
     pub trial: Option<Trial>,
 }
 
@@ -75,7 +76,7 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// Answers the other members from now on.
+    /// Creates the checker, and starts answering the surveys of other members.
     pub fn start(operator: Operator, listen: ListenSection, statistics: &Statistics) -> Arc<Self> {
         let surveyor = Arc::new(Surveyor {
             consensus: operator.consensus.clone(),
@@ -145,7 +146,7 @@ impl Checker {
         })
     }
 
-    /// `ctl setup`: checks what `request` names, and plans the changes to
+    /// `ctl setup`: checks the servers and accounts in `request`, and plans the changes to
     /// `in_force`. There is no plan if the writer of a new domain is unknown.
     ///
     /// # Errors
@@ -177,7 +178,7 @@ impl Checker {
         let survey = self
             .settle(group, others, &stored, executor.as_ref(), &mut findings)
             .await;
-        // One node that is down must not keep a user from being added.
+        // A node that is down must not prevent adding a user, so silence is only a warning.
         let (layout, topology) = judge(&survey, Severity::Warning, &mut findings).swap_remove(0);
         let group = &survey.groups[0];
         let mut response = SetupResponse {
@@ -222,8 +223,8 @@ impl Checker {
         outcome.unwrap_or_else(|error| format!("No read was tried: {error}."))
     }
 
-    /// Surveys `group` with the monitor's password that works, or else with the one that the
-    /// operator will be told to set. The survey's first group is `group`.
+    /// Surveys `group` with the monitor's working password, or else with the generated password
+    /// that the operator will be told to set. The survey's first group is `group`.
     async fn settle(
         &self,
         group: Group,
@@ -241,7 +242,8 @@ impl Checker {
         let new_executor = (group.executor.clone())
             .filter(|new| stored_executor.is_none_or(|old| old.password != new.password));
         let mut groups = vec![group];
-        // All servers of a protocol share these two accounts, so another one must work on all.
+        // All servers of a protocol share the monitor's and the executor's account, so a changed
+        // account must work on all servers.
         let others = (others.into_iter())
             .map(|other| other.for_accounts(&monitor, new_executor.as_ref()))
             .filter(|other| is_changed || other.executor.is_some());
@@ -309,8 +311,9 @@ impl Checker {
         }
     }
 
-    /// Derives the password of the monitor or the executor from the cluster's secret. A second run,
-    /// through any node, thus knows the password in the first run's SQL although nothing was stored.
+    /// Derives the password of the monitor or the executor from the cluster's secret. A second run
+    /// through any node thus knows the password in the first run's SQL, although nothing was
+    /// stored.
     fn generated_password(&self, purpose: &str, protocol: Protocol, name: &str) -> Option<String> {
         let secret = self.surveyor.consensus.login_secret()?;
         let protocol = tables::prefix(protocol);
@@ -320,7 +323,8 @@ impl Checker {
     }
 }
 
-/// Adds what the survey shows to `findings`. A member that gave no answer has severity `silence`.
+/// Adds the survey's results to `findings`. A member that did not answer is a finding of severity
+/// `silence`.
 fn judge(survey: &Survey, silence: Severity, findings: &mut Findings) -> Vec<(Layout, Topology)> {
     for (name, why) in &survey.silent {
         let message = format!("nothing was checked from node {name}: {why}");

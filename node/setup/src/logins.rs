@@ -1,5 +1,5 @@
 //! Turns the members' logins into findings, each with the SQL or the line of `pg_hba.conf` that
-//! mends it.
+//! fixes the problem.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -16,17 +16,18 @@ use crate::replication::Layout;
 use crate::statements::{CATALOG_PRIVILEGES, Product, pg_hba_line};
 use crate::survey::{TIME, Visits};
 
-/// An account, as the findings about it need it.
+/// An account, with the details that its findings need.
 struct Subject<'a> {
     account: &'a Account,
     is_monitor: bool,
     product: Product,
     has_partial_revokes: bool,
-    /// Made once, because its hash has a random salt and all findings must agree.
+    /// The password clause. The hash has a random salt and all findings must agree, so the clause
+    /// is built only once.
     credential: OnceCell<String>,
 }
 
-/// `visits` is by server.
+/// Adds the findings about the group's logins. `visits` has one entry for each server.
 pub(crate) fn judge(
     group: &Group,
     layout: &Layout,
@@ -156,8 +157,8 @@ fn of_visit(
     found
 }
 
-/// Says where each finding's SQL must run, and in which session settings. Accounts replicate, so
-/// the place is the writer, unless only a replica lacks something.
+/// Decides on which server each finding's SQL must run, and prepends the session settings. Accounts
+/// replicate, so the SQL runs on the writer, unless only a replica lacks something.
 fn place_sql(group: &Group, layout: &Layout, findings: &mut [Finding]) {
     let writer = layout.writer.map(|index| group.servers[index].to_string());
     let writer = writer.or_else(|| match &group.servers[..] {
@@ -192,7 +193,7 @@ fn place_sql(group: &Group, layout: &Layout, findings: &mut [Finding]) {
 }
 
 impl Subject<'_> {
-    /// As in a sentence.
+    /// Names the account for use in a sentence.
     fn name(&self) -> String {
         let what = if self.is_monitor {
             "the monitor's account"
@@ -288,7 +289,8 @@ impl Subject<'_> {
         finding
     }
 
-    /// Never advises to change the password of an existing account: an application may be using it.
+    /// The finding for a refused password. Never advises changing the password of an existing
+    /// account, which an application may be using.
     fn wrong_password(&self, account_exists: Option<bool>) -> Finding {
         let who = self.name();
         let give = if !self.account.password_ref.is_empty() {
@@ -320,7 +322,8 @@ impl Subject<'_> {
             .sql(self.creation())
     }
 
-    /// `monitor_account` is the monitor as GRANT names it.
+    /// The finding for a missing or excessive privilege. `monitor_account` is the monitor as GRANT
+    /// names it.
     fn defect(
         &self,
         defect: &Defect,

@@ -1,5 +1,6 @@
-//! The configuration that `ctl setup` wants. The plan adds rows, and changes only passwords that
-//! were given, settings that still have their defaults, and pool sizes that setup has chosen.
+//! Plans the configuration for `ctl setup`. The plan adds rows. Of existing values, the plan
+//! changes only passwords that were given, settings that still have their defaults, and pool sizes
+//! that setup chose.
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::{Document, Row};
@@ -15,7 +16,8 @@ use crate::{capacity, promotion, split, storage};
 
 /// Marks the rows that the plan adds.
 pub(crate) const COMMENT: &str = "ctl setup";
-/// Above the ids that people choose, so that their rules with `apply = 1` come first.
+/// The lowest id of setup's rules. Operators choose lower ids, so their rules with `apply = 1` come
+/// first.
 const FIRST_RULE_ID: u32 = 10_000;
 pub(crate) const WEB_ENABLED: &str = "admin-web_enabled";
 
@@ -33,7 +35,7 @@ fn row<const N: usize>(cells: [(&str, &dyn ToString); N]) -> Row {
         .collect()
 }
 
-/// The whole configuration as it should be; `None` if a new domain has no writer.
+/// Returns the whole planned configuration; `None` if a new domain has no writer.
 pub(crate) fn plan(
     before: Tables<'_>,
     wish: &Wish,
@@ -82,8 +84,8 @@ pub(crate) fn plan(
     Some(planner.after)
 }
 
-/// The tables and variables of `after` that differ. Staged edits of the other modules then do not
-/// stand in the way of the commit.
+/// The tables and variables of `after` that differ from `before`. Committing only these keeps
+/// staged edits of other modules from blocking the commit.
 pub(crate) fn difference(before: &Document, mut after: Document) -> Document {
     after
         .tables
@@ -120,9 +122,9 @@ impl Planner<'_> {
             ("comment", &COMMENT),
         ]);
         let (table, writer_is_also_reader) = match layout.kind {
-            // With 2, the members that stand by serve the reads.
+            // With `writer_is_also_reader = 2`, the backup writers serve the reads.
             Kind::Galera => ("galera_hostgroups", Some(2)),
-            // A group has no 2, and one with several primaries has no read-only members.
+            // Group Replication has no value 2, and a multi-primary group has no read-only members.
             Kind::GroupReplication => (
                 "group_replication_hostgroups",
                 Some(u8::from(layout.is_multi_primary)),
@@ -136,7 +138,8 @@ impl Planner<'_> {
                 ("writer_is_also_reader", &readers),
             ]));
         }
-        // Only the first setup turns the console on, so that it stays off once it was turned off.
+        // Only the first setup turns the console on, so that a later setup respects an operator who
+        // turned it off.
         let mut rows = self.after.tables.values().flatten();
         if !rows.any(|row| text(row, "comment") == COMMENT) {
             self.after
@@ -179,7 +182,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Makes the domain a managed one, if it is none yet.
+    /// Sets the executor's account, and makes the domain managed if it is not yet.
     fn hand_over(&mut self, executor: &Account, findings: &mut Findings) {
         let group = self.group;
         self.set("executor_username", &executor.name);
@@ -212,7 +215,7 @@ impl Planner<'_> {
         }
     }
 
-    /// The column and the value that keep `--database`.
+    /// The column and the value that store `--database`.
     fn database_cell(&self) -> Option<(&'static str, String)> {
         let database = Some(&self.wish.database).filter(|name| !name.is_empty())?;
         Some(match self.wish.protocol {
@@ -263,7 +266,7 @@ impl Planner<'_> {
             report(error(message), "active = 1, frontend = 1".into());
         }
         let stored = Account::of_user(self.before, user);
-        // A hash or a reference stays, and a mapped user's password is not the one that was checked.
+        // Keep a hash or a reference. Also keep a mapped user's password, which was not checked.
         let is_replaceable =
             stored.name == *name && !stored.is_hashed(protocol) && stored.password_ref.is_empty();
         let password = self.wish.password.clone().filter(|_| is_replaceable);
@@ -311,7 +314,7 @@ impl Planner<'_> {
             .filter_map(|rule| number(rule, "rule_id"))
             .max();
         let id = FIRST_RULE_ID.max(last.unwrap_or(0).saturating_add(1));
-        // Without `apply`, later rules and fast routing still have their say.
+        // The rule has no `apply`, so later rules and fast routing still take effect.
         let rule = row([
             ("rule_id", &id),
             ("active", &1),
@@ -322,8 +325,9 @@ impl Planner<'_> {
         ]);
         self.table("query_rules").push(rule);
         self.set_consistency("strong", false);
-        // A writer among the readers is always current, so it would take the reads that must wait.
-        // The variable holds for all domains: it stays if it may be in use or may have been chosen.
+        // A writer among the readers never lags, so it would take every read that should wait for a
+        // replica. The variable applies to all domains, so leave it alone if another domain may
+        // rely on it or the operator may have chosen its value.
         let is_other_reader = |id| {
             let mut pairs = before.rows("replication_hostgroups").iter();
             id != self.reader() && pairs.any(|pair| number(pair, "reader_hostgroup") == Some(id))

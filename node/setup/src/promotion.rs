@@ -1,4 +1,5 @@
-//! What the servers of a managed domain lack, as findings, and what happens when a primary fails.
+//! Findings about the servers of a managed domain, and the text that says what happens when a
+//! primary fails.
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::Row;
@@ -15,23 +16,23 @@ use crate::statements::{Product, network, pg_hba_line};
 use crate::tables::{Tables, number, prefix, text};
 
 pub(crate) const DOMAINS: &str = "failover_domains";
-/// Grants on functions hold for one database, and the executor uses this one.
+/// The executor's database. Grants on functions apply to one database only.
 pub(crate) const DATABASE: &str = "postgres";
 const IN_DATABASE: &str = "-- Run the following while connected to the database postgres.";
 
-/// Whether `row` of `failover_domains` is that of `group`.
+/// Whether `row` of `failover_domains` belongs to `group`.
 pub(crate) fn is_row_of(group: &Group, row: &Row) -> bool {
     text(row, "protocol") == prefix(group.protocol)
         && number(row, "writer_hostgroup") == Some(group.hostgroups[0])
 }
 
-/// The group's row of `failover_domains`, if that makes it managed.
+/// The group's row of `failover_domains`, if the row has `executor = 'managed'`.
 pub(crate) fn managed_row<'a>(tables: Tables<'a>, group: &Group) -> Option<&'a Row> {
     let mut rows = tables.document.tables.get(DOMAINS)?.iter();
     rows.find(|row| is_row_of(group, row) && text(row, "executor") == "managed")
 }
 
-/// Why the group cannot be handed to the executor.
+/// Why the group cannot become a managed domain.
 pub(crate) fn obstacle(group: &Group, layout: &Layout) -> Option<Finding> {
     let (message, action) = match layout.kind {
         Kind::Galera | Kind::GroupReplication => (
@@ -90,8 +91,8 @@ pub(crate) fn check_settings(tables: Tables<'_>, group: &Group, findings: &mut F
     }
 }
 
-/// Reports the problems that the rehearsal of a failover has found. They are warnings: clients are
-/// served, and the state may be that of a maintenance.
+/// Reports the problems that the rehearsal of a failover found. These are only warnings: clients
+/// are served, and maintenance may be under way.
 pub(crate) fn add_rehearsal(
     domain: DomainId,
     problems: Vec<ServerProblem>,
@@ -115,7 +116,8 @@ pub(crate) fn add_rehearsal(
     }
 }
 
-/// Standbys will log in as the executor, and only `pg_hba.conf` itself tells whether they can.
+/// Reminds the operator that standbys will log in as the executor. Only `pg_hba.conf` shows whether
+/// they can.
 pub(crate) fn remind_of_pg_hba(group: &Group, executor: &Account, findings: &mut Findings) {
     let message = format!(
         "setup cannot check that each server's pg_hba.conf admits {} from the other servers",
@@ -133,7 +135,7 @@ pub(crate) fn remind_of_pg_hba(group: &Group, executor: &Account, findings: &mut
     findings.add(finding.of(group.protocol));
 }
 
-/// What happens when the primary fails; empty where the servers elect one themselves.
+/// Describes what happens when the primary fails; empty if the servers elect a primary themselves.
 pub(crate) fn describe(tables: Tables<'_>, group: &Group, layout: &Layout) -> String {
     const MANAGED: &str = "If the primary fails, the cluster promotes a replica and loses no \
         acknowledged write, as soon as quorumsql ctl failover status says protected.";
@@ -154,11 +156,12 @@ pub(crate) fn describe(tables: Tables<'_>, group: &Group, layout: &Layout) -> St
     }
 }
 
-/// The executor's account, as the findings about it need it.
+/// The executor's account, with the details that its findings need.
 pub(crate) struct Executor<'a> {
     account: &'a Account,
     product: Product,
-    /// Made once, because the password's hash has a random salt and all findings must agree.
+    /// The password clause. The hash has a random salt and all findings must agree, so the clause
+    /// is built only once.
     credential: String,
     creation: Vec<String>,
 }
@@ -175,7 +178,8 @@ impl<'a> Executor<'a> {
             }
             Product::Mariadb => grants(Protocol::Mysql, true),
             Product::Mysql => grants(Protocol::Mysql, false),
-            // The next run can log in, and names the grants or says that the server is too old.
+            // The next run can log in, and then names the grants or says that the server is too
+            // old.
             Product::Mysql5 | Product::MariadbOrMysql => Vec::new(),
         };
         let credential = product.credential(account);
@@ -213,7 +217,8 @@ impl<'a> Executor<'a> {
             .sql(place.into_iter().chain([terminated(statement)]))
     }
 
-    /// Never advises to change the password of an existing account: replicas may be using it.
+    /// The finding for a refused login. Never advises changing the password of an existing account,
+    /// which replicas may be using.
     fn refused(&self, refusal: &Refusal) -> Finding {
         const GIVE: &str = "give ctl setup --managed its password with --executor-password-file \
             FILE or QUORUMSQL_EXECUTOR_PASSWORD";

@@ -1,4 +1,4 @@
-//! What `ctl setup` asks for, validated, and the group of servers that it is about.
+//! Validates a request of `ctl setup`, and finds the group of servers that the request is about.
 
 use std::net::{Ipv6Addr, SocketAddr};
 
@@ -8,9 +8,9 @@ use quorumsql_proto::admin::SetupRequest;
 use crate::group::{Account, Group, Kind, Origin, Server};
 use crate::tables::{Tables, text};
 
-/// Servers in one request.
+/// The most servers in one request.
 const MAX_SERVERS: usize = 32;
-/// Bytes of a host name, a user or a database.
+/// The most bytes of a host name, a user name or a database name.
 const MAX_NAME: usize = 255;
 const MAX_PASSWORD: usize = 1024;
 
@@ -33,7 +33,7 @@ pub(crate) struct Wish {
     pub(crate) password: Option<String>,
     pub(crate) database: String,
     pub(crate) split: bool,
-    /// `None` = the user's own, or else `strong`.
+    /// `None` keeps the user's own level, or else sets `strong`.
     pub(crate) read_consistency: Option<String>,
     monitor_user: String,
     monitor_password: Option<String>,
@@ -118,8 +118,8 @@ impl Wish {
         })
     }
 
-    /// The domain that gets the servers and the user, and the rest of the `configured` groups. That
-    /// is the domain of a named server, else that of the user, else a new one.
+    /// Returns the domain that gets the servers and the user, and the other `configured` groups.
+    /// The domain is that of a named server, or else the user's domain, or else a new domain.
     pub(crate) fn group(
         &self,
         tables: Tables<'_>,
@@ -240,7 +240,7 @@ fn parse_server(text: &str, default_port: u16) -> Result<Server, SetupError> {
             });
         is_name(host).then(|| host.to_owned()).zip(port)
     };
-    // The text is not repeated if it may be a URI, which may hold a password.
+    // Do not repeat a text that may be a URI, because a URI can hold a password.
     let shown = if text.contains(['@', '=']) {
         "a server"
     } else {

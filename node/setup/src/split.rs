@@ -1,4 +1,5 @@
-//! The read/write split that `--split` sets up: its rule, what could defeat it, and what it costs.
+//! The read/write split that `--split` sets up: the query rule, the settings that could defeat the
+//! rule, and the description of its cost.
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::Row;
@@ -8,7 +9,7 @@ use crate::group::Group;
 use crate::replication::Layout;
 use crate::tables::{self, Tables, number, prefix, text};
 
-/// Marks the rule, so that a second run knows it whatever the operator has changed in it.
+/// Marks the rule, so that a second run recognizes the rule even after the operator has edited it.
 pub(crate) const RULE_COMMENT: &str = "ctl setup --split";
 pub(crate) const CONSISTENCY: &str = "read_consistency";
 pub(crate) const WRITER_READS: &str = "monitor_writer_is_also_reader";
@@ -51,7 +52,7 @@ pub(crate) fn check(tables: Tables<'_>, group: &Group, layout: &Layout, findings
     }
 }
 
-/// Reports what defeats the split of `user`, if it has one.
+/// Reports the settings that defeat the split of `user`, if the user has a split.
 pub(crate) fn check_user(
     tables: Tables<'_>,
     group: &Group,
@@ -147,7 +148,7 @@ pub(crate) fn moves_reads(tables: Tables<'_>, user: &str, layout: &Layout) -> bo
     rule.is_some_and(|rule| !layout.lacks_positions || consistency(tables, rule) != "strong")
 }
 
-/// Where the reads of `user` run, what they see, and what that costs.
+/// Describes where the reads of `user` run, which writes they see, and the cost.
 pub(crate) fn describe(tables: Tables<'_>, user: &str, layout: &Layout) -> String {
     let Some(rule) = rule(tables, user).filter(|rule| text(rule, "active") == "1") else {
         return format!("No split was set up for {user}: --split sends its reads to the replicas.");

@@ -1,4 +1,4 @@
-//! Reads what a server says of itself: its role, its storage and its limit of connections.
+//! Reads a server's role, its kind of storage and its limit on connections.
 
 use quorumsql_config::Protocol;
 use quorumsql_runtime::RoleCheck;
@@ -11,7 +11,8 @@ use crate::group::Kind;
 use crate::trial;
 use crate::visit::Visitor;
 
-/// Each statement returns names and values. One that the server refuses costs only its own values.
+/// Each statement returns names and values. If the server refuses a statement, only that
+/// statement's values are missing.
 const MYSQL_VALUES: &[&str] = &[
     "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('port', 'wsrep_on', 'wsrep_provider', \
      'group_replication_group_name', 'max_connections', 'innodb_read_only', 'aurora_version', \

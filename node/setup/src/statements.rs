@@ -1,4 +1,5 @@
-//! The SQL and the lines of `pg_hba.conf` that an operator is told to use. Nothing here runs them.
+//! The SQL and the lines of `pg_hba.conf` that an operator is told to use. This module runs
+//! nothing.
 //!
 //! Statements are plain SQL for one product. A version comment could be skipped by a server or
 //! stripped by a client, and the rest would create an account without a password. On another
@@ -15,12 +16,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::{Account, Origin};
 
-/// Stands for a password that is not shown. It has no quotes, so a statement fails if it is left in.
+/// Stands for a password that is not shown. The placeholder has no quotes, so a statement that
+/// still contains it fails.
 const PLACEHOLDER: &str = "<password>";
-/// What the monitor needs to read the stored code of a schema.
+/// The privileges that the monitor needs to read the stored code of a schema.
 pub(crate) const CATALOG_PRIVILEGES: &str = "SELECT, SHOW VIEW, TRIGGER";
 
-/// The kind of server that statements are for. A source sorts before the products that can
+/// The kind of server that statements are for. A product sorts before the products that can
 /// replicate from it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) enum Product {
@@ -38,8 +40,8 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     quote::hex(bytes).to_lowercase()
 }
 
-/// Whether a name needs no quotes in PostgreSQL and its `pg_hba.conf`. The keywords are the
-/// reserved ones that roles and databases are named after in practice.
+/// Whether a name needs no quotes in PostgreSQL and in `pg_hba.conf`. Only the reserved words that
+/// serve as names of roles and databases in practice are listed.
 fn is_plain(name: &str) -> bool {
     const KEYWORDS: &str = "all analyse analyze check default end grant group limit offset only \
         order primary replication samegroup samerole sameuser select table user window";
@@ -58,12 +60,12 @@ fn double_quotes(name: &str) -> String {
     }
 }
 
-/// One address, as `pg_hba.conf` takes it.
+/// Writes a single address as a network for `pg_hba.conf`.
 pub(crate) fn network(address: IpAddr) -> String {
     format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 })
 }
 
-/// A line that admits `user` from `address`. An empty `database` means all.
+/// A line that admits `user` from `address`. An empty `database` means all databases.
 pub(crate) fn pg_hba_line(database: &str, user: &str, address: Option<IpAddr>) -> String {
     let database = if database.is_empty() {
         "all".into()
@@ -101,9 +103,9 @@ impl Product {
         }
     }
 
-    /// An account as GRANT names it. `host` counts for MySQL only.
+    /// An account as GRANT names it. Only MySQL uses `host`.
     pub(crate) fn account(self, name: &str, host: &str) -> String {
-        // Backslashes in a string depend on `sql_mode`; those in an identifier do not.
+        // A backslash in a string depends on `sql_mode`; a backslash in an identifier does not.
         let part = |text: &str| {
             if text.contains(['\'', '\\']) {
                 mysql_identifier(text)
@@ -156,8 +158,9 @@ impl Product {
         }
     }
 
-    /// Creates an account, and leaves an existing one as it is. A MySQL account gets the host `%`:
-    /// one for the node's address would take precedence over the application's present account.
+    /// Creates an account, and leaves an existing account unchanged. A MySQL account gets the host
+    /// `%`, because an account for the node's address would take precedence over the application's
+    /// present account.
     pub(crate) fn create(self, name: &str, credential: &str) -> String {
         let account = self.account(name, "%");
         match self {
@@ -221,7 +224,7 @@ impl Product {
         match self {
             Self::Postgresql => format!("GRANT CONNECT ON DATABASE {database} TO {account};"),
             _ if has_partial_revokes => format!("GRANT ALL ON {database}.* TO {account};"),
-            // Otherwise a schema's name is a LIKE pattern.
+            // Without `partial_revokes`, a schema's name in a GRANT is a LIKE pattern.
             _ => {
                 let escaped = database.replace('\\', r"\\").replace('_', r"\_");
                 format!(

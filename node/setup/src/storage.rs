@@ -1,5 +1,5 @@
-//! Servers that share one storage, as Aurora's do. MySQL's readers are then told from the writer by
-//! `innodb_read_only`.
+//! Checks servers that share their storage, as Aurora's servers do. On MySQL, `innodb_read_only`
+//! then tells the readers from the writer.
 
 use quorumsql_config::Protocol;
 

@@ -1,4 +1,4 @@
-//! Has every member visit the servers of some groups, and collects the answers.
+//! Makes every member visit the servers of some groups, and collects the answers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +22,14 @@ use crate::group::{Group, Server};
 use crate::tables::prefix;
 use crate::visit::Visitor;
 
-/// For all visits of one member.
+/// The time limit for all visits of one member.
 pub(crate) const TIME: Duration = Duration::from_secs(20);
-/// What a member may take beyond that to answer.
+/// The time beyond [`TIME`] that a member may take to answer.
 const GRACE: Duration = Duration::from_secs(5);
-/// Servers that a member visits at once.
+/// The most servers that a member visits at once.
 const PARALLEL_VISITS: usize = 32;
 
-/// This node's means to ask and to answer.
+/// Sends surveys to the members, and answers the surveys of other members.
 pub(crate) struct Surveyor {
     pub(crate) consensus: Consensus,
     pub(crate) runtime: Arc<Runtime>,
@@ -39,7 +39,7 @@ pub(crate) struct Surveyor {
 
 pub(crate) struct Survey {
     pub(crate) groups: Vec<Group>,
-    /// In the order of their names.
+    /// The members that answered, ordered by name.
     pub(crate) members: Vec<Member>,
     /// The names of the members that gave no answer, and why.
     pub(crate) silent: Vec<(String, String)>,
@@ -47,14 +47,14 @@ pub(crate) struct Survey {
 
 pub(crate) struct Member {
     pub(crate) name: String,
-    /// The host of its peer address.
+    /// The host of the member's peer address.
     pub(crate) host: String,
-    /// The member is the one that was asked for the survey.
+    /// The member is the node that the client asked for the survey.
     pub(crate) is_asked: bool,
     pub(crate) answer: Answer,
 }
 
-/// Each member's name and its visit to one server; `None` = its time ran out.
+/// Each member's name and its visit to one server; `None` if the time ran out.
 pub(crate) type Visits<'a> = Vec<(&'a str, Option<&'a Visit>)>;
 
 impl Surveyor {
@@ -82,8 +82,8 @@ impl Surveyor {
         }
     }
 
-    /// As [`Self::ask_all`], but a new server of the first group loses its TLS if logins come further
-    /// without it.
+    /// Like [`Self::ask_all`], but turns TLS off for a new server of the first group if logins get
+    /// further without TLS.
     pub(crate) async fn ask_preferring_tls(self: &Arc<Self>, groups: Vec<Group>) -> Survey {
         let mut survey = self.ask_all(groups).await;
         let mut trial = survey.groups[0].clone();
@@ -149,7 +149,7 @@ impl Surveyor {
         serde_json::from_str(&answer).map_err(|error| error.to_string())
     }
 
-    /// Visits the servers of the groups in `question`, on a thread of their own. Blocks.
+    /// Visits the servers of the groups in `question` on a separate thread. Blocks.
     pub(crate) fn answer(&self, question: &str) -> Result<String, String> {
         // serde's error could quote a password.
         let groups: Vec<Group> =
@@ -259,7 +259,7 @@ impl Survey {
             .collect()
     }
 
-    /// Counts the members that gave no answer too.
+    /// The number of members, including the members that did not answer.
     pub(crate) fn nodes(&self) -> usize {
         (self.members.len() + self.silent.len()).max(1)
     }
@@ -277,12 +277,12 @@ impl Survey {
         (self.members.iter()).filter_map(move |member| member.visit(group, server))
     }
 
-    /// How far the logins to a server of the first group have come.
+    /// A score for how far the logins to a server of the first group got.
     fn progress(&self, server: usize) -> u32 {
         self.at(0, server).map(Visit::progress).sum()
     }
 
-    /// By server.
+    /// The visits to each server of `group`.
     pub(crate) fn visits(&self, group: usize) -> Vec<Visits<'_>> {
         let of_server = |server| {
             let members = self.members.iter();
@@ -295,7 +295,7 @@ impl Survey {
             .collect()
     }
 
-    /// By server: the most complete state that a member has read.
+    /// The most complete state that any member has read, for each server of `group`.
     pub(crate) fn states(&self, group: usize) -> Vec<Option<&State>> {
         let of_server = |server| {
             let states = self

@@ -31,7 +31,7 @@ pub(crate) struct Tables<'a> {
     pub(crate) protocol: Protocol,
 }
 
-/// Begins the names of the protocol's tables and variables.
+/// The prefix of the protocol's tables and variables.
 pub(crate) const fn prefix(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Mysql => "mysql",
@@ -52,7 +52,7 @@ pub(crate) fn attributes(row: &Row) -> Map<String, Value> {
     serde_json::from_str(text(row, "attributes")).unwrap_or_default()
 }
 
-/// The reference that replaces the password of this row of `*_users`; empty if there is none.
+/// The `password_ref` of a row of `*_users`; empty if there is none.
 pub(crate) fn password_ref(row: &Row) -> String {
     match attributes(row).remove("password_ref") {
         None => String::new(),
@@ -61,7 +61,7 @@ pub(crate) fn password_ref(row: &Row) -> String {
     }
 }
 
-/// Whether clients can log in with this row of `*_users`, once it is active.
+/// Whether clients can log in with this row of `*_users`, if the row is active.
 pub(crate) fn is_frontend(row: &Row) -> bool {
     text(row, "frontend") != "0"
 }
@@ -77,7 +77,7 @@ impl<'a> Tables<'a> {
         self.document.tables.get(&name).map_or(&[], Vec::as_slice)
     }
 
-    /// The value of the variable `PREFIX-name`; empty if the cluster lacks it.
+    /// The value of the variable `PREFIX-name`; empty if the cluster lacks the variable.
     pub(crate) fn variable(self, name: &str) -> &'a str {
         let name = format!("{}-{name}", prefix(self.protocol));
         self.document
@@ -104,7 +104,7 @@ impl<'a> Tables<'a> {
         })
     }
 
-    /// The rows that make failover domains.
+    /// The rows that define failover domains.
     pub(crate) fn domains(self) -> impl Iterator<Item = &'a Row> {
         (HOSTGROUP_TABLES[2..].iter()).flat_map(move |table| self.rows(table))
     }

@@ -18,7 +18,8 @@ use crate::replication::Layout;
 use crate::survey::Survey;
 use crate::visit::column;
 
-/// Covers the first health checks of new servers, and the first comparison of their positions.
+/// The time limit, which covers the first health checks of new servers and the first comparison of
+/// their positions.
 const TIME: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -27,7 +28,7 @@ const MYSQL_IDENTITY: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@server
 const PGSQL_IDENTITY: &str =
     "SELECT to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', 'YYYYMMDDHH24MISSUS')";
 
-/// A text that differs between servers.
+/// Reads a text that identifies the server that answers.
 pub(crate) async fn identity(
     connection: &mut ProbeConnection,
     protocol: Protocol,
@@ -42,17 +43,17 @@ pub(crate) async fn identity(
 /// A read to try once the plan is in force.
 pub struct Trial {
     protocol: Protocol,
-    /// The node's name, and its listeners for clients.
+    /// The node's name and client listeners.
     node: (String, String),
     client: Account,
     /// The identities that the members have seen at the writer's address.
     writer: Vec<String>,
-    /// The identities of the other servers, with their addresses.
+    /// The identity and the address of each other server.
     replicas: Vec<(String, String)>,
 }
 
 impl Trial {
-    /// `None` if the first group of `survey` has no writer or no replica.
+    /// Prepares the read; `None` if the first group of `survey` has no writer or no replica.
     pub(crate) fn new(survey: &Survey, layout: &Layout, client: Account) -> Option<Self> {
         let (group, writer) = (&survey.groups[0], layout.writer?);
         let node = survey.members.iter().find(|member| member.is_asked)?;
@@ -76,7 +77,7 @@ impl Trial {
         })
     }
 
-    /// Returns the outcome as a sentence. Blocks.
+    /// Tries the read, and returns the outcome as a sentence. Blocks.
     pub(crate) fn run(self, dataplane: DataPlane) -> String {
         let read = format!("read of {} through {}", self.client.name, self.node.0);
         if self.client.is_hashed(self.protocol) {
@@ -92,7 +93,7 @@ impl Trial {
     }
 
     fn on_own_thread(self, dataplane: DataPlane) -> Result<String, String> {
-        // With the pools' dialer, the node would remember itself as a database server.
+        // Use a separate dialer: the pools' dialer would record this node as a database server.
         let prober = Prober::start("prober", Arc::default()).map_err(|it| it.to_string())?;
         let (sender, receiver) = oneshot::channel();
         prober.spawn(move |connector| async move {
@@ -104,7 +105,7 @@ impl Trial {
         receiver.blocking_recv().map_err(|it| it.to_string())?
     }
 
-    /// Reads until a replica answers. Meanwhile `obstacle` says why none has.
+    /// Reads until a replica answers. Meanwhile, `obstacle` says why no replica has answered.
     async fn find_replica(
         &self,
         connector: &ProbeConnector,
@@ -166,7 +167,7 @@ impl Trial {
     }
 }
 
-/// Where the node reaches the first of its own `listeners`.
+/// The address at which the node reaches the first of its own `listeners`.
 fn own_address(listeners: &str) -> Option<ServerAddress> {
     let listener = listeners.split(';').next()?.trim();
     let (host, port) = match listener.parse::<SocketAddr>() {

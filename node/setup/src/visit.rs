@@ -18,17 +18,17 @@ use crate::group::{Account, Group, Kind};
 use crate::statements::Product;
 
 const LOGIN_TIME: Duration = Duration::from_secs(5);
-/// Characters of a server's error that are kept.
+/// The most characters of a server's error that are kept.
 const MAX_TEXT: usize = 400;
-/// Schemas that a finding names.
+/// The most schemas that a finding names.
 const MAX_SCHEMAS: usize = 20;
 
 const MYSQL_SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME \
     NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys') ORDER BY 1 LIMIT 1000";
 const PGSQL_IS_MONITOR: &str = "SELECT pg_has_role('pg_read_all_stats', 'USAGE')";
 const PGSQL_HAS_ROLE: &str = "SELECT count(*) > 0 FROM pg_catalog.pg_roles WHERE rolname = $1";
-/// The databases that a role probably uses: those that it owns or is named after, else up to four
-/// that it may connect to.
+/// Lists the databases that a role probably uses: the databases that the role owns or is named
+/// after, or else up to four that the role may connect to.
 const PGSQL_DATABASES: &str = "WITH d AS (SELECT datname, datname = rolname OR datdba = r.oid AS is_own \
     FROM pg_catalog.pg_database d, pg_catalog.pg_roles r WHERE rolname = $1 AND datallowconn \
     AND NOT datistemplate AND has_database_privilege(r.oid, d.oid, 'CONNECT')) \
@@ -46,11 +46,11 @@ pub(crate) struct Visitor<'a> {
     pub(crate) deadline: Instant,
 }
 
-/// An open connection, and what its account may do.
+/// An open connection, and the privileges of its account.
 struct Session {
     connection: ProbeConnection,
     access: Access,
-    /// MySQL only.
+    /// The parsed `SHOW GRANTS`. MySQL only.
     grants: Grants,
 }
 
@@ -117,8 +117,8 @@ impl Visitor<'_> {
         visit
     }
 
-    /// What the server lacks for promotion. A running executor ends the other sessions of its
-    /// account when it connects, so a broken session gets a second try.
+    /// Lists the server's unmet requirements for promotion. A running executor ends the other
+    /// sessions of its account when it connects, so a broken session gets a second try.
     async fn lacks(&self, executor: &Account) -> Result<Vec<Lack>, Refusal> {
         match self.ask_for_lacks(executor).await {
             Err(refusal) if matches!(refusal.cause, Cause::Unreachable | Cause::Other) => {
@@ -164,7 +164,7 @@ impl Visitor<'_> {
                 let checked = check_schemas(&mut session, user, monitor.map(|it| &it.grants)).await;
                 if let Err(refusal) = checked {
                     let host = Some(session.access.host.clone());
-                    // The GRANT that mends the refusal depends on the server's state.
+                    // The GRANT that fixes the refusal depends on the server's state.
                     first.get_or_insert(session);
                     return Err(Refusal { host, ..refusal });
                 }
@@ -187,7 +187,7 @@ impl Visitor<'_> {
         Ok(access)
     }
 
-    /// Logs in to the database of a PostgreSQL user, or to one of those that it probably uses.
+    /// Logs in to a PostgreSQL user's database, or else to a database that the user probably uses.
     async fn log_in_to_any(
         &self,
         user: &Account,
@@ -229,7 +229,7 @@ impl Visitor<'_> {
         outcome
     }
 
-    /// `database` counts for PostgreSQL only.
+    /// Logs in as `account`. Only PostgreSQL uses `database`.
     async fn log_in(&self, account: &Account, database: &str) -> Result<Session, Refusal> {
         let connection = match self.connect(&probe_account(account, database)).await {
             Ok(connection) => connection,
@@ -267,8 +267,8 @@ impl Visitor<'_> {
         login.unwrap_or(Err(ConnectError::Timeout))
     }
 
-    /// The host part of a MySQL account that has no password. The SQL for a missing account would
-    /// leave such an account open, and grant to it.
+    /// The host part of the MySQL account, if the account has no password. The SQL for a missing
+    /// account would leave such an account open, and would grant it privileges.
     async fn passwordless_host(&self, account: &Account) -> Option<String> {
         let probe = ProbeAccount {
             password: Password::default(),
@@ -375,7 +375,7 @@ fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal 
         }
         ConnectError::Server { error, .. } => cause(error.code, &error.sqlstate, &error.message),
         ConnectError::Tls(_) => Cause::Tls,
-        // MySQL 9 asks an account that does not exist for a plugin that it picks at random.
+        // For an account that does not exist, MySQL 9 requests a randomly chosen plugin.
         ConnectError::Unusable(_) if protocol == Protocol::Mysql => Cause::Password,
         _ => Cause::Other,
     };
@@ -389,12 +389,13 @@ fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal 
     }
 }
 
-/// `code` is 0 for PostgreSQL, which has one SQLSTATE for several causes.
+/// Classifies a server's login error. `code` is 0 for PostgreSQL, which has one SQLSTATE for
+/// several causes.
 fn cause(code: u16, sqlstate: &[u8; 5], message: &str) -> Cause {
     match (code, sqlstate) {
         (0, b"28000") if message.contains("pg_hba.conf") => {
-            // The address is the one that the server sees, also behind NAT. The words around it
-            // depend on the server's language.
+            // The message holds the node's address as the server sees it, even behind NAT. The
+            // surrounding words depend on the server's language.
             let is_separator = |it: char| !(it.is_ascii_alphanumeric() || it == '.' || it == ':');
             Cause::Hba(
                 message

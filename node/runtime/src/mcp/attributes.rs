@@ -1,5 +1,5 @@
-//! The JSON column `attributes` of targets and rules. Its keys restrict agents, so a misspelt one
-//! refuses the LOAD.
+//! The JSON column `attributes` of targets and rules. The keys restrict agents, so LOAD refuses a
+//! misspelt key.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

@@ -1,4 +1,5 @@
-//! The committed configuration of the MCP server and of retrieval, as their worker gets it.
+//! The committed configuration of the MCP server and of retrieval, in the form that `ai-worker`
+//! receives.
 
 mod attributes;
 mod rag;
@@ -21,21 +22,22 @@ pub use self::rows::{rules, targets, tools, users};
 pub use self::settings::McpSettings;
 pub(crate) use self::settings::check as check_variables;
 
-/// Compiles `mcp_query_rules`, if it is among the tables. The code is the worker's, which this crate cannot use.
+/// Compiles `mcp_query_rules`, if that table is among the tables. The caller supplies the function,
+/// because this crate cannot depend on the worker's code.
 pub type RuleCheck = fn(&[TableRows]) -> Result<(), String>;
 
-/// All that is committed about MCP. A cluster before feature level 5 has the default.
+/// The committed MCP configuration. Below feature level 5, all fields have their defaults.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Mcp {
     /// The variables.
     pub settings: McpSettings,
     /// The active users.
     pub users: Vec<ai::User>,
-    /// Their tokens that are not revoked.
+    /// The active users' tokens that are not revoked.
     pub tokens: Vec<ai::Token>,
     /// All targets.
     pub targets: Vec<McpTarget>,
-    /// The log index of their last LOAD.
+    /// The log index of the last LOAD of the targets.
     pub targets_index: u64,
     /// The active curated tools.
     pub tools: Vec<ai::CuratedTool>,
@@ -49,11 +51,11 @@ pub struct Mcp {
 /// A row of `mcp_target_profiles` with its account.
 #[derive(Clone, PartialEq)]
 pub struct McpTarget {
-    /// What the worker is told, but for the socket and the version.
+    /// The description that the worker receives. The socket and the version are filled in later.
     pub public: ai::Target,
     /// `db_password`: the password, `env:NAME` or `file:/path`.
     pub password: String,
-    /// The least protection that connections to its servers must have.
+    /// The weakest TLS mode that connections to the target's servers may have.
     pub tls: TlsMode,
     /// The attribute `require_read_only_server`.
     pub avoids_writers: bool,
@@ -66,7 +68,7 @@ impl std::fmt::Debug for McpTarget {
 }
 
 impl Mcp {
-    /// The rows of `tables` with the variables and the tokens.
+    /// Parses `tables`, and adds the variables and the tokens.
     pub(crate) fn read(
         connection: &Connection,
         tables: &[TableRows],
@@ -86,8 +88,8 @@ impl Mcp {
         })
     }
 
-    /// The rows of those tables of MCP and RAG that are among `tables`. The patterns of rules and
-    /// the JSON of claims, tools and sources stay text: only the worker's code knows those.
+    /// Parses the MCP and RAG tables among `tables`. Rule patterns and the JSON of claims, tools
+    /// and sources stay text, because only the worker's code can parse them.
     pub(crate) fn parse(tables: &[TableRows]) -> Result<Self, String> {
         Ok(Self {
             users: users(tables)?,
@@ -115,7 +117,7 @@ impl Mcp {
         }
     }
 
-    /// `genai-rag_enabled`.
+    /// Whether `genai-rag_enabled` is on.
     #[must_use]
     pub fn has_rag(&self) -> bool {
         self.rag.settings.as_ref().is_some_and(|rag| rag.enabled)
@@ -127,7 +129,7 @@ impl Mcp {
         self.settings.is_enabled || self.has_rag()
     }
 
-    /// The login `id` of a sink, which no row of `mcp_target_profiles` describes.
+    /// Builds the login `id` for a sink, which has no row in `mcp_target_profiles`.
     #[must_use]
     pub fn sink(
         &self,
@@ -177,7 +179,7 @@ fn tokens(connection: &Connection) -> rusqlite::Result<Vec<ai::Token>> {
     tokens.collect()
 }
 
-/// The warnings of a LOAD.
+/// Warns of users that have a query scope but no target.
 pub(crate) fn warnings(tables: &[TableRows]) -> Result<Vec<String>, String> {
     let idle = users(tables)?.into_iter().filter(|user| {
         user.targets.is_empty() && user.scopes.iter().any(|scope| scope.starts_with("query:"))
@@ -191,7 +193,7 @@ pub(crate) fn warnings(tables: &[TableRows]) -> Result<Vec<String>, String> {
     Ok(idle.collect())
 }
 
-/// The items of a list that commas or blanks separate.
+/// Splits a list at commas and blanks.
 fn list(text: &str) -> Vec<String> {
     let items = text.split(|sign: char| sign == ',' || sign.is_whitespace());
     items
@@ -200,7 +202,7 @@ fn list(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// A list of networks, or why it is none.
+/// Splits a list of networks, and checks each network.
 fn networks(text: &str) -> Result<Vec<String>, String> {
     let networks = list(text);
     let is_network = |one: &&String| {

@@ -1,11 +1,12 @@
-//! Rows of the module RAG. Their JSON stays text here: only the worker's code knows it.
+//! Parses the rows of the module RAG. JSON columns stay text, because only the worker's code can
+//! parse them.
 
 use quorumsql_proto::ai;
 use quorumsql_store::command::TableRows;
 
 use super::rows::parse;
 
-/// The rows of those tables of the module that are among `tables`.
+/// Parses the RAG tables among `tables`.
 ///
 /// # Errors
 /// The first value that has the wrong type.

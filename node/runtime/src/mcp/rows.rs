@@ -1,5 +1,5 @@
-//! Rows of the tables `mcp_*`. Each function takes the tables at hand, and finds nothing if its own
-//! is not among them.
+//! Parses the `mcp_*` tables. Each function returns no rows if its table is not among the given
+//! tables.
 
 use quorumsql_config::TlsMode;
 use quorumsql_proto::ai;
@@ -9,7 +9,8 @@ use super::attributes::{self, RuleAttributes, TargetAttributes};
 use super::{McpTarget, list, networks};
 use crate::row::{Row, each};
 
-/// Rows of one table: the worker gets them all in one message, and holds them in memory.
+/// The most rows of one table. The worker receives all rows in one message and keeps them in
+/// memory.
 const MAX_ROWS: usize = 2_000;
 /// Longest name of a user, a target or a time zone.
 const MAX_NAME: usize = 64;
@@ -56,7 +57,7 @@ fn name(row: &Row<'_>, column: &str) -> Result<String, String> {
     Err(row.error(column, &form))
 }
 
-/// A list in which an item may have blanks, as the name of a schema may.
+/// Splits a list at commas only, because a schema's name may contain blanks.
 fn globs(row: &Row<'_>, column: &str) -> Result<Vec<String>, String> {
     let text = row.text(column)?;
     let items = text.split(',').map(str::trim);
@@ -238,7 +239,8 @@ fn target(row: &Row<'_>, account: Option<Account>) -> Result<McpTarget, String> 
     })
 }
 
-/// Only the server knows which zones there are. These characters need no escape in a literal.
+/// Checks only the form of `time_zone`, because only the server knows which zones exist. The
+/// allowed characters need no escaping in a literal.
 fn time_zone(row: &Row<'_>) -> Result<String, String> {
     if !row.has("time_zone") {
         return Ok(String::new());
@@ -252,7 +254,8 @@ fn time_zone(row: &Row<'_>) -> Result<String, String> {
     Err(row.error("time_zone", form))
 }
 
-/// PostgreSQL reads other forms with a number as POSIX does: `UTC+3` is west of Greenwich.
+/// Whether `zone` is a zone name or a plain offset. Other forms with a number are refused, because
+/// PostgreSQL reads them as POSIX does: `UTC+3` is west of Greenwich.
 fn is_name_or_offset(zone: &str) -> bool {
     match zone.strip_prefix(['+', '-']) {
         Some(offset) => offset.split(':').all(|part| part.parse::<u8>().is_ok()),

@@ -16,7 +16,7 @@ const DEFAULT_PORT: u16 = 6071;
 const MAX_URL_BYTES: usize = 1024;
 const ENDPOINTS: [&str; 7] = ["query", "stats", "config", "admin", "cache", "ai", "rag"];
 
-/// The variables as they are in force on this node.
+/// The MCP variables in force on this node.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct McpSettings {
     /// `mcp-enabled`.
@@ -37,11 +37,11 @@ pub struct McpSettings {
     pub audit_filename: String,
     /// `mcp-audit_filesize`.
     pub audit_filesize: u64,
-    /// Those that the worker reads.
+    /// The variables that the worker reads.
     pub of_worker: ai::Settings,
 }
 
-/// Values by their full names, with the defaults of `variables.tsv`.
+/// Reads variables by full name, with the defaults of `variables.tsv`.
 struct Values<'a>(&'a VariableMap);
 
 impl Values<'_> {
@@ -54,7 +54,7 @@ impl Values<'_> {
         self.text(name) == "true"
     }
 
-    /// LOAD has checked that it is one.
+    /// LOAD has already checked that the value is a number.
     fn number<N: FromStr + Default>(&self, name: &str) -> N {
         self.text(name).parse().unwrap_or_default()
     }
@@ -128,7 +128,8 @@ pub(super) fn of_rag(variables: &VariableMap) -> ai::RagSettings {
     }
 }
 
-/// Checks the values that have a form. The error is the variable and what is wrong with it.
+/// Checks the variables that hold networks, URLs or addresses. The error holds the variable's name
+/// and the problem.
 pub(crate) fn check<'a>(
     value: impl Fn(&str) -> Option<&'a str>,
 ) -> Result<(), (&'static str, String)> {
@@ -160,7 +161,7 @@ pub(crate) fn check<'a>(
 /// Checks the identifier of an OAuth issuer or resource. Without TLS, anybody on the way could
 /// replace the issuer's keys or read a token.
 fn check_oauth_url(text: &str) -> Result<(), String> {
-    // The parser would drop blanks and mend backslashes, and then no token would match.
+    // The URL parser would drop blanks and replace backslashes, and then no token would match.
     let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"\\?#".contains(&byte);
     let url = Url::parse(text)
         .ok()

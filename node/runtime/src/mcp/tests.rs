@@ -15,7 +15,7 @@ const TABLES: [&str; 7] = [
     "vector_columns",
 ];
 
-/// What LOAD says of the rows that `sql` makes.
+/// Runs `sql`, and returns LOAD's warnings or error for the resulting rows.
 fn load(sql: &str) -> Result<Vec<String>, String> {
     let connection = Connection::open_in_memory().unwrap();
     for name in TABLES {

@@ -1,4 +1,5 @@
-//! What a local override says, whether it fits the configuration, and what it does to placed servers. Pure.
+//! The content of a local override: how it is checked against the configuration, and how it changes
+//! the placed servers. Pure.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,14 +16,14 @@ use crate::variable_map::VariableMap;
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::Mysql, Protocol::Pgsql];
 
-/// Servers are named `host:port`.
+/// The change that a local override makes. Servers are named `host:port`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum LocalChange {
     /// Another value for a variable.
     Variable {
         /// The variable.
         name: String,
-        /// Its value on this node.
+        /// The variable's value on this node.
         value: String,
     },
     /// Another status for a server.
@@ -44,7 +45,8 @@ pub enum LocalChange {
 }
 
 impl LocalChange {
-    /// What it is about; a node has one override for each.
+    /// Names the overridden variable, server or writer. A node has at most one override for each
+    /// subject.
     pub fn subject(&self) -> String {
         match self {
             Self::Variable { name, .. } => name.clone(),
@@ -57,7 +59,7 @@ impl LocalChange {
         }
     }
 
-    /// As tables and logs may show it.
+    /// The new value for tables and logs. A secret is masked.
     pub fn value(&self) -> &str {
         match self {
             Self::Variable { name, .. } if is_secret_variable(name) => "***",
@@ -67,7 +69,7 @@ impl LocalChange {
         }
     }
 
-    /// Checks it against the configuration, and finds the protocol of a writer.
+    /// Checks the change against the configuration. For a writer, also fills in the protocol.
     pub fn resolve(mut self, committed: &Committed, schema: &Schema) -> Result<Self, String> {
         match &mut self {
             Self::Variable { name, value } => {
@@ -120,7 +122,7 @@ impl LocalChange {
         Ok(self)
     }
 
-    /// Name and value, if it is about a variable.
+    /// The name and the value, if the change overrides a variable.
     pub fn variable(&self) -> Option<(String, String)> {
         if let Self::Variable { name, value } = self {
             Some((name.clone(), value.clone()))
@@ -129,18 +131,19 @@ impl LocalChange {
         }
     }
 
-    /// Whether it names the writer of `domain`.
+    /// Whether the change overrides the writer of `domain`.
     pub fn names_writer_of(&self, domain: &Domain) -> bool {
         matches!(self, Self::Writer { protocol, hostgroup, .. } if protocol == domain.id.protocol_name() && *hostgroup == domain.id.writer.0)
     }
 
-    /// The member of `domain` that it names as the writer.
+    /// The member of `domain` that the change makes the writer.
     pub fn named_writer<'d>(&self, domain: &'d Domain) -> Option<&'d ServerAddress> {
         let mut members = domain.members.iter().map(|member| &member.address);
         members.find(|address| self.names_writer_of(domain) && address.to_string() == self.value())
     }
 
-    /// Has the last word on where servers stand. Roles stay as they were decided.
+    /// Applies the change to the placed servers, after all other placement. The committed roles
+    /// stay unchanged.
     pub(crate) fn apply<'a>(
         &self,
         committed: &'a Committed,

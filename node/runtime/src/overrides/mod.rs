@@ -1,7 +1,7 @@
-//! `SET LOCAL OVERRIDE`: what an operator puts in force on one node that has no quorum.
+//! `SET LOCAL OVERRIDE`: changes that an operator makes on a single node that has no quorum.
 //!
-//! Overrides are in a file, so that a restart does not bring back what the operator has taken away. They end when the quorum returns
-//! and the cluster has learnt where this node sent its writes.
+//! Overrides are saved in a file, so that a restart does not undo them. They end when the quorum
+//! returns and the cluster has learnt where this node sent its writes.
 
 mod change;
 
@@ -20,34 +20,34 @@ use tokio::sync::watch;
 
 pub use self::change::LocalChange;
 
-/// Between two looks for the quorum while there are overrides.
+/// The time between two checks for the quorum while overrides exist.
 const INTERVAL: Duration = Duration::from_millis(50);
 const BARRIER_LIMIT: Duration = Duration::from_secs(1);
 const REMIND_AFTER: Duration = Duration::from_secs(60);
-/// Of the file: all overrides fit into one message of a restart.
+/// The largest size of the file. All overrides must fit into one handover message of a restart.
 const MAX_BYTES: usize = 64 * 1024;
 
 /// A row of `local_overrides`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LocalOverride {
-    /// What is in force.
+    /// The overridden variable, status or writer.
     pub change: LocalChange,
-    /// `user@address`.
+    /// The operator who set the override, as `user@address`.
     pub author: String,
-    /// When it ends by itself.
+    /// When the override ends at the latest.
     pub expires: SystemTime,
 }
 
-/// Those of this node.
+/// The local overrides of this node.
 #[derive(Debug)]
 pub struct LocalOverrides {
-    /// Locked while they are changed.
+    /// The file's path. The lock serializes changes of the list.
     file: Mutex<PathBuf>,
     pub(super) list: watch::Sender<Vec<LocalOverride>>,
 }
 
 impl LocalOverrides {
-    /// Those that were in force when the node ended, and have not expired.
+    /// Loads the overrides that were in force when the node stopped and have not expired.
     pub fn load(data_dir: &Path) -> anyhow::Result<Self> {
         let file = data_dir.join("local-overrides.json");
         let read = || {
@@ -66,12 +66,13 @@ impl LocalOverrides {
         })
     }
 
-    /// The overrides in force now.
+    /// The overrides in force.
     pub fn list(&self) -> Vec<LocalOverride> {
         self.list.borrow().clone()
     }
 
-    /// Adds one, in place of an earlier one for the same thing. Returns a warning if it could not be saved.
+    /// Adds an override, which replaces an earlier override of the same subject. Returns a warning
+    /// if the file could not be saved.
     pub fn set(&self, new: LocalOverride) -> Result<Option<String>, String> {
         let (file, mut list) = (self.file.lock(), self.list());
         list.retain(|old| old.change.subject() != new.change.subject());
@@ -90,7 +91,7 @@ impl LocalOverrides {
         Ok(self.replace(&file, list))
     }
 
-    /// Removes those that are `meant`, and says how many they were.
+    /// Removes the overrides for which `meant` is true, and returns their number.
     pub fn remove(&self, why: &str, meant: impl Fn(&LocalOverride) -> bool) -> usize {
         let file = self.file.lock();
         let (gone, kept): (Vec<_>, _) = self.list().into_iter().partition(meant);
@@ -103,14 +104,15 @@ impl LocalOverrides {
         gone.len()
     }
 
-    /// Takes the list of the process that has the data directory now.
+    /// Takes over the list of the process that owns the data directory, during a restart.
     pub fn adopt(&self, list: Vec<LocalOverride>) {
         if *self.list.borrow() != list {
             self.list.send_replace(list);
         }
     }
 
-    /// A full disk may be why the node has no quorum, so the list is in force even if it cannot be saved.
+    /// Puts `list` in force even if it cannot be saved, because a full disk may be why the node has
+    /// no quorum.
     fn replace(&self, file: &Path, list: Vec<LocalOverride>) -> Option<String> {
         let unsaved = tokio::task::block_in_place(|| save(file, &list)).err();
         self.list.send_replace(list);
@@ -123,8 +125,8 @@ impl LocalOverrides {
         warning.inspect(|warning| tracing::error!("{warning}"))
     }
 
-    /// Ends overrides when their time is over or the quorum is back, and reminds of the others.
-    /// `is_needed` keeps one although the quorum has been back for the given time.
+    /// Ends overrides when they expire or the quorum returns, and logs reminders of the remaining
+    /// overrides. `is_needed` is told how long the quorum has been back, and can keep an override.
     pub async fn supervise(
         &self,
         consensus: &Consensus,
@@ -147,7 +149,8 @@ impl LocalOverrides {
             let back_for = back_since.map_or(Duration::ZERO, |since| since.elapsed());
             let mut over = self.list();
             over.retain(|one| !is_needed(one, back_for));
-            // After the barrier this node knows all that the others have decided meanwhile.
+            // After the barrier, this node has applied all decisions that the other nodes made
+            // meanwhile.
             if consensus.status().read_only_reason.is_none()
                 && consensus
                     .barrier(ReadLevel::Linearizable, BARRIER_LIMIT)

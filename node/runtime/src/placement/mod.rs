@@ -1,5 +1,5 @@
-//! Which server is in which hostgroup now: configured rows moved by committed roles. Pure.
-//! What this node observes can only take a server out of use: see `narrowing`.
+//! Places the configured servers in hostgroups by their committed roles. Pure. This node's own
+//! observations can only take a server out of use: see `narrowing`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
@@ -17,10 +17,10 @@ use super::attributes::AttributeRows;
 use super::narrowing::{self, Limits};
 use super::rows::ServerRow;
 
-/// What the servers of one protocol are placed by, besides rows and roles.
+/// The inputs for placing one protocol's servers, besides rows and roles.
 pub(super) struct Conditions<'a> {
     pub(super) protocol: Protocol,
-    /// `None` = the monitor is off.
+    /// `None` if the monitor is off.
     pub(super) observations: Option<&'a Observations>,
     /// `monitor_writer_is_also_reader`, for pairs.
     pub(super) writer_is_also_reader: bool,
@@ -31,17 +31,18 @@ pub(super) struct Conditions<'a> {
 /// A server in a hostgroup.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Placed<'a> {
-    /// Its own row: the one of this hostgroup, else its first in the domain.
+    /// The server's row in this hostgroup, or else its first row in the domain.
     pub(super) row: &'a ServerRow,
     /// The row whose weight and limits count: `row`, unless `role_attributes` says otherwise.
     pub(super) attributes: &'a ServerRow,
     pub(super) hostgroup: HostgroupId,
     pub(super) status: ServerStatus,
-    /// 0 = unknown.
+    /// The ping time; 0 if unknown.
     pub(super) latency_us: u64,
-    /// Why it is out of use.
+    /// Why the server is out of use.
     pub(super) trouble: Option<Arc<str>>,
-    /// In a domain's writer hostgroup: where the monitor found the server, if it has a host name.
+    /// The address at which the monitor reached the server. Set only in a domain's writer
+    /// hostgroup, for a server with a host name.
     pub(super) probed_at: Option<IpAddr>,
 }
 
@@ -50,11 +51,13 @@ pub(super) struct Placed<'a> {
 pub(super) struct ServerLayout<'a> {
     pub(super) servers: BTreeMap<(HostgroupId, &'a ServerAddress), Placed<'a>>,
     pub(super) demotions: Vec<Demotion>,
-    /// A member that this node has not probed yet. It is in no hostgroup, so that a stale writer is not used after a start.
+    /// A member that this node has not probed yet. Such a member is in no hostgroup, so that a node
+    /// that has just started does not use a stale writer.
     pub(super) unprobed: Option<&'a ServerAddress>,
 }
 
-/// Places all servers. A domain has no state in a cluster that has not finalized its upgrade.
+/// Places all servers. A domain has no state while the cluster has not finalized the upgrade that
+/// brings failover.
 pub(super) fn place<'a>(
     rows: &'a [ServerRow],
     domains: &[(&'a Domain, Option<&DomainState>)],
@@ -108,8 +111,9 @@ impl Conditions<'_> {
             .and_then(ServerFacts::read_only)
     }
 
-    /// Whether the rows name more writers than the domain may have, so that writes wait for the first decision. They do not wait where
-    /// none will come: decisions are off, or the monitor can read no writable server.
+    /// Whether the rows name more writers than the domain may have, so that writes must wait for
+    /// the first decision. Writes do not wait if no decision will come: when decisions are off, or
+    /// when the monitor finds no writable server.
     fn has_rival_writers(&self, domain: &Domain) -> bool {
         let configured = domain
             .members
@@ -124,7 +128,7 @@ impl Conditions<'_> {
             && rivals.any(|read_only| read_only.is_some())
     }
 
-    /// The role that places a member; `None` = it stays where its rows are.
+    /// The role that places a member; `None` if the member stays in the hostgroups of its rows.
     fn assignment(
         &self,
         domain: &Domain,
@@ -148,7 +152,8 @@ impl Conditions<'_> {
             .iter()
             .all(|other| other == member || self.read_only(other) == Some(true));
         match state.filter(|_| !undisputed) {
-            // A cluster that cannot decide yet follows the servers node by node. So does a new domain, where there is nothing to choose.
+            // While the cluster cannot decide yet, each node follows the servers' `read_only`. The
+            // same holds for a new domain with only one writable server.
             None => Some(Assignment::new(Role::Writer, Reason::FollowDatabase)),
             // All rows were replaced: this may be a quarantined server under a new name.
             Some(state) => {
@@ -157,7 +162,7 @@ impl Conditions<'_> {
         }
     }
 
-    /// The hostgroups of a role, with the status that it has there.
+    /// The hostgroups for a role, each with the server's status there.
     fn hostgroups(
         &self,
         domain: &Domain,
@@ -206,7 +211,7 @@ impl Conditions<'_> {
     }
 }
 
-/// Whether work that is running on a server may finish although the server has got this role.
+/// Whether running work may finish on a server that has been given `assignment`.
 fn may_drain(assignment: Assignment) -> bool {
     use Reason::{Desynced, Diverged, Donor, Maintenance, New, QueueTooLong, TwoWritable};
     let harmless = matches!(
@@ -216,12 +221,12 @@ fn may_drain(assignment: Assignment) -> bool {
     assignment.role.serves() || harmless && !assignment.latched || assignment == SWITCHED_OVER
 }
 
-/// The time for work that is left on a former writer. A member of a group that stays writable could commit it after the next writer
-/// was opened, which a domain that fences does not allow.
+/// How long running work may continue on a former writer. A group member that stays writable could
+/// commit such work after the next writer is opened, so a domain with fencing allows no time.
 fn drain(domain: &Domain, assignment: Assignment) -> Duration {
     let stays_writable = domain.kind.group().is_some() && assignment.role != Role::Reader;
     let fenced = stays_writable && domain.policy.minority != MinorityPolicy::ServeLastKnown;
-    // Its reads may finish, but no replica would confirm a write.
+    // After a switchover, reads may finish, but no replica would confirm a write.
     let is_revoked = assignment == SWITCHED_OVER;
     if may_drain(assignment) && !fenced && !is_revoked {
         domain.policy.drain
@@ -293,7 +298,7 @@ impl<'a> Placer<'a, '_> {
                 });
             }
         }
-        // A cluster of one server serves reads, and so does one whose readers are all out of use.
+        // The writer serves the reads if the domain has no usable reader.
         if !domain
             .members
             .iter()
@@ -312,7 +317,8 @@ impl<'a> Placer<'a, '_> {
             .is_some_and(|one| one.status == ServerStatus::Online && one.attributes.weight > 0)
     }
 
-    /// Puts a member into a hostgroup of its domain; `out` = its role keeps it out of use there.
+    /// Puts a member into a hostgroup of its domain. `out` is set if the member's role keeps it out
+    /// of use there.
     fn put(
         &mut self,
         seat: narrowing::Seat<'a, '_>,
@@ -357,7 +363,8 @@ impl<'a> Placer<'a, '_> {
             .find_map(|hostgroup| self.rows.get(&(hostgroup, &member.address)).copied())
     }
 
-    /// `role_attributes`: the row of the configured writer, which is the heaviest of those with a row in the writer hostgroup.
+    /// The row whose attributes a writer inherits under `role_attributes`: the row of the member
+    /// with the highest weight in the writer hostgroup.
     fn inherited(&self, domain: &'a Domain, hostgroup: HostgroupId) -> Option<&'a ServerRow> {
         match domain.policy.role_attributes {
             RoleAttributes::Own => None,
@@ -372,7 +379,8 @@ impl<'a> Placer<'a, '_> {
         }
     }
 
-    /// The status that an operator gave the row wins over all others.
+    /// Adds a server to the layout. An OFFLINE status that an operator gave the row wins over
+    /// `out`.
     fn insert(
         &mut self,
         row: &'a ServerRow,

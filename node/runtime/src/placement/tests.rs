@@ -1,4 +1,5 @@
-//! From rows, roles and observations to `runtime_mysql_servers`, and to LOAD's refusals and warnings.
+//! Tests how rows, roles and observations become `runtime_mysql_servers`, and LOAD's refusals and
+//! warnings.
 
 use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_store::command::{TableRows, Validator as _};
@@ -12,8 +13,10 @@ use crate::placement::{Conditions, place};
 use crate::rows::tests::{server, table};
 use crate::{RowValidator, domains, rows};
 
-/// The module `MYSQL SERVERS`. `servers`: `10a 20b:OFFLINE_SOFT`, with falling weights; `kind`: `pair`, or `galera2` with
-/// `writer_is_also_reader`. Hostgroups: 10 writer, 20 reader, 30 backup, 40 offline.
+/// Builds the module `MYSQL SERVERS`. `servers` is a list such as `10a 20b:OFFLINE_SOFT`, with
+/// falling weights. `kind` is `pair`, or for example `galera2`, whose digit is
+/// `writer_is_also_reader`. The hostgroups are 10 (writer), 20 (reader), 30 (backup) and 40
+/// (offline).
 fn module(kind: &str, servers: &str) -> Vec<TableRows> {
     let row = |(at, word): (usize, &str)| {
         let row = server(
@@ -74,7 +77,8 @@ fn observation(word: &str) -> Option<Observation> {
     Some(seen)
 }
 
-/// `roles` and `seen` have a word each for a, b and c. Gives the placed servers, and `cut` for each demotion without a drain.
+/// Returns the placed servers, and `cut` for each demotion without a drain. `roles` and `seen` have
+/// one word for each of the servers a, b and c.
 fn placed(kind: &str, servers: &str, roles: &str, seen: &str, option: &str) -> String {
     let module = module(kind, servers);
     let rows = rows::servers(&module[0]).unwrap();

@@ -1,4 +1,5 @@
-//! From rows as SQLite stores them to values with types. Every error names table, row and column.
+//! Converts rows from SQLite into typed values. Every error names the table, the row and the
+//! column.
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -26,14 +27,14 @@ pub struct ServerRow {
     pub(crate) max_latency_ms: u64,
     pub(crate) use_ssl: bool,
     pub(crate) compression: bool,
-    /// Tells a discovered row from one that an operator has made.
+    /// The comment, which marks a discovered row.
     pub comment: String,
-    /// The row itself, for `runtime_*_servers`.
+    /// The raw values, for `runtime_*_servers`.
     pub values: Vec<Value>,
 }
 
 impl ServerRow {
-    /// Whether the operator has set it OFFLINE_SOFT or OFFLINE_HARD.
+    /// Whether the operator has set the row to OFFLINE_SOFT or OFFLINE_HARD.
     pub(crate) fn is_offline(&self) -> bool {
         matches!(
             self.status,
@@ -116,7 +117,7 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
             },
             options: super::options::of_user(&row, &attributes)?,
             transaction_persistent: row.flag("transaction_persistent")?,
-            // Whatever else is written there was meant to forbid them.
+            // Any value other than true or 1 was meant to forbid hints.
             hints: attributes
                 .get("hints")
                 .is_none_or(|hints| hints == true || hints == 1),
@@ -200,7 +201,8 @@ pub(crate) fn rules(
     Ok((rules, warnings))
 }
 
-/// A value that is no number counts as NULL: an older build may have put the row in force.
+/// Reads a rule's actions. An invalid number counts as NULL, because an older build may have loaded
+/// the row.
 fn rule_actions(row: &Row<'_>, warnings: &mut Vec<String>) -> RuleActions {
     let warnings = RefCell::new(warnings);
     let read = |column: &str, limit: u64| {
@@ -242,8 +244,8 @@ fn workload_class(attributes: &serde_json::Value) -> Option<Class> {
     Class::parse(attributes.get(WORKLOAD_CLASS)?.as_str()?)
 }
 
-/// Refuses a LOAD of users or rules whose `read_consistency` is none of the levels. Rows that are
-/// in force already are not checked: an older build may have loaded them.
+/// Refuses a LOAD of users or rules with an unknown `read_consistency`. Rows that are already in
+/// force are not checked, because an older build may have loaded them.
 pub(crate) fn check_read_consistency(table: &TableRows) -> Result<(), String> {
     let checked = each(table, |row| {
         let attributes = attributes_of(&row)?;
@@ -256,8 +258,8 @@ pub(crate) fn check_read_consistency(table: &TableRows) -> Result<(), String> {
     checked.map(drop)
 }
 
-/// Refuses a LOAD of users or rules whose `workload_class` is no class. In rows that are in force
-/// it counts as none.
+/// Refuses a LOAD of users or rules with an unknown `workload_class`. In a row that is already in
+/// force, an unknown class is ignored.
 pub(crate) fn check_workload_class(table: &TableRows) -> Result<(), String> {
     let checked = each(table, |row| {
         let attributes = attributes_of(&row)?;
@@ -271,7 +273,8 @@ pub(crate) fn check_workload_class(table: &TableRows) -> Result<(), String> {
     checked.map(drop)
 }
 
-/// Refuses a LOAD of rules with malformed `flagOUTs`. In rows that are in force they count as none.
+/// Refuses a LOAD of rules with malformed `flagOUTs`. In a row that is already in force, malformed
+/// `flagOUTs` are ignored.
 pub(crate) fn check_flag_outs(table: &TableRows) -> Result<(), String> {
     let checked = each(table, |row| {
         let is_good = rule_attributes::flag_outs(&attributes_of(&row)?).is_some();
@@ -283,7 +286,7 @@ pub(crate) fn check_flag_outs(table: &TableRows) -> Result<(), String> {
     checked.map(drop)
 }
 
-/// Parses `*_query_rules_fast_routing`, if it is among `tables`.
+/// Parses `*_query_rules_fast_routing`, if that table is among `tables`.
 pub(crate) fn fast_routes(tables: &[TableRows]) -> Result<FastRoutes, String> {
     let Some(table) = tables
         .iter()

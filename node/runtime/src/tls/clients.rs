@@ -1,4 +1,5 @@
-//! `*-ssl_c2p_ca`, `*-ssl_c2p_crl`: the authorities that vouch for clients of the traffic ports.
+//! `*-ssl_c2p_ca` and `*-ssl_c2p_crl`: the certificate authorities for clients of the traffic
+//! ports.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,15 +13,16 @@ use super::Shown;
 use super::servers::read;
 use crate::variable_map::{Prefixed, prefix};
 
-/// The file of authorities, and that of revocation lists.
+/// The paths of the CA file and of the revocation lists.
 type Files = (PathBuf, Option<PathBuf>);
 
-/// What one protocol's clients are offered, kept while the files stay the same.
+/// One protocol's TLS settings for clients, cached until the paths change or TLS is reloaded.
 #[derive(Clone, Default)]
 pub(crate) struct TlsForClients(Option<(Files, u64, Arc<ClientTls>)>);
 
 impl TlsForClients {
-    /// With files that cannot be used, nobody has an identity, and other users are not affected.
+    /// Returns the current settings. If the files cannot be used, no client certificate is
+    /// accepted, but users that need no certificate are unaffected.
     pub(crate) fn refresh(
         &mut self,
         from: &Prefixed<'_>,
@@ -49,7 +51,7 @@ impl TlsForClients {
     }
 }
 
-/// `None` = clients are not asked for certificates.
+/// The configured files; `None` if clients are not asked for certificates.
 pub(crate) fn files(from: &Prefixed<'_>) -> Option<Files> {
     let path = |name| from.text(name).filter(|path| !path.is_empty());
     let lists = path("ssl_c2p_crl").map(PathBuf::from);
@@ -71,7 +73,8 @@ fn load((ca, crl): &Files, protocol: Protocol, shown: &Shown) -> anyhow::Result<
     Ok(Arc::new(tls))
 }
 
-/// A file without any is an error: a list in the wrong format must not pass for an empty one.
+/// Reads all PEM sections of type `T`. A file without such a section is an error, so that a
+/// revocation list in the wrong format does not pass for an empty list.
 fn read_all<T: PemObject>(path: &std::path::Path) -> anyhow::Result<Vec<T>> {
     let all: Result<Vec<T>, _> = T::pem_slice_iter(&read(path)?).collect();
     let all = all.with_context(|| path.display().to_string())?;

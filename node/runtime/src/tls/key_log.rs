@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use rustix::fs::OFlags;
 
-/// The file of this process, in the NSS key log format; written by handshakes only.
+/// This process's key log, in the NSS format. Only handshakes write to the file.
 #[derive(Debug)]
 pub struct KeyLogFile {
     /// The data directory: relative paths are below it, and nothing is written elsewhere.
@@ -23,14 +23,14 @@ pub struct KeyLogFile {
 struct Open {
     /// The variable's value that was last acted upon.
     value: String,
-    /// What is written to.
+    /// The file that is being written.
     file: Option<(PathBuf, File)>,
     /// Why the file that `value` names could not be opened.
     failure: Option<io::Error>,
 }
 
 impl KeyLogFile {
-    /// Nothing is written yet.
+    /// Creates a key log that is switched off.
     pub fn new(directory: PathBuf) -> Self {
         Self {
             directory,
@@ -39,7 +39,8 @@ impl KeyLogFile {
         }
     }
 
-    /// Follows the variable; empty = off. A file that cannot be opened leaves things as they were, and the log says so.
+    /// Applies the variable's `value`; an empty value switches the log off. If the file cannot be
+    /// opened, the previous file stays in use and an error is logged.
     pub fn follow(&self, value: &str) {
         let mut open = self.open.lock();
         if open.value == value {
@@ -66,7 +67,8 @@ impl KeyLogFile {
         self.on.store(open.file.is_some(), Ordering::Relaxed);
     }
 
-    /// The warning for a `LOAD ADMIN VARIABLES`, if the variable names a file that is not written.
+    /// The warning for a `LOAD ADMIN VARIABLES` if the variable names a file that could not be
+    /// opened.
     pub fn warning(&self) -> Option<String> {
         let open = self.open.lock();
         let failure = open.failure.as_ref()?;
@@ -81,7 +83,7 @@ impl KeyLogFile {
         ))
     }
 
-    /// Opens the path anew, for rotation.
+    /// Reopens the file, for log rotation.
     pub fn reopen(&self) {
         let Some((path, file)) = &mut self.open.lock().file else {
             return;
@@ -95,8 +97,8 @@ impl KeyLogFile {
     }
 }
 
-/// Opens a new file or a key log. An admin account names the path, for every node: it must lead to nothing else, whatever links there
-/// are.
+/// Opens a new file or an existing key log below `directory`. An admin account chooses the path for
+/// every node, so the path must not reach any other file, even through links.
 fn append(directory: &Path, path: &Path) -> io::Result<File> {
     let refused = |reason: &str| io::Error::new(io::ErrorKind::PermissionDenied, reason);
     let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {

@@ -1,8 +1,10 @@
-//! Certificates and keys from files: what clients of every port are shown, and with what servers are judged.
+//! Loads certificates and keys: the node's certificate for clients of every port, and the
+//! authorities that verify servers.
 //!
-//! Files are read at the start, when a variable that names one changes, and on `PROXYSQL RELOAD TLS` or SIGHUP; connections
-//! that exist keep what they began with. Files that cannot be used never lead to plain text: a reload keeps the former
-//! ones, and connections to servers fail with the reason.
+//! Files are read at the start, when a variable that names a file changes, and on
+//! `PROXYSQL RELOAD TLS` or SIGHUP. Existing connections keep their settings. An unusable file
+//! never leads to plain text: a reload keeps the former files, and connections to servers fail with
+//! the reason.
 
 pub(crate) mod clients;
 mod key_log;
@@ -31,7 +33,7 @@ pub(crate) use self::servers::ServerFiles;
 /// The ALPN name of gRPC's protocol.
 const ALPN_HTTP2: &[u8] = b"h2";
 
-/// What clients are shown.
+/// The certificate that clients are shown, prepared for each kind of port.
 #[derive(Clone, Debug)]
 pub struct Shown {
     /// For clients of the MySQL ports.
@@ -40,11 +42,11 @@ pub struct Shown {
     pub pgsql: Arc<ClientTls>,
     /// For clients of the gRPC port.
     pub grpc: Arc<ServerConfig>,
-    /// For the MCP server, which ends TLS in a process of its own.
+    /// For the MCP server, which terminates TLS in its own process.
     pub identity: Arc<TlsIdentity>,
-    /// Where secrets of sessions go, those with servers too.
+    /// The key log for sessions with clients and with servers.
     pub key_log: Arc<KeyLogFile>,
-    /// Counts reloads.
+    /// The number of reloads so far.
     pub(crate) generation: u64,
 }
 
@@ -54,7 +56,7 @@ pub struct Certificates {
     key: PathBuf,
     key_log: Arc<KeyLogFile>,
     shown: watch::Sender<Arc<Shown>>,
-    /// Has the files of the peer port.
+    /// The consensus handle, which reloads the peer port's files.
     peers: OnceLock<Consensus>,
 }
 
@@ -67,7 +69,7 @@ impl std::fmt::Debug for Certificates {
 }
 
 impl Certificates {
-    /// Reads the files; `data_dir` is where a relative `admin-ssl_keylog_file` is.
+    /// Reads the certificate and the key. A relative `admin-ssl_keylog_file` is below `data_dir`.
     pub fn load(chain: PathBuf, key: PathBuf, data_dir: PathBuf) -> anyhow::Result<Arc<Self>> {
         let key_log = Arc::new(KeyLogFile::new(data_dir));
         let shown = watch::Sender::new(Arc::new(read(&chain, &key, &key_log, 0)?));
@@ -83,12 +85,13 @@ impl Certificates {
         }))
     }
 
-    /// From now on a reload covers the peer port, too.
+    /// Makes later reloads also cover the peer port.
     pub fn include_peers(&self, consensus: Consensus) {
         self.peers.get_or_init(|| consensus);
     }
 
-    /// Reads the files of peers and of clients again; the side that has an error keeps its former ones.
+    /// Reloads the files for peers and for clients. If either reload fails, that side keeps its
+    /// former files.
     pub fn reload(&self) -> anyhow::Result<()> {
         let report = |error: &anyhow::Error| {
             tracing::error!("TLS files are not reloaded, the former ones stay in use: {error:#}")
@@ -111,7 +114,7 @@ impl Certificates {
         })
     }
 
-    /// Made of the key: what strangers cannot know, and the same after the next start.
+    /// A secret derived from the private key: unknown to clients, and the same after a restart.
     pub fn secret(&self) -> io::Result<[u8; 32]> {
         let key = user_file::read_bytes(&self.key, user_file::MAX_PEM_BYTES);
         Ok(Sha256::new()
@@ -121,24 +124,24 @@ impl Certificates {
             .into())
     }
 
-    /// Where secrets of sessions go.
+    /// The log of TLS session secrets.
     pub fn key_log(&self) -> &KeyLogFile {
         &self.key_log
     }
 
-    /// What clients that come now are shown.
+    /// The certificate for new connections.
     pub fn current(&self) -> Arc<Shown> {
         self.shown.borrow().clone()
     }
 
-    /// Follows reloads.
+    /// Subscribes to reloads.
     pub fn watch(&self) -> watch::Receiver<Arc<Shown>> {
         self.shown.subscribe()
     }
 }
 
 impl Shown {
-    /// For clients of `protocol`.
+    /// The TLS settings for clients of `protocol`.
     pub fn of(&self, protocol: Protocol) -> &Arc<ClientTls> {
         match protocol {
             Protocol::Mysql => &self.mysql,

@@ -16,29 +16,29 @@ use crate::variables;
 /// The versions that a row may name, oldest first.
 const VERSIONS: [&str; 4] = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
 
-/// The rows by server and user. The empty user stands for all others.
+/// The rows by server and user. The empty user name stands for all other users.
 pub(crate) type SslParams = BTreeMap<ServerAddress, UserFiles>;
 type UserFiles = BTreeMap<String, ServerFiles>;
 
 /// TLS towards one protocol's servers with `use_ssl = 1`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsByServer {
-    /// The generation of all TLS files in which these were read.
+    /// The reload generation in which the files were read.
     generation: u64,
     of_variables: Option<(ServerFiles, ServerTls)>,
     of_rows: HashMap<ServerAddress, (UserFiles, ServerTls)>,
 }
 
 impl TlsByServer {
-    /// How connections to `server` are made.
+    /// The TLS settings for `server`.
     pub(crate) fn of(&self, server: &ServerAddress) -> ServerTls {
         let own = self.of_rows.get(server).map(|(_, tls)| tls);
         let common = self.of_variables.as_ref().map(|(_, tls)| tls);
         own.or(common).cloned().unwrap_or_default()
     }
 
-    /// Reads the files of the settings that have changed. The other servers keep their settings,
-    /// and with them their pooled connections.
+    /// Reads the files of the settings that have changed. Other servers keep their settings, and so
+    /// their pooled connections.
     pub(crate) fn refresh(
         &mut self,
         from: &Prefixed<'_>,
@@ -71,7 +71,7 @@ impl TlsByServer {
     }
 }
 
-/// `users` has the empty user.
+/// Loads one server's settings. `users` must have an entry for the empty user name.
 fn load(users: &UserFiles, key_log: &Arc<dyn KeyLog>) -> ServerTls {
     let named = users.iter().filter(|(user, _)| !user.is_empty());
     let named = named.map(|(user, files)| (user.clone(), files.load(Arc::clone(key_log))));
@@ -79,7 +79,6 @@ fn load(users: &UserFiles, key_log: &Arc<dyn KeyLog>) -> ServerTls {
     ServerTls::new(others.with_users(named.collect()))
 }
 
-/// Parses the table.
 pub(crate) fn parse(table: &TableRows) -> Result<SslParams, String> {
     let mut params = SslParams::new();
     each(table, |row| {
@@ -108,7 +107,7 @@ pub(crate) fn parse(table: &TableRows) -> Result<SslParams, String> {
     Ok(params)
 }
 
-/// The warnings for a LOAD of `table`, if it is one of the two.
+/// Checks a `*_servers_ssl_params` table, and returns LOAD's warnings. Other tables are ignored.
 pub(crate) fn check_params(table: &TableRows) -> Result<Vec<String>, String> {
     if !table.table.ends_with("_servers_ssl_params") {
         return Ok(Vec::new());

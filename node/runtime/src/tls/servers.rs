@@ -1,4 +1,5 @@
-//! `*-ssl_p2s_*` or a row of `*_servers_ssl_params`: from file names to what connections to servers are made with.
+//! Builds TLS connectors for servers from the files that `*-ssl_p2s_*` or a row of
+//! `*_servers_ssl_params` names.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,21 +13,21 @@ use rustls::KeyLog;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 
-/// Where systems keep the authorities that they trust: Debian, Red Hat, SUSE, Alpine.
+/// The paths of the system's CA bundle on Debian, Red Hat, SUSE and Alpine.
 const SYSTEM_ROOTS: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/var/lib/ca-certificates/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
-/// Most files of a directory that are read.
+/// The most files that are read from one directory.
 const DIRECTORY_LIMIT: usize = 4096;
 
-/// Values of the variables or of a row; empty = not given.
+/// The TLS settings from the variables or from a row. An empty path is not set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ServerFiles {
     pub(crate) mode: TlsMode,
-    /// With what the names of the settings begin, for errors.
+    /// The prefix of the settings' names, for error messages.
     pub(crate) prefix: &'static str,
     pub(crate) versions: TlsVersions,
     pub(crate) ca: PathBuf,
@@ -38,7 +39,7 @@ pub(crate) struct ServerFiles {
 }
 
 impl ServerFiles {
-    /// Reads the files; what cannot be used makes every connection fail with the reason.
+    /// Reads the files. If a file cannot be used, every connection fails with the reason.
     pub(crate) fn load(&self, key_log: Arc<dyn KeyLog>) -> ServerTls {
         ServerTls::new(self.connector_or_broken(key_log))
     }
@@ -86,7 +87,7 @@ impl ServerFiles {
         )?)
     }
 
-    /// The given authorities, or else the system's.
+    /// The configured certificate authorities, or else the system's authorities.
     fn roots(&self) -> anyhow::Result<Vec<u8>> {
         let prefix = self.prefix;
         if self.names_authority() {
@@ -103,7 +104,7 @@ impl ServerFiles {
     }
 }
 
-/// A file's text and that of the files of a directory, those without PEM left out.
+/// Concatenates `file` and the PEM files in `directory`.
 fn pem_of(file: &Path, directory: &Path) -> anyhow::Result<Vec<u8>> {
     let mut all = if file.as_os_str().is_empty() {
         Vec::new()
@@ -129,7 +130,6 @@ fn pem_of(file: &Path, directory: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(all)
 }
 
-/// Reads a PEM file.
 pub(super) fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
     user_file::read_pem(path)
         .map(String::into_bytes)

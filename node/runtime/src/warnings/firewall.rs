@@ -8,7 +8,8 @@ use crate::variable_map::prefix;
 /// The most users that a warning names.
 const NAMED: usize = 10;
 
-/// The warning of a LOAD. `loaded` tells whether it loaded a module such as `mysql FIREWALL`.
+/// The firewall's warning for a LOAD. `loaded` tells whether the LOAD included a module such as
+/// `mysql FIREWALL`.
 pub(super) fn warning(
     committed: &Committed,
     protocol: Protocol,

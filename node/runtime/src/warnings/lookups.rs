@@ -1,4 +1,4 @@
-//! Warns of lookups of users that are only half set up.
+//! Warns if the lookup of users on the servers is only partly configured.
 
 use quorumsql_config::{ANY_NAME, Protocol};
 
@@ -6,7 +6,8 @@ use crate::accounts::{check_account, with_settings};
 use crate::source::Committed;
 use crate::variable_map::prefix;
 
-/// The warning of a LOAD. `loaded` tells whether it loaded a module such as `mysql USERS`.
+/// The lookup's warning for a LOAD. `loaded` tells whether the LOAD included a module such as
+/// `mysql USERS`.
 pub(super) fn warning(
     committed: &Committed,
     protocol: Protocol,

@@ -5,7 +5,8 @@ use quorumsql_config::Protocol;
 use crate::source::Committed;
 use crate::variable_map::prefix;
 
-/// The warning of a LOAD. `loaded` tells whether it loaded a module such as `mysql USERS`.
+/// The executor's warning for a LOAD. `loaded` tells whether the LOAD included a module such as
+/// `mysql USERS`.
 pub(super) fn warning(
     committed: &Committed,
     protocol: Protocol,

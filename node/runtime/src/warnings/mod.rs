@@ -1,4 +1,4 @@
-//! The warnings of a successful LOAD that need several modules, or the roles of servers. Pure.
+//! The warnings of a successful LOAD that depend on several modules or on the servers' roles. Pure.
 
 mod firewall;
 mod lookups;
@@ -18,7 +18,8 @@ use super::source::Committed;
 use super::states::States;
 use crate::variable_map::{Prefixed, prefix};
 
-/// How long the databases themselves take to go on without a killed writer, with their default settings.
+/// How long Galera and Group Replication take to replace a killed writer, with their default
+/// settings.
 const GALERA_VIEW_CHANGE: Duration = Duration::from_millis(6_200);
 const GROUP_ELECTION: Duration = Duration::from_secs(22);
 
@@ -80,7 +81,8 @@ pub(super) fn after_load(
     warnings
 }
 
-/// Flags can only loop where a new flag leads back to the first rule.
+/// Warns of a loop of rule flags. Flags can loop only if `query_processor_iterations` lets a new
+/// flag restart at the first rule.
 fn flags_loop(committed: &Committed, protocol: Protocol) -> Option<String> {
     let variables = committed.variables.of(protocol);
     let restarts = variables
@@ -94,7 +96,8 @@ fn flags_loop(committed: &Committed, protocol: Protocol) -> Option<String> {
     ))
 }
 
-/// Warns that the rows name another writer than the decided one, since LOAD never moves a writer.
+/// Warns if the rows name a different writer than the cluster has chosen, because LOAD never moves
+/// a writer.
 fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
     let writer = state
         .writers()
@@ -104,7 +107,8 @@ fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
         one.hostgroup == domain.id.writer && state.writers().all(|writer| *writer != one.address)
     })?;
     let (id, hostgroup) = (domain.id, domain.id.in_sql());
-    // Outside managed domains, the command takes only a member that can write as it is.
+    // Outside managed domains, `FAILOVER SWITCHOVER` accepts only a member that is already
+    // writable.
     let can_write =
         state.assignment(domain, named) == Assignment::new(Role::Backup, Reason::SurplusWriter);
     let how = if can_write || domain.is_managed() {
@@ -130,7 +134,8 @@ fn roles_stand_still(domain: &Domain, state: &DomainState) -> Option<String> {
     })
 }
 
-/// Statements wait for a new writer for `connect_timeout_server_max` only.
+/// Warns if a failover can take longer than `connect_timeout_server_max`, the time that statements
+/// wait for a new writer.
 fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> {
     let (check, database) = match domain.kind {
         DomainKind::Pair(_) => ("read_only", Duration::ZERO),
@@ -161,7 +166,8 @@ fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> 
     })
 }
 
-/// Rows of the module `FAILOVER` that name nothing, most likely by a typing error.
+/// Warns of rows of the module `FAILOVER` that match no domain or server, most likely because of a
+/// typing error.
 fn unused_policies(committed: &Committed) -> impl Iterator<Item = String> {
     let (policies, domains) = (&committed.policies, &committed.domains);
     let of_domains = policies.domains.keys().filter(|id| domains.iter().all(|domain| domain.id != **id)).map(|id| {

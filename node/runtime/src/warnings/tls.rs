@@ -1,4 +1,4 @@
-//! Settings of TLS and sockets that protect less than an operator may think.
+//! Warns of TLS and socket settings that protect less than an operator may think.
 
 use quorumsql_config::{Protocol, TlsMode};
 
@@ -6,7 +6,8 @@ use crate::source::Committed;
 use crate::variable_map::prefix;
 use crate::variables;
 
-/// The warnings of a LOAD; `loaded` says whether it was of a module such as `mysql SERVERS`.
+/// The TLS and socket warnings for a LOAD. `loaded` tells whether the LOAD included a module such
+/// as `mysql SERVERS`.
 pub(crate) fn after_load(
     committed: &Committed,
     protocol: Protocol,
@@ -27,7 +28,7 @@ pub(crate) fn after_load(
     warnings
 }
 
-/// Also logged by each node that starts with the setting.
+/// Warns if TCP keepalive is off. Each node that starts with this setting also logs the warning.
 pub(crate) fn keepalive_off(committed: &Committed, protocol: Protocol) -> Option<String> {
     let from = committed.variables.of(protocol);
     (!from.flag("use_tcp_keepalive", true)).then(|| {

@@ -1,4 +1,4 @@
-//! What a LOAD of WORKLOAD refuses, beyond values that cannot be read.
+//! The checks of a LOAD of WORKLOAD, beyond the parsing of single values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use super::rows::{self, BREAKERS, LIMITS, ROUTES, TENANTS, active};
 use crate::row::Row;
 use crate::variable_map::prefix;
 
-/// Most active rows of each table, per protocol. A statement or a login looks through them.
+/// The most active rows of each table, per protocol. A statement or a login scans these rows.
 const MAX_ROWS: [(&str, usize); 4] = [
     (ROUTES, 1000),
     (LIMITS, 1000),
@@ -18,7 +18,7 @@ const MAX_ROWS: [(&str, usize); 4] = [
     (BREAKERS, 100),
 ];
 
-/// Returns the warnings.
+/// Refuses rows that contradict each other, and returns the warnings.
 pub(crate) fn check(tables: &[TableRows]) -> Result<Vec<String>, String> {
     let mut warnings = Vec::new();
     for protocol in [Protocol::Mysql, Protocol::Pgsql] {
@@ -69,7 +69,7 @@ fn check_route(row: &Row<'_>, all: &[Route]) -> Result<(), String> {
     )
 }
 
-/// Describes the way from `start` back to it, if there is one.
+/// Describes the cycle through `start`, if there is one.
 fn circle(start: HostgroupId, next: &BTreeMap<HostgroupId, HostgroupId>) -> Option<String> {
     let way = std::iter::successors(next.get(&start), |at| next.get(at));
     let mut text = format!("leads in a circle: {}", start.0);
@@ -151,7 +151,7 @@ fn check_breaker(row: &Row<'_>) -> Result<(), String> {
     })
 }
 
-/// Refuses a row that names a hostgroup which none of the tables of `servers` has.
+/// Refuses a row that names a hostgroup that no table in `servers` has.
 pub(crate) fn check_hostgroups(tables: &[TableRows], servers: &[TableRows]) -> Result<(), String> {
     for protocol in [Protocol::Mysql, Protocol::Pgsql] {
         let (known, name) = (hostgroups(servers, protocol), prefix(protocol));
@@ -185,7 +185,7 @@ pub(crate) fn check_hostgroups(tables: &[TableRows], servers: &[TableRows]) -> R
     Ok(())
 }
 
-/// Those with a server, and those into which roles put servers.
+/// The hostgroups that have a server, or into which a role can put a server.
 fn hostgroups(tables: &[TableRows], protocol: Protocol) -> BTreeSet<i64> {
     let mut known = BTreeSet::new();
     for table in tables

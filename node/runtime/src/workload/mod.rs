@@ -1,4 +1,4 @@
-//! Module WORKLOAD: its rows, what a LOAD refuses, and the task that steers admission.
+//! Parses and checks the module WORKLOAD.
 
 mod check;
 mod rows;

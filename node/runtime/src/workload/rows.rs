@@ -1,4 +1,5 @@
-//! The active rows of the four `workload_*` tables as values. Every error names row and column.
+//! Parses the active rows of the four `workload_*` tables. Every error names the row and the
+//! column.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +19,10 @@ pub(super) const LIMITS: &str = "workload_limits";
 pub(super) const TENANTS: &str = "workload_tenants";
 pub(super) const BREAKERS: &str = "workload_breakers";
 
-/// Longest name or pattern. Names stand in error texts and in the labels of metrics.
+/// The longest name or pattern. Names appear in error messages and in metric labels.
 const MAX_NAME: usize = 255;
 
-/// The rows of `protocol`; `None` = it has none.
+/// Parses the rows of `protocol`; `None` if the protocol has no active row.
 pub(crate) fn parse(
     tables: &[TableRows],
     protocol: Protocol,
@@ -162,7 +163,7 @@ fn class(row: &Row<'_>, column: &str, text: &str) -> Result<Class, String> {
     })
 }
 
-/// Values between commas, each once.
+/// Parses a comma-separated list, sorted and without duplicates.
 fn list<T: Ord>(text: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {
     let values = text.split(',').map(|one| parse(one.trim()));
     let mut values = values.collect::<Result<Vec<_>, _>>()?;

@@ -7,7 +7,7 @@ use crate::rows::tests::{server, table};
 const ALLOWANCE: &str =
     "max_concurrency=2;max_rps=0;max_queue=9;queue_timeout_ms=50;scope=node;active=1";
 
-/// A good row of a table, with some `column=value` replaced.
+/// A valid row of the table `name`, with the `column=value` pairs in `changes` replaced.
 fn row(name: &str, changes: &str) -> String {
     let good = match name {
         ROUTES => "protocol=mysql;class=vector;source_hostgroup=10;destination_hostgroup=20;fallback=source;active=1".into(),

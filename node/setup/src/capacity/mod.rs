@@ -25,7 +25,7 @@ const PERCENT_FOR_NODES: u64 = 80;
 
 /// The pool of one server in one hostgroup.
 struct Pool<'a> {
-    /// The row that has the size; `None` = the hostgroup's `servers_defaults` has it.
+    /// The row that sets the size; `None` if the hostgroup's `servers_defaults` sets it.
     row: Option<&'a Row>,
     size: u32,
     reserve: u32,
@@ -33,7 +33,7 @@ struct Pool<'a> {
     is_for_cluster: bool,
 }
 
-/// What the nodes may ask of one server.
+/// The connections that the nodes may open to one server.
 struct Demand<'a> {
     pools: Vec<Pool<'a>>,
     nodes: u64,
@@ -68,7 +68,7 @@ impl<'a> Demand<'a> {
         }
     }
 
-    /// The connections of all nodes, if `resized` gives some rows another size.
+    /// The most connections of all nodes together. `resized` can give a row a different size.
     fn total(&self, resized: impl Fn(&Row) -> Option<u32>) -> u64 {
         let of_pool = |pool: &Pool<'_>| {
             let size = u64::from(pool.row.and_then(&resized).unwrap_or(pool.size));
@@ -88,7 +88,7 @@ impl<'a> Demand<'a> {
         u64::from(unreserved) * PERCENT_FOR_NODES / 100
     }
 
-    /// The largest size of the chosen rows that stays within the budget.
+    /// The largest pool size for the chosen rows that stays within the budget.
     fn fitting_size(&self, is_chosen: impl Fn(&Row) -> bool) -> Option<u32> {
         let fits = |size: &u32| self.total(|row| is_chosen(row).then_some(*size)) <= self.budget();
         (MIN_POOL..=DEFAULT_POOL).rev().find(fits)
@@ -96,7 +96,8 @@ impl<'a> Demand<'a> {
 }
 
 impl<'a> Pool<'a> {
-    /// `own` is the server's row in `hostgroup`. Without one, its role moves `moved` there.
+    /// `own` is the server's row in `hostgroup`. Without such a row, the server's role moves the
+    /// row `moved` there.
     fn new(tables: Tables<'_>, hostgroup: u32, own: Option<&'a Row>, moved: &'a Row) -> Self {
         let mut attributes = tables.rows("hostgroup_attributes").iter();
         let attributes = attributes.find(|row| number(row, "hostgroup_id") == Some(hostgroup));
@@ -171,13 +172,14 @@ fn sized_comment(size: u32) -> String {
     format!("{COMMENT}, pool of {size}")
 }
 
-/// Whether setup has made the row, and its size is still setup's choice.
+/// Whether setup created the row, and the row's size is still setup's choice.
 fn is_sized_by_setup(row: &Row) -> bool {
     let (comment, size) = (text(row, "comment"), size_of_row(row));
     comment == sized_comment(size) || comment == COMMENT && size == DEFAULT_POOL
 }
 
-/// The rows of `*_servers`, with setup's own rows for `group` resized. `states` is by server.
+/// The rows of `*_servers`, with setup's own rows for `group` resized. `states` has one entry for
+/// each server.
 pub(crate) fn sized_rows(
     tables: Tables<'_>,
     group: &Group,
@@ -204,7 +206,8 @@ pub(crate) fn sized_rows(
     rows
 }
 
-/// Reports each server of `group` whose connections the nodes may use up. `states` is by server.
+/// Reports each server of `group` whose connections the nodes may use up. `states` has one entry
+/// for each server.
 pub(crate) fn check(
     tables: Tables<'_>,
     group: &Group,

@@ -1,5 +1,5 @@
-//! Finds the kind of topology and the writer in what the servers say of themselves, and checks that
-//! the others follow that writer.
+//! Derives the kind of topology and the writer from the servers' states, and checks that the other
+//! servers follow that writer.
 
 use quorumsql_config::Protocol;
 use quorumsql_proto::admin::{Topology, TopologyServer};
@@ -10,20 +10,20 @@ use crate::findings::{Check, Finding, Findings, Severity};
 use crate::group::{Group, Kind, Server};
 use crate::storage;
 
-/// Seconds of lag that are worth a warning.
+/// The lag, in seconds, above which a replica gets a warning.
 const MAX_LAG: u64 = 10;
-/// `wsrep_local_state`.
+/// Values of `wsrep_local_state`.
 const GALERA_DONOR: u8 = 2;
 const GALERA_SYNCED: u8 = 4;
 
 /// The topology of a group.
 pub(crate) struct Layout {
     pub(crate) kind: Kind,
-    /// An index into the group's servers; `None` = none was found, or several.
+    /// The writer's index in the group's servers; `None` if there is no writer, or more than one.
     pub(crate) writer: Option<usize>,
-    /// By server: a `role` of the API.
+    /// Each server's `role`, as the API names it.
     roles: Vec<&'static str>,
-    /// A replication group has no single primary.
+    /// The servers form a multi-primary replication group.
     pub(crate) is_multi_primary: bool,
     /// The readers use the writer's storage, and replicate nothing.
     pub(crate) shares_storage: bool,
@@ -48,7 +48,7 @@ struct Judge<'a> {
     found: Vec<Finding>,
 }
 
-/// `states` is by server.
+/// Finds the group's topology, and reports its problems. `states` has one entry for each server.
 pub(crate) fn judge(group: &Group, states: &[Option<&State>], findings: &mut Findings) -> Layout {
     let mut layout = Layout {
         kind: states
@@ -135,7 +135,7 @@ impl<'a> Judge<'a> {
                         .push(Finding::error(Check::Replication, message).at(server));
                 }
                 (Err(_), _) => {}
-                // Managed services point two names at one machine for a while.
+                // Managed services may point two names at one machine for a while.
                 (Ok(_), Some(same)) => {
                     let severity = if server.is_new {
                         Severity::Error
@@ -191,7 +191,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Whether the domain is declared to share its storage, or every reader says that it does.
+    /// Whether the domain is declared to use shared storage, or every reader reports shared
+    /// storage.
     fn shares_storage(&self) -> bool {
         let shares = |seen: &Seen<'_>| seen.state.traits.shares_storage;
         let mut readers = (self.seen.iter()).filter(|seen| seen.facts.read_only() == Some(true));
@@ -209,7 +210,7 @@ impl<'a> Judge<'a> {
             || !replicas.is_empty() && replicas.iter().all(lacks)
     }
 
-    /// Asynchronous replication. Returns the writer.
+    /// Checks a primary with asynchronous replicas. Returns the writer.
     fn primary_and_replicas(&mut self) -> Option<usize> {
         let (writable, read_only): (Vec<_>, Vec<_>) =
             (self.seen.iter().copied()).partition(|seen| seen.facts.read_only() == Some(false));
@@ -288,8 +289,8 @@ impl<'a> Judge<'a> {
             );
             return self.error(replica, message, NAME_ONE_TOPOLOGY);
         }
-        // Without the privilege, which is a finding of its own, nothing more can be said. Replicas
-        // that share the writer's storage have no source.
+        // The sources are unknown if the monitor lacks the privilege, which is a separate finding.
+        // Replicas that share the writer's storage have no source.
         let shares_storage = self.shares_storage() || self.group.check_type.contains("innodb");
         let Some(sources) = replica.facts.sources().filter(|_| !shares_storage) else {
             return;
@@ -361,7 +362,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Galera and Group Replication. Returns the writer.
+    /// Checks a Galera cluster or a replication group. Returns the writer.
     fn members(&mut self) -> Option<usize> {
         let (mut candidates, seen) = (Vec::new(), self.seen.clone());
         let cluster = seen.iter().find(|it| it.facts.cluster_identity().is_some());
@@ -412,7 +413,7 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// Whether a replica's source is a certain server.
+/// How sure it is that a replica's source is a given server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Likeness {
     Other,
@@ -420,8 +421,9 @@ enum Likeness {
     Same,
 }
 
-/// Servers often know each other by other names than the nodes do, and unrelated servers often have
-/// the same `server_id`. So the id, the port and the server's own count of replicas all count.
+/// Compares a replica's `source` with the server `other`. Servers often know each other by other
+/// names than the nodes use, and unrelated servers often share a `server_id`. So the id, the port
+/// and the server's own count of replicas are all compared.
 fn likeness(source: &ReplicationSource, other: &Seen<'_>) -> Likeness {
     let has_other_id =
         matches!(other.facts, ServerFacts::Mysql(facts) if facts.server_id != source.server_id);
