@@ -1,4 +1,5 @@
-//! Tells the cluster where this node's MySQL admin port is. The rows of `proxysql_servers` follow from it.
+//! Tells the cluster the address of this node's MySQL admin port. The rows of `proxysql_servers`
+//! are derived from these addresses.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use quorumsql_runtime::Runtime;
 
 use crate::interfaces;
 
-/// Writes this node's rows of `node_overrides` where they differ from its bootstrap file.
+/// Writes this node's rows of `node_overrides` where they differ from the bootstrap file.
 pub(crate) async fn report(listen: ListenSection, consensus: Consensus, runtime: Arc<Runtime>) {
     let requires_tls = listen.demands_tls(&listen.admin_mysql).to_string();
     let mut changes = runtime.watch();
@@ -16,7 +17,8 @@ pub(crate) async fn report(listen: ListenSection, consensus: Consensus, runtime:
         ("admin-mysql_ifaces", listen.admin_mysql, None),
         ("admin-mysql_requires_tls", requires_tls, Some("false")),
     ] {
-        // A node that has just joined has no variables yet, and a cluster at level 3 lacks the second one.
+        // A node that has just joined has no variables yet, and a cluster at feature level 3 lacks
+        // `admin-mysql_requires_tls`.
         if changes
             .wait_for(|now| now.committed.variables.get(name).is_some())
             .await

@@ -1,4 +1,4 @@
-//! The command line: what can be typed, and which function answers.
+//! The commands and options of the `quorumsql` binary.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// Reads the arguments. Through a link named `rag_ingest`, they are those of `ctl rag`.
+    /// Parses the process's arguments. A link named `rag_ingest` behaves as `quorumsql ctl rag`.
     pub(crate) fn of_process() -> Self {
         let mut words: Vec<OsString> = std::env::args_os().collect();
         if words
@@ -170,7 +170,7 @@ pub(crate) enum RecoveryCommand {
     },
 }
 
-/// After a voter was removed.
+/// The steps for replacing the client authority, as is needed after a voter was removed.
 const CLIENT_CERTIFICATE_HELP: &str = "\
 Clients recognise the nodes by their authority, DATA/tls/client-ca.pem (ca.pem in clusters that were made before that file
 existed). Every voter holds its private key, also after it was removed. To exchange it without an interruption:

@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use crate::BUILD;
 use crate::handover::Sockets;
 
-/// Serves health and metrics, and returns what they are made of.
+/// Serves health and metrics, and returns the sources of both.
 pub(crate) fn serve_http(
     config: &NodeConfig,
     life: &Arc<Lifecycle>,
@@ -62,7 +62,8 @@ pub(crate) fn serve_http(
     Ok(seen)
 }
 
-/// Serves the gRPC API, unless the bootstrap file turns it off. Returns its services, for REST.
+/// Serves the gRPC API, unless the bootstrap file turns it off. Returns the services, which the
+/// REST API also uses.
 pub(crate) fn serve_grpc(
     config: &NodeConfig,
     operator: Operator,
@@ -96,7 +97,8 @@ pub(crate) fn serve_grpc(
     Ok(services)
 }
 
-/// A file system without sockets must not keep the node from serving clients.
+/// Serves `ctl.sock`. A failure is only a warning: a file system without sockets must not keep the
+/// node from serving clients.
 fn serve_ctl_socket(
     config: &NodeConfig,
     services: Services,
@@ -158,7 +160,7 @@ pub(crate) fn serve_admin(
     Ok(())
 }
 
-/// The value in force.
+/// The value in force of the variable `name`.
 pub(crate) fn variable(runtime: &Runtime, name: &str) -> String {
     runtime
         .effective()
@@ -169,7 +171,7 @@ pub(crate) fn variable(runtime: &Runtime, name: &str) -> String {
         .to_owned()
 }
 
-/// Binds an admin listener and says whether it refuses plain text.
+/// Binds an admin listener, and returns whether the listener requires TLS.
 fn bind(
     listen: &ListenSection,
     key: &str,

@@ -1,4 +1,4 @@
-//! A node with `[cluster] seeds` finds or creates its cluster before it starts.
+//! Finds or creates the cluster before a node with `[cluster] seeds` starts.
 
 use std::path::Path;
 
@@ -10,7 +10,8 @@ use quorumsql_raft::Seeds;
 use quorumsql_raft::membership::{self, Formation, Newcomer, SeedRow};
 use quorumsql_store::command::Value;
 
-/// The seeds of the bootstrap file, if it has any. Reads both files that go with them.
+/// The seeds of the bootstrap file, if any. Also reads the files of the cluster secret and of the
+/// admin password.
 pub(crate) fn seeds(config: &NodeConfig) -> anyhow::Result<Option<Seeds>> {
     let addresses = config.cluster.seed_addresses();
     if addresses.is_empty() {
@@ -21,7 +22,7 @@ pub(crate) fn seeds(config: &NodeConfig) -> anyhow::Result<Option<Seeds>> {
     Ok(Some(Seeds::new(addresses, config.advertise(), &secret)?))
 }
 
-/// Returns when the node can start; `false` = it was told to stop first.
+/// Waits until the node belongs to a cluster. Returns `false` if the node was told to stop first.
 pub(crate) async fn await_cluster(
     config: &NodeConfig,
     options: &RaftOptions,
@@ -32,15 +33,15 @@ pub(crate) async fn await_cluster(
     };
     let node = EmptyNode(config);
     let formation = membership::form(options, seeds, &node, stop).await?;
-    // So that `ctl --config` works on every node.
+    // Store the password, so that `ctl --config` works on every node.
     if formation == Formation::Joined && password_file(config).is_some() {
         node.keep_password()?;
     }
     Ok(formation != Formation::Stopped)
 }
 
-/// The rows of a cluster's first entry: the account `admin`, and the variables whose defaults are
-/// there for clusters that are upgraded.
+/// The rows of a cluster's first entry: the account `admin`, and the variables whose built-in
+/// defaults are meant only for upgraded clusters.
 pub(crate) fn first_variables(password: &str) -> Vec<SeedRow> {
     let row = |(name, value): (&str, &str)| SeedRow {
         table: "global_variables".into(),

@@ -1,4 +1,4 @@
-//! `completions` and `man`, both made of the description of the command line.
+//! Generates shell completions and manual pages from the description of the command line.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use crate::cli::Cli;
 
 pub(crate) fn completions(shell: Shell) -> anyhow::Result<()> {
-    // The generator panics if its output fails, as a closed pipe does.
+    // Buffer the script: the generator panics if a write fails, as on a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "quorumsql", &mut script);
     Ok(io::stdout().write_all(&script)?)

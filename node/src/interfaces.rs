@@ -1,5 +1,6 @@
-//! The traffic listeners. `[listen]` and `SET mysql-interfaces` both set them, and the later change
-//! wins: the node's row of `node_overrides` rules, unless the file was edited since the last start.
+//! The traffic listeners. Both `[listen]` and `SET mysql-interfaces` set the addresses, and the
+//! later change wins: the node's row of `node_overrides` applies, unless the file was edited since
+//! the last start.
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ use quorumsql_store::command::{Channel, Op, Origin, Outcome, Request, RequestId,
 
 use crate::handover::Sockets;
 
-/// Between two attempts to write the seed rows.
+/// The time between two attempts to write a row.
 const SEED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The client listeners of MySQL, PostgreSQL and MCP.
@@ -30,14 +31,14 @@ struct Interface {
     key: &'static str,
     /// The value in `[listen]`; several addresses are separated by `;`.
     configured: String,
-    /// Keeps `configured` for the next start, once the row has been reconciled with it.
+    /// The file that records `configured` for the next start, written once the row agrees.
     record: PathBuf,
-    /// `configured` overrules the row, which is not rewritten yet.
+    /// `[listen]` was edited, so `configured` overrules the row until the row is rewritten.
     is_edited: AtomicBool,
 }
 
 impl Interfaces {
-    /// With `reset`, `[listen]` counts as edited.
+    /// Reads the recorded values. With `reset`, `[listen]` counts as edited.
     pub(crate) fn new(config: &NodeConfig, reset: bool) -> Self {
         let all = [
             ("mysql", &config.listen.mysql),
@@ -59,8 +60,8 @@ impl Interfaces {
         }))
     }
 
-    /// Opens the listeners once there is a configuration, goes to `Serving` once every server of a
-    /// pair has been probed, and writes the rows.
+    /// Opens the listeners once there is a configuration, enters `Serving` once every member of a
+    /// domain has been probed, and writes the rows.
     pub(crate) async fn open(self: Arc<Self>, node: Operator, life: Arc<Lifecycle>) {
         if replay_own_join(&node).await.is_none() {
             return;
@@ -74,7 +75,8 @@ impl Interfaces {
             self.announce(&node, &life);
         }
         let [mysql, pgsql, mcp] = &self.0;
-        // MCP gets no row before somebody sets one: the cluster may not know the variable yet.
+        // MCP gets a row only after an operator has set one, because the cluster may not know the
+        // variable yet.
         let has_mcp_row = row(&node.runtime, &mcp.variable()).is_some();
         tokio::join!(
             mysql.reconcile(&node, true),
@@ -121,7 +123,7 @@ impl Interface {
         format!("{}-interfaces", self.key)
     }
 
-    /// The row, if it rules.
+    /// The value of the node's row, unless an edit of `[listen]` overrules the row.
     fn ruling_row(&self, runtime: &Runtime) -> Option<String> {
         row(runtime, &self.variable()).filter(|_| !self.is_edited.load(Ordering::Relaxed))
     }
@@ -154,7 +156,8 @@ impl Interface {
         Ok(())
     }
 
-    /// Names both values and the way out, if the node uses another one than the file has.
+    /// If the addresses in use differ from the file's, a message that names both values and the
+    /// fix.
     fn conflict(&self, in_use: &str) -> Option<String> {
         let (variable, key, configured) = (self.variable(), self.key, &self.configured);
         (in_use != configured).then(|| {
@@ -166,14 +169,14 @@ impl Interface {
         })
     }
 
-    /// Writes the row if `[listen]` is new or edited, and remembers `[listen]`.
+    /// Writes the row if `[listen]` is new or edited, and records `[listen]`.
     async fn reconcile(&self, node: &Operator, wants_row: bool) {
         if wants_row && self.ruling_row(&node.runtime).is_none() {
             seed(&node.consensus, &self.variable(), &self.configured).await;
             node.runtime.current().await;
         }
         self.is_edited.store(false, Ordering::Relaxed);
-        // The line end tells a whole record from one that a crash has cut.
+        // The line end distinguishes a complete record from a record that a crash has truncated.
         if let Err(error) = fs::write(&self.record, format!("{}\n", self.configured)) {
             let path = self.record.display();
             tracing::warn!(%error, %path, "an edit of [listen] will not be noticed");
@@ -182,7 +185,7 @@ impl Interface {
 }
 
 /// Waits until the node's own join is in force. A node that has just joined replays the log, with
-/// all former users and writers; its id is the index of its join.
+/// all former users and writers. The node's id is the index of its join.
 async fn replay_own_join(node: &Operator) -> Option<()> {
     let own = node.consensus.identity().node_id;
     let mut applied = node.consensus.watch();
@@ -206,7 +209,7 @@ pub(crate) fn row(runtime: &Runtime, name: &str) -> Option<String> {
         .map(|(_, value)| value.clone())
 }
 
-/// Writes this node's row, as soon as there is a leader to write it.
+/// Writes this node's row of `node_overrides`, retrying until there is a leader.
 pub(crate) async fn seed(consensus: &Consensus, name: &str, value: &str) {
     let node_id = consensus.identity().node_id;
     let Ok(client) =

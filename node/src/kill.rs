@@ -1,5 +1,6 @@
-//! What one data plane asks another to end, over the peer port: sessions and statements (KILL, cancel requests), and idle connections to a
-//! database that is dropped.
+//! Carries requests between the data planes of different nodes, over the peer port: to end sessions
+//! and statements (KILL, cancel requests), and to close idle connections to a database that is
+//! being dropped.
 
 use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
@@ -8,7 +9,7 @@ use quorumsql_dataplane::worker::kill::{KillAuthority, KillOutcome, KillRequest}
 use quorumsql_proto::peer::{self as pb, kill_request::Authority};
 use quorumsql_raft::Consensus;
 
-/// Connects the ways there and back.
+/// Connects the data plane and the peer port in both directions.
 pub(crate) fn connect(consensus: &Consensus, dataplane: &DataPlane) {
     connect_sessions(consensus, dataplane);
     connect_pools(consensus, dataplane);
@@ -101,7 +102,8 @@ fn to_peer(KillRequest { session, authority }: KillRequest) -> pb::KillRequest {
     }
 }
 
-/// `None` = the request ends nothing, or has an authority of a later build.
+/// Converts a peer's request; `None` if the request ends nothing, or has an authority that only a
+/// later build knows.
 fn from_peer(pb::KillRequest { session, authority }: pb::KillRequest) -> Option<KillRequest> {
     let authority = match authority? {
         Authority::CancelKey(key) => KillAuthority::CancelKey(key.into()),

@@ -1,4 +1,4 @@
-//! What the admin interface shows of this node: implements `LocalTables` over `runtime`.
+//! Implements `LocalTables`, through which the admin interface shows and controls this node.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use rusqlite::types::Value as SqlValue;
 
 use crate::{ai, logs, scheduler};
 
-/// Facts of this node for SQL.
+/// The parts of this node that admin statements use.
 pub(crate) struct NodeFacts {
     pub(crate) programs: Programs,
     pub(crate) health: HealthFacts,
     pub(crate) operator: Operator,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) certificates: Arc<Certificates>,
-    /// `mysql-threads`, `mysql-interfaces` …: decided by the bootstrap file.
+    /// The variables that the bootstrap file sets, such as `mysql-threads` and `mysql-interfaces`.
     pub(crate) variables: Vec<(String, String)>,
     pub(crate) logs_dir: PathBuf,
 }

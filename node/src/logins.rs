@@ -1,4 +1,4 @@
-//! Gives the data plane the secrets by which clients find all nodes alike when they log in.
+//! Gives the data plane the shared secrets that make all nodes look alike to a client that logs in.
 
 use anyhow::{Context as _, ensure};
 use quorumsql_dataplane::DataPlane;
@@ -7,7 +7,8 @@ use quorumsql_host::user_file;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::tls::Certificates;
 
-/// Under the data directory: an RSA key of the operator's, for clients that have its public part.
+/// The path, under the data directory, of an optional RSA key from the operator, for clients that
+/// already have the public key.
 const RSA_KEY: &str = "tls/mysql-rsa-key.pem";
 
 pub(crate) fn set_secrets(

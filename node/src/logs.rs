@@ -1,4 +1,4 @@
-//! The process's part in the logs of statements and clients: their signal, and their reader.
+//! Rotates the event, audit and slow logs, and prints binary event logs.
 
 use std::io::{self, BufReader, BufWriter, Write as _};
 use std::path::PathBuf;
@@ -10,14 +10,14 @@ use quorumsql_host::own_file;
 use quorumsql_observe::logs::binary;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Begins new files. Like the node's own log, they are an operator's to move away afterwards.
+/// Starts new log files. As with the node's own log, the operator moves the old files away.
 pub(crate) async fn rotate(dataplane: &DataPlane) {
     if !dataplane.rotate_logs().await {
         tracing::warn!("the disk is behind: event, audit or slow logs are still being written");
     }
 }
 
-/// Does that at each SIGUSR1, for as long as the process runs.
+/// Rotates the logs at each SIGUSR1, for as long as the process runs.
 pub(crate) fn rotate_on_signal(dataplane: DataPlane) -> io::Result<()> {
     let mut signals = signal(SignalKind::user_defined1())?;
     tokio::spawn(async move {
@@ -43,7 +43,7 @@ pub(crate) fn print(files: &[PathBuf], output: Format) -> anyhow::Result<()> {
             out.flush()
         };
         match print_file() {
-            // `head` has seen enough.
+            // The reader, such as `head`, has closed the pipe.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
             printed => printed.with_context(|| path.display().to_string())?,
         }

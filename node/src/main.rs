@@ -1,4 +1,5 @@
-//! The quorumsql binary. `cli` says what can be typed, `wiring` is the table of contents of a running node.
+//! The quorumsql binary. `cli` defines the commands, and `wiring` starts the parts of a running
+//! node.
 #![forbid(unsafe_code)]
 
 mod admin_port;
@@ -45,8 +46,8 @@ use crate::cli::{
     AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, NodeCommand, RunArgs,
 };
 
-/// Version and commit of this binary. The other crates get it as a value, so that a new commit does
-/// not compile them again.
+/// The version and commit of this binary. Other crates get this text as an argument, so that a new
+/// commit does not recompile them.
 const BUILD: &str = env!("QUORUMSQL_BUILD");
 
 fn main() -> ExitCode {
@@ -94,7 +95,8 @@ fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
         CliCommand::McpStdio(args) => {
             let runtime = process::control_runtime()?;
             let relayed = runtime.block_on(quorumsql_ai_mcp::stdio::run(&args));
-            // A read of the input cannot be interrupted, and dropping the runtime would wait for it.
+            // A read of standard input cannot be interrupted, and dropping the runtime would wait
+            // for that read.
             runtime.shutdown_background();
             relayed
         }
@@ -140,7 +142,8 @@ fn run(args: &RunArgs, config: &NodeConfig) -> anyhow::Result<()> {
         process::stop_with_parent()?;
     }
     process::raise_descriptor_limit();
-    // Whoever looks for the reason looks into the log; without a file, what `main` prints is there already.
+    // Operators look for the reason in the log file. Without a log file, the error that `main`
+    // prints is already in the log.
     let in_file = !config.log.file.as_os_str().is_empty();
     process::control_runtime()?
         .block_on(wiring::run(config.clone(), args))
@@ -190,7 +193,7 @@ fn client_certificate(
 }
 
 async fn raft_rebuild(config: &NodeConfig, output: Format) -> anyhow::Result<()> {
-    // A sound log that cannot be opened would count as damaged, and be set aside.
+    // A sound log that this user cannot open would count as damaged, and be set aside.
     anyhow::ensure!(
         owner::foreign_file_advice(&config.node.data_dir.join("raft")).is_none(),
         "the raft log has files of another user: nothing was changed"
@@ -220,8 +223,8 @@ fn accept_server(
     })
 }
 
-/// Refuses what `run` would, but for a data directory that `init` has yet to fill and ports that a
-/// running node may hold.
+/// Makes the checks that `run` makes, except for a data directory that `init` has yet to fill and
+/// for ports that a running node may hold.
 #[expect(clippy::disallowed_methods, reason = "the check writes nothing")]
 async fn check_config(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.as_deref())?;

@@ -1,4 +1,4 @@
-//! `init` and `join`: make a data directory that of a member.
+//! `init` and `join`: turn an empty data directory into a member of a cluster.
 
 use quorumsql_ctl::output::Format;
 use quorumsql_host::admin_password;

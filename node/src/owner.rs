@@ -6,8 +6,9 @@
 //! root ─────────► opens the files that the command line names ─► repeats the command as the owner
 //! anybody else ─► is refused
 //! ```
-//! A [`NodeCommand`] gets its [`NodeConfig`], and so the directory's path, only from here.
-//! `clippy.toml` keeps other commands from loading one.
+//!
+//! A [`NodeCommand`] gets its [`NodeConfig`], and so the directory's path, only from this module.
+//! `clippy.toml` keeps other commands from loading a [`NodeConfig`].
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -25,7 +26,7 @@ use rustix::fs::{Access, MemfdFlags};
 use crate::cli::{NodeCommand, RecoveryCommand};
 
 const ROOT: u32 = 0;
-/// Entries of a data directory among which foreign files are looked for.
+/// The most entries of a data directory that are searched for another user's files.
 const MAX_ENTRIES: usize = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,12 +35,12 @@ struct Owner {
     group: u32,
 }
 
-/// What the file system says about the node's user.
+/// The node's user, as far as the file system shows.
 #[derive(Clone, Copy, Debug)]
 enum Ownership {
-    /// The owner of the node's tables, or of the directory before there are any.
+    /// The owner of `state.db`, or of the directory before that file exists.
     Directory(Owner),
-    /// The data directory is missing, or is an empty one of root's such as a new volume.
+    /// The data directory is missing, or is empty and belongs to root, as a new volume does.
     Unclaimed {
         /// The owner of the directory, or of its nearest ancestor that exists.
         nearest: Owner,
@@ -57,8 +58,8 @@ enum Decision {
     Refuse(Owner),
 }
 
-/// Calls `answer`, in this process or in one of the directory's owner. With `--advertise`, the
-/// bootstrap file changes only if `answer` succeeds.
+/// Calls `answer` in this process, or repeats the command as the directory's owner. With
+/// `--advertise`, the bootstrap file changes only if the command succeeds.
 pub(crate) fn run(
     command: &NodeCommand,
     answer: impl FnOnce(&NodeConfig) -> anyhow::Result<()>,
@@ -111,7 +112,7 @@ pub(crate) fn run(
 }
 
 /// Names an entry of the data directory that belongs to another user and that this process cannot
-/// change, and the remedy. Such an entry may be harmless, so it is no reason to refuse a start.
+/// change, and gives the fix. Such an entry may be harmless, so it does not prevent a start.
 pub(crate) fn foreign_file_advice(data_dir: &Path) -> Option<String> {
     let user = rustix::process::geteuid().as_raw();
     let (path, owner) = find_foreign_file(data_dir, user)?;
@@ -152,10 +153,10 @@ impl From<&fs::Metadata> for Owner {
 }
 
 impl Ownership {
-    /// `data_dir` is absolute.
+    /// Finds the owner of `data_dir`, which must be an absolute path.
     fn of(data_dir: &Path, bootstrap_file: Option<&Path>) -> anyhow::Result<Self> {
-        // A node that root has always run may live in another user's directory, so the tables
-        // decide. A link in their place counts as its maker's.
+        // A node that has always run as root may live in another user's directory, so the owner of
+        // `state.db` decides. If that file is a link, the link's own owner counts.
         if let Ok(tables) = data_dir.join("state.db").symlink_metadata() {
             return Ok(Self::Directory(Owner::from(&tables)));
         }
@@ -179,7 +180,7 @@ impl Ownership {
 
 fn decide(user: u32, ownership: Ownership) -> Decision {
     match ownership {
-        // Root's files in the way are reported later, with the remedy.
+        // Root's files in the directory are reported later, with the fix.
         Ownership::Directory(owner) if owner.user == user || owner.user == ROOT => {
             Decision::Proceed
         }
@@ -229,8 +230,8 @@ fn in_memory(text: &str) -> std::io::Result<File> {
     Ok(file)
 }
 
-/// Returns the path and its owner. Searches the upper levels first, and follows no link below
-/// `data_dir`.
+/// Finds another user's unusable file, and returns the path and the owner. Searches the upper
+/// levels first, and follows no link below `data_dir`.
 fn find_foreign_file(data_dir: &Path, user: u32) -> Option<(PathBuf, u32)> {
     let mut queue = VecDeque::from([(data_dir.to_owned(), data_dir.metadata().ok()?)]);
     let mut entries_left = MAX_ENTRIES;
@@ -250,7 +251,7 @@ fn find_foreign_file(data_dir: &Path, user: u32) -> Option<(PathBuf, u32)> {
     None
 }
 
-/// Leaves out `lost+found`, which the top directory of every volume has.
+/// Lists a directory without `lost+found`, which the top directory of every volume has.
 fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> {
     let all = fs::read_dir(directory).into_iter().flatten().flatten();
     all.filter(|entry| entry.file_name() != "lost+found")

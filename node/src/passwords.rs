@@ -1,4 +1,5 @@
-//! Reads the passwords that the configuration refers to, whenever the data plane finds one due.
+//! Reads the passwords that the configuration refers to, whenever the data plane says that a
+//! password is due.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,10 +18,10 @@ use tokio::time::{sleep, timeout};
 const MAX_RUNS: usize = 4;
 /// The most files that are read at a time, which bounds the threads that a hung mount can take.
 const MAX_READS: usize = 16;
-/// The time after which a file that does not answer counts as unreadable.
+/// The time after which a hanging read counts as failed.
 const READ_LIMIT: Duration = Duration::from_secs(5);
 
-/// Serves one data plane.
+/// Reads referenced passwords for one data plane.
 pub(crate) struct PasswordReader {
     dataplane: DataPlane,
     files: SecretReader,
@@ -42,7 +43,7 @@ impl PasswordReader {
         })
     }
 
-    /// Reads for as long as it is polled.
+    /// Reads due passwords for as long as the future is polled.
     pub(crate) async fn run(self: Arc<Self>) {
         let (passwords, mut tasks) = (self.dataplane.passwords(), JoinSet::new());
         loop {

@@ -1,4 +1,4 @@
-//! `restore`, `raft-inspect` and `force-new-cluster`: what they tell the operator.
+//! Runs `restore`, `raft-inspect` and `force-new-cluster`, and prints their results.
 
 use std::path::Path;
 
@@ -57,7 +57,8 @@ pub(crate) async fn run(
 }
 
 /// Restores the backup that root has opened as `file`. SQLite needs a path that this user can open,
-/// so the backup is copied first, to the directory that will hold its passwords anyway.
+/// so the backup is first copied into the data directory, which will hold the same passwords
+/// anyway.
 async fn restore_from_input(options: &RaftOptions, file: &Path) -> anyhow::Result<NewCluster> {
     let directory = &options.data_dir;
     let copy_input = || {

@@ -1,7 +1,8 @@
 //! Runs the active rows of `scheduler`, on the leader only.
 //!
-//! Every node keeps a timer for every job, so that a change of leader does not put off a job with a long interval. A job never
-//! overlaps itself. A program that still runs is stopped when its row changes or this node stops leading.
+//! Every node keeps a timer for every job, so that a change of leader does not postpone a job with
+//! a long interval. Two runs of a job never overlap. A running program is stopped when its row
+//! changes or this node stops leading.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,10 +15,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// How often a job that is due or runs looks whether this node leads.
+/// How often a due or running job checks whether this node leads.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// What a LOAD should warn of: the jobs that this node could not start.
+/// Warns of the jobs that this node could not start.
 pub(crate) fn warnings(jobs: &[Job], programs: &Programs) -> Vec<String> {
     let warning = |job: &Job| {
         let why = programs.resolve(&job.program).err()?;
@@ -65,7 +66,7 @@ pub(crate) async fn run(consensus: Consensus, runtime: Arc<Runtime>, programs: P
 struct Runner {
     consensus: Consensus,
     programs: Programs,
-    /// Closed when the row is gone.
+    /// The job's row. The channel closes when the row is deleted.
     row: watch::Receiver<Job>,
 }
 
@@ -77,7 +78,8 @@ impl Runner {
         }
     }
 
-    /// Until the row changes. Only an outcome that differs from the last one is logged.
+    /// Runs the job at its interval until the row changes. Logs an outcome only if it differs from
+    /// the previous outcome.
     async fn repeat(&self, job: &Job) {
         let mut timer = tokio::time::interval_at(Instant::now() + job.interval, job.interval);
         timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -109,7 +111,7 @@ impl Runner {
         }
     }
 
-    /// How the program failed; `None` = it succeeded.
+    /// Runs the program once. Returns how the program failed, or `None` on success.
     async fn run_once(&self, job: &Job) -> Result<Option<String>, ProgramError> {
         let mut program = self.programs.start(&job.program, &job.arguments)?;
         let deposed = async {
@@ -135,7 +137,8 @@ impl Runner {
         status.leader_id == Some(status.node_id)
     }
 
-    /// Waits for the proof that failover decisions need too: a quorum has just confirmed this leader. `false` = it is none.
+    /// Waits until a quorum has just confirmed this node as the leader, the same proof that
+    /// failover decisions need. Returns `false` if this node does not lead.
     async fn is_confirmed(&self) -> bool {
         while self.leads() {
             if self

@@ -1,4 +1,4 @@
-//! A node that has started: it pauses, resumes and restarts as it is told, until it ends.
+//! The main loop of a started node, which pauses, resumes, restarts and stops on command.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -16,28 +16,30 @@ use crate::handover::{Sockets, Successor};
 use crate::interfaces::Interfaces;
 use crate::shutdown;
 
-/// Time for answers on the admin ports to leave before their sessions end.
+/// The time for answers on the admin ports to be sent before their sessions end.
 const LAST_ANSWERS: Duration = Duration::from_millis(200);
-/// Time for the last clients of an old process to log in, even if `[drain]` waits for no balancer.
+/// The time for the last clients of an old process to log in, even if `[drain]` waits for no load
+/// balancer.
 const LAST_LOGINS: Duration = Duration::from_secs(1);
 
-/// What runs.
+/// A running node.
 pub(crate) struct Service<'a> {
     pub(crate) config: &'a NodeConfig,
     pub(crate) life: &'a Lifecycle,
     pub(crate) interfaces: &'a Interfaces,
     pub(crate) node: Operator,
     pub(crate) sockets: Sockets,
-    /// All that needs consensus; it ends when another process takes over.
+    /// The tasks that need consensus. These tasks end when another process takes over.
     pub(crate) tasks: JoinSet<()>,
     pub(crate) pid_file: Option<&'a PidFile>,
 }
 
 impl Service<'_> {
-    /// Returns when the sessions are drained and all parts have ended.
+    /// Runs until the sessions are drained and all parts have ended.
     pub(crate) async fn run(mut self) -> anyhow::Result<()> {
         let reports = report_to_systemd(self.life, self.node.dataplane.clone());
-        // Dropped last: that tells the new process that nothing is routed here any more.
+        // `successor` is dropped last, because the drop tells the new process that nothing is
+        // routed here any more.
         let successor = tokio::select! {
             successor = self.obey() => successor,
             never = reports => match never {},
@@ -81,7 +83,7 @@ impl Service<'_> {
         Ok(tokio::task::spawn_blocking(move || node.dataplane.shutdown()).await?)
     }
 
-    /// Carries out commands one by one, until the node is to stop or another process serves in its place.
+    /// Carries out commands one by one, until the node must stop or another process has taken over.
     async fn obey(&mut self) -> Option<Successor> {
         let (mut commands, mut shutdown) = (self.life.commands()?, self.life.shutdown_requests());
         loop {
@@ -110,7 +112,7 @@ impl Service<'_> {
                     std::process::id()
                 ),
             }
-            // The new process has taken it, and removed it at its end.
+            // The failed new process took over the pid file, and removed the file when it ended.
             if let Some(Err(error)) = self.pid_file.map(PidFile::renew) {
                 tracing::warn!("{error:#}");
             }
@@ -156,8 +158,9 @@ impl Service<'_> {
     }
 }
 
-/// Reports readiness, and then feeds the watchdog for as long as every worker answers. Quorum, disk and databases do not count:
-/// a restart would not mend them, and would cut the sessions that still work.
+/// Reports readiness, and then feeds the watchdog for as long as every worker answers. Quorum, disk
+/// and databases do not count: a restart would not fix them, and would cut the sessions that still
+/// work.
 async fn report_to_systemd(life: &Lifecycle, dataplane: DataPlane) -> Infallible {
     Notice::Status("catching up with the cluster and checking the servers").send();
     life.started().await;
@@ -168,7 +171,8 @@ async fn report_to_systemd(life: &Lifecycle, dataplane: DataPlane) -> Infallible
     loop {
         dataplane.ping_workers().await;
         Notice::Alive.send();
-        // In a restart, systemd ignores the new process until the old one has named it.
+        // Repeat well within the timeout: in a restart, systemd ignores the new process until the
+        // old process has named it.
         tokio::time::sleep(timeout / 4).await;
     }
 }

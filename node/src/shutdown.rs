@@ -1,4 +1,4 @@
-//! Signals, and the orderly end.
+//! Handles signals, and drains the node before it stops.
 
 use std::time::Duration;
 
@@ -10,11 +10,12 @@ use quorumsql_runtime::tls::Certificates;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-/// SIGINT cuts every wait to this.
+/// After SIGINT, no wait of the drain is longer than this.
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(5);
-/// Time that sessions get to abort what runs for them on servers.
+/// The time that sessions get to cancel their statements on servers.
 const CUT_WAIT: Duration = Duration::from_secs(2);
-/// Time for all that follows the waits of `[drain]`: the cut, the end of consensus, the last spans.
+/// The time for the steps after the waits of `[drain]`: cutting sessions, stopping consensus and
+/// sending the last spans.
 const AFTER_DRAIN: Duration = Duration::from_secs(15);
 
 /// Turns signals into requests to stop. Installed early, so that a signal during the start is not lost.
@@ -48,7 +49,7 @@ impl Signals {
         }
     }
 
-    /// Runs for as long as the process does.
+    /// Handles signals for as long as the process runs.
     pub(crate) async fn follow(
         mut self,
         life: &Lifecycle,
@@ -70,11 +71,11 @@ impl Signals {
                     telemetry.reopen();
                     certificates.key_log().reopen();
                 }
-                // A refusal is logged.
+                // The service logs a refusal.
                 _ = self.restart.recv() => drop(life.carry_out(ProcessCommand::Restart)),
                 _ = self.hangup.recv() => {
                     tracing::info!("SIGHUP: TLS files are read again; the bootstrap file is read at start only");
-                    // An error has been logged, and the former files stay in use.
+                    // `reload` logs an error, and the former files stay in use.
                     let _ = certificates.reload();
                 }
             }
@@ -102,7 +103,7 @@ pub(crate) async fn drain(limits: &DrainSection, life: &Lifecycle, dataplane: &D
             .sum::<u64>()
     };
     tracing::info!(sessions = sessions(dataplane.stats()), "node drains");
-    // Without sessions nobody has to be told; balancers still need their time to notice.
+    // Wait even without sessions, because load balancers need time to notice.
     let announced = tokio::time::sleep(limit(*limits.initial_wait));
     let drained = async {
         announced.await;

@@ -8,7 +8,8 @@ use quorumsql_observe::logs::{EventKind, QueryEvent, SpanSettings, StatementSpan
 
 type Attributes = Vec<(&'static str, Value)>;
 
-/// Does nothing if no statement could be sampled, so that none is timed.
+/// Connects the data plane to the span exporter. Does nothing if no statement can be sampled, so
+/// that statements are not timed needlessly.
 pub(crate) fn connect(otel: &OtelSection, telemetry: &Telemetry, dataplane: &DataPlane) {
     let Some((export, sampler)) = telemetry.spans() else {
         return;
@@ -45,7 +46,7 @@ fn tree(statement: &StatementSpan) -> SpanTree {
     }
 }
 
-/// A phase may come several times, as with a retry. Its span has their sum.
+/// One span for each phase. A phase that repeats, as in a retry, gets the sum of its times.
 fn phases(event: &QueryEvent) -> Vec<Span> {
     let (times, mut start) = (event.times, event.start_time);
     let phases = [
@@ -98,7 +99,7 @@ fn attributes(statement: &StatementSpan) -> Attributes {
     if let Some((hostgroup, _)) = &event.server {
         all.push(("quorumsql.hostgroup", number(hostgroup.0.into())));
     }
-    // The message stays out: it may quote values.
+    // Omit the error message, which may quote values.
     if let Some(error) = &event.error {
         let code = match statement.protocol {
             Protocol::Mysql => error.number.to_string(),
@@ -109,7 +110,7 @@ fn attributes(statement: &StatementSpan) -> Attributes {
     all
 }
 
-/// `address` is `host:port`, or the path of a socket.
+/// The attributes for `address`, which is `host:port` or the path of a socket.
 fn endpoint([host_key, port_key]: [&'static str; 2], address: &str) -> Attributes {
     let parts = address.rsplit_once(':');
     match parts.and_then(|(host, port)| Some((host, port.parse().ok()?))) {

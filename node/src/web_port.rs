@@ -15,7 +15,7 @@ use crate::handover::{LentSockets, Sockets};
 
 /// The default of `admin-web_port`, which leaves the port to the bootstrap file.
 const DEFAULT_PORT: u16 = 6080;
-/// Between two attempts to get a port that is taken.
+/// The time between two attempts to bind a port that is in use.
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(crate) struct WebPort {
@@ -23,7 +23,7 @@ pub(crate) struct WebPort {
     web: Web,
     runtime: Arc<Runtime>,
     certificates: Arc<Certificates>,
-    /// The open socket, if any. It passes to the next process in a restart.
+    /// The open socket, if any, which a restart passes to the next process.
     socket: LentSockets,
 }
 
@@ -45,7 +45,7 @@ impl WebPort {
         }
     }
 
-    /// Runs until it is dropped.
+    /// Follows the variables until the future is dropped.
     pub(crate) async fn run(self) {
         let mut changes = self.runtime.watch();
         loop {
@@ -65,7 +65,8 @@ impl WebPort {
         }
     }
 
-    /// A port that is taken does not stop the node: several nodes on one machine may have the default.
+    /// Serves the console, and retries after a failure. A port in use does not stop the node,
+    /// because several nodes on one machine may share the default.
     async fn keep_serving(&self, address: SocketAddr) {
         let mut is_logged = false;
         loop {
@@ -95,7 +96,7 @@ impl WebPort {
         self.web.clone().serve(listener, protection).await
     }
 
-    /// A second descriptor of the socket, which is inherited or new.
+    /// Returns a duplicate descriptor of the inherited or new socket.
     fn bind(&self, address: SocketAddr) -> io::Result<TcpListener> {
         let (mut open, name) = (self.socket.lock(), address.to_string());
         open.retain(|(other, _)| *other == name);
@@ -109,7 +110,7 @@ impl WebPort {
     }
 }
 
-/// Where the console should listen now.
+/// The address on which the console should listen; `None` if the console is off.
 fn wanted(listen: &ListenSection, effective: &Effective) -> Option<SocketAddr> {
     let variable = |name| effective.committed.variables.get(name);
     let mut address: SocketAddr = listen.web.parse().ok()?;

@@ -1,4 +1,5 @@
-//! The table of contents of a running node: what is started, in which order, and how it ends.
+//! Starts the parts of a node in order, and connects them. Read this file first to see which parts
+//! a running node has.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,7 +59,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     if !formation::await_cluster(&config, &raft, signals.any_stop()).await? {
         return Ok(());
     }
-    // First of all files, so that a wiped directory is reported as that.
+    // Check the identity before any other file, so that a wiped directory is reported as such.
     quorumsql_raft::membership::identity(&raft)?;
     let certificates = load_certificates(&config)?;
     let interfaces = Arc::new(Interfaces::new(&config, args.reset_interfaces));
@@ -76,7 +77,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let pid_file = args.pid_file.as_deref().map(PidFile::write).transpose()?;
     let consensus = start_consensus(&config, raft, &telemetry).await?;
     let (runtime, dataplane) = start_dataplane(&config, &consensus, &certificates)?;
-    // Not among the tasks that end with a restart: the sessions that drain need their passwords.
+    // Keep this task out of the tasks that end with a restart: draining sessions still need their
+    // passwords.
     let mut passwords = JoinSet::new();
     passwords.spawn(PasswordReader::new(&config, dataplane.clone()).run());
     crate::spans::connect(&config.otel, &telemetry, &dataplane);
@@ -262,7 +264,8 @@ fn start_dataplane(
     Ok((runtime, dataplane))
 }
 
-/// Keeps the data plane on what is committed and observed. Returns the tasks that go on when a new process has taken over.
+/// Starts the tasks that apply committed and observed changes to the data plane. Returns the tasks
+/// that must continue after a new process has taken over.
 fn follow(
     node: &Operator,
     monitor: &Monitor,
@@ -285,7 +288,8 @@ fn follow(
     following
 }
 
-/// Ends the process at once when it must not go on: what it would serve is not what its cluster has decided.
+/// Ends the process at once when consensus says so, because the node would no longer serve the
+/// cluster's decisions.
 async fn leave(consensus: &Consensus, telemetry: &Telemetry) {
     let leave = consensus.must_leave().await;
     tracing::error!(
@@ -297,14 +301,14 @@ async fn leave(consensus: &Consensus, telemetry: &Telemetry) {
     std::process::exit(leave.exit_code.into());
 }
 
-/// A panic ends its task; the log says where.
+/// Logs each panic with its location. A panic ends only its own task.
 fn report_panics() {
     std::panic::set_hook(Box::new(|panic| {
         tracing::error!(thread = std::thread::current().name().unwrap_or("unnamed"), backtrace = %std::backtrace::Backtrace::capture(), "panic: {panic}");
     }));
 }
 
-/// Keys and certificates of the servers that get passwords from this node.
+/// The file with the keys and certificates of the servers that get passwords from this node.
 pub(crate) fn known_servers(config: &NodeConfig) -> PathBuf {
     config.node.data_dir.join("known-servers")
 }
@@ -313,7 +317,7 @@ fn logs_dir(config: &NodeConfig) -> PathBuf {
     config.node.data_dir.join(&config.node.logs_dir)
 }
 
-/// What consensus needs of the bootstrap file.
+/// The consensus settings from the bootstrap file.
 pub(crate) fn raft_options(config: &NodeConfig) -> RaftOptions {
     RaftOptions {
         data_dir: config.node.data_dir.clone(),
@@ -335,7 +339,7 @@ pub(crate) fn raft_options(config: &NodeConfig) -> RaftOptions {
     }
 }
 
-/// Variables that the bootstrap file decides.
+/// The variables that the bootstrap file sets.
 fn own_variables(config: &NodeConfig) -> Vec<(String, String)> {
     let threads = config.node.threads.to_string();
     let version = quorumsql_store::tables::ADMIN_VERSION.to_owned();

@@ -5,7 +5,7 @@ use quorumsql_config::RuntimeState;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions, DriverKind, NoIoUring};
 use quorumsql_host::config::{Io, NodeSection};
 
-/// Says in one log line which driver it is, and why.
+/// Starts the workers, and logs which driver was chosen and why.
 pub(crate) fn start(
     node: &NodeSection,
     slot: u8,
@@ -24,7 +24,8 @@ pub(crate) fn start(
     let (driver, reason, started) = match node.io {
         Io::Epoll => (DriverKind::Epoll, named(), None),
         Io::IoUring => (DriverKind::IoUring, named(), None),
-        // One ring may be allowed where the limit on locked memory has no room for all.
+        // Start all workers before deciding: the limit on locked memory may allow one ring but not
+        // all rings.
         Io::Auto => match DriverKind::try_io_uring()
             .and_then(|()| start_on(DriverKind::IoUring).map_err(NoIoUring::Refused))
         {

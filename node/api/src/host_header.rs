@@ -1,9 +1,10 @@
-//! Any web site can make its own name lead to 127.0.0.1. Its pages then call a port on loopback as
-//! if they were local programs, and only the header `Host` gives them away.
+//! Protects loopback ports against DNS rebinding. Any web site can make its own name resolve to
+//! 127.0.0.1. The site's pages then call a loopback port like a local program, and only the header
+//! `Host` gives them away.
 
 use std::net::IpAddr;
 
-/// Whether the value of a header `Host` is no name that a stranger can own.
+/// Whether a `Host` header is an IP address or `localhost`, which no web site can own.
 pub fn is_address_or_localhost(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next(),

@@ -1,5 +1,5 @@
-//! Clients of the gRPC and HTTP ports are handed to their servers once they have said something, and stay limited there: the servers
-//! themselves would wait for a request for ever.
+//! Holds back clients of the gRPC and HTTP ports until they have sent something, and limits them
+//! afterwards. The gRPC and HTTP servers would wait for a request for ever.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,22 +16,22 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-/// Time that a client has for its first byte.
+/// The time that a client has to send its first byte.
 const FIRST_BYTE: Duration = Duration::from_secs(10);
-/// Time for a TLS handshake.
+/// The time limit of a TLS handshake.
 pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
-/// Clients that have not said anything, per listener.
+/// The most silent clients per listener.
 const MAX_PENDING_LOGINS: usize = 512;
-/// Pause after a failed accept (no descriptors left).
+/// The pause after a failed accept, as when no descriptors are left.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// The first byte of a TLS handshake, with which no HTTP request begins.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// A client of a port that takes both.
+/// A connection to a port that accepts both plain text and TLS.
 pub(crate) type PlainOrTls = Either<TcpStream, TlsStream<TcpStream>>;
 
-/// Those who have spoken.
+/// A listener that yields only clients that have sent something.
 pub(crate) struct PreauthListener<S = TcpStream> {
     arrivals: mpsc::Receiver<(LimitedStream<S>, SocketAddr)>,
 }
@@ -46,8 +46,8 @@ impl PreauthListener {
 }
 
 impl PreauthListener<PlainOrTls> {
-    /// For HTTP/1.1 with or without TLS. Accepts until `end`; those who have come before are still
-    /// let in.
+    /// Listens for HTTP/1.1 with or without TLS. Accepts until `end`; clients that connected
+    /// earlier are still served.
     pub(crate) fn open_either(
         listener: TcpListener,
         limits: StreamLimits,
@@ -71,7 +71,7 @@ impl PreauthListener<PlainOrTls> {
 }
 
 impl PreauthListener<TlsStream<TcpStream>> {
-    /// As [`PreauthListener::open`], for TLS with the certificate of the moment.
+    /// Like [`PreauthListener::open`], but with TLS and the current certificate.
     pub(crate) fn open_tls(
         listener: TcpListener,
         limits: StreamLimits,
@@ -93,7 +93,8 @@ async fn handshake(config: Arc<ServerConfig>, socket: TcpStream) -> Option<TlsSt
 }
 
 impl<S: Send + 'static> PreauthListener<S> {
-    /// `greet` makes of a client that has spoken what the server is given; `None` = it goes.
+    /// Starts accepting. `greet` turns the socket of a client that has sent something into the
+    /// server's stream, or drops the client by returning `None`.
     pub(crate) fn with<F: Future<Output = Option<S>> + Send + 'static>(
         listener: TcpListener,
         limits: StreamLimits,
@@ -112,12 +113,12 @@ impl<S: Send + 'static> PreauthListener<S> {
         Self { arrivals }
     }
 
-    /// The next one.
+    /// The next client; `None` after the listener has ended.
     pub(crate) async fn next(&mut self) -> Option<(LimitedStream<S>, SocketAddr)> {
         self.arrivals.recv().await
     }
 
-    /// As a stream for tonic.
+    /// The clients as a stream, for tonic.
     pub(crate) fn into_stream(self) -> impl futures::Stream<Item = io::Result<LimitedStream<S>>> {
         futures::stream::unfold(self, |mut listener| async move {
             listener
@@ -164,7 +165,7 @@ async fn accept<S: Send + 'static, F: Future<Output = Option<S>> + Send + 'stati
             };
             tokio::spawn(task).abort_handle()
         });
-        // A connection that was given up frees its descriptor only when its task runs.
+        // An evicted connection frees its descriptor only when its task runs.
         tokio::task::yield_now().await;
     }
 }

@@ -1,4 +1,5 @@
-//! The listener of the web port: HTTP/1.1, plain or inside TLS, under the limits for strangers.
+//! The listener of the web port: HTTP/1.1 with or without TLS, under the limits for unauthenticated
+//! clients.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +17,7 @@ use tokio_rustls::rustls::ServerConfig;
 use crate::grpc::Protection;
 use crate::preauth::{HANDSHAKE_TIME, PreauthListener};
 
-/// They hold until a request with an account lifts them.
+/// The limits that apply until a request with an account lifts them.
 const STREAM_LIMITS: StreamLimits = StreamLimits {
     connections: 512,
     first: Duration::from_secs(10),
@@ -29,7 +30,7 @@ pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
 
-/// Accepts until it is dropped.
+/// A listener that accepts until dropped.
 pub struct WebListener {
     arrivals: PreauthListener<Box<dyn Transport>>,
     local: SocketAddr,
@@ -78,9 +79,9 @@ impl Listener for WebListener {
 /// The other end of a connection.
 #[derive(Clone, Debug)]
 pub struct WebClient {
-    /// Its address.
+    /// The client's address.
     pub address: SocketAddr,
-    /// Lifts the limits for strangers.
+    /// Lifts the limits for unauthenticated clients.
     pub lifter: LimitLifter,
 }
 

@@ -58,7 +58,7 @@ async fn create(
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or(Path::new("."));
-    // Only its owner can read it.
+    // The temporary file has mode 0600, because a backup contains passwords.
     let mut received = NamedTempFile::new_in(directory)?;
     let mut chunks = cluster_admin(connection)
         .await?

@@ -1,4 +1,4 @@
-//! Finds the node to ask, and the password for it.
+//! Finds the node to ask and the admin password, and connects.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -18,15 +18,16 @@ use crate::args::GrpcArgs;
 use crate::exit::ExitError;
 
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:6034";
-/// The demo's account and its password.
+/// The default admin account, and also its default password.
 const ADMIN: &str = "admin";
 
-/// To a node, in the name of an account.
+/// A gRPC channel that sends the admin's credentials with every call.
 pub(crate) type Connection = InterceptedService<Channel, Authorization>;
 
-/// Names the account in every call.
+/// Adds the `authorization` header to every call.
 pub(crate) struct Authorization {
-    /// `None` = the caller owns the node's data directory.
+    /// `None` on the local socket if the caller names no account. Access to the data directory then
+    /// replaces the password.
     header: Option<AsciiMetadataValue>,
     /// Keeps the path of the socket valid while the channel may reconnect.
     _socket: Option<ctl_socket::Address>,
@@ -41,8 +42,8 @@ impl Interceptor for Authorization {
     }
 }
 
-/// Connects to the socket of this host's node if the caller may open it and names no other way;
-/// else by TCP.
+/// Connects through the local node's socket if the caller may open the socket and the arguments do
+/// not ask for TCP. Otherwise connects by TCP.
 pub(crate) async fn connect_for(
     args: &GrpcArgs,
     call_time: Duration,
@@ -86,7 +87,7 @@ pub(crate) async fn connect_for(
     Ok(InterceptedService::new(channel, authorization))
 }
 
-/// Connects to a node's port in the name of an account.
+/// Connects to a node's gRPC port with a user and password.
 pub(crate) async fn connect_to(
     address: &str,
     ca: Option<&Path>,
@@ -101,7 +102,8 @@ pub(crate) async fn connect_to(
     Ok(InterceptedService::new(channel, authorization))
 }
 
-/// The default bootstrap file. A mistake in it must not keep `ctl` from a node that runs.
+/// Reads the default bootstrap file. Errors are tolerated, so that `ctl` can still reach a running
+/// node.
 #[expect(
     clippy::disallowed_methods,
     reason = "ctl only reads the data directory"
@@ -118,7 +120,7 @@ fn host_config() -> NodeConfig {
     NodeConfig::default()
 }
 
-/// `None` = the caller may not open the socket, or no node listens there.
+/// Returns `None` if the caller may not open the socket, or no node listens there.
 async fn open_socket(
     data_dir: &Path,
     call_time: Duration,

@@ -20,7 +20,7 @@ impl ExitError {
         }
     }
 
-    /// The command worked, and found something that the caller wanted to be stopped by.
+    /// Exit code 8: the command worked, but found differences or failed checks.
     pub(super) fn differences(message: &str) -> Self {
         Self {
             exit_code: 8,
@@ -47,7 +47,7 @@ impl From<Status> for ExitError {
     }
 }
 
-/// The node's message on one line. A refused login also says how to give a password.
+/// Returns the node's message on one line. For a refused login, adds how to give a password.
 pub(crate) fn explain(status: &Status) -> String {
     let message = one_line(status.message());
     match status.code() {

@@ -1,4 +1,4 @@
-//! `ctl failover …`: calls of `quorumsql.admin.v1.Failover`, and their answers for people.
+//! `ctl failover`: calls `quorumsql.admin.v1.Failover` and formats the answers.
 
 use anyhow::Context as _;
 use quorumsql_host::config::Span;
@@ -19,7 +19,6 @@ use crate::args::GrpcArgs;
 use crate::args::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
 use crate::output::Format;
 
-/// Makes the call and prints its answer.
 pub(super) async fn run(
     connection: &GrpcArgs,
     args: &FailoverArgs,
@@ -182,7 +181,7 @@ async fn change(
         ChangeVerb::AcceptIdentity(change) => client.accept_identity(of_domain(change)).await,
         ChangeVerb::SavePlacement(change) => client.save_placement(of_domain(change)).await,
     };
-    // The service gives neither code: the time is over, or the connection was lost.
+    // The service never returns these two codes, so the call timed out or the connection was lost.
     if result
         .as_ref()
         .is_err_and(|status| matches!(status.code(), Code::Cancelled | Code::Unknown))
@@ -281,7 +280,7 @@ fn status(domain: &DomainStatus) -> String {
     lines.iter().map(|text| line(text)).collect()
 }
 
-/// The lines of a managed domain: its protection, and the promotion that is under way.
+/// Formats a managed domain's protection and any promotion in progress.
 fn promotion(domain: &DomainStatus) -> Vec<String> {
     let protection = if domain.protected {
         "protected"
@@ -308,7 +307,7 @@ fn promotion(domain: &DomainStatus) -> Vec<String> {
     lines
 }
 
-/// Each remedy has a line of its own, from which it can be copied.
+/// Puts each remedy on a separate line, so that users can copy the SQL.
 fn problems(problems: &[ServerProblem]) -> String {
     if problems.is_empty() {
         return line("no server lacks anything for promotion");
@@ -317,7 +316,8 @@ fn problems(problems: &[ServerProblem]) -> String {
     problems.iter().map(text).collect()
 }
 
-/// The row, then the evidence: a line for each entry, and a paragraph for each server.
+/// Formats a decision and then the evidence: a line for each entry, and a paragraph for each
+/// server.
 fn decision(decision: &Decision) -> String {
     let Decision {
         token,
@@ -331,7 +331,7 @@ fn decision(decision: &Decision) -> String {
     let mut evidence: Map<String, Value> =
         serde_json::from_str(&decision.evidence).unwrap_or_default();
     let servers = evidence.remove("servers").unwrap_or_default();
-    // The row has it.
+    // The row already shows the summary.
     evidence.remove("summary");
     let row = Decision::COLUMNS
         .iter()
@@ -378,7 +378,7 @@ fn server_evidence(server: &Value) -> String {
     text
 }
 
-/// A text without its quotes, anything else as JSON.
+/// Formats a string without quotes, and any other value as JSON.
 fn plain(value: &Value) -> String {
     value
         .as_str()

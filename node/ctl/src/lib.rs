@@ -33,13 +33,13 @@ use crate::args::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs
 use crate::connection::{Connection, connect_for};
 use crate::output::Format;
 
-/// Time for the whole call.
+/// The time limit of one call.
 const CALL_TIME: Duration = Duration::from_secs(15);
 
-/// Of the digests of all nodes, each of which sends 7 MiB at most.
+/// The size limit for the digests of all nodes. Each node sends at most 7 MiB.
 const MAX_TRAFFIC_BYTES: usize = 256 << 20;
 
-/// Answers `ctl …`; `build` is the version of this program.
+/// Runs a `ctl` command. `build` is the version of this program.
 pub async fn ctl(args: &CtlArgs, format: Format, build: &str) -> anyhow::Result<()> {
     let connection = &args.connection;
     match &args.verb {
@@ -78,7 +78,7 @@ pub async fn ctl(args: &CtlArgs, format: Format, build: &str) -> anyhow::Result<
 }
 
 async fn version(connection: &GrpcArgs, format: Format, build: &str) -> anyhow::Result<()> {
-    // Its own comes first, so that it is shown even if no node answers.
+    // Print the version of `ctl` first, so that users see it even if no node answers.
     if format == Format::Text {
         println!("ctl: quorumsql {build}");
     }
@@ -107,19 +107,19 @@ fn refused(status: tonic::Status) -> anyhow::Error {
     anyhow::Error::msg(exit::explain(&status))
 }
 
-/// One line of output, whatever users have put into `text`.
+/// Formats `text` as exactly one line, even if a user has put line breaks into the text.
 fn line(text: &str) -> String {
     format!("{}\n", one_line(text))
 }
 
-/// Prints warnings to standard error, one a line.
+/// Prints each warning on one line of standard error.
 fn warn(warnings: &[String]) {
     for warning in warnings {
         eprintln!("warning: {}", one_line(warning));
     }
 }
 
-/// Answers `token create`.
+/// Runs `token create` and returns the token.
 pub async fn create_token(args: &TokenCreateArgs) -> anyhow::Result<String> {
     let role = match args.role {
         Role::Voter => WireRole::Voter,
@@ -153,7 +153,7 @@ async fn connect(args: &GrpcArgs) -> anyhow::Result<Connection> {
     connect_for(args, CALL_TIME).await
 }
 
-/// The status for people.
+/// Formats the cluster's status as text.
 fn table(status: &StatusResponse) -> String {
     let mut text = String::new();
     let mut line = |key: &str, value: &str| {
@@ -237,7 +237,7 @@ fn table(status: &StatusResponse) -> String {
     text
 }
 
-/// Who runs what, and what is to be done next.
+/// Formats each member's build and the next step of the upgrade.
 fn upgrade(status: &StatusResponse) -> String {
     let StatusResponse {
         feature_level,
@@ -267,7 +267,7 @@ fn upgrade(status: &StatusResponse) -> String {
     )
 }
 
-/// Columns as wide as their widest cell.
+/// Formats a table, with each column as wide as the widest cell.
 fn columns(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let header = header.iter().map(|name| (*name).to_owned()).collect();
     let escape = |row: Vec<String>| row.iter().map(|cell| one_line(cell).into()).collect();
@@ -286,7 +286,7 @@ fn columns(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
         let cells: Vec<String> = line
             .iter()
             .zip(&widths)
-            // A width in a format string is limited to 65,535.
+            // Pad by hand, because a width in a format string is limited to 65,535.
             .map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count()))
             .collect();
         text.push_str(cells.join("  ").trim_end());

@@ -112,7 +112,7 @@ pub(super) async fn run(
     }
 }
 
-/// A number is an id, anything else a name.
+/// Finds a member by id if `node` is a number, otherwise by name.
 fn resolve(members: &[Member], node: &str) -> anyhow::Result<u64> {
     let named: Vec<u64> = members
         .iter()

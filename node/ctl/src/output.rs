@@ -1,4 +1,4 @@
-//! `-o`: answers for people or for programs.
+//! The option `-o`: prints answers as text or as JSON.
 
 use std::io::{self, Write as _};
 
@@ -18,7 +18,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Prints `answer`, or the `text` that is made of it.
+    /// Prints `answer` as JSON, or formatted by `text`.
     pub fn print<T: Serialize>(
         self,
         answer: &T,
@@ -31,7 +31,7 @@ impl Format {
     }
 }
 
-/// Unlike `print!`, this does not panic when the reader of a pipe has left.
+/// Writes to standard output. Unlike `print!`, does not panic on a closed pipe.
 pub(crate) fn write(text: &str) -> anyhow::Result<()> {
     Ok(io::stdout().write_all(text.as_bytes())?)
 }

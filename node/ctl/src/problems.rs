@@ -15,11 +15,11 @@ use crate::{cluster_admin, line, refused, status, table, warn};
 struct Report {
     #[serde(flatten)]
     status: StatusResponse,
-    /// `None` if the node's build has no list.
+    /// `None` if the node's build is too old to list problems.
     problems: Option<Vec<Problem>>,
 }
 
-/// Answers `ctl status`. Problems do not change its exit code.
+/// Runs `ctl status`. Problems do not change the exit code.
 pub(crate) async fn print_status(connection: &GrpcArgs, format: Format) -> anyhow::Result<()> {
     let status = status(connection).await?;
     let mut client = cluster_admin(connection).await?;
@@ -37,8 +37,8 @@ pub(crate) async fn print_status(connection: &GrpcArgs, format: Format) -> anyho
     format.print(&report, |report| problems + &table(&report.status))
 }
 
-/// The first three words of each line are fixed, so that a script which picks a member's row by its
-/// id or name never picks a problem.
+/// Formats the problems. Each line starts with three fixed words, so that a script that selects a
+/// member's row by id or name never selects a problem.
 fn text(list: &ProblemList) -> String {
     if list.problems.is_empty() {
         return "problems   none\n\n".into();
@@ -68,7 +68,7 @@ fn effect(consequence: &Consequence) -> (&str, String) {
     ("effect", format!("{summary} {cause} {origin}"))
 }
 
-/// The kind of a problem and the nodes that have it, in parentheses.
+/// Formats a problem's kind and the affected nodes, in parentheses.
 fn origin(kind: &str, subject: &str, nodes: &[String]) -> String {
     match nodes.join(", ") {
         nodes if nodes.is_empty() || nodes == subject => format!("({kind})"),

@@ -1,4 +1,4 @@
-//! The calls of `quorumsql rejoin-service` to one node.
+//! The gRPC calls that `quorumsql rejoin-service` makes to a node.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,14 +8,15 @@ use quorumsql_proto::admin::{StandingFilter, StandingList, WatchDecisionsRequest
 
 use crate::connection::{Connection, connect_to};
 
-/// A node needs 2 s to find that it has no quorum, and 3 s to miss the leader's alerts.
+/// Allows for the 2 s in which a node notices a lost quorum, plus the 3 s that the node waits for
+/// the leader's alerts.
 const CALL_TIME: Duration = Duration::from_secs(6);
 
 /// A connection to a node's admin gRPC.
 pub struct NodeClient(FailoverClient<Connection>);
 
 impl NodeClient {
-    /// Without `ca`, the connection has no TLS. `account` is a user and its password.
+    /// Connects with TLS if `ca` is given. `account` is a user name and a password.
     pub async fn connect(
         address: &str,
         ca: Option<&Path>,
@@ -25,7 +26,7 @@ impl NodeClient {
         Ok(Self(FailoverClient::new(connection)))
     }
 
-    /// The standing of a server in each of its domains, as a quorum confirms it.
+    /// Returns a server's standing in each domain, confirmed by a quorum.
     pub async fn standings(&mut self, filter: StandingFilter) -> anyhow::Result<StandingList> {
         match self.0.list_standings(filter).await {
             Ok(answer) => Ok(answer.into_inner()),

@@ -1,4 +1,4 @@
-//! `ctl tail`
+//! `ctl tail`: prints the statements of all nodes as they finish.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(super) async fn run(
     loop {
         let page = client.read_tail(request.clone()).await;
         let page = page.map_err(ExitError::from)?.into_inner();
-        // A silent node is named when it falls silent, not four times a second.
+        // Warn about a silent node once, not at every poll.
         if page.warnings != warned {
             warned = page.warnings;
             warn(&warned);

@@ -13,9 +13,11 @@ use crate::exit::ExitError;
 use crate::output::Format;
 use crate::{columns, line, traffic, warn};
 
-/// Home, clear, and no wrapping of long lines; then wrapping again.
+/// Escape codes. The first clears the screen and turns line wrapping off; the second turns wrapping
+/// on.
 const SCREEN: [&str; 2] = ["\x1b[H\x1b[2J\x1b[?7l", "\x1b[?7h"];
-/// Beyond the time since the last reading, for the call itself and the nodes' whole seconds.
+/// Extends the requested period, to allow for the call's duration and for the nodes' rounding to
+/// seconds.
 const SLACK_SECONDS: u32 = 20;
 
 /// A row of the table: one statement of one user in one hostgroup.
@@ -44,22 +46,23 @@ struct Row {
     counts: Counts,
 }
 
-/// What has run in one interval.
+/// The statements that ran in one interval.
 #[derive(Debug, Default, Serialize)]
 struct Table {
     seconds: f64,
-    /// The executions of each node that was read at both of its ends.
+    /// The number of executions on each node that answered at both ends of the interval.
     nodes: BTreeMap<String, u64>,
     statements: Vec<Row>,
     warnings: Vec<String>,
 }
 
-/// The last totals of each node that answered the last time, by row and client.
+/// The totals of the previous reading, by node id and then by row and client.
 #[derive(Default)]
 struct Readings(HashMap<u64, HashMap<(Key, String), Counts>>);
 
 impl Readings {
-    /// What has run since the last reading. A node that was not in that one only gets its baseline.
+    /// Returns the statements since the previous reading. A node that missed that reading only gets
+    /// a baseline.
     fn advance(&mut self, nodes: Vec<NodeDigests>) -> Table {
         let mut before = std::mem::take(&mut self.0);
         let (mut table, mut rows) = (Table::default(), BTreeMap::<Key, Row>::new());
@@ -93,7 +96,7 @@ impl Readings {
                     rows: sent,
                 };
                 let earlier = known.insert((key.clone(), client), now);
-                // Smaller totals mean a restart or a reset, since which all of them have run.
+                // A smaller total means a restart or a reset, so the whole total is new.
                 let earlier = earlier.filter(|it| it.count <= count).unwrap_or_default();
                 if is_known && count > earlier.count {
                     let counts = Counts::default();
@@ -122,7 +125,7 @@ pub(super) async fn run(
     let mut client = traffic(connection).await?;
     let (mut readings, mut last) = (Readings::default(), Instant::now());
     let is_screen = format == Format::Text && stdout().is_terminal() && args.count.is_none();
-    // Only a node's baseline needs the digests that have not run lately.
+    // Only a baseline needs all digests. Later readings ask for the recent ones.
     let mut needs_all = true;
     for round in 0..=args.count.unwrap_or(u64::MAX) {
         if round > 0 {

@@ -1,11 +1,11 @@
-//! What to try next, to copy and paste.
+//! The commands that the demo suggests, ready to copy and paste.
 
 use std::path::Path;
 
 use super::layout::{self, Layout};
 use crate::DemoArgs;
 
-/// Shown once, before `ready`.
+/// Returns the advice that is printed once, before `ready`.
 pub(super) fn text(program: &Path, layout: &Layout, args: &DemoArgs) -> String {
     let (name, password) = &args.user;
     let last = layout.nodes().last().unwrap_or(1);
@@ -42,7 +42,7 @@ a rule loaded on node 1 is followed on every node:
         program.display(),
         layout.address(last, layout::GRPC)
     );
-    // Nobody is advised to shut down a real server.
+    // Never suggest shutting down a real server.
     text.push_str(&if args.mysql.is_empty() {
         format!("a failover: the writer ends, and half a second later the next server clears read_only:\n  {mysql} -e SHUTDOWN; sleep 2\n")
     } else {

@@ -1,4 +1,4 @@
-//! Addresses and files of the demo: names that scripts rely on.
+//! The demo's addresses and file names. Scripts rely on these.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,16 +20,17 @@ pub(super) const HTTP: u16 = 6070;
 pub(super) const MCP: u16 = 6071;
 pub(super) const WEB: u16 = 6080;
 
-/// Where the nodes are.
+/// The addresses and directories of the nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
-    /// DIR.
+    /// The demo's directory, called DIR below.
     pub(super) root: PathBuf,
     net: [u8; 3],
     count: u8,
 }
 
-/// DIR/backends.json: `HOST:PORT` lists by protocol, the first is the writer at the start.
+/// The contents of DIR/backends.json: the servers of each protocol. The first server starts as the
+/// writer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Backends {
     pub(super) mysql: Vec<(String, u16)>,
@@ -47,7 +48,7 @@ impl Layout {
         Self { root, net, count }
     }
 
-    /// 1…n.
+    /// The node numbers, starting at 1.
     pub(super) fn nodes(&self) -> std::ops::RangeInclusive<u8> {
         1..=self.count
     }
@@ -80,12 +81,13 @@ impl Layout {
         self.directory(node).join("log")
     }
 
-    /// The admin account is admin/admin here, on loopback.
+    /// The file with the password `admin`, which is acceptable because the demo listens on loopback
+    /// only.
     pub(super) fn admin_password_file(&self) -> PathBuf {
         self.root.join("admin-password")
     }
 
-    /// Writes every file that has to be there before the first node starts.
+    /// Writes the files that the nodes need to start.
     pub(super) fn write(&self, backends: &Backends) -> anyhow::Result<()> {
         for node in self.nodes() {
             let directory = self.directory(node);
@@ -140,7 +142,8 @@ impl Layout {
                 file: self.log_file(node),
                 ..LogSection::default()
             },
-            // Nobody balances onto a demo: Ctrl-C is answered at once, open transactions get a second.
+            // No load balancer is in front of a demo, so draining starts at once. Open transactions
+            // get one second.
             drain: DrainSection {
                 initial_wait: Span::from_millis(0),
                 idle_spread: Span::from_millis(500),

@@ -1,7 +1,9 @@
-//! `quorumsql demo`: a whole cluster on this machine within seconds, formed with the same commands that an operator types.
+//! `quorumsql demo`: starts a whole cluster on this machine, with the same commands that an
+//! operator types.
 //!
-//! One process per node (`run --config`), node i at NET.i with the standard ports, in front of the embedded database or of
-//! real ones. This process starts them, loads the configuration through the admin port of node 1, and stops them.
+//! Each node is a process (`run --config`). Node i listens at NET.i on the standard ports, in front
+//! of the embedded database or of real servers. The demo starts the nodes, loads the configuration
+//! through the admin port of node 1, and stops the nodes at the end.
 #![forbid(unsafe_code)]
 
 mod advice;
@@ -35,7 +37,8 @@ pub async fn run(args: &DemoArgs) -> anyhow::Result<()> {
         args.model.model.is_none() || !args.no_mcp,
         "--model needs retrieval, which --no-mcp leaves off"
     );
-    // Installed before the first child, so that none is left behind by an early Ctrl-C.
+    // Install the handlers before starting any child, so that an early Ctrl-C leaves no process
+    // behind.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let (root, temporary) = directory(args)?;
@@ -76,7 +79,8 @@ pub async fn run(args: &DemoArgs) -> anyhow::Result<()> {
     outcome
 }
 
-/// Forms and loads the cluster, says `ready`, and reports what happens to the nodes; ends only with an error.
+/// Forms and configures the cluster, prints `ready`, and reports nodes that exit. Returns only with
+/// an error.
 async fn serve(
     args: &DemoArgs,
     layout: &Layout,
@@ -101,7 +105,7 @@ async fn serve(
         .await
         .context("loading the demo's configuration through the admin port of node 1")?;
     ready::wait(layout, &args.user, nodes).await?;
-    // Nobody's own database is opened to agents unasked.
+    // Never expose a user's real database to agents unasked.
     if args.mysql.is_empty() && args.pgsql.is_empty() && !args.managed && !args.no_mcp {
         let token = mcp::enable(layout, &args.model)
             .await
@@ -130,7 +134,7 @@ async fn serve(
     }
 }
 
-/// Where everything goes; the second value removes a temporary directory when it is dropped.
+/// Returns the demo's directory. Dropping the second value removes a temporary directory.
 fn directory(args: &DemoArgs) -> anyhow::Result<(PathBuf, Option<TempDir>)> {
     let Some(given) = &args.data else {
         let temporary = TempDir::with_prefix("quorumsql-demo-")?;
@@ -165,5 +169,5 @@ fn backends(args: &DemoArgs, embedded: Option<&Embedded>) -> Backends {
     }
 }
 
-/// How long the nodes get for each step of forming and loading.
+/// The time limit for each step of forming and configuring the cluster.
 const STEP: Duration = Duration::from_secs(60);

@@ -18,7 +18,7 @@ const READ_ONLY: u16 = 1290;
 const WRITER: u32 = 10;
 const READER: u32 = 20;
 
-/// Stages, publishes and saves everything.
+/// Stages, loads and saves the whole configuration.
 pub(super) async fn load(
     layout: &Layout,
     backends: &Backends,
@@ -47,7 +47,8 @@ pub(super) async fn load(
     Ok(())
 }
 
-/// On a busy machine the nodes may elect a leader anew. A statement that is refused meanwhile has changed nothing, and is repeated.
+/// Runs `statement`, and retries while there is no leader, as during an election on a busy machine.
+/// A refused statement has changed nothing.
 pub(super) async fn execute(
     admin: &mut mysql_async::Conn,
     statement: &str,
@@ -65,7 +66,7 @@ pub(super) async fn execute(
     }
 }
 
-/// A MySQL connection without the client's habit of moving to a socket.
+/// Connects by TCP, and stops the MySQL client from switching to a Unix socket.
 pub(super) async fn connect(
     host: String,
     port: u16,
@@ -80,7 +81,7 @@ pub(super) async fn connect(
     mysql_async::Conn::new(options).await
 }
 
-/// A PostgreSQL connection to the database `demo` through a node, and what drives it.
+/// Connects to the database `demo` through a node. The caller must poll the returned connection.
 pub(super) async fn connect_pgsql(
     host: &str,
     (user, password): (&str, &str),
@@ -108,7 +109,7 @@ fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {
         {
             statements.push(format!("INSERT INTO {protocol}_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES ({rule}, 1, '{pattern}', {hostgroup}, 1)"));
         }
-        // Quick enough to watch: a writer that moves is followed within a second.
+        // Short intervals, so that the nodes follow a new writer within a second.
         for (variable, value) in [
             ("monitor_writer_is_also_reader", "false"),
             ("monitor_username", "monitor"),
@@ -116,7 +117,7 @@ fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {
             ("monitor_ping_interval", "1000"),
             ("monitor_read_only_interval", "500"),
             ("monitor_connect_interval", "10000"),
-            // A busy machine is no dead server: three nodes and their databases may share two cores.
+            // Long timeouts, because three nodes and their databases may share two cores.
             ("monitor_connect_timeout", "3000"),
             ("monitor_ping_timeout", "2000"),
             ("monitor_read_only_timeout", "2000"),
@@ -126,7 +127,7 @@ fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {
         }
     }
     statements.push("SET admin-web_enabled = true".into());
-    // Variables first: servers are placed by them.
+    // Load the variables first, because the placement of servers depends on them.
     for module in [
         "ADMIN VARIABLES",
         "MYSQL VARIABLES",

@@ -1,4 +1,4 @@
-//! The MCP server over the sample tables of the embedded database, and how to reach it.
+//! Enables the MCP server for the sample tables of the embedded database.
 
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -25,7 +25,7 @@ const CONFIGURATION: [&str; 8] = [
     "LOAD MCP VARIABLES TO RUNTIME",
     "SAVE MCP VARIABLES TO DISK",
 ];
-/// After the statements of retrieval, which need the target.
+/// These statements run after the retrieval statements, which need the MCP target.
 const LAST_LOADS: [&str; 8] = [
     "BEGIN",
     "LOAD MCP USERS TO RUNTIME",
@@ -37,7 +37,7 @@ const LAST_LOADS: [&str; 8] = [
     "SAVE GENAI VARIABLES TO DISK",
 ];
 
-/// The node that clients are sent to. The advice has node 1 killed.
+/// The node that MCP clients use: the last one, because the advice suggests killing node 1.
 fn node(layout: &Layout) -> u8 {
     *layout.nodes().end()
 }
@@ -46,8 +46,8 @@ fn token_file(layout: &Layout) -> PathBuf {
     layout.root.join("mcp-token")
 }
 
-/// Enables the server and retrieval, and gives a token. The node answers each statement when its own server has
-/// the change, so the token works at once there.
+/// Enables the MCP server and retrieval, and returns a token. The token works at once on this node,
+/// which applies each change before answering.
 pub(super) async fn enable(layout: &Layout, model: &ModelArgs) -> anyhow::Result<String> {
     let host = layout.host(node(layout));
     let mut admin = load::connect(host, layout::ADMIN_MYSQL, ("admin", "admin")).await?;
@@ -73,7 +73,7 @@ pub(super) async fn enable(layout: &Layout, model: &ModelArgs) -> anyhow::Result
     Ok(token)
 }
 
-/// What to paste into a shell, or into a client's settings.
+/// Returns the commands and client settings to suggest.
 pub(super) fn advice(program: &Path, layout: &Layout, token: &str) -> String {
     let url = format!("https://{}/mcp", layout.address(node(layout), layout::MCP));
     let ca = layout

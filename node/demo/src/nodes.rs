@@ -1,4 +1,4 @@
-//! The node processes: formed into a cluster, watched, stopped.
+//! Starts, watches and stops the node processes.
 
 use std::collections::HashSet;
 use std::fs::{self, File, OpenOptions};
@@ -17,10 +17,10 @@ use tokio::time::Instant;
 use super::STEP;
 use super::layout::{self, Layout};
 
-/// Time for all nodes to end by themselves before they are killed.
+/// How long the nodes get to stop before they are killed.
 const STOP_TIME: Duration = Duration::from_secs(12);
 
-/// Between two looks at something that is being waited for.
+/// The polling interval of all waits.
 pub(super) const POLL: Duration = Duration::from_millis(50);
 
 /// All nodes of the demo.
@@ -30,7 +30,7 @@ pub(super) struct Nodes {
     running: Vec<(u8, Child)>,
 }
 
-/// A node process that is no more.
+/// A node process that has exited.
 pub(super) struct Ended {
     pub(super) node: u8,
     pub(super) how: String,
@@ -45,7 +45,8 @@ impl Nodes {
         })
     }
 
-    /// `init`, `token create`, `join` and `run`, as an operator would; returns when all are voters.
+    /// Runs `init`, `token create`, `join` and `run` as an operator would, and waits until all
+    /// nodes are voters.
     pub(super) async fn form(&mut self) -> anyhow::Result<()> {
         let password_file = self.layout.admin_password_file().display().to_string();
         self.command(1, &["init", "--admin-password-file", &password_file], None)
@@ -72,12 +73,12 @@ impl Nodes {
         .await
     }
 
-    /// This program's file.
+    /// The path of this executable.
     pub(super) fn program(&self) -> &Path {
         &self.binary
     }
 
-    /// The next node that ends; waits for ever when none is left.
+    /// Waits for the next node to exit. Never returns if no node is left.
     pub(super) async fn next_end(&mut self) -> Ended {
         if self.running.is_empty() {
             std::future::pending::<()>().await;
@@ -97,7 +98,7 @@ impl Nodes {
             },
         };
         self.running.retain(|(node, _)| *node != ended.node);
-        // After `PROXYSQL RESTART` another process is the node.
+        // After `PROXYSQL RESTART`, the node lives on in a new process.
         if self.living(ended.node).is_some() {
             Box::pin(self.next_end()).await
         } else {
@@ -120,7 +121,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// What a user types to start a node again.
+    /// The command that starts a node again.
     pub(super) fn restart_command(&self, node: u8) -> String {
         format!(
             "{} run --config {} --pid-file {}",
@@ -130,7 +131,8 @@ impl Nodes {
         )
     }
 
-    /// Ends all nodes, also those that the user has started again; kills what does not end.
+    /// Stops all nodes, including those that the user has restarted. Kills the nodes that do not
+    /// stop in time.
     pub(super) async fn stop(&mut self) {
         let children = self
             .running
@@ -148,7 +150,7 @@ impl Nodes {
         let deadline = Instant::now() + STOP_TIME;
         loop {
             for (_, child) in &mut self.running {
-                // Reaps it; an error means that there is nothing to reap.
+                // Reap the child. An error means that there is nothing to reap.
                 let _ = child.try_wait();
             }
             let left: Vec<&Pid> = pids
@@ -172,7 +174,7 @@ impl Nodes {
         }
     }
 
-    /// Process id of a node: of a process of this program that its pid file names.
+    /// Returns the process id in a node's pid file, if that process runs this program.
     fn living(&self, node: u8) -> Option<Pid> {
         let pid: i32 = own_file::read_to_string(self.layout.pid_file(node))
             .ok()?
@@ -198,7 +200,7 @@ impl Nodes {
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output)
-            // Ctrl-C of the terminal reaches this process alone.
+            // A separate process group keeps the terminal's Ctrl-C from the node.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -207,7 +209,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Runs this program with `--config` of `node` and returns what it prints.
+    /// Runs this program with the `--config` of `node`, and returns the output.
     async fn command(
         &self,
         node: u8,
@@ -222,7 +224,7 @@ impl Nodes {
             .stdin(Stdio::null())
             .process_group(0)
             .kill_on_drop(true);
-        // What the user has exported for `ctl` is about another cluster.
+        // The user's environment for `ctl` refers to another cluster.
         command
             .env_remove("QUORUMSQL_ENDPOINT")
             .env_remove("QUORUMSQL_ADMIN_USER")
@@ -242,7 +244,7 @@ impl Nodes {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Waits for node 1 to see the cluster as `wanted`.
+    /// Waits until the status of node 1 satisfies `wanted`.
     async fn until(
         &mut self,
         what: &str,
@@ -283,7 +285,7 @@ fn append(path: &Path) -> anyhow::Result<File> {
 }
 
 fn signal(pid: Pid, signal: Signal) {
-    // It may have ended in between.
+    // The process may have exited already.
     let _ = kill_process(pid, signal);
 }
 

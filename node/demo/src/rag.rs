@@ -13,7 +13,7 @@ use super::args::ModelArgs;
 use super::layout::{self, Layout};
 use super::nodes::POLL;
 
-/// The statements that stage the source, and its model if there is one.
+/// Returns the statements that stage the source and the optional model.
 pub(super) fn configuration(model: &ModelArgs) -> Vec<String> {
     let doc_map = json!({
         "doc_id": {"format": "runbooks:{id}"},
@@ -40,7 +40,7 @@ pub(super) fn configuration(model: &ModelArgs) -> Vec<String> {
     endpoint.into_iter().chain([source, switch]).collect()
 }
 
-/// Waits until the node of `admin` finds the runbooks. A model that fails is no reason to stop.
+/// Waits until the node has indexed the runbooks. A failing model does not stop the demo.
 pub(super) async fn await_index(admin: &mut mysql_async::Conn) -> anyhow::Result<()> {
     let sql = "SELECT ifnull(docs > 0, 0), last_error FROM stats_rag_sources";
     let deadline = Instant::now() + STEP;
@@ -54,7 +54,7 @@ pub(super) async fn await_index(admin: &mut mysql_async::Conn) -> anyhow::Result
     }
 }
 
-/// What to paste into a shell.
+/// Returns the commands to suggest.
 pub(super) fn advice(program: &Path, layout: &Layout, model: &ModelArgs) -> String {
     let endpoint = layout.address(*layout.nodes().end(), layout::GRPC);
     let rag = format!("{} ctl --endpoint {endpoint} rag", program.display());

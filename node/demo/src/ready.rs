@@ -1,4 +1,5 @@
-//! When the demo may say `ready`: every node is in service and answers SQL on both protocols.
+//! Waits until every node is in service and answers SQL on both protocols. The demo then prints
+//! `ready`.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::layout::{self, Layout};
 use super::nodes::{Nodes, POLL};
 use super::{STEP, load};
 
-/// For one question.
+/// The time limit of one probe.
 const ANSWER: Duration = Duration::from_secs(5);
 
 /// Waits until all nodes serve.
@@ -64,7 +65,7 @@ async fn serves(host: &str, user: &(String, String)) -> anyhow::Result<()> {
     connection.await?.context("PostgreSQL connection")
 }
 
-/// An HTTP GET of our own listener: status and body.
+/// Sends an HTTP GET to a node, and returns the status and the body.
 async fn get(host: &str, port: u16, path: &str) -> anyhow::Result<(u16, String)> {
     let mut socket = TcpStream::connect((host, port)).await?;
     socket

@@ -1,7 +1,7 @@
-//! What to try of query rules. It is offered only in front of the embedded database: nobody is
-//! advised to rewrite or cache the statements of a real one.
+//! Suggests query rules to try. Only for the embedded database, because rewriting or caching could
+//! harm a real one.
 
-/// The rules come before the demo's own two, and `SELECT` goes on to those.
+/// These rules run before the demo's two standard rules, which still route `SELECT` afterwards.
 const RULES: &str = "INSERT INTO mysql_query_rules \
     (rule_id, active, match_pattern, replace_pattern, cache_ttl) \
     VALUES (-2, 1, 'FROM purchases', 'FROM orders', NULL), \

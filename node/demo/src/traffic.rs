@@ -9,7 +9,8 @@ use tokio::time::sleep;
 use super::layout::{self, Layout};
 use super::{DemoArgs, load};
 
-/// Of the embedded database's shop. `#` becomes a number from 1 to 10; the write changes nothing.
+/// Statements for the embedded database. `#` becomes a number from 1 to 10. The write changes
+/// nothing.
 const SHOP: &[&str] = &[
     "SELECT name, country FROM customers WHERE id = #",
     "SELECT name, price_cents FROM products WHERE id = #",
@@ -19,17 +20,17 @@ const SHOP: &[&str] = &[
     "SELECT name, price_cents FROM products WHERE id = #",
     "SELECT status, count(*) FROM orders GROUP BY status",
 ];
-/// Nobody's own database is read or written unasked.
+/// Statements for a user's real database, which touch no table.
 const HARMLESS: &[&str] = &[
     "SELECT #",
     "SELECT CURRENT_TIMESTAMP",
     "SELECT # + 1 AS next",
 ];
 
-/// Before a client connects again, as after the end of its node.
+/// The pause before a client reconnects.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The clients run until the result is dropped.
+/// Starts the clients, which run until the result is dropped.
 pub(super) fn start(layout: &Layout, args: &DemoArgs) -> JoinSet<()> {
     let mut clients = JoinSet::new();
     let statements = |is_embedded| if is_embedded { SHOP } else { HARMLESS };
@@ -47,7 +48,7 @@ pub(super) fn start(layout: &Layout, args: &DemoArgs) -> JoinSet<()> {
                         statements,
                         step: 0,
                     };
-                    // Failovers and dead nodes are what the demo is for.
+                    // Errors are expected, because users try failovers and kill nodes.
                     let _ended = if is_mysql {
                         mysql(&host, &user, script).await
                     } else {
@@ -67,7 +68,7 @@ struct Script {
 }
 
 impl Script {
-    /// The pauses swell and shrink, so that graphs have a shape.
+    /// Pauses and returns the next statement. The pause varies, so that the graphs are not flat.
     async fn next(&mut self) -> String {
         self.step += 1;
         let pause = 150.0 + 90.0 * (self.step as f64 / 40.0).sin();

@@ -1,6 +1,7 @@
 //! Why a document cannot be read or applied.
 
-/// Names places (line, table, row, column), never a secret value.
+/// An error in a document. The message names the line, table, row or column, but never a secret
+/// value.
 #[derive(thiserror::Error, Debug)]
 pub enum DocumentError {
     /// The text cannot be parsed.
@@ -8,7 +9,7 @@ pub enum DocumentError {
     Syntax {
         /// The line, counted from 1.
         line: usize,
-        /// What is wrong there.
+        /// The mistake on that line.
         problem: String,
     },
     /// A part has the wrong type.
@@ -18,27 +19,27 @@ pub enum DocumentError {
         section: String,
         /// The position in the table, if the part is in a row.
         row: Option<usize>,
-        /// The column or the variable, if the part is one.
+        /// The column or the variable, if the wrong part is a single value.
         member: Option<String>,
-        /// What it must be.
+        /// The expected type.
         expected: &'static str,
     },
-    /// A table or a variable that the cluster does not take.
+    /// A table or a variable that the cluster does not accept.
     #[error("{problem}")]
     Refused {
         /// The table or the variable.
         name: String,
-        /// What is wrong; the text repeats the name.
+        /// The mistake. The text includes the name.
         problem: String,
     },
     /// A row cannot be used.
     #[error("{table}, row {number}: {problem}")]
     Row {
-        /// Its table.
+        /// The row's table.
         table: &'static str,
-        /// Its position in the table.
+        /// The row's position in the table, counted from 1.
         number: usize,
-        /// What is wrong with it.
+        /// The mistake in the row.
         problem: String,
     },
     /// The stored rows cannot be read.

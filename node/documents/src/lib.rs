@@ -1,4 +1,4 @@
-//! A document is the configuration that somebody wants: rows by table, and values of variables
+//! A document is a desired configuration: rows by table, and values of variables
 //! (docs/configure/api.md).
 //!
 //! ```text
@@ -6,7 +6,9 @@
 //! proxysql.cnf ─► libconfig ┴► tree ─► Document ─► plan (against the stored rows) ─► one commit
 //! other sources ─► crate::import ─────────┘
 //! ```
-//! Nothing here writes to the cluster, and no error repeats a value: any of them may be a password.
+//!
+//! This crate never writes to the cluster. No error repeats a value, because any value may be a
+//! password.
 #![forbid(unsafe_code)]
 
 mod error;
@@ -33,7 +35,8 @@ use self::tree::Tree;
 /// The table that holds the variables.
 pub(crate) const VARIABLES: &str = "global_variables";
 
-/// Its rows come and go with the cluster's members, so documents do not have it.
+/// The table of the cluster's members. The cluster maintains these rows, so documents never have
+/// the table.
 pub(crate) const MEMBERS: &str = "proxysql_servers";
 
 /// A value as text; `None` is NULL. The column decides the type, so that the password `007` keeps its zeros.
@@ -42,7 +45,8 @@ pub type Cell = Option<String>;
 /// Values by column name. A column that is left out has its default.
 pub type Row = BTreeMap<String, Cell>;
 
-/// Wanted rows and values. What it does not name stays as it is.
+/// The desired rows and values. Tables and variables that the document does not name stay
+/// unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Document {
     /// Rows by table name.
@@ -52,7 +56,8 @@ pub struct Document {
 }
 
 impl Document {
-    /// Reads the sections of a file: `PREFIX_variables` are groups of values, all others are lists of rows.
+    /// Reads the sections of a file. `PREFIX_variables` is a group of values, and every other
+    /// section is a list of rows.
     pub(crate) fn from_sections(sections: Vec<(String, Tree)>) -> Result<Self, DocumentError> {
         let mut document = Self::default();
         for (section, tree) in sections {
@@ -61,7 +66,7 @@ impl Document {
         Ok(document)
     }
 
-    /// Adds one section. Names, and the words of variables, may have any letter case.
+    /// Adds one section. Names, and the keyword values of variables, may have any letter case.
     pub(crate) fn add_section(&mut self, section: &str, tree: Tree) -> Result<(), DocumentError> {
         let section = section.to_ascii_lowercase();
         let shape = |row, (member, expected)| DocumentError::Shape {
@@ -116,7 +121,7 @@ impl Document {
         groups.chain(lists).collect()
     }
 
-    /// Whether it has a table or a variable of `module`.
+    /// Whether the document has a table or a variable of `module`.
     pub(crate) fn names(&self, module: &ModuleDescription) -> bool {
         match module.variable_prefix {
             Some(prefix) => self.variables.keys().any(|name| name.starts_with(prefix)),
@@ -127,7 +132,7 @@ impl Document {
         }
     }
 
-    /// Drops what belongs to other modules.
+    /// Keeps only the tables and variables that belong to `modules`.
     pub fn restrict(&mut self, modules: &[&ModuleDescription]) {
         self.tables.retain(|name, _| {
             modules
@@ -164,7 +169,8 @@ fn group(table: &str, row: &Row) -> Tree {
     Tree::Group(members)
 }
 
-/// Whether a module has this variable. Those of ProxySQL's other servers (`clickhouse-…`) are described, but cannot be loaded.
+/// Whether a module has this variable. The variables of ProxySQL's other servers (`clickhouse-…`)
+/// are described, but cannot be loaded.
 pub(crate) fn is_loadable_variable(name: &str) -> bool {
     let schema = Schema::newest();
     schema.variable(name).is_some()

@@ -1,4 +1,5 @@
-//! The syntax of ProxySQL's configuration file (libconfig's manual, "Configuration File Grammar"). `@include` is resolved before.
+//! Parses and writes the syntax of ProxySQL's configuration file (libconfig's manual,
+//! "Configuration File Grammar"). `@include` has been resolved earlier.
 
 use quorumsql_host::user_file::{FOREIGN, NOT_UTF8};
 
@@ -6,7 +7,7 @@ use super::limits::Budget;
 use super::tree::{MAX_DEPTH, Tree, check_unique};
 use super::{Document, DocumentError, Lines};
 
-/// The settings at the top of the file, and their lines.
+/// Parses the file's top-level settings, and records their lines.
 pub(crate) fn parse(text: &str) -> Result<(Vec<(String, Tree)>, Lines), DocumentError> {
     let mut reader = SettingsReader {
         rest: text,
@@ -27,12 +28,12 @@ struct SettingsReader<'a> {
     line: usize,
     lines: Lines,
     budget: Budget,
-    /// The line of a `/*` that has swallowed the rest of the file.
+    /// The line of a `/*` that is never closed.
     open_comment: Option<usize>,
 }
 
 impl<'a> SettingsReader<'a> {
-    /// Settings up to the sign `end`, or up to the end of the file.
+    /// Reads settings up to the character `end`, or up to the end of the file.
     fn settings(
         &mut self,
         end: Option<char>,
@@ -86,7 +87,8 @@ impl<'a> SettingsReader<'a> {
         }
     }
 
-    /// Adjacent strings are one. An unknown escape keeps its backslash, which regular expressions such as `\d` rely on.
+    /// Reads a string. Adjacent strings are joined. An unknown escape keeps its backslash, which
+    /// regular expressions such as `\d` rely on.
     fn text(&mut self) -> Result<String, DocumentError> {
         let mut bytes = Vec::new();
         while self.accept("\"") {
@@ -122,14 +124,14 @@ impl<'a> SettingsReader<'a> {
         )
     }
 
-    /// Steps over the next sign if it is one of `signs`.
+    /// Consumes the next character if it is one of `signs`.
     fn accept(&mut self, signs: &str) -> bool {
         let found = self.peek().is_some_and(|sign| signs.contains(sign));
         self.take(usize::from(found));
         found
     }
 
-    /// The next sign after blanks and comments.
+    /// The next character after blanks and comments.
     fn peek(&mut self) -> Option<char> {
         loop {
             self.take(self.rest.len() - self.rest.trim_start().len());
@@ -175,7 +177,7 @@ fn bare_value(word: &str) -> Option<Tree> {
     }
 }
 
-/// The file. Its syntax has no NULL: such members are left out.
+/// Writes `document` in libconfig's syntax. The syntax has no NULL, so NULL members are left out.
 pub(crate) fn write(document: &Document) -> String {
     settings(&document.sections(), "")
 }

@@ -1,11 +1,11 @@
-//! The largest document or import. Parsers count as they go, so that a refusal comes before the
-//! memory is spent.
+//! The size limits of a document or import. Parsers count while reading, so that a refusal comes
+//! before the memory is spent.
 
-/// Most rows of all tables together.
+/// The most rows of all tables together.
 pub(crate) const MAX_ROWS: usize = 500_000;
-/// Most values of columns and variables together.
+/// The most values of columns and variables together.
 const MAX_VALUES: usize = 5_000_000;
-/// Most columns of a row, variables of a group, or sections of a file.
+/// The most columns of a row, variables of a group, or sections of a file.
 const MAX_MEMBERS: usize = 10_000;
 
 /// A limit that a source exceeds.
@@ -22,7 +22,7 @@ pub enum Excess {
     Members,
 }
 
-/// What has been read of one source.
+/// Counts the rows and values that have been read from one source.
 #[derive(Default)]
 pub(crate) struct Budget {
     rows: usize,
@@ -39,7 +39,7 @@ impl Budget {
         Ok(())
     }
 
-    /// Counts one more value of a group that has `earlier` ones.
+    /// Counts one more value of a group that already has `earlier` values.
     pub(crate) fn add_value(&mut self, earlier: usize) -> Result<(), Excess> {
         self.values += 1;
         if self.values > MAX_VALUES {

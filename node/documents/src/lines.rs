@@ -1,22 +1,22 @@
-//! Where the sections, rows and variables of a document stand in its file.
+//! The line numbers of a document's sections, rows and variables.
 
 use std::collections::HashMap;
 
 use crate::DocumentError;
 
-/// Line numbers, which the parsers note for errors that are found later.
+/// Line numbers, which the parsers record for errors that are found later.
 #[derive(Debug, Default)]
 pub struct Lines {
-    /// Of sections and variables, by their names in lower case.
+    /// The lines of sections and variables, by lower-case name.
     names: HashMap<String, usize>,
-    /// Of the rows of each section.
+    /// The lines of the rows of each section.
     rows: HashMap<String, Vec<usize>>,
     /// The section that is being read.
     section: String,
 }
 
 impl Lines {
-    /// Notes a name: a section's at `depth` 0, a variable's at 1.
+    /// Records the line of a section at `depth` 0, or of a variable at `depth` 1.
     pub(crate) fn note_name(&mut self, depth: usize, name: &str, line: usize) {
         if depth == 0 {
             self.section = name.to_ascii_lowercase();
@@ -27,7 +27,7 @@ impl Lines {
         }
     }
 
-    /// Notes the next row of the section that is being read.
+    /// Records the line of the current section's next row.
     pub(crate) fn note_row(&mut self, line: usize) {
         let rows = self.rows.entry(self.section.clone()).or_default();
         rows.push(line);
@@ -43,7 +43,7 @@ impl Lines {
         self.rows.get(section)?.get(number - 1).copied()
     }
 
-    /// Puts the line in front of an error that names a row, a table or a variable.
+    /// Adds the line number to an error that names a row, a table or a variable.
     pub fn locate(&self, error: DocumentError) -> DocumentError {
         let line = match &error {
             DocumentError::Shape {

@@ -1,4 +1,5 @@
-//! What is stored of passwords that no server asks for: the hashes that `mysql_users` and `pgsql_users` take.
+//! Hashes the passwords that no server needs in clear, into the forms that `mysql_users` and
+//! `pgsql_users` accept.
 
 use quorumsql_wire::mysql::auth::{StoredPassword, native_hash_text};
 use quorumsql_wire::pgsql::password::StoredPassword as PgsqlPassword;
@@ -7,7 +8,7 @@ use quorumsql_wire::pgsql::scram::Verifier;
 /// PostgreSQL's default (`scram_iterations`).
 const SCRAM_ITERATIONS: u32 = 4096;
 
-/// The hash in place of a clear text in `column` of `table`; `None` = it stays as it is.
+/// The hash that replaces a clear text in `column` of `table`; `None` if the value stays unchanged.
 pub fn stored(table: &str, column: &str, value: &str) -> Option<String> {
     let hash = if table.starts_with("pgsql_") {
         scram
@@ -16,7 +17,7 @@ pub fn stored(table: &str, column: &str, value: &str) -> Option<String> {
     };
     match column {
         "password" => hash(value),
-        // The only secret in there is `additional_password`.
+        // The only secret in `attributes` is `additional_password`.
         "attributes" => {
             let mut attributes: serde_json::Value = serde_json::from_str(value).ok()?;
             let password = attributes.get_mut("additional_password")?;
@@ -27,7 +28,8 @@ pub fn stored(table: &str, column: &str, value: &str) -> Option<String> {
     }
 }
 
-/// ProxySQL has it as `HEX(password)`. What is not that stands for itself, as the hashes that [`stored`] makes do.
+/// Decodes an `additional_password`, which ProxySQL stores as `HEX(password)`. Any other text, such
+/// as a hash from [`stored`], is returned unchanged.
 pub fn additional_password(written: &str) -> String {
     let digit = |byte: u8| char::from(byte).to_digit(16);
     let bytes = written
@@ -40,7 +42,8 @@ pub fn additional_password(written: &str) -> String {
         .unwrap_or_else(|| written.to_owned())
 }
 
-/// Whether [`stored`] can have made `hash` of `value`. SCRAM has a random salt, so hashing again would not tell.
+/// Whether [`stored`] could have turned `value` into `hash`. SCRAM has a random salt, so hashing
+/// again would give a different result.
 pub(crate) fn is_hash_of(table: &str, column: &str, hash: &str, value: &str) -> bool {
     if column == "attributes" {
         let split = |json: &str| {
@@ -66,7 +69,8 @@ pub(crate) fn is_hash_of(table: &str, column: &str, hash: &str, value: &str) -> 
     }
 }
 
-/// `*` and 40 hex digits: every MySQL client can log in against it, with or without TLS.
+/// The `mysql_native_password` hash: `*` and 40 hex digits. Every MySQL client can log in against
+/// this hash, with or without TLS.
 fn native(password: &str) -> Option<String> {
     let StoredPassword::Clear(clear) = StoredPassword::parse(password.as_bytes()) else {
         return None;
@@ -79,7 +83,7 @@ fn scram(password: &str) -> Option<String> {
         return None;
     };
     let mut salt = [0; 16];
-    // Without randomness nothing is hashed; the password stays as it was given.
+    // Without random bytes, the password stays unhashed.
     getrandom::fill(&mut salt).ok()?;
     Some(Verifier::derive(clear.as_bytes(), &salt, SCRAM_ITERATIONS).to_stored())
 }

@@ -1,11 +1,11 @@
-//! Names and words in a file may have any letter case; the tables know one spelling.
+//! Normalizes names and keywords. A file may use any letter case, but the tables have one spelling.
 
 use quorumsql_store::command::Value;
 use quorumsql_store::tables::{ColumnDescription, Schema, TableDescription, VariableKind};
 
 use crate::{Row, VARIABLES, stored};
 
-/// A variable's name, and its value if that is one of a list, as the cluster spells them.
+/// A variable's name in the cluster's spelling, and likewise the value if it is a keyword.
 pub(crate) fn variable(name: String, value: String) -> (String, String) {
     let schema = Schema::newest();
     let found = schema.variable(&name).or_else(|| {
@@ -30,7 +30,7 @@ pub(crate) fn columns(table: Option<&TableDescription>, row: Row) -> Row {
     row.into_iter().map(spell).collect()
 }
 
-/// The word of the column's `CHECK (… IN (…))` that `text` is.
+/// The keyword in the column's `CHECK (… IN (…))` that equals `text`, ignoring case.
 pub(crate) fn word(column: &ColumnDescription, text: &str) -> Option<&'static str> {
     let (_, list) = column.clause.split_once(" IN ('")?;
     let (list, _) = list.split_once("')")?;
@@ -38,8 +38,8 @@ pub(crate) fn word(column: &ColumnDescription, text: &str) -> Option<&'static st
     words.find(|word| word.eq_ignore_ascii_case(text))
 }
 
-/// Keeps the stored spelling of a word that SQL has written in another letter case, so that an
-/// exported document is no change.
+/// Keeps the stored spelling of a keyword that SQL wrote in another letter case, so that applying
+/// an exported document changes nothing.
 pub(crate) fn keep_stored(table: &TableDescription, row: &mut [Value], stored: &[Value]) {
     let is_switch = table.name == VARIABLES
         && stored::text(&row[0])
@@ -56,7 +56,7 @@ pub(crate) fn keep_stored(table: &TableDescription, row: &mut [Value], stored: &
     }
 }
 
-/// `1` for `true` and `0` for `false`, in any letter case; any other text as it is.
+/// `1` for `true` and `0` for `false`, in any letter case. Other text is returned unchanged.
 pub(crate) fn number(text: &str) -> &str {
     match text {
         _ if text.eq_ignore_ascii_case("true") => "1",

@@ -1,4 +1,4 @@
-//! Between documents and rows as the tables store them.
+//! Converts between documents and rows as the tables store them.
 
 use quorumsql_store::command::{Layer, Value};
 use quorumsql_store::revisions::MASK;
@@ -11,13 +11,14 @@ use rusqlite::{Connection, params_from_iter};
 
 use super::{Cell, Document, DocumentError, MEMBERS, Row, VARIABLES, is_node_variable, spelling};
 
-/// What [`complete`] makes of the mask. It is valid JSON, as the check of `attributes` demands.
+/// The value into which [`complete`] turns the mask. The value is valid JSON, as the check of
+/// `attributes` requires.
 pub(super) const KEEP: &str = "\"********\"";
 
 /// All columns, in the order of the table.
 pub type StoredRow = Vec<Value>;
 
-/// In the order of the key.
+/// Reads the rows of `table` in `layer`, ordered by key.
 pub fn rows(
     connection: &Connection,
     table: &TableDescription,
@@ -44,7 +45,8 @@ pub(crate) fn cell(found: ValueRef<'_>) -> Cell {
     text(&Value::from_sql_lossy(found))
 }
 
-/// The blobs of configuration tables are caching_sha2 hashes, which are ASCII.
+/// A value as text. The only blobs in configuration tables are `caching_sha2` hashes, which are
+/// ASCII.
 pub fn text(value: &Value) -> Cell {
     match value {
         Value::Null => None,
@@ -59,7 +61,8 @@ pub(super) fn is_integer(column: &ColumnDescription) -> bool {
     column.kind.contains("INT")
 }
 
-/// What the table would store of `rows`. An empty copy of it supplies types and defaults, and checks values and keys.
+/// The rows as the table would store them. An empty copy of the table supplies types and defaults,
+/// and checks values and keys.
 pub(super) fn complete(
     table: &'static TableDescription,
     rows: &[Row],
@@ -82,10 +85,10 @@ pub(crate) fn scratch(table: &TableDescription) -> rusqlite::Result<Connection> 
     Ok(scratch)
 }
 
-/// Why a table does not take a row.
+/// Why a table refuses a row.
 #[derive(thiserror::Error, Debug)]
 pub(crate) enum RowError {
-    /// Another row has its key.
+    /// Another row has the same key.
     #[error("{0}")]
     Duplicate(String),
     #[error("{0}")]
@@ -109,7 +112,7 @@ pub(crate) fn insert(
     table: &TableDescription,
     row: &Row,
 ) -> Result<(), RowError> {
-    // A number that SQLite gives would depend on the row's position in the file.
+    // Require the key: an id that SQLite assigns would depend on the row's position in the file.
     if row.is_empty()
         || (table.autoincrement && !matches!(row.get(table.primary_key[0]), Some(Some(_))))
     {
@@ -154,7 +157,7 @@ pub(crate) fn insert(
 }
 
 impl Document {
-    /// All of `modules`, with the rows that `read` gives for a table.
+    /// Builds the document of `modules` from the rows that `read` gives for each table.
     pub fn read<E>(
         schema: &'static Schema,
         modules: &[&ModuleDescription],
@@ -190,7 +193,7 @@ impl Document {
         Ok(document)
     }
 
-    /// Drops empty tables, and the variables and columns outside keys that have their default.
+    /// Drops empty tables, and the variables and non-key columns that have their default.
     pub fn drop_defaults(&mut self, schema: &Schema) {
         self.variables.retain(|name, value| {
             schema

@@ -1,4 +1,4 @@
-//! What YAML, JSON and libconfig have in common: values, lists, and groups of named members.
+//! The structure that YAML, JSON and libconfig share: values, lists, and groups of named members.
 
 use std::collections::HashSet;
 
@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 
 use super::{DocumentError, Row};
 
-/// Deepest nesting that parsers follow; a document needs three levels.
+/// The deepest nesting that parsers accept. A document needs three levels.
 pub(super) const MAX_DEPTH: usize = 8;
 
 /// A part of a file.
@@ -21,7 +21,7 @@ pub(crate) enum Tree {
 }
 
 impl Tree {
-    /// A number only if it is written back exactly as `text`.
+    /// A number if the number prints exactly as `text`, and otherwise a text.
     pub(super) fn number_or_text(text: &str) -> Self {
         text.parse()
             .ok()
@@ -29,8 +29,8 @@ impl Tree {
             .map_or_else(|| Self::Text(text.to_owned()), Self::Number)
     }
 
-    /// A group of single values. The error has the member that is wrong, if it is not the whole,
-    /// and what is expected.
+    /// Converts a group of single values into a row. The error holds the wrong member, unless the
+    /// whole value is wrong, and the expected type.
     pub(super) fn into_row(self) -> Result<Row, (Option<String>, &'static str)> {
         let Self::Group(members) = self else {
             return Err((None, "names with values"));
@@ -47,7 +47,7 @@ impl Tree {
     }
 }
 
-/// Refuses a group, beginning at `line`, in which one member would hide another.
+/// Refuses a group, beginning at `line`, that has the same name twice.
 pub(super) fn check_unique(members: &[(String, Tree)], line: usize) -> Result<(), DocumentError> {
     let mut seen = HashSet::new();
     match members

@@ -1,11 +1,11 @@
-//! Variables that are stored and have no effect. A warning is due for a value that asks for
-//! something that will not happen, and for no other.
+//! Variables that are stored but have no effect. Only a value that asks for missing behaviour gets
+//! a warning.
 
 use quorumsql_store::tables::{Schema, VariableDescription, VariableKind};
 
 use crate::{Document, spelling};
 
-/// Whether `value` asks for something that a node does not do.
+/// Whether `value` asks for behaviour that a node lacks.
 pub fn is_unmet(variable: &VariableDescription, value: &str) -> bool {
     !variable.is_effective() && !is_same(variable, value, variable.default)
 }

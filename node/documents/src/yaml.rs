@@ -1,7 +1,7 @@
-//! Documents as YAML, and as JSON, which YAML includes.
+//! Reads and writes documents as YAML, and as JSON, which is a subset of YAML.
 //!
-//! Anchors, aliases, tags and empty values are refused. They are what an unquoted password that begins with `&`, `*`, `!` or `#` looks
-//! like, and the account would be left without one.
+//! Anchors, aliases, tags and empty values are refused. An unquoted password that begins with `&`,
+//! `*`, `!` or `#` looks like one of these, and would leave the account without a password.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -15,8 +15,8 @@ use super::limits::{Budget, Excess};
 use super::tree::{MAX_DEPTH, Tree, check_unique};
 use super::{Document, DocumentError, Lines};
 
-/// Most punctuation marks that the parser may read without yielding a value. It keeps all of a
-/// `[…]` or `{…}` in memory for as long as that could turn out to be a key.
+/// The most punctuation marks that the parser may read without yielding a value. The parser buffers
+/// a whole `[…]` or `{…}` for as long as that could turn out to be a key.
 const MAX_LOOK_AHEAD: usize = 1_000_000;
 
 /// Reads a document in YAML or JSON.
@@ -24,12 +24,12 @@ pub fn parse(text: &str) -> Result<Document, DocumentError> {
     parse_with_lines(text).map(|(document, _)| document)
 }
 
-/// Reads a document, and notes its lines for the errors of a plan.
+/// Reads a document, and records line numbers for the errors of a plan.
 pub fn parse_with_lines(text: &str) -> Result<(Document, Lines), DocumentError> {
     read(text, false)
 }
 
-/// Refuses bytes that were not UTF-8 in a user's file, unless they are in comments.
+/// Refuses bytes that were not UTF-8 in a user's file, except in comments.
 pub fn check_encoding(text: &str) -> Result<(), DocumentError> {
     if text.contains(FOREIGN) {
         read(text, true)?;
@@ -74,7 +74,8 @@ fn read(text: &str, refuses_foreign: bool) -> Result<(Document, Lines), Document
     Ok((document, lines))
 }
 
-/// JSON escapes a character beyond U+FFFF as two halves (`\ud83d\ude00`), which YAML refuses.
+/// Joins surrogate pairs. JSON escapes a character beyond U+FFFF as two halves (`\ud83d\ude00`),
+/// which YAML refuses.
 fn join_surrogates(text: &str) -> Cow<'_, str> {
     let may_have_halves = text.contains("\\ud") || text.contains("\\uD");
     if !may_have_halves || serde_json::from_str::<serde::de::IgnoredAny>(text).is_err() {
@@ -101,8 +102,8 @@ fn join_surrogates(text: &str) -> Cow<'_, str> {
     Cow::Owned(joined + rest)
 }
 
-/// Puts `--- ` before the `{` of a JSON document. No key can stand there, so the parser does not
-/// look ahead to the end of the file.
+/// Puts `--- ` before the `{` of a JSON document. No key can follow that marker, so the parser does
+/// not look ahead to the end of the file.
 fn with_document_start(text: &str) -> impl Iterator<Item = char> {
     let is_preamble =
         |line: &&str| matches!(line.trim(), "" | "---") || line.trim().starts_with('#');
@@ -220,7 +221,8 @@ impl<'a, I: Iterator<Item = char>> YamlReader<'a, I> {
     }
 }
 
-/// One line for each row and variable, so that tools that compare lines show what changed.
+/// Writes a document as YAML, with one line for each row and variable, so that a line diff shows
+/// the changes.
 pub fn write(document: &Document) -> String {
     let sections = document.sections();
     if sections.is_empty() {
@@ -262,7 +264,8 @@ fn inline(tree: &Tree) -> String {
             "{{{}}}",
             members.iter().map(pair).collect::<Vec<_>>().join(", ")
         ),
-        // JSON leaves DEL as it is, and YAML forbids it. It occurs in the salts of caching_sha2 hashes.
+        // Escape DEL, which JSON leaves unescaped and YAML forbids. DEL occurs in the salts of
+        // caching_sha2 hashes.
         other => one_line(&serde_json::to_string(other).expect("all keys are texts")).into_owned(),
     }
 }

@@ -1,4 +1,5 @@
-//! The password of the account `admin`: made by `init`, kept beside the data of the node that ran it, read by `ctl` and `token`.
+//! The password of the account `admin`. `init` creates the password and stores it in the node's
+//! data directory, where `ctl` and `token` read it.
 
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write as _};
@@ -16,12 +17,12 @@ const MAX_FILE_BYTES: usize = 1 << 20;
 /// Bytes of randomness in a password that `init` makes.
 const RANDOM_BYTES: usize = 18;
 
-/// Where a node that ran `init` keeps it.
+/// The file in which a node that ran `init` stores the password.
 pub fn kept_at(data_dir: &Path) -> PathBuf {
     data_dir.join("admin-password")
 }
 
-/// The content of a password file, without the blanks and line ends behind it.
+/// Reads a password file, without trailing blanks and line ends.
 pub fn read(file: &Path) -> anyhow::Result<String> {
     let text = user_file::read(file, MAX_FILE_BYTES)
         .and_then(user_file::require_utf8)
@@ -29,10 +30,10 @@ pub fn read(file: &Path) -> anyhow::Result<String> {
     Ok(text.trim_ascii_end().to_owned())
 }
 
-/// The password that `init` has kept in `data_dir`; `None` on nodes that have joined.
+/// The password that `init` stored in `data_dir`; `None` on nodes that have joined.
 pub fn kept(data_dir: &Path) -> anyhow::Result<Option<String>> {
     let file = kept_at(data_dir);
-    // Not through `read`: every byte that `keep` has written is part of the password.
+    // Do not use `read`, which trims blanks: every byte that `keep` wrote is part of the password.
     match own_file::read_to_string(&file) {
         Ok(text) => Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -40,7 +41,7 @@ pub fn kept(data_dir: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// The password for a new cluster: that of `file`, or a random one.
+/// The password for a new cluster: the content of `file`, or else a random password.
 pub fn choose(file: Option<&Path>) -> anyhow::Result<String> {
     let Some(file) = file else {
         let mut random = [0; RANDOM_BYTES];
@@ -64,7 +65,7 @@ pub fn choose(file: Option<&Path>) -> anyhow::Result<String> {
     Ok(password)
 }
 
-/// Keeps it for `ctl --config` and `token --config`, readable by the node's user alone.
+/// Stores the password for `ctl --config` and `token --config`, readable only by the node's user.
 pub fn keep(data_dir: &Path, password: &str) -> anyhow::Result<()> {
     let target = kept_at(data_dir);
     if let Err(error) = fs::remove_file(&target)
@@ -86,7 +87,8 @@ pub fn keep(data_dir: &Path, password: &str) -> anyhow::Result<()> {
     written.with_context(|| format!("cannot write {}", target.display()))
 }
 
-/// What is wrong with the accounts in force, for the log at start: clusters of earlier builds keep theirs.
+/// A warning for the log if `credentials` has the well-known default password, which clusters from
+/// earlier builds may still use.
 pub fn weakness(credentials: &str) -> Option<&'static str> {
     credentials.split(';').any(|account| account.trim() == "admin:admin").then_some(
         "the admin account has the well-known password `admin`: whoever can connect from this machine, also through a balancer on it, can \

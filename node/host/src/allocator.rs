@@ -1,4 +1,4 @@
-//! jemalloc, its figures and its profiler. The demo is built without it.
+//! jemalloc, with its statistics and its profiler. The demo is built without jemalloc.
 
 pub(crate) use built::stop_profile;
 pub use built::{figures, start_profile};
@@ -15,14 +15,14 @@ mod built {
 
     const IS_PROFILING: &str = "prof.active\0";
 
-    /// Bytes, under jemalloc's names.
+    /// The allocator's statistics in bytes, under jemalloc's names.
     pub fn figures() -> Vec<(&'static str, u64)> {
         let read = |name| {
             Access::<usize>::read(format!("stats.{name}\0").name())
                 .ok()
                 .map(|bytes| (name, bytes as u64))
         };
-        // jemalloc adds them up when it is told to.
+        // jemalloc refreshes its statistics only when the epoch advances.
         let names = epoch::advance().map(|_| {
             [
                 "allocated",
@@ -36,7 +36,7 @@ mod built {
         names.into_iter().flatten().filter_map(read).collect()
     }
 
-    /// From now on, allocations are sampled with their stacks.
+    /// Starts sampling allocations with their stacks.
     pub fn start_profile() -> Result<(), String> {
         IS_PROFILING
             .name()
@@ -44,12 +44,12 @@ mod built {
             .map_err(|_| "the profiler is off: start the node with _RJEM_MALLOC_CONF=prof:true,prof_active:false".into())
     }
 
-    /// Writes the samples that are still allocated to `file`, and takes no more. Blocks.
+    /// Stops sampling, and writes the samples that are still allocated to `file`. Blocks.
     pub(crate) fn stop_profile(file: &Path) -> Result<(), String> {
         if IS_PROFILING.name().update(false) != Ok(true) {
             return Err("no profile is being taken: PROXYSQL MEMPROFILE START begins one".into());
         }
-        // The crate takes only texts that live for ever.
+        // The crate accepts only `'static` strings.
         let name: &'static [u8] = [file.as_os_str().as_bytes(), b"\0"].concat().leak();
         "prof.dump\0"
             .name()
@@ -60,12 +60,12 @@ mod built {
 
 #[cfg(not(feature = "jemalloc"))]
 mod built {
-    /// None, without jemalloc.
+    /// Empty, because this build has no jemalloc.
     pub const fn figures() -> Vec<(&'static str, u64)> {
         Vec::new()
     }
 
-    /// Always an error, without jemalloc.
+    /// Always fails, because this build has no jemalloc.
     pub fn start_profile() -> Result<(), String> {
         Err("this is the demo's build, which has no memory profiler".into())
     }

@@ -1,7 +1,7 @@
-//! The Unix socket in the data directory, through which `ctl` reaches the node of its own host.
+//! The Unix socket in the data directory, through which `ctl` reaches the node on the same host.
 //!
-//! Only root and the node's user can open the socket. They can read the node's tables and keys
-//! anyway, so they need no password, and `ctl` has no secret that it could send to a wrong port.
+//! Only root and the node's user can open the socket. Both can read the node's tables and keys
+//! anyway, so they need no password, and `ctl` holds no secret that could be sent to a wrong port.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -14,7 +14,7 @@ use crate::own_file;
 
 const NAME: &str = "ctl.sock";
 
-/// Where the socket is.
+/// The socket's path.
 pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join(NAME)
 }
@@ -25,7 +25,7 @@ pub fn path(data_dir: &Path) -> PathBuf {
 pub struct Address(File);
 
 impl Address {
-    /// Fails for users who may not read the data directory.
+    /// Opens the data directory. Fails for users who may not read the directory.
     pub fn open(data_dir: &Path) -> io::Result<Self> {
         own_file::open(data_dir).map(Self)
     }
@@ -36,7 +36,8 @@ impl Address {
     }
 }
 
-/// Listens in place of any earlier process. The caller holds the lock of the data directory.
+/// Replaces the socket of any earlier process, and listens. The caller holds the lock of the data
+/// directory.
 pub fn bind(data_dir: &Path) -> io::Result<UnixListener> {
     remove(data_dir);
     let listener = UnixListener::bind(Address::open(data_dir)?.path())?;

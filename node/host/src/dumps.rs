@@ -13,22 +13,24 @@ use rustix::process::{PTracer, getpid, set_ptracer};
 use crate::allocator;
 use crate::process::memory_bytes;
 
-/// What a core file leaves free for the log and `state.db`.
+/// The disk space that a core file must leave free for the Raft log and `state.db`.
 const SPARE_BYTES: u64 = 512 << 20;
 
 /// Only one debugger can trace a process.
 static DUMPING: Mutex<()> = Mutex::new(());
 
-/// The directory. Only the node's account can enter it: a core file has passwords, keys and clients' data.
+/// The directory of dumps. Only the node's account can enter, because a core file holds passwords,
+/// keys and clients' data.
 #[derive(Clone, Debug)]
 pub struct Dumps(PathBuf);
 
-/// What an admin account may call a core file: nothing that a path, gdb or gzip would take for more than a name.
+/// A core file's name from an admin account. The name has no character that a path, gdb or gzip
+/// would interpret.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CoreName(String);
 
 impl CoreName {
-    /// `None` = `name` cannot be used as the name of a dump.
+    /// Checks `name`; `None` if it is not a safe name for a dump.
     pub fn new(name: &str) -> Option<Self> {
         let is_plain = name
             .chars()
@@ -44,7 +46,7 @@ impl Dumps {
         Self(data_dir.join("dumps"))
     }
 
-    /// Has gdb write a core file, for which the process stands still. Blocks.
+    /// Makes gdb write a core file. The whole process is stopped meanwhile. Blocks.
     pub fn core(&self, name: Option<CoreName>, is_compressed: bool) -> Result<PathBuf, String> {
         let _alone = DUMPING
             .try_lock()
@@ -52,14 +54,15 @@ impl Dumps {
         let name = name.map_or_else(|| stamped("core"), |name| name.0);
         let (file, compressed) = (self.place(&name)?, self.place(&format!("{name}.gz"))?);
         self.check_room()?;
-        // gdb keeps the mode of an empty file, and `dumps` may be a link to a place that others can read.
+        // Create the file first with a private mode, which gdb keeps. `dumps` may be a link to a
+        // directory that others can read.
         File::options()
             .write(true)
             .create_new(true)
             .mode(0o600)
             .open(&file)
             .map_err(|error| format!("{}: {error}", file.display()))?;
-        // Where the kernel has Yama, it lets a child trace its parent only if that says so.
+        // With Yama, the kernel lets a child trace its parent only if the parent allows it.
         let _no_yama = set_ptracer(PTracer::ProcessID(getpid()));
         let dumped = self.run(
             "gdb",
@@ -81,7 +84,8 @@ impl Dumps {
         written.inspect_err(|_| drop(fs::remove_file(&file)))
     }
 
-    /// gdb takes a full disk for success, and consensus ends with it.
+    /// Checks the free space first: gdb reports success on a full disk, and a full disk stops
+    /// consensus.
     fn check_room(&self) -> Result<(), String> {
         let disk = rustix::fs::statvfs(&self.0)
             .map_err(|error| format!("{}: {error}", self.0.display()))?;
@@ -100,7 +104,7 @@ impl Dumps {
         Ok(())
     }
 
-    /// Ends the memory profile, and says where it is. Blocks.
+    /// Ends the memory profile, and returns the profile's path. Blocks.
     pub fn memory_profile(&self) -> Result<PathBuf, String> {
         let file = self.place(&stamped("heap"))?;
         allocator::stop_profile(&file).map(|()| file)
@@ -120,7 +124,8 @@ impl Dumps {
         }
     }
 
-    /// The error has what the program said. That goes through a file: nobody would empty a pipe while this process is stopped.
+    /// Runs `program`, whose messages become the error. The messages go through a file, because
+    /// nobody could empty a pipe while this process is stopped.
     fn run(&self, program: &str, arguments: &[&str]) -> Result<(), String> {
         let complaint = || -> io::Result<Option<String>> {
             let (mut errors, mut text) = (tempfile::tempfile_in(&self.0)?, String::new());

@@ -1,8 +1,9 @@
-//! Keeps users' text from beginning a line, steering a terminal or turning text around.
+//! Escapes untrusted text, so that the text cannot start a new line, control a terminal or reverse
+//! the direction of writing.
 
 use std::borrow::Cow;
 
-/// Replaces such characters by the escapes of JSON: `\n` and `\u001b`.
+/// Replaces unsafe characters with JSON escapes, such as `\n` and `\u001b`.
 pub fn one_line(text: &str) -> Cow<'_, str> {
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);

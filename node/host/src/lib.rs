@@ -1,5 +1,5 @@
-//! What a node needs of its machine: the bootstrap file, the process and its stages, logs, the
-//! allocator and the programs that it may start. It knows neither consensus nor the data plane.
+//! The node's interface to its machine: the bootstrap file, the process and its stages, logs, the
+//! allocator and external programs. This crate depends on neither consensus nor the data plane.
 #![forbid(unsafe_code)]
 
 pub mod admin_password;

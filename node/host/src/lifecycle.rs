@@ -1,4 +1,5 @@
-//! What this process is doing with its life: starting, serving, draining. Read by health checks, metrics and gRPC.
+//! The stage of this process, such as starting, serving or draining. Health checks, metrics and
+//! gRPC read the stage.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -14,33 +15,33 @@ pub enum Stage {
     Serving,
     /// An operator has closed the traffic listeners.
     Paused,
-    /// Finishing what runs; load balancers shall go elsewhere.
+    /// Running work finishes, and load balancers should send new clients elsewhere.
     Draining,
-    /// Finishing what runs, while a new process serves on the same ports.
+    /// Running work finishes, while a new process serves on the same ports.
     HandedOver,
-    /// Stopping now.
+    /// The process is about to end.
     Stopping,
 }
 
-/// What an operator can tell a process besides to end.
+/// An operator's command to the process, other than shutdown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProcessCommand {
     /// Close the traffic listeners.
     Pause,
-    /// As `Pause`, and end all sessions.
+    /// Close the traffic listeners, and end all sessions.
     Stop,
-    /// Takes clients again after a pause.
+    /// Accept clients again after a pause.
     Resume,
-    /// The same as `Resume`, but for the words of its refusal.
+    /// Acts like `Resume`, but has a different error message.
     Start,
     /// Hand over to a new process.
     Restart,
 }
 
-/// A command, and where its answer goes.
+/// A command, and the channel for its answer.
 type Order = (ProcessCommand, oneshot::Sender<Result<(), String>>);
 
-/// The stage of this process, for all who ask.
+/// The shared stage of this process, with the requests to change the stage.
 #[derive(Debug)]
 pub struct Lifecycle {
     stage: watch::Sender<Stage>,
@@ -60,7 +61,7 @@ impl Default for Lifecycle {
 }
 
 impl Lifecycle {
-    /// At the start of the process.
+    /// Begins in [`Stage::Starting`].
     pub fn new() -> Self {
         let (orders, inbox) = mpsc::channel(4);
         Self {
@@ -75,12 +76,12 @@ impl Lifecycle {
         }
     }
 
-    /// Where it is.
+    /// The current stage.
     pub fn stage(&self) -> Stage {
         *self.stage.borrow()
     }
 
-    /// Goes on to `stage`; never back, but from a pause.
+    /// Advances to `stage`. The only step back is from `Paused` to `Serving`.
     pub fn enter(&self, stage: Stage) {
         self.stage.send_if_modified(|current| {
             let forward = stage > *current || (*current, stage) == (Stage::Paused, Stage::Serving);
@@ -107,7 +108,7 @@ impl Lifecycle {
         );
     }
 
-    /// Queues `command` at once; the future has its answer.
+    /// Queues `command` at once. The future gives the answer.
     pub fn carry_out(
         &self,
         command: ProcessCommand,
@@ -121,12 +122,12 @@ impl Lifecycle {
         }
     }
 
-    /// The commands, for the one who carries them out.
+    /// Takes the receiver of commands; `None` after the first call.
     pub fn commands(&self) -> Option<mpsc::Receiver<Order>> {
         self.inbox.lock().take()
     }
 
-    /// Asks for an orderly end, as SIGTERM does; asking again hurries it.
+    /// Requests an orderly shutdown, as SIGTERM does. A second request cuts the drain short.
     pub fn request_shutdown(&self) {
         self.shutdown.send_modify(|count| *count += 1);
     }
@@ -143,17 +144,17 @@ impl Lifecycle {
         self.failure.lock().clone()
     }
 
-    /// No wait of the drain is to be longer than `most`.
+    /// Limits each wait of the drain to `most`.
     pub fn cut_waits(&self, most: Duration) {
         *self.longest_wait.lock() = Some(most);
     }
 
-    /// What [`Self::cut_waits`] said.
+    /// The limit given to [`Self::cut_waits`].
     pub fn longest_wait(&self) -> Option<Duration> {
         *self.longest_wait.lock()
     }
 
-    /// Follows the number of requests to stop.
+    /// Subscribes to the number of shutdown requests.
     pub fn shutdown_requests(&self) -> watch::Receiver<u32> {
         self.shutdown.subscribe()
     }
@@ -163,7 +164,7 @@ impl Lifecycle {
         self.started.elapsed().as_secs()
     }
 
-    /// Wall clock of the start, seconds since 1970.
+    /// The start time in seconds since 1970.
     pub fn started_at_seconds(&self) -> u64 {
         self.started_at
             .duration_since(SystemTime::UNIX_EPOCH)

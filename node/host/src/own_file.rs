@@ -1,5 +1,6 @@
-//! Reads what a node or the kernel has written. What a person has written goes through
-//! [`user_file`](crate::user_file); `clippy.toml` makes every reader choose between the two.
+//! Reads files that a node or the kernel has written. Files that a person has written go through
+//! [`user_file`](crate::user_file). `clippy.toml` makes every reader choose between the two
+//! modules.
 #![expect(clippy::disallowed_methods, reason = "no user gives us these files")]
 
 use std::path::Path;
@@ -15,7 +16,7 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     fs::read(path)
 }
 
-/// The whole text of a file, as it is.
+/// The whole text of a file, unchanged.
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     fs::read_to_string(path)
 }

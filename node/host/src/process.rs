@@ -1,4 +1,5 @@
-//! What a process asks of the operating system: threads, descriptors, its pid file, its parent.
+//! The process's use of the operating system: threads, resource limits, the pid file and the parent
+//! process.
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -11,7 +12,7 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 use crate::own_file;
 
-/// Threads of the control plane; workers and consensus have their own.
+/// The threads of the control plane. Workers and consensus have separate threads.
 const CONTROL_THREADS: usize = 2;
 
 /// The runtime of everything but the data plane and consensus.
@@ -23,7 +24,8 @@ pub fn control_runtime() -> anyhow::Result<tokio::runtime::Runtime> {
         .build()?)
 }
 
-/// Raises the soft limit of open files to the hard one: every client and every server connection takes one.
+/// Raises the soft limit on open files to the hard limit, because every client and server
+/// connection uses a descriptor.
 pub fn raise_descriptor_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -32,14 +34,14 @@ pub fn raise_descriptor_limit() {
     }
 }
 
-/// SIGTERM when the process that started this one ends, however it ends.
+/// Makes this process receive SIGTERM when its parent ends, for any reason.
 pub fn stop_with_parent() -> anyhow::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::TERM))
         .context("cannot follow the parent process")
 }
 
-/// Makes allocations beyond `bytes` fail. The process then ends without a core file, and it is the first to be killed when the machine
-/// runs out of memory.
+/// Makes allocations beyond `bytes` fail, which ends the process without a core file. Also makes
+/// this process the first to be killed when the machine runs out of memory.
 pub fn limit_memory(bytes: u64) -> anyhow::Result<()> {
     for (resource, limit) in [(Resource::Data, bytes), (Resource::Core, 0)] {
         let limit = Some(
@@ -60,7 +62,7 @@ pub fn limit_memory(bytes: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The most files that this process may have open; `None` = any number.
+/// The most files that this process may have open; `None` if unlimited.
 pub fn descriptor_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
@@ -71,7 +73,7 @@ pub fn cpu_time() -> std::time::Duration {
     time.try_into().unwrap_or_default()
 }
 
-/// A line of `/proc/self/status`, such as `VmRSS`.
+/// A size from `/proc/self/status`, such as `VmRSS`, in bytes.
 pub fn memory_bytes(key: &str) -> Option<u64> {
     let status = own_file::read_to_string("/proc/self/status").ok()?;
     let kibibytes: u64 = status
@@ -86,13 +88,14 @@ pub fn memory_bytes(key: &str) -> Option<u64> {
 
 static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 
-/// Makes [`own_program`] start `binary`. It is for unit tests, whose own program has no hidden
+/// Makes [`own_program`] start `binary`. Unit tests need this, because a test binary has no hidden
 /// commands.
 pub fn set_own_program(binary: PathBuf) {
     PROGRAM.get_or_init(|| binary);
 }
 
-/// Starts this program once more, even if its file has been replaced, for one of its hidden commands.
+/// A command that runs this binary with the hidden command `verb`, even if the binary's file has
+/// been replaced.
 pub fn own_program(verb: &str) -> Command {
     let own = Path::new("/proc/self/exe");
     let mut command = Command::new(PROGRAM.get().map_or(own, PathBuf::as_path));
@@ -100,7 +103,7 @@ pub fn own_program(verb: &str) -> Command {
     command
 }
 
-/// A file with this process's id, removed at the end if it is still ours.
+/// A file with this process's id. The file is removed on drop if it still holds that id.
 pub struct PidFile(PathBuf);
 
 impl PidFile {
@@ -110,7 +113,7 @@ impl PidFile {
         file.renew().map(|()| file)
     }
 
-    /// Puts this process's id into it, whatever another one has done to it.
+    /// Writes this process's id again, in case another process has changed or removed the file.
     pub fn renew(&self) -> anyhow::Result<()> {
         fs::write(&self.0, format!("{}\n", std::process::id()))
             .with_context(|| format!("cannot write {}", self.0.display()))

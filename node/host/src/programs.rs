@@ -1,4 +1,5 @@
-//! Starts programs that the configuration names, but only those below `[node] programs_dir`: an admin account is not a shell account.
+//! Starts programs that the configuration names, but only below `[node] programs_dir`, because an
+//! admin account must not give shell access.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,9 +14,9 @@ use tokio::signal::unix::SignalKind;
 
 use crate::process;
 
-/// Between SIGTERM and SIGKILL.
+/// The time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(1);
-/// Of each of the two outputs of [`Programs::run`].
+/// The limit on each of the two outputs of [`Programs::run`].
 const MAX_OUTPUT_MIB: u64 = 1;
 
 /// `[node] programs_dir`; empty = nothing may be started.
@@ -39,13 +40,13 @@ pub enum ProgramError {
 /// Why a run has no output.
 #[derive(thiserror::Error, Debug)]
 pub enum RunError {
-    /// It could not be started or read.
+    /// The program could not be started, or its output could not be read.
     #[error("the program was not run: {0}")]
     Start(#[from] ProgramError),
-    /// It was stopped after this time.
+    /// The program was stopped after this time.
     #[error("the program was stopped after {} ms", .0.as_millis())]
     TooSlow(Duration),
-    /// It was stopped for its output.
+    /// The program was stopped because its output exceeded the limit.
     #[error("the program was stopped, because it wrote more than {MAX_OUTPUT_MIB} MiB")]
     TooMuchOutput,
 }
@@ -62,12 +63,13 @@ impl Programs {
         Ok(file)
     }
 
-    /// Starts it in the directory, with an empty environment and in a process group of its own. Its output goes where this node's goes.
+    /// Starts the program `name` in the directory, with an empty environment and a separate process
+    /// group. The program inherits this node's standard output and error.
     pub fn start(&self, name: &Path, arguments: &[String]) -> Result<Program, ProgramError> {
         self.start_with(name, arguments, Stdio::inherit)
     }
 
-    /// Runs it in the same way to its end, and returns what it has written.
+    /// Runs a program like [`Self::start`], but waits for the end and returns the output.
     pub async fn run(
         &self,
         name: &Path,
@@ -136,7 +138,8 @@ async fn read_output(pipe: Option<impl AsyncRead + Unpin>) -> Result<Vec<u8>, Ru
     Ok(bytes)
 }
 
-/// `path` without links and `..`, if that is a file below `directory`. The answer does not tell which files exist elsewhere.
+/// Resolves links and `..` in `path`, and returns the result if it is a file below `directory`. The
+/// answer does not reveal which files exist elsewhere.
 pub fn file_below(directory: &Path, path: &Path) -> Option<PathBuf> {
     let directory = directory.canonicalize().ok()?;
     path.canonicalize()
@@ -144,27 +147,30 @@ pub fn file_below(directory: &Path, path: &Path) -> Option<PathBuf> {
         .filter(|file| file.starts_with(directory) && file.is_file())
 }
 
-/// A started program. If it still runs when this is dropped or this process is killed, its process group is killed.
+/// A started program. If the program still runs when this value is dropped or the node is killed,
+/// the program's process group is killed.
 pub struct Program {
     child: Child,
-    /// Runs [`guard`]. It is never waited for, so its id, which is that of the group, cannot become another process's.
+    /// The process that runs [`guard`]. The process is never waited for, so its id, which is also
+    /// the group's id, cannot be reused.
     guard: Child,
     group: Pid,
 }
 
 impl Program {
-    /// Waits for its end.
+    /// Waits for the program to end.
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
         self.child.wait().await
     }
 
-    /// Asks it to end, and kills it if it does not.
+    /// Sends SIGTERM, and SIGKILL if the program does not end in time.
     pub async fn stop(mut self) {
         self.signal(Signal::TERM);
         let _ended = tokio::time::timeout(GRACE, self.wait()).await;
     }
 
-    /// What a program that has ended left running on purpose is left alone.
+    /// Signals the process group, unless the program has ended: processes that an ended program
+    /// left running on purpose are left alone.
     fn signal(&self, signal: Signal) {
         if self.child.id().is_some() {
             let _already_gone = kill_process_group(self.group, signal);
@@ -175,13 +181,14 @@ impl Program {
 impl Drop for Program {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
-        // Before its pipe is closed.
+        // Kill the guard before its pipe closes, or the guard would kill the group.
         let _already_gone = self.guard.start_kill();
     }
 }
 
-/// `quorumsql guard-program`: kills its process group when its input ends, which it does however the node ends. Otherwise a program
-/// would outlive kill -9 of its node, and run beside that of the next leader.
+/// `quorumsql guard-program`: kills its process group when standard input closes, which happens
+/// however the node ends. Otherwise a program would outlive a kill -9 of its node, and run beside
+/// the next leader's program.
 pub fn guard() -> anyhow::Result<()> {
     tokio::runtime::Builder::new_current_thread()
         .enable_io()

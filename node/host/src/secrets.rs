@@ -1,5 +1,5 @@
-//! Reads the secrets that the configuration only refers to: `env:NAME`, `file:/path`, and what a
-//! program prints. No error quotes what was read.
+//! Reads the secrets that the configuration only refers to: `env:NAME`, `file:/path`, and a
+//! program's output. No error quotes the text that was read.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -22,9 +22,9 @@ const MAX_BYTES: usize = 16 << 10;
 const MAX_TEXT_BYTES: usize = 1 << 20;
 /// The time limit of a program.
 const RUN_LIMIT: Duration = Duration::from_secs(10);
-/// An expiry below this number, which as a Unix time is in 2001, counts seconds from now.
+/// An expiry below this number counts seconds from now. As a Unix time, the number is in 2001.
 const MIN_UNIX_TIME: u64 = 1_000_000_000;
-/// A later expiry is taken for this one.
+/// Longer lifetimes are cut to this length.
 const MAX_LIFETIME: Duration = Duration::from_secs(366 * 86_400);
 
 /// Why a reference gives no secret.
@@ -48,7 +48,7 @@ pub enum SecretError {
     /// There is nothing but white space.
     #[error("it is empty")]
     Empty,
-    /// There is more than a secret.
+    /// The text has more than one line, or is too long.
     #[error("it must be one line of up to {MAX_BYTES} bytes")]
     NotOneLine,
     /// The program did not run to its end.
@@ -60,7 +60,7 @@ pub enum SecretError {
     /// The program's second line is no time.
     #[error("the program's second line must be the expiry: seconds, or a time as in RFC 3339")]
     Expiry,
-    /// The program's password is of no use.
+    /// The program's password has expired.
     #[error("the program's password has already expired")]
     Expired,
 }
@@ -79,7 +79,7 @@ pub struct SecretReader {
 }
 
 impl SecretReader {
-    /// The secret that `reference` refers to. Blocks.
+    /// Reads the secret that `reference` refers to. Blocks.
     pub fn read(&self, reference: &str) -> Result<String, SecretError> {
         let text = match reference.split_once(':') {
             Some(("env", name)) => std::env::var(name).map_err(|_| SecretError::NoVariable)?,
@@ -92,7 +92,7 @@ impl SecretReader {
         }
     }
 
-    /// Like [`Self::read`], for a column in which any other text is the secret itself.
+    /// Like [`Self::read`], but a text that is not a reference is returned as the secret.
     pub fn read_if_reference(&self, stored: &str) -> Result<String, SecretError> {
         match self.read(stored) {
             Err(SecretError::Form) => Ok(stored.into()),
@@ -100,7 +100,8 @@ impl SecretReader {
         }
     }
 
-    /// Judges the file that was opened, since its path may lead elsewhere by now.
+    /// Reads a secret from a file. The checks apply to the opened file, because the path may have
+    /// changed meanwhile.
     fn read_file(&self, path: &Path) -> Result<String, SecretError> {
         // Opening a device may have effects, and opening a pipe waits without `NONBLOCK`.
         if !path.metadata()?.is_file() {
@@ -114,7 +115,8 @@ impl SecretReader {
         if !metadata.is_file() {
             return Err(SecretError::NotRegular);
         }
-        // The path counts too, because a link in the data directory may lead to the node's keys.
+        // Also check the given path, because a link in the data directory may lead to the node's
+        // keys.
         let is_own = is_below(&real, &data_dir)
             || is_below(path, &data_dir)
             || metadata.nlink() > 1 && has_link_to(&self.data_dir, &metadata);
@@ -162,8 +164,9 @@ fn first_lines(text: &str) -> Result<(&str, Option<&str>), SecretError> {
     }
 }
 
-/// Runs a program that prints a password and, in a second line, perhaps its expiry. Returns the
-/// password and the time that it has left. Standard error is dropped, as it may show the password.
+/// Runs a program that prints a password and, optionally, an expiry on a second line. Returns the
+/// password and its remaining lifetime. Standard error is dropped, because it may show the
+/// password.
 pub async fn run_program(
     programs: &Programs,
     name: &str,
@@ -196,7 +199,7 @@ fn lifetime(expiry: &str, now: Duration) -> Result<Duration, SecretError> {
     Ok(left.min(MAX_LIFETIME))
 }
 
-/// Parses a time of RFC 3339, which is also TOML's.
+/// Parses an RFC 3339 time with TOML's parser, as TOML uses the same format.
 fn unix_time(text: &str) -> Option<u64> {
     let parsed: Datetime = text.parse().ok()?;
     let (date, time) = parsed.date.zip(parsed.time)?;

@@ -1,4 +1,4 @@
-//! What the node tells systemd, as sd_notify(3) does. Without `NOTIFY_SOCKET` it tells nobody.
+//! Sends notifications to systemd, as sd_notify(3) does. Without `NOTIFY_SOCKET`, nothing is sent.
 
 use std::env;
 use std::ffi::OsStr;
@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-/// Time that systemd gets to make room for a message.
+/// How long a send waits for room in systemd's queue.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A message to systemd.
@@ -20,14 +20,14 @@ pub enum Notice<'a> {
     Ready,
     /// The node does not hang.
     Alive,
-    /// This process serves from now on.
+    /// The process with this id serves from now on.
     MainProcess(u32),
-    /// The node drains, and has ended after at most this time.
+    /// The node drains, and will end within this time.
     Stopping(Duration),
 }
 
 impl Notice<'_> {
-    /// Sends it; a failure is logged.
+    /// Sends the notice. A failure is logged.
     pub fn send(self) {
         if let Some(socket) = env::var_os("NOTIFY_SOCKET")
             && let Err(error) = send_to(&socket, &self.text())
@@ -51,7 +51,8 @@ impl Notice<'_> {
     }
 }
 
-/// The unit's `WatchdogSec`. `WATCHDOG_PID` is not looked at: after a restart it still names the first process.
+/// The unit's `WatchdogSec`. `WATCHDOG_PID` is ignored, because it still names the first process
+/// after a restart.
 pub fn watchdog_timeout() -> Option<Duration> {
     let micros = env::var("WATCHDOG_USEC").ok()?.parse().ok()?;
     (micros > 0).then(|| Duration::from_micros(micros))

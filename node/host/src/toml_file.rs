@@ -1,11 +1,12 @@
-//! TOML as people write it: in any letter case, and with comments in any encoding.
+//! Makes hand-written TOML parseable: names and booleans in any letter case, and comments in any
+//! encoding.
 
 use crate::user_file::{FOREIGN, FileError};
 
-/// Largest TOML file.
+/// The largest TOML file, in bytes.
 pub const MAX_BYTES: usize = 1 << 20;
 
-/// Rewrites `key = True` as TOML demands it. Lines and columns stay where they are.
+/// Rewrites `key = True` in lower case, as TOML requires. Line and column numbers do not change.
 pub fn lower_booleans(text: &str) -> String {
     map_lines(text, |line| {
         let Some((key, value)) = assignment(line) else {
@@ -30,7 +31,7 @@ pub fn lower_names(text: &str) -> String {
     })
 }
 
-/// Refuses bytes that are not UTF-8 outside comments. `table` is what `text` parses to.
+/// Refuses bytes that are not UTF-8 outside comments. `table` is the parsed `text`.
 pub fn check_encoding(text: &str, table: &toml::Table) -> Result<(), FileError> {
     if !text.contains(FOREIGN) || !table.to_string().contains(FOREIGN) {
         return Ok(());
@@ -64,14 +65,14 @@ pub(crate) fn section(line: &str) -> Option<&str> {
     Some(name.trim())
 }
 
-/// What stands before and behind the `=` of a key without quotes.
+/// Splits a line at the `=` after an unquoted key.
 fn assignment(line: &str) -> Option<(&str, &str)> {
     let is_bare = |sign: char| sign.is_ascii_alphanumeric() || "_-. \t".contains(sign);
     line.split_once('=')
         .filter(|(key, _)| key.chars().all(is_bare))
 }
 
-/// Changes the lines that do not continue a string.
+/// Applies `change` to each line, except comments and the continuation lines of strings.
 fn map_lines(text: &str, change: impl Fn(&str) -> String) -> String {
     let mut in_string = false;
     let map = |line: &str| {

@@ -1,5 +1,5 @@
-//! Reads the files that people write, as their editors save them. Every reader of such a file
-//! starts here, so that all accept the same forms and none reads without a limit.
+//! Reads hand-written files in the forms in which editors save them. Every reader of such a file
+//! uses this module, so that all readers accept the same forms and have a size limit.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -10,8 +10,8 @@ use crate::own_file::open;
 pub const MAX_PEM_BYTES: usize = 16 << 20;
 const MAX_SECRET_BYTES: usize = 1 << 20;
 
-/// Stands for bytes that are not UTF-8. A parser skips it with a comment, and refuses it elsewhere
-/// with [`NOT_UTF8`]. Unicode reserves this code point for a program's internal use.
+/// Stands for bytes that are not UTF-8. A parser skips this character in a comment, and refuses it
+/// elsewhere with [`NOT_UTF8`]. Unicode reserves the code point for a program's internal use.
 pub const FOREIGN: char = '\u{fdd0}';
 
 /// The cause to give for a [`FOREIGN`] outside a comment.
@@ -23,7 +23,7 @@ pub enum FileError {
     /// The operating system's reason.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It has more bytes than this limit.
+    /// The file has more bytes than this limit.
     #[error("it is larger than {} MiB", .0 >> 20)]
     TooLarge(usize),
     /// This line has a NUL byte.
@@ -34,17 +34,18 @@ pub enum FileError {
     Encoding(usize),
 }
 
-/// Reads a file of at most `limit` bytes, a whole number of MiB, as it is.
+/// Reads a file's bytes unchanged. `limit` must be a whole number of MiB.
 pub fn read_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, FileError> {
     take(open(path)?, limit)
 }
 
-/// Reads a file as text: without a byte order mark, with LF line ends, and with [`FOREIGN`].
+/// Reads a file as text: without a byte order mark, with LF line ends, and with [`FOREIGN`] for
+/// invalid bytes.
 pub fn read(path: &Path, limit: usize) -> Result<String, FileError> {
     read_from(open(path)?, limit)
 }
 
-/// Reads a password, a token or an API key, without the line ends around it.
+/// Reads a password, a token or an API key, without surrounding line ends.
 pub fn read_secret(path: &Path) -> Result<String, FileError> {
     let text = require_utf8(read(path, MAX_SECRET_BYTES)?)?;
     Ok(text.trim_matches(['\r', '\n']).to_owned())
@@ -55,8 +56,9 @@ pub fn read_pem(path: &Path) -> Result<String, FileError> {
     read_bytes(path, MAX_PEM_BYTES).map(plain_pem)
 }
 
-/// A bundle made with `cat` has a byte order mark before each of its parts, and pasted text may be
-/// indented. Either would hide a certificate from the parser.
+/// Removes byte order marks and indentation, either of which would hide a certificate from the
+/// parser. A bundle made with `cat` can have a mark before each part, and pasted text may be
+/// indented.
 fn plain_pem(bytes: Vec<u8>) -> String {
     let text = unify_line_ends(decode(bytes)).replace('\u{feff}', "\n");
     text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
@@ -123,7 +125,8 @@ fn mark_foreign(bytes: &[u8]) -> String {
     text
 }
 
-/// A lone CR stays in a file that has LFs: there it may be part of a password hash.
+/// Converts line ends to LF. A lone CR stays in a file that has LFs, because that CR may be part of
+/// a password hash.
 fn unify_line_ends(text: String) -> String {
     match (text.contains('\r'), text.contains('\n')) {
         (false, _) => text,

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-/// Time for the login and the statements on one server.
+/// The time limit for the login and the statements on one server.
 const CHECK_TIME: Duration = Duration::from_secs(10);
 
 /// Adds the service to `routes`.
@@ -31,7 +31,7 @@ pub(super) fn add_to(routes: Routes, dataplane: &DataPlane) -> Routes {
 
 struct Service {
     dataplane: DataPlane,
-    /// Started by the first call.
+    /// The thread for the checks, started by the first call.
     thread: Mutex<Option<Prober>>,
 }
 
@@ -86,7 +86,8 @@ impl Service {
         Ok(receiver)
     }
 
-    /// The online servers of the target's hostgroup. Without any, all: a shunned one may answer.
+    /// The online servers of the target's hostgroup. If none is online, returns all servers,
+    /// because a shunned server may still answer.
     fn servers(&self, target: &Target) -> Vec<ProbedServer> {
         let placement = self.dataplane.placement();
         let all = placement.servers(target.protocol).iter();
@@ -103,8 +104,9 @@ impl Service {
     }
 }
 
-/// Runs `init_connect`, which may choose the role. Then the server is made to lex as the read-only
-/// check does, and to give up on a locked table, behind which checks would pile up.
+/// The statements that prepare a MySQL session. `init_connect` comes first, because it may choose
+/// the role. The other statements make the server lex as the read-only check does, and give up on a
+/// locked table, behind which checks would pile up.
 fn mysql_setup(setup: Option<&ConnectionSetup>, schema: &str) -> Vec<String> {
     let init_connect = lexer::statements(setup.map_or("", |setup| &setup.statements));
     let own = [
@@ -117,7 +119,7 @@ fn mysql_setup(setup: Option<&ConnectionSetup>, schema: &str) -> Vec<String> {
     statements.chain(schema).collect()
 }
 
-/// As [`mysql_setup`], for PostgreSQL.
+/// The PostgreSQL counterpart of [`mysql_setup`].
 fn pgsql_setup(setup: Option<&ConnectionSetup>) -> Vec<String> {
     const LEXING: &str = "SET client_encoding = 'UTF8'; SET standard_conforming_strings = on";
     let mut statements = Vec::new();
@@ -135,7 +137,7 @@ fn pgsql_setup(setup: Option<&ConnectionSetup>) -> Vec<String> {
     statements
 }
 
-/// Returns `None` if the server does not answer.
+/// Runs `statements` on `server`; `None` if the server does not answer.
 async fn run(
     connector: &ProbeConnector,
     server: &ProbedServer,

@@ -12,7 +12,7 @@ use quorumsql_host::telemetry::Telemetry;
 use super::service::{NODE_SOCKET, WORKER_SOCKET};
 use crate::handover::channel::Channel;
 
-/// How much less of the processors it gets than its node.
+/// The nice value that lowers the worker's CPU priority below the node's.
 const NICENESS: i32 = 10;
 
 /// What a node tells its worker on the command line.
@@ -37,10 +37,11 @@ pub(super) fn socket_path(name: &str) -> String {
 
 /// Serves until the node ends.
 pub(crate) fn run(args: &WorkerArgs) -> anyhow::Result<()> {
-    // Before there are threads: each has a priority of its own, and inherits it.
+    // Lower the priority before threads start: each thread has its own priority, inherited at its
+    // start.
     rustix::process::nice(NICENESS).context("cannot lower the priority")?;
     process::limit_memory(args.memory_mb << 20)?;
-    // The node reads these lines, and writes them into its own log.
+    // The node reads these lines and copies them into its own log.
     let log = LogSection {
         level: args.log_level.clone(),
         format: LogFormat::Json,
@@ -65,8 +66,9 @@ pub(crate) fn run(args: &WorkerArgs) -> anyhow::Result<()> {
     served
 }
 
-/// Ends the process when the node's end of the standard input is closed, whatever the other threads
-/// do. A parent-death signal would also come when only the thread that started this process ends.
+/// Ends the process when the node closes its end of standard input, whatever the other threads are
+/// doing. A parent-death signal would not do: it also fires when only the thread that started this
+/// process ends.
 fn end_with_node() -> anyhow::Result<()> {
     rustix::io::ioctl_fionbio(std::io::stdin(), false)?;
     std::thread::Builder::new()

@@ -1,4 +1,5 @@
-//! Brings questions to workers: to this node's by its socket, to another's through that member.
+//! Delivers questions to workers: to this node's worker through its socket, and to another node's
+//! worker through that member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +17,12 @@ use tonic::{Code, Status};
 /// How long the list of members waits for the leader's confirmation.
 const CONFIRM_TIME: Duration = Duration::from_secs(2);
 
-/// This node's way to all workers.
+/// This node's connection to the workers of all nodes.
 pub(crate) struct Link {
     consensus: Consensus,
     /// The connection to this node's worker, or why there is none.
     own: Mutex<Result<Channel, String>>,
-    /// When and how this node's worker last ended by itself.
+    /// When and how this node's worker last ended unexpectedly.
     last_end: Mutex<String>,
 }
 
@@ -53,7 +54,7 @@ impl Link {
         let mut worker = WorkerClient::new(channel).max_decoding_message_size(MAX_BYTES);
         match worker.ask(question).await {
             Ok(answer) => Ok(answer.into_inner().body),
-            // An error that the worker has sent has no cause.
+            // Only a transport error has a source; an error from the worker has none.
             Err(status) if std::error::Error::source(&status).is_some() => {
                 Err(Status::unavailable("ai-worker does not answer"))
             }
@@ -96,7 +97,7 @@ impl Link {
         }
     }
 
-    /// The ids of the other members: the leader, then those that were heard last.
+    /// The ids of the other members: the leader first, then the most recently heard.
     pub(super) async fn others(&self, confirmed: bool) -> Result<Vec<u64>, Status> {
         if confirmed {
             let mark = self

@@ -1,14 +1,17 @@
-//! The node's side of the MCP server and of retrieval, which run in the child process `quorumsql ai-worker`.
+//! The node's side of the MCP server and of retrieval, which run in the child process
+//! `quorumsql ai-worker`.
 //!
 //! ```text
 //! runtime ─► supervisor ─┬─► port (6071, lent) ─► process ─► child ─► quorumsql_ai::run
 //!                        ├─► targets ─► private listeners of the data plane ◄── SQL ──┤
 //!                        └─► service: configuration, admin reads, reports ◄── gRPC ───┘
 //! ```
-//! `feeds` carries what the workers of all nodes share, and `link` their questions to each other.
-//! `retrieval` brings them the calls of operators.
 //!
-//! While `mcp-enabled` and `genai-rag_enabled` are off there is no process, no socket and no timer.
+//! `feeds` carries the data that the workers of all nodes share, and `link` carries the workers'
+//! questions to each other. `retrieval` passes the calls of operators to the workers.
+//!
+//! While `mcp-enabled` and `genai-rag_enabled` are off, there is no process, no socket and no
+//! timer.
 
 mod access;
 mod binlog;
@@ -39,7 +42,7 @@ pub(crate) use self::nearest::WorkerIndex;
 pub(crate) use self::retrieval::Retrieval;
 pub(crate) use self::supervisor::{Parts, Supervisor};
 
-/// The checks of a LOAD, with those of MCP and of the module RAG by the worker's own code.
+/// Runs the checks of a LOAD, and checks the MCP and RAG tables with the worker's own code.
 pub(crate) struct NodeValidator;
 
 impl Validator for NodeValidator {
@@ -75,15 +78,15 @@ pub(crate) fn check_rules(tables: &[TableRows]) -> Result<(), String> {
     rules::check(&mcp::rules(tables)?).map_err(|why| format!("mcp_query_rules {why}"))
 }
 
-/// Checks the users' claims and the curated tools, as far as they are among `tables`.
-/// Only a LOAD does so: the worker leaves out what it cannot parse, which admits nobody.
+/// Checks the users' claims and the curated tools among `tables`. Only a LOAD runs this check: the
+/// worker skips a row that it cannot parse, so that row admits nobody.
 fn check_access(tables: &[TableRows]) -> Result<(), String> {
     oauth::check_claims(&mcp::users(tables)?)?;
     let targets = mcp::targets(tables)?.into_iter().map(|one| one.public);
     curated::check(&mcp::tools(tables)?, &targets.collect::<Vec<_>>())
 }
 
-/// What the worker is told of the committed rows.
+/// Converts the committed rows into the worker's configuration.
 fn config_of(mcp: &Mcp) -> ai::Config {
     ai::Config {
         settings: Some(mcp.settings.of_worker.clone()),
@@ -96,7 +99,7 @@ fn config_of(mcp: &Mcp) -> ai::Config {
     }
 }
 
-/// EXPLAIN MCP RULES. It needs no worker.
+/// Answers EXPLAIN MCP RULES without a worker.
 pub(crate) fn explain_rules(
     mcp: &Mcp,
     question: &ai::RuleQuestion,
@@ -104,7 +107,7 @@ pub(crate) fn explain_rules(
     rules::explain(&config_of(mcp), question)
 }
 
-/// What a LOAD of `modules` that is in force now should warn of.
+/// The MCP and retrieval warnings for a LOAD of `modules` that has just taken effect.
 pub(crate) fn load_warnings(
     modules: &[String],
     mcp: &Mcp,

@@ -1,4 +1,4 @@
-//! The data plane's index for `DISTANCE()`: this node's worker.
+//! Answers the data plane's `DISTANCE()` searches by asking this node's worker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use tonic::Code;
 
 use super::Link;
 
-/// Questions at once. Each keeps a server connection waiting, so a worker that hangs must not
-/// gather many.
+/// The most concurrent questions. Each question keeps a server connection waiting, so a hung worker
+/// must not collect many.
 const MAX_QUESTIONS: usize = 64;
 
 pub(crate) struct WorkerIndex {
     link: Arc<Link>,
     runtime: Arc<Runtime>,
-    /// The data plane's threads have no tokio runtime.
+    /// The control plane's runtime, because the data plane's threads have no tokio runtime.
     control: Handle,
     places: Arc<Semaphore>,
 }
@@ -87,7 +87,7 @@ impl VectorIndex for WorkerIndex {
     ) -> Reply<Option<IndexedColumn>> {
         let mcp = Arc::clone(&self.runtime.effective().committed.mcp);
         let is_named = |one: &ai::VectorColumn| one.schemaname == schema && one.tablename == table;
-        // Other tables do not depend on the worker.
+        // Statements on other tables must not depend on the worker.
         if !mcp.rag.vector_columns.iter().any(is_named) {
             return future::ok(None).boxed();
         }

@@ -1,5 +1,5 @@
-//! The MCP listeners. The node owns them, so clients wait in the kernel while a worker or the node
-//! restarts.
+//! The MCP listeners. The node owns the sockets, so clients wait in the kernel while a worker or
+//! the node restarts.
 
 use std::net::{TcpListener, ToSocketAddrs as _};
 use std::os::fd::OwnedFd;
@@ -18,7 +18,7 @@ pub(super) fn addresses(list: &str, settings: &McpSettings) -> Vec<String> {
     all
 }
 
-/// Makes `sockets` listen on `addresses` and nowhere else. After an error none is left.
+/// Makes `sockets` listen on `addresses` and nowhere else. An error closes all sockets.
 pub(super) fn listen(
     sockets: &LentSockets,
     addresses: &[String],
@@ -51,7 +51,7 @@ fn is_loopback(address: &str) -> std::io::Result<bool> {
 
 fn bind(address: &str) -> std::io::Result<OwnedFd> {
     let listener = TcpListener::bind(address)?;
-    // As long a queue as the system allows.
+    // Use the longest backlog that the system allows.
     rustix::net::listen(&listener, i32::MAX)?;
     listener.set_nonblocking(true)?;
     Ok(listener.into())

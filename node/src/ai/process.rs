@@ -1,4 +1,4 @@
-//! The worker's process, as its node sees it.
+//! Starts and watches the worker's process, and relays its log.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::handover::channel::Channel;
 
-/// Longer lines of its log are split.
+/// Longer lines of the worker's log are split.
 const MAX_LINE_BYTES: u64 = 8 << 10;
 /// The variables of the node's environment that the worker gets.
 const INHERITED: [&str; 5] = [
@@ -23,14 +23,14 @@ const INHERITED: [&str; 5] = [
     "SSL_CERT_FILE",
     "TMPDIR",
 ];
-/// How long the rest of its log may take after its end.
+/// How long to wait for the rest of the log after the worker has ended.
 const LAST_WORDS_TIME: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// The end of a worker that has run for so long is no sign of a loop.
+/// A worker that ran at least this long is not in a crash loop.
 const STABLE: Duration = Duration::from_secs(10);
 
-/// What only a new process can change.
+/// The settings that only a new process can change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Launch {
     pub(super) addresses: Vec<String>,
@@ -38,19 +38,19 @@ pub(super) struct Launch {
     pub(super) memory_mb: u64,
 }
 
-/// A running worker. Dropping it kills it.
+/// A running worker, which is killed on drop.
 pub(super) struct Process {
     pub(super) launch: Launch,
     pub(super) started: Instant,
     child: Child,
-    /// Whether its log has told of a failed allocation. Closed at the end of the log.
+    /// Whether the worker has logged a failed allocation. The channel closes at the end of the log.
     lacked_memory: watch::Receiver<bool>,
-    /// The worker ends when this is closed, also by the node's death.
+    /// The worker ends when this channel closes, which the node's death also causes.
     _channel: Channel,
 }
 
 impl Process {
-    /// Starts a worker in `directory` and lends it `listeners`.
+    /// Starts a worker in `directory`, and passes `listeners` to the worker.
     pub(super) fn start(
         launch: Launch,
         directory: &Path,
@@ -65,15 +65,16 @@ impl Process {
             .arg(format!("--memory-mb={}", launch.memory_mb))
             .arg(format!("--log-level={log_level}"))
             .current_dir(directory)
-            // The passwords of `env:NAME` are not for the worker.
+            // The worker must not see the passwords behind `env:NAME`.
             .env_clear()
             .envs(std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|one| name == one)))
-            // Local models have threads of their own; rten would add one for each core.
+            // Local models have their own threads; rten would add one thread for each core.
             .env("RTEN_NUM_THREADS", "1")
-            // Freed memory counts towards the limit until it is used again, and jemalloc uses it
-            // again only within an arena.
+            // Freed memory counts towards the limit until reused, and jemalloc reuses memory only
+            // within an arena.
             .env("_RJEM_MALLOC_CONF", "narenas:1")
-            // Ctrl-C in the node's terminal is not for it either: it serves while the node drains.
+            // Ctrl-C in the node's terminal must not reach the worker, which serves while the node
+            // drains.
             .process_group(0)
             .stdin(stdin)
             .stdout(Stdio::null())
@@ -95,7 +96,7 @@ impl Process {
         })
     }
 
-    /// Waits for its end, and says how it has ended. Cancel-safe.
+    /// Waits for the worker to end, and returns how it ended. Cancel-safe.
     pub(super) async fn ended(&mut self) -> String {
         let how = match self.child.wait().await {
             Ok(status) => status.to_string(),
@@ -109,13 +110,14 @@ impl Process {
         how
     }
 
-    /// Kills it, and waits until it has let go of its sockets and files.
+    /// Kills the worker, and waits until its sockets and files are released.
     pub(super) async fn stop(mut self) {
         let _in_the_kernel = tokio::time::timeout(Duration::from_secs(1), self.child.kill()).await;
     }
 }
 
-/// The pause before the next start, after a worker that was started behind the pause `last`.
+/// The pause before the next start. `last` is the pause that preceded the worker that has just
+/// ended.
 pub(super) fn back_off(last: Duration, ran_for: Duration) -> Duration {
     if ran_for >= STABLE {
         return FIRST_PAUSE;
@@ -130,7 +132,7 @@ async fn relay_log(log: ChildStderr, lacked_memory: watch::Sender<bool>) {
         .read_until(b'\n', &mut line)
         .await
     {
-        // What Rust prints before it aborts.
+        // Rust prints this line before it aborts on a failed allocation.
         if line.starts_with(b"memory allocation of ") {
             lacked_memory.send_replace(true);
         }
@@ -139,7 +141,8 @@ async fn relay_log(log: ChildStderr, lacked_memory: watch::Sender<bool>) {
     }
 }
 
-/// What is no JSON is a panic, or the last words of a failed allocation.
+/// Copies one line into the node's log. A line that is not JSON comes from a panic or a failed
+/// allocation.
 fn relay_line(line: &str) {
     let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(line) else {
         return tracing::error!("ai-worker: {line}");

@@ -1,4 +1,4 @@
-//! What the node adds to the rows of the module RAG: keys, logins, and who leads.
+//! Completes the rows of the module RAG with API keys and database logins.
 
 use quorumsql_ai_retrieval::config::{Sink, reader_name, sink_name};
 use quorumsql_config::{Placement, RuntimeConfig};
@@ -9,15 +9,16 @@ use quorumsql_runtime::mcp::Mcp;
 
 use super::targets::Resolved;
 
-/// Retrieval as this node finds it now.
+/// The retrieval configuration, with its references resolved on this node.
 pub(super) struct ResolvedRag {
-    /// For the worker.
+    /// The part that the worker gets.
     pub(super) public: ai::Rag,
-    /// For the data plane: those of ingest.
+    /// The logins of ingest, which only the data plane gets.
     pub(super) logins: Vec<Target>,
 }
 
-/// Blocks if keys or passwords are in files. They are read each time, so they can be rotated.
+/// Resolves keys and logins. Blocks if keys or passwords are in files. The files are read each
+/// time, so that they can be rotated.
 pub(super) fn resolve(
     mcp: &Mcp,
     targets: &[Resolved],
@@ -56,7 +57,8 @@ pub(super) fn resolve(
     ResolvedRag { public, logins }
 }
 
-/// What a LOAD RAG warns of. Targets belong to another module, so they may still come.
+/// The warnings for a LOAD RAG. A missing target is no error, because targets belong to another
+/// module and may be loaded later.
 pub(super) fn warnings(mcp: &Mcp) -> Vec<String> {
     let mut warnings = Vec::new();
     for source in mcp.rag.sources.iter().filter(|source| source.enabled) {

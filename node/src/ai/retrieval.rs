@@ -1,4 +1,5 @@
-//! Operators' calls of retrieval. Workers answer them; the node adds what a dead one cannot say.
+//! Serves the operators' retrieval calls. Workers answer the calls, and the node reports the status
+//! when its worker is dead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +23,10 @@ use tonic::{Request, Response, Status};
 use super::Link;
 use super::supervisor::RUNNING;
 
-/// For the status and for a question about a run. A worker gives up its own waits before that.
+/// The time limit for the status and for a question about a run. A worker's own waits end sooner.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 
-/// The service, without the check of accounts.
+/// The gRPC service. The caller checks accounts.
 pub(crate) struct Retrieval {
     link: Arc<Link>,
     runtime: Arc<Runtime>,
@@ -33,7 +34,8 @@ pub(crate) struct Retrieval {
 }
 
 impl Retrieval {
-    /// Makes the status whenever a call, a table or a scrape asks for it.
+    /// Creates the service, and a task that builds the status whenever a call, a table or a scrape
+    /// asks.
     pub(crate) fn start(
         link: &Arc<Link>,
         runtime: &Arc<Runtime>,
@@ -98,7 +100,8 @@ impl Retrieval {
     }
 }
 
-/// Keeps the figures that the worker gave last, so that the lag goes on growing.
+/// A source's status while the worker does not answer. Keeps the worker's last figures, so that the
+/// reported lag keeps growing.
 fn without_worker(source: SourceStatus, last: &[SourceStatus], why: &str) -> SourceStatus {
     if source.state == "disabled" {
         return source;
@@ -128,7 +131,7 @@ impl retrieval_server::Retrieval for Retrieval {
         &self,
         _: Request<RetrievalStatusRequest>,
     ) -> Result<Response<RetrievalStatus>, Status> {
-        // An answer that is under way comes first.
+        // Allow twice the time, because an answer that is already under way comes first.
         let status = self.statistics.rag.status(2 * STATUS_TIME).await;
         Ok(Response::new(RetrievalStatus::clone(&status)))
     }

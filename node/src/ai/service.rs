@@ -29,37 +29,38 @@ use tonic::{Request, Response, Status};
 use super::Link;
 use super::targets::socket_name;
 
-/// The file name of the socket for gRPC.
+/// The file name of the node's gRPC socket.
 pub(super) const NODE_SOCKET: &str = "node.sock";
-/// The file name of the worker's own.
+/// The file name of the worker's gRPC socket.
 pub(super) const WORKER_SOCKET: &str = "worker.sock";
 const MAX_REPORT_BYTES: usize = 64 << 20;
 const MAX_ROWS_BYTES: usize = 3 << 20;
-/// Longest wait of an agent's statement for its turn, and then for its result.
+/// The longest wait of an agent's statement for its turn, and again for its result.
 const ADMIN_TIME: Duration = Duration::from_secs(10);
 
-/// What the service and the supervisor share.
+/// The state that the service and the supervisor share.
 pub(super) struct Shared {
     pub(super) admin: AdminServer,
     pub(super) statistics: Arc<Statistics>,
     pub(super) link: Arc<Link>,
     pub(super) node_name: String,
     pub(super) config: watch::Sender<Arc<ai::Config>>,
-    /// The serial of the newest configuration that the worker has in force; 0 = none.
+    /// The serial of the newest configuration that the worker has applied; 0 if none.
     pub(super) confirmed: watch::Sender<u64>,
     /// The worker's last check of each target.
     pub(super) checks: Mutex<HashMap<String, ai::TargetCheck>>,
     pub(super) audit: Mutex<AuditFile>,
     /// Why the audit file cannot be written.
     pub(super) audit_error: Mutex<Option<String>>,
-    /// Told when one of the three above has changed.
+    /// Notified when `confirmed`, `checks` or `audit_error` changes.
     pub(super) changed: Notify,
-    /// Agents have one statement of the admin interface at a time, so operators find it free.
+    /// Limits agents to one admin statement at a time, so that the admin interface stays free for
+    /// operators.
     pub(super) admin_turn: Semaphore,
 }
 
 impl Shared {
-    /// Appends `records` to the audit file, behind those that could not be written yet.
+    /// Appends `records` to the audit file, after any records that could not be written earlier.
     pub(super) async fn write_audit(self: &Arc<Self>, records: Vec<ai::Record>) {
         let shared = Arc::clone(self);
         let write = move || {
@@ -86,16 +87,16 @@ impl Shared {
     }
 }
 
-/// The private sockets. Dropping it closes them.
+/// The private sockets, which are closed on drop.
 pub(super) struct PrivateSockets {
     _server: JoinSet<()>,
     _listeners: Vec<PrivateListener>,
-    /// Last: the listeners remove their files through it.
+    /// Must be the last field: the listeners remove their files through this descriptor.
     directory: File,
 }
 
 impl PrivateSockets {
-    /// Opens them in `path`, which only the node's user can enter.
+    /// Opens the sockets in the directory `path`, which only the node's user can enter.
     pub(super) fn open(
         path: &Path,
         dataplane: &DataPlane,
@@ -124,7 +125,7 @@ impl PrivateSockets {
         })
     }
 
-    /// A connection to the worker, which is made when it is used.
+    /// A connection to the worker, established at first use.
     pub(super) fn worker(&self) -> Result<Channel, tonic::transport::Error> {
         let directory = self.directory.as_raw_fd();
         let address = format!("unix:///proc/self/fd/{directory}/{WORKER_SOCKET}");

@@ -1,4 +1,5 @@
-//! Keeps the port, the worker and its configuration as the cluster wants them.
+//! Keeps the MCP port, the worker and the worker's configuration in line with the committed
+//! configuration.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,11 +27,11 @@ use crate::interfaces::Interfaces;
 pub(super) const STARTING: &str = "starting";
 pub(super) const RUNNING: &str = "running";
 
-/// Between two questions to the leader, and between two attempts at what has failed.
+/// The time between two questions to the leader, and between two retries of a failed step.
 const TICK: Duration = Duration::from_secs(1);
 /// How long a LOAD or MCP TOKEN waits for the worker.
 const CONFIRM_TIME: Duration = Duration::from_secs(2);
-/// A worker that takes no configuration for so long hangs, and is replaced.
+/// A worker that does not confirm a configuration within this time counts as hung, and is replaced.
 const HANG_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl WorkerState {
     }
 }
 
-/// What the supervisor needs of its node.
+/// The parts of the node that the supervisor uses.
 pub(crate) struct Parts {
     pub(crate) node: Operator,
     pub(crate) admin: AdminServer,
@@ -67,7 +68,8 @@ pub(crate) struct Parts {
     pub(crate) log_level: String,
 }
 
-/// Dropping it kills the worker. The port stays open, for a successor of this process.
+/// Supervises the worker. Dropping the supervisor kills the worker, but the port stays open for the
+/// next process of a restart.
 pub(crate) struct Supervisor {
     parts: Parts,
     shared: Arc<Shared>,
@@ -77,14 +79,14 @@ pub(crate) struct Supervisor {
     versions: Versions,
     /// The configuration of the last pass.
     mcp: Arc<Mcp>,
-    /// When this node last knew that it had every revocation.
+    /// When this node last confirmed that it knew of every token revocation.
     current_at: Option<Instant>,
     next_tick: Instant,
-    /// The worker's state as the link knows it.
+    /// The worker's state as last reported to the link.
     connected: WorkerState,
-    /// Since when the worker owes a confirmation.
+    /// Since when a configuration has been waiting for the worker's confirmation.
     owed_since: Option<Instant>,
-    /// After a worker's end: how it has ended, the pause, and when that is over.
+    /// How the last worker ended, the pause before the next start, and the end of that pause.
     last_end: Option<(String, Duration, Instant)>,
 }
 
@@ -123,7 +125,7 @@ impl Supervisor {
         }
     }
 
-    /// Runs for as long as it is polled.
+    /// Supervises for as long as the future is polled.
     pub(crate) async fn run(mut self) {
         let (runtime, shared) = (
             Arc::clone(&self.parts.node.runtime),
@@ -135,7 +137,7 @@ impl Supervisor {
             if is_enabled && Instant::now() >= self.next_tick {
                 self.tick().await;
             }
-            // After the tick, which may have brought newer rows.
+            // Read the rows after the tick, which may have brought newer rows.
             let committed = Arc::clone(&changes.borrow_and_update().committed);
             self.follow(&committed.mcp).await;
             runtime.set_mcp_live(committed.index);
@@ -157,7 +159,7 @@ impl Supervisor {
         restart.map_or(self.next_tick, |at| at.min(self.next_tick))
     }
 
-    /// Finds out whether this node has all that is committed, and tries the audit file again.
+    /// Checks whether this node has applied all committed changes, and retries the audit file.
     async fn tick(&mut self) {
         let (node, asked) = (&self.parts.node, Instant::now());
         if node
@@ -183,7 +185,7 @@ impl Supervisor {
             };
     }
 
-    /// One pass: brings everything in line with `mcp`.
+    /// Brings the port, the targets and the worker in line with `mcp`.
     async fn follow(&mut self, mcp: &Arc<Mcp>) {
         let before = std::mem::replace(&mut self.mcp, Arc::clone(mcp));
         let (settings, shared) = (&mcp.settings, Arc::clone(&self.shared));
@@ -219,7 +221,7 @@ impl Supervisor {
         });
     }
 
-    /// Lets questions reach the worker, or tells those who ask why they cannot.
+    /// Lets questions reach the worker, or makes them fail with the reason.
     fn connect(&mut self, state: &WorkerState) {
         if self.connected == *state {
             return;
@@ -247,7 +249,8 @@ impl Supervisor {
         }
     }
 
-    /// Gives the data plane its targets and the statistics their states; returns the worker's.
+    /// Gives the data plane its targets and the statistics the targets' states. Returns the
+    /// worker's part.
     fn resolve(&mut self) -> (Vec<ai::Target>, ai::Rag) {
         let (dataplane, mcp) = (&self.parts.node.dataplane, &self.mcp);
         let (config, placement) = (dataplane.config(), dataplane.placement());
@@ -308,7 +311,7 @@ impl Supervisor {
         self.shared.write_audit(Vec::new()).await;
     }
 
-    /// Why no call may run.
+    /// Why MCP calls must be refused, if they must.
     fn unavailable(&self, settings: &McpSettings) -> Option<String> {
         let grace = settings.quorum_grace;
         // Two ticks may pass between two answers of a healthy leader.
@@ -321,7 +324,7 @@ impl Supervisor {
         self.shared.audit_error.lock().clone()
     }
 
-    /// Sends the worker its configuration; `false` = it has not changed.
+    /// Sends the configuration to the worker. Returns `false` if nothing has changed.
     fn publish(&self, targets: Vec<ai::Target>, rag: ai::Rag, unavailable: Option<String>) -> bool {
         let (status, shown) = (
             self.parts.node.consensus.status(),
@@ -363,7 +366,7 @@ impl Supervisor {
         })
     }
 
-    /// Opens the MCP port, or closes it while MCP is off. Returns its addresses.
+    /// Opens the MCP port, or closes the port while MCP is off. Returns the addresses.
     fn open_port(&self, settings: &McpSettings) -> Result<Vec<String>, String> {
         if !settings.is_enabled {
             self.listeners.lock().clear();
@@ -371,11 +374,11 @@ impl Supervisor {
         }
         let list = self.parts.interfaces.of_mcp(&self.parts.node.runtime);
         let addresses = port::addresses(&list, settings);
-        // Names are looked up.
+        // Listening blocks, because host names are resolved.
         block_in_place(|| port::listen(&self.listeners, &addresses, settings)).map(|()| addresses)
     }
 
-    /// Starts a worker, unless the right one runs.
+    /// Starts a worker, unless a worker with the right settings is running.
     async fn keep_running(
         &mut self,
         addresses: Vec<String>,
@@ -430,11 +433,12 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Gives the worker a moment to take a new configuration; `false` = it has none yet.
+    /// Waits briefly for the worker to apply a new configuration. Returns `false` if the worker has
+    /// no configuration yet.
     async fn await_worker(&mut self, is_new: bool) -> bool {
         let serial = self.shared.config.borrow().serial;
         let mut confirmed = self.shared.confirmed.subscribe();
-        // A worker that has not asked yet will begin with the newest.
+        // A worker that has not subscribed yet will start with the newest configuration.
         if is_new && self.shared.config.receiver_count() > 0 {
             drop(timeout(CONFIRM_TIME, confirmed.wait_for(|has| *has >= serial)).await);
         }

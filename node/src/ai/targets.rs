@@ -1,4 +1,5 @@
-//! Targets: their passwords, which only the data plane gets, and why one cannot be used.
+//! Resolves MCP targets: reads their passwords, which only the data plane gets, and finds why a
+//! target cannot be used.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -27,15 +28,16 @@ fn protocol(target: &ai::Target) -> Protocol {
     }
 }
 
-/// A target as this node finds it now.
+/// A target, resolved on this node.
 pub(super) struct Resolved {
-    /// For the worker.
+    /// The part that the worker gets.
     pub(super) public: ai::Target,
-    /// For the data plane, or why it cannot be used.
+    /// The login for the data plane, or why the target cannot be used.
     pub(super) login: Result<Target, TargetState>,
 }
 
-/// Numbers what the worker's check of an account depends on. A hash would tell of the password.
+/// Gives each target a version that changes whenever the worker must check the account again. A
+/// hash would leak information about the password.
 #[derive(Default)]
 pub(super) struct Versions {
     known: HashMap<String, (u64, ai::Target, Option<Target>)>,
@@ -43,7 +45,7 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    /// Has every account checked again.
+    /// Makes the worker check every account again.
     pub(super) fn renew(&mut self) {
         self.known.clear();
     }
@@ -75,7 +77,7 @@ impl Versions {
 }
 
 impl Resolved {
-    /// Blocks if the password is in a file.
+    /// Resolves one target. Blocks if the password is in a file.
     pub(super) fn new(
         target: &McpTarget,
         config: &RuntimeConfig,
@@ -93,7 +95,8 @@ impl Resolved {
         Self { public, login }
     }
 
-    /// What `runtime_mcp_target_profiles` shows. `checks` are the worker's, if it runs.
+    /// The state that `runtime_mcp_target_profiles` shows. `checks` holds the worker's results, if
+    /// a worker runs.
     pub(super) fn state(&self, checks: Option<&HashMap<String, ai::TargetCheck>>) -> TargetState {
         let state = match (&self.login, checks.map(|all| all.get(&self.public.id))) {
             (Err(state), _) => state.clone(),
@@ -197,7 +200,7 @@ const fn strength(mode: TlsMode) -> u8 {
     }
 }
 
-/// What a LOAD says of a target.
+/// The warning about a target for a LOAD.
 pub(super) fn warning(
     target: &McpTarget,
     config: &RuntimeConfig,

@@ -1,4 +1,4 @@
-//! Asks a source for its servers.
+//! Asks a discovery source for its servers.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +17,8 @@ const LOOKUP_TIME: Duration = Duration::from_secs(5);
 /// The servers of one answer.
 pub(super) type Listed = BTreeSet<ServerAddress>;
 
-/// The source with at least one server, or with the reason why it names none.
+/// Returns the source with its servers, of which there is at least one, or with the reason why
+/// there are none.
 pub(super) async fn ask<'a>(
     source: &'a Source,
     effective: &Effective,
@@ -48,8 +49,8 @@ async fn addresses(source: &Source) -> Result<Vec<String>, String> {
     Ok(hosts)
 }
 
-/// Takes one address family, because a server with both would get two rows. Resolvers answer
-/// `0.0.0.0` for a name that they block.
+/// Keeps one address family, because a server with both would get two rows. Also drops `0.0.0.0`,
+/// which resolvers return for a blocked name.
 fn hosts(found: &[SocketAddr]) -> Vec<String> {
     let addresses = found.iter().map(SocketAddr::ip);
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = addresses
@@ -59,8 +60,8 @@ fn hosts(found: &[SocketAddr]) -> Vec<String> {
     chosen.iter().map(ToString::to_string).collect()
 }
 
-/// The monitor's newest list from the writer, or else from a reader. A quarantined server may
-/// belong to another cluster, and is not believed.
+/// Aurora's instances, from the monitor's newest list of the writer or else of a reader. A
+/// quarantined server may belong to another cluster, so its list is ignored.
 fn instances(
     source: &Source,
     effective: &Effective,

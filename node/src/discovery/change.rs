@@ -1,5 +1,5 @@
-//! Commits the difference that a source has shown: one transaction changes MEMORY and loads only
-//! those rows, so that an operator's staged edits stay staged.
+//! Commits the servers that discovery adds and removes. One transaction changes MEMORY and loads
+//! only those rows, so that an operator's staged edits stay staged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use quorumsql_store::state_machine::row::{self, Row};
 use quorumsql_store::tables::{Schema, TableDescription};
 use quorumsql_topology::discovery::Source;
 
-/// How long a commit is waited for. The next answer of the source finds what is still missing.
+/// The time limit of a commit. After a timeout, the source's next answer finds the same difference
+/// again.
 const COMMIT_TIME: Duration = Duration::from_secs(5);
 /// MySQL's code for a conflict with another editor.
 const CONFLICT: u16 = 1213;
@@ -33,7 +34,7 @@ pub(super) struct Difference {
 }
 
 impl Difference {
-    /// Returns an error only for a refusal that a later attempt would meet again.
+    /// Commits the difference. Returns an error only for a refusal that a retry would also meet.
     pub(super) async fn commit(self, consensus: &Consensus) -> Result<(), String> {
         let reading = consensus.clone();
         let planned = tokio::task::spawn_blocking(move || self.plan(&reading.reader()?)).await;
@@ -67,7 +68,7 @@ impl Difference {
         Ok(())
     }
 
-    /// The transaction; `None` = nothing can change now.
+    /// Builds the transaction; `None` if nothing can be changed at present.
     fn plan(&self, connection: &rusqlite::Connection) -> rusqlite::Result<Option<pb::Commit>> {
         let (module, table) = match self.source.protocol {
             Protocol::Mysql => ("MYSQL SERVERS", "mysql_servers"),
@@ -125,8 +126,8 @@ impl Difference {
         }))
     }
 
-    /// The changes of MEMORY, and their words for the history. A server of which an operator has
-    /// staged an edit is left alone.
+    /// The changes of MEMORY, and their descriptions for the history. A server with a staged edit
+    /// is left alone.
     fn changes(
         &self,
         table: &TableDescription,

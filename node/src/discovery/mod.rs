@@ -1,7 +1,7 @@
-//! Keeps the rows of `*_servers` in step with the sources of discovery, on the leader only.
+//! Keeps the rows of `*_servers` in step with the discovery sources, on the leader only.
 //!
-//! `answer` asks a source, `quorumsql_topology::discovery` says which rows may go, and `change`
-//! makes one transaction of the difference. The other nodes see an ordinary revision.
+//! `answer` asks a source, `quorumsql_topology::discovery` says which rows may be removed, and
+//! `change` commits the difference in one transaction. The other nodes see an ordinary revision.
 
 mod answer;
 mod change;
@@ -21,11 +21,12 @@ use quorumsql_topology::discovery::{Absences, MAX_SERVERS, Source, SourceKind, m
 use self::answer::Listed;
 use self::change::Difference;
 
-/// How often a node with sources looks whether it leads, and whether a source is due.
+/// How often a node with sources checks whether it leads, and whether a source is due.
 const TICK: Duration = Duration::from_millis(100);
-/// The monitor asks Aurora, so its answer costs nothing here and is taken at least this often.
+/// The longest interval for an Aurora source. The monitor already asks Aurora, so reading the
+/// answer here costs nothing.
 const AURORA_INTERVAL: Duration = Duration::from_secs(1);
-/// Names that are looked up at a time. Clients' connections need the resolver too.
+/// The most concurrent DNS lookups. Clients' connections also need the resolver.
 const LOOKUPS: usize = 4;
 
 /// The task of discovery.
@@ -37,7 +38,7 @@ pub(crate) struct Discovery {
     watched: BTreeMap<Source, Watch>,
 }
 
-/// What is remembered of a source between two questions.
+/// The state of a source between two lookups.
 #[derive(Default)]
 struct Watch {
     asked_at: Option<Instant>,
@@ -112,9 +113,9 @@ impl Discovery {
         }
     }
 
-    /// Commits what the source's last answer changes.
+    /// Commits the changes that follow from the source's last answer.
     async fn follow(&self, source: &Source, watch: &mut Watch) -> Result<(), DiscoveryFault> {
-        // The source before this one may have changed the rows.
+        // The previous source may have changed the rows.
         let effective = self.runtime.current().await;
         if !effective.committed.sources.contains(source) {
             return Ok(());
@@ -147,7 +148,8 @@ impl Discovery {
         Ok(())
     }
 
-    /// The listed servers that have no row, neither by their address nor by a name of it.
+    /// The listed servers that have no row, either by address or by a name that resolves to that
+    /// address.
     fn unknown(
         &self,
         effective: &Effective,
@@ -158,7 +160,7 @@ impl Discovery {
         for row in effective.committed.rows_of(source) {
             let ServerAddress { host, port } = &row.address;
             known.insert((host.to_ascii_lowercase(), *port));
-            // The source's own name leads to any of its servers.
+            // The source's own name can resolve to any of the source's servers.
             if !host.eq_ignore_ascii_case(&source.name) {
                 let seen = (self.monitor).observation(&(source.protocol, row.address.clone()));
                 let address = seen.and_then(|seen| seen.local.probed_at);

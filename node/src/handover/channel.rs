@@ -1,5 +1,5 @@
-//! Messages and descriptors between a process and its child, over a socket pair that is the child's
-//! standard input. The child is the node's successor, or its AI worker.
+//! Passes messages and descriptors between a process and its child, over a socket pair that is the
+//! child's standard input. The child is the node's successor or the AI worker.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -14,17 +14,19 @@ use rustix::net::{
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{io::Interest, net::UnixStream};
 
-/// The two talk many times a second: one that is silent for so long hangs.
+/// The processes exchange messages many times a second, so a process that is silent this long is
+/// hung.
 pub(super) const SILENCE: Duration = Duration::from_secs(10);
 const MAX_MESSAGE: usize = 128 * 1024;
 /// Room for as many descriptors as Linux passes in one message.
 const DESCRIPTOR_SPACE: usize = rustix::cmsg_space!(ScmRights(253));
 
-/// One end. The socket keeps messages apart; `UnixStream` only tells when one has arrived.
+/// One end of the socket pair. The socket preserves message boundaries; `UnixStream` serves only to
+/// wait for a message.
 pub(crate) struct Channel(UnixStream);
 
 impl Channel {
-    /// The parent's end, and the child's standard input.
+    /// Returns the parent's end, and the child's standard input.
     pub(crate) fn pair() -> io::Result<(Self, OwnedFd)> {
         let (ours, theirs) = socketpair(
             AddressFamily::UNIX,
@@ -42,7 +44,7 @@ impl Channel {
         )?))
     }
 
-    /// Never has to wait, because the two take turns.
+    /// Sends a message. Never needs to wait, because the two processes take turns.
     pub(crate) fn send(
         &self,
         message: &impl Serialize,

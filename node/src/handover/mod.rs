@@ -1,4 +1,4 @@
-//! Restart of the binary without a refused connection.
+//! Restarts the binary without refusing a connection.
 //!
 //! ```text
 //! old process (`successor`)                        new process (`predecessor`)
@@ -7,7 +7,9 @@
 //! follows state.db and the lease      ◄─ Update ─  accepts on the same sockets
 //! stops accepting, drains             ─ InForce ─► acknowledges a decision only when both obey it
 //! ```
-//! To the cluster the two are one member. The messages pass between different builds: fields may be added, with defaults.
+//!
+//! The cluster sees the two processes as one member. The messages pass between different builds, so
+//! a new field needs a default.
 
 pub(crate) mod channel;
 mod predecessor;
@@ -27,11 +29,12 @@ pub(crate) use self::{
 #[derive(Serialize, Deserialize)]
 struct Hello {
     build: String,
-    /// The highest feature level that it knows.
+    /// The highest feature level that the new process knows.
     level: u32,
 }
 
-/// The data directory is free. Comes with one listening socket for each address.
+/// Tells the new process that the data directory is free. One listening socket is attached for each
+/// address.
 #[derive(Serialize, Deserialize)]
 struct Inheritance {
     addresses: Vec<String>,
@@ -47,6 +50,6 @@ struct Update {
     overrides: Vec<LocalOverride>,
 }
 
-/// Index of the failover state by which the old process routes.
+/// The index of the failover state by which the old process routes.
 #[derive(Serialize, Deserialize)]
 struct InForce(u64);

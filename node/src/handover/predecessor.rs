@@ -1,4 +1,4 @@
-//! The old process, as the new one deals with it.
+//! The new process's side of a restart.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,12 +15,12 @@ use super::channel::{Channel, SILENCE};
 use super::{Hello, InForce, Inheritance, Sockets, Update};
 use crate::BUILD;
 
-/// Between two updates if nothing is applied.
+/// The time between two updates while nothing is applied.
 const INTERVAL: Duration = Duration::from_millis(20);
-/// Wait for the cluster before this process serves without it.
+/// How long this process waits for the cluster before it serves without a quorum.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
-/// The process that started this one.
+/// The old process, which started this process.
 pub(crate) struct Predecessor {
     channel: Channel,
     pid: Option<Pid>,
@@ -28,7 +28,7 @@ pub(crate) struct Predecessor {
 }
 
 impl Predecessor {
-    /// Returns when the data directory is free and `sockets` has the listeners.
+    /// Waits until the data directory is free, and puts the inherited listeners into `sockets`.
     pub(crate) async fn meet(sockets: &mut Sockets) -> anyhow::Result<Arc<Self>> {
         let (channel, pid) = (Channel::from_stdin()?, getppid());
         channel
@@ -54,7 +54,8 @@ impl Predecessor {
         }))
     }
 
-    /// Waits until this process can serve as well as the old one: it has caught up, probed its servers and got its route lease.
+    /// Waits until this process can serve as well as the old process: caught up, with its servers
+    /// probed, and with a route lease.
     pub(crate) async fn catch_up(node: &Operator) -> anyhow::Result<()> {
         let in_touch = async {
             while node
@@ -80,13 +81,14 @@ impl Predecessor {
         Ok(())
     }
 
-    /// Lets it stop accepting, and closes its sockets for addresses that are no longer configured.
+    /// Tells the old process to stop accepting, and closes inherited sockets whose addresses are no
+    /// longer configured.
     pub(crate) fn relieve(&self, sockets: &mut Sockets) {
         sockets.inherited.clear();
         self.relieved.store(true, Ordering::Release);
     }
 
-    /// Keeps it on the cluster's configuration and writers until it ends.
+    /// Sends the cluster's configuration and writers to the old process until that process ends.
     pub(crate) async fn inform(self: Arc<Self>, node: Operator) {
         let mut applied = node.consensus.watch();
         let error = loop {

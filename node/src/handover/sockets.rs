@@ -1,4 +1,5 @@
-//! The listening sockets that pass from one process to the next, known by their configured addresses.
+//! The listening sockets that pass from one process to the next, identified by their configured
+//! addresses.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,12 +15,13 @@ use quorumsql_host::ctl_socket;
 /// The listeners of MCP or of the console, which are opened and closed while the node runs.
 pub(crate) type LentSockets = Arc<Mutex<Vec<(String, OwnedFd)>>>;
 
-/// Those of this process. The data plane keeps the traffic ports' own.
+/// The listening sockets of this process, except the traffic ports, which the data plane owns.
 #[derive(Debug, Default)]
 pub(crate) struct Sockets {
-    /// From the old process, and not in use yet.
+    /// Sockets from the old process that are not in use yet.
     pub(super) inherited: HashMap<String, OwnedFd>,
-    /// Second descriptors of the admin and HTTP ports: they stay open while nobody accepts, and clients wait in the kernel.
+    /// Duplicate descriptors of the admin and HTTP ports. The duplicates keep the ports open while
+    /// nobody accepts, so clients wait in the kernel.
     pub(super) kept: Vec<(String, OwnedFd)>,
     pub(super) lent: Vec<LentSockets>,
 }
@@ -30,7 +32,7 @@ impl Sockets {
         self.inherited.remove(address)
     }
 
-    /// A new list of such listeners, with the old process's sockets for `addresses` in it.
+    /// Creates a [`LentSockets`] list that holds the old process's sockets for `addresses`.
     pub(crate) fn lend(&mut self, addresses: &[String]) -> LentSockets {
         let inherited = addresses
             .iter()
@@ -40,12 +42,12 @@ impl Sockets {
         list
     }
 
-    /// A listener that does not block: the old process's, or a new one.
+    /// A non-blocking listener for `address`, inherited or new.
     pub(crate) fn listen(&mut self, address: &str) -> io::Result<TcpListener> {
         let listener = self
             .take(address)
             .map_or_else(|| TcpListener::bind(address), |socket| Ok(socket.into()))?;
-        // As long a queue as the system allows.
+        // Use the longest backlog that the system allows.
         rustix::net::listen(&listener, i32::MAX)?;
         listener.set_nonblocking(true)?;
         self.kept
@@ -53,7 +55,7 @@ impl Sockets {
         Ok(listener)
     }
 
-    /// The socket for `ctl` in the data directory: the old process's, or a new one.
+    /// The socket for `ctl` in the data directory, inherited or new.
     pub(crate) fn listen_for_ctl(&mut self, data_dir: &Path) -> io::Result<UnixListener> {
         let path = ctl_socket::path(data_dir);
         let address = path.display().to_string();

@@ -1,4 +1,4 @@
-//! The new process, as the old one deals with it.
+//! The old process's side of a restart.
 
 use std::env;
 use std::ffi::OsStr;
@@ -13,17 +13,17 @@ use tokio::process::{Child, Command};
 use super::channel::{Channel, SILENCE};
 use super::{Hello, InForce, Inheritance, Sockets, Update};
 
-/// Time that it has to open the data directory and to serve.
+/// The time that the new process has to open the data directory and start serving.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// A process that this one has started to take its place.
+/// The new process, which replaces this process.
 pub(crate) struct Successor {
     channel: Channel,
     child: Child,
 }
 
 impl Successor {
-    /// Starts the program that now has the name by which this one was started. After an error all is as it was.
+    /// Starts the binary at the path by which this process was started. An error changes nothing.
     pub(crate) async fn start(node: &Operator) -> anyhow::Result<Self> {
         anyhow::ensure!(
             !node.runtime.has_predecessor(),
@@ -59,7 +59,7 @@ impl Successor {
             .arg("--take-over")
             .stdin(stdin)
             .spawn()?;
-        // After an error it finds the channel closed, and ends.
+        // After an error here, the new process finds the channel closed and ends.
         let (Hello { build, level }, _) = channel.receive(SILENCE).await?;
         let needed = node.consensus.watch().borrow().feature_level;
         anyhow::ensure!(
@@ -70,7 +70,8 @@ impl Successor {
         Ok(Self { channel, child })
     }
 
-    /// Gives it the data directory and the sockets, and returns who serves on them: if it fails, this build is started in its place.
+    /// Hands the data directory and the sockets to the new process, and returns the process that
+    /// serves. If the new process fails, the present build is started in its place.
     pub(crate) async fn install(
         mut self,
         node: &Operator,
@@ -116,7 +117,7 @@ impl Successor {
             .context("it does not serve after a minute")
             .flatten();
         if outcome.is_err() {
-            // One that is ending gets the time to say why.
+            // Give a process that is already ending the time to log its reason.
             let _running =
                 tokio::time::timeout(Duration::from_millis(500), self.child.wait()).await;
             let _gone = self.child.kill().await;
@@ -124,7 +125,8 @@ impl Successor {
         outcome
     }
 
-    /// Keeps this process on the cluster's configuration and writers; returns when that is no longer possible, and says why.
+    /// Keeps this process on the cluster's configuration and writers. Returns the reason when that
+    /// becomes impossible.
     pub(crate) async fn follow(&self, node: &Operator) -> String {
         loop {
             if let Err(error) = self.follow_once(node, SILENCE).await {
@@ -136,7 +138,7 @@ impl Successor {
         }
     }
 
-    /// Takes one update; `true` = the new process serves.
+    /// Applies one update. Returns whether the new process serves.
     async fn follow_once(&self, node: &Operator, limit: Duration) -> anyhow::Result<bool> {
         let (update, _) = self.channel.receive::<Update>(limit).await?;
         node.consensus

@@ -1,4 +1,4 @@
-//! Finds command lines in a text, and gives them to clap.
+//! Finds command lines in a text, and parses them with clap.
 
 use std::sync::LazyLock;
 
@@ -26,7 +26,7 @@ pub(super) fn mentions(text: &str, is_code: bool) -> Vec<Mention> {
         let (program, mut words) = (start.get(1)?, vec!["quorumsql"]);
         words.extend(program.as_str().contains("ctl").then_some("ctl"));
         words.extend(sentence(&text[program.end()..], is_code));
-        // Elsewhere the word may be the product, the service or its user.
+        // Otherwise "quorumsql" may mean the product, the service or the service's user.
         let is_command =
             is_code && program.start() == 0 || CLI.find_subcommand(words.get(1)?).is_some();
         if !is_code {
@@ -59,7 +59,8 @@ fn sentence(text: &str, is_code: bool) -> Vec<&str> {
     words
 }
 
-/// In prose a command has its verbs, then only options with their values, and placeholders.
+/// The number of words that belong to a command in prose: the verbs, then only options with their
+/// values, and placeholders.
 fn length_in_prose(words: &[&str]) -> usize {
     let (mut command, mut length) = (&*CLI, 1);
     while let Some(word) = words.get(length) {

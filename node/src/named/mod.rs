@@ -1,8 +1,8 @@
 //! Tests that the real parsers accept every command and admin statement that a message, the console
 //! or the manual names.
 //!
-//! A text may name only the beginning of one, such as `ctl remove` or `FAILOVER PROMOTE`, and may
-//! have placeholders. `foreign.txt` lists what looks like ours but is not.
+//! A text may name only the beginning of a command, such as `ctl remove` or `FAILOVER PROMOTE`, and
+//! may have placeholders. `foreign.txt` lists other programs' commands that look like quorumsql's.
 
 mod commands;
 mod passages;
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use self::passages::Passage;
 
-/// A command or statement as a text names it, and whether its parser accepts it.
+/// A command or statement as a text names it, and the parser's result.
 type Mention = (String, Result<(), String>);
 
 fn mentions(passage: &Passage) -> Vec<Mention> {

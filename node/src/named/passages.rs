@@ -23,7 +23,8 @@ const SOURCES: [&str; 13] = [
     "SECURITY.md",
 ];
 
-/// A piece of text. In code, a command or statement reaches to the end; in prose, other words follow.
+/// A piece of text. In code, a command or statement reaches to the end of the text; in prose, other
+/// words may follow.
 pub(super) struct Passage {
     pub(super) text: String,
     pub(super) is_code: bool,
@@ -33,7 +34,7 @@ pub(super) fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("a valid pattern")
 }
 
-/// A file of the repository.
+/// Reads a file of the repository.
 pub(super) fn read(file: &str) -> String {
     own_file::read_to_string(Path::new(ROOT).join(file)).expect(file)
 }
@@ -111,7 +112,7 @@ fn of_rust(source: &str) -> Vec<Passage> {
         .split("#[cfg(test)]\nmod tests {")
         .next()
         .unwrap_or_default();
-    // clap makes the help of documentation comments.
+    // clap turns documentation comments into help texts.
     let has_help = source.contains("clap::");
     let text = |token: regex::Captures<'_>| match token.get(1).or_else(|| token.get(2)) {
         Some(literal) => {

@@ -1,4 +1,4 @@
-//! Finds admin statements in a text, and gives them to the admin interface's parser.
+//! Finds admin statements in a text, and parses them with the admin interface's parser.
 
 use std::sync::LazyLock;
 
@@ -10,13 +10,13 @@ use super::passages::regex;
 
 const FIRST_WORDS: &str = "CHECKSUM|(?:DROP|SET|UNSET) (?:LOCAL OVERRIDE|NODE)|EXPLAIN RULES|FAILOVER|IMPORT|LEARN|LOAD|\
                            MCP (?:KILL|TOKEN)|PROXYSQL|ROLLBACK CONFIG|SAVE|SHOW";
-/// The manual's table of these statements omits their first word.
+/// The verbs after `FAILOVER`, a word that the manual's table of these statements omits.
 const FAILOVER_VERBS: &str =
     "ACCEPT|ACK|DOWNTIME|END DOWNTIME|EVALUATE|FREEZE|PROMOTE|QUARANTINE|SWITCHOVER|UNFREEZE";
 /// A keyword, a number, a string, or a placeholder of the manual or of a format string.
 const WORD: &str = r"'[^']*'|\{[^{}]*\}|…|=|[A-Z]{2,}\b|(?:\d+|n|module)\b";
 
-/// What a placeholder may stand for.
+/// The values that are tried for a placeholder.
 const VALUES: [&str; 10] = [
     "",
     "1",
@@ -29,7 +29,7 @@ const VALUES: [&str; 10] = [
     "STATUS",
     "mysql-max_connections",
 ];
-/// What completes a statement of which only the beginning is named.
+/// The endings that are tried for a statement of which only the beginning is named.
 const ENDINGS: [&str; 19] = [
     "",
     "STATUS",
@@ -54,7 +54,7 @@ const ENDINGS: [&str; 19] = [
 
 static IN_PROSE: LazyLock<Regex> =
     LazyLock::new(|| regex(&format!(r"\b(?:{FIRST_WORDS})\b(?: +(?:{WORD}))*")));
-/// Code that is a statement also has names, and placeholders in lower case.
+/// Matches a statement in code, which may also have names and lower-case placeholders.
 static IN_CODE: LazyLock<Regex> = LazyLock::new(|| {
     regex(&format!(
         r"^(?:{FIRST_WORDS}|{FAILOVER_VERBS})\b(?: +(?:{WORD}|[a-z][\w.*-]*))*"
@@ -67,7 +67,7 @@ pub(super) fn mentions(text: &str, is_code: bool) -> Vec<Mention> {
     let rest = IN_PROSE.find_iter(&text[whole.map_or(0, |it| it.end())..]);
     let mention = |found: regex::Match<'_>| {
         let words = Vec::from_iter(TOKEN.find_iter(found.as_str()).map(|word| word.as_str()));
-        // One keyword names a family of statements.
+        // A single keyword names a family of statements, and is not checked.
         let keywords = words
             .iter()
             .filter(|word| word.starts_with(|it: char| it.is_ascii_uppercase()));

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 
 use super::wal::Lsn;
 
-/// The settings that the control file records, by their labels and their names.
+/// The settings that the control file records: `pg_controldata`'s label and the setting's name.
 const SETTINGS: [(&str, &str); 8] = [
     ("wal_level setting", "wal_level"),
     ("wal_log_hints setting", "wal_log_hints"),

@@ -1,9 +1,9 @@
 //! The data directory of the server that rejoins.
 //!
-//! pg_rewind deletes every file that the source lacks, `standby.signal` included, but it ignores
-//! named pipes. PostgreSQL only checks that the name exists. So `standby.signal` is a named pipe
-//! during the rewind: the server cannot start as a primary at any moment, and the next run knows
-//! by the pipe that the last one was interrupted.
+//! pg_rewind deletes every file that the source lacks, `standby.signal` included, but ignores named
+//! pipes. PostgreSQL only checks that the name exists. So `standby.signal` is a named pipe during
+//! the rewind: the server can never start as a primary, and the pipe tells the next run that the
+//! last run was interrupted.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -26,12 +26,12 @@ const MAX_CONF_BYTES: usize = 16 << 20;
 pub(super) struct DataDirectory {
     path: PathBuf,
     version: String,
-    /// The directory itself, with a lock against a second `rejoin`.
+    /// The open directory, locked against a second `rejoin`.
     handle: File,
 }
 
 impl DataDirectory {
-    /// Checks that the user of this process owns the directory, and locks it.
+    /// Checks that this process's user owns the directory, and locks the directory.
     pub(super) fn lock(path: &Path) -> anyhow::Result<Self> {
         let (shown, user) = (path.display(), rustix::process::geteuid());
         ensure!(
@@ -94,8 +94,8 @@ impl DataDirectory {
         Ok(History::parse(timeline, &String::from_utf8_lossy(&bytes)))
     }
 
-    /// The `name=value` settings on the command line of the server's last start. On Debian they
-    /// name the configuration file.
+    /// The `name=value` settings on the command line of the server's last start. On Debian, these
+    /// settings name the configuration file.
     pub(super) fn command_line_settings(&self) -> Vec<String> {
         let line = own_file::read_to_string(self.path.join(COMMAND_LINE));
         settings_of(&line.unwrap_or_default())
@@ -122,7 +122,8 @@ impl DataDirectory {
         self.replace(STANDBY_SIGNAL, |path| write_private(path, b""))
     }
 
-    /// pg_rewind leaves the slots if it finds nothing to rewind, and they would keep WAL for ever.
+    /// Removes the replication slots. pg_rewind leaves slots in place if there is nothing to
+    /// rewind, and they would keep WAL for ever.
     fn remove_slots(&self) -> io::Result<()> {
         let slots = self.path.join("pg_replslot");
         for slot in fs::read_dir(&slots)? {
@@ -134,7 +135,7 @@ impl DataDirectory {
         own_file::open(slots)?.sync_all()
     }
 
-    /// Replaces a file atomically and durably with the one that `create` makes.
+    /// Replaces a file atomically and durably with the file that `create` makes.
     fn replace(&self, name: &str, create: impl Fn(&Path) -> io::Result<()>) -> anyhow::Result<()> {
         let temporary = self.path.join(format!("{name}.new"));
         let replace = || {
@@ -161,7 +162,8 @@ pub(super) fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// `line` has the program, and then each argument in double quotes.
+/// Extracts the settings from `line`, which holds the program and then each argument in double
+/// quotes.
 fn settings_of(line: &str) -> Vec<String> {
     let arguments = line
         .split_once(" \"")
@@ -181,7 +183,8 @@ fn settings_of(line: &str) -> Vec<String> {
     settings
 }
 
-/// The slot that the server once used need not exist on the new source.
+/// Sets `primary_conninfo`, and clears `primary_slot_name`: the server's former slot may not exist
+/// on the new source.
 fn with_primary_conninfo(conf: &[u8], conninfo: &str) -> Vec<u8> {
     let lines = conf.split(|byte| *byte == b'\n');
     let is_replaced = |line: &[u8]| {

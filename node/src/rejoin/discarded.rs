@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-/// The default cap.
+/// The default limit on the size of all copies.
 pub(super) const DEFAULT_MIB: u32 = 1024;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
@@ -28,7 +28,7 @@ impl Discarded {
         self.directory.join(incident)
     }
 
-    /// Makes the directory of an incident, unless an interrupted run has made it.
+    /// Creates the directory of an incident, unless an interrupted run has already done so.
     pub(super) fn create(&self, incident: &str) -> io::Result<PathBuf> {
         let path = self.path(incident);
         let mut builder = DirBuilder::new();
@@ -36,7 +36,8 @@ impl Discarded {
         Ok(path)
     }
 
-    /// Removes the oldest incidents until the rest fits the cap. The caller has fitted `newest`.
+    /// Removes the oldest incidents until the rest fits the cap. The caller has made sure that
+    /// `newest` fits.
     pub(super) fn prune(&self, newest: &Path) -> io::Result<()> {
         let mut older = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
@@ -57,7 +58,7 @@ impl Discarded {
     }
 }
 
-/// Counts blocks, because the copy of a binary log has a hole.
+/// The disk space of an incident. Counts blocks, because the copy of a binary log has a hole.
 fn used_bytes(incident: &Path) -> io::Result<u64> {
     let files = fs::read_dir(incident)?;
     files

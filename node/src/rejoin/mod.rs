@@ -1,8 +1,9 @@
-//! `quorumsql rejoin`: turns a stopped former PostgreSQL primary into a standby of the new one.
+//! `quorumsql rejoin`: turns a stopped former PostgreSQL primary into a standby of the new primary.
 //!
 //! ```text
 //! checks ─► CHECKPOINT on the source ─► crash recovery ─► save ─► pg_rewind ─► restore ─► standby
 //! ```
+//!
 //! Nothing in the data directory changes before the checks and the CHECKPOINT have passed. From
 //! `save` on, the server cannot start as a primary, and an interrupted run can be repeated.
 
@@ -89,7 +90,7 @@ pub(crate) fn run(args: &RejoinArgs, output: Format) -> anyhow::Result<()> {
     report(&plan, kept.as_deref(), args, output)
 }
 
-/// Makes every check that needs no change, and has the source write a checkpoint.
+/// Runs every check that changes nothing, and makes the source write a checkpoint.
 fn check(
     args: &RejoinArgs,
     programs: &Programs,
@@ -114,8 +115,8 @@ fn check(
         control.require_rewindable(data.is_standby())?;
     }
     let saved = Saved::new(&data, args.save_in.as_deref())?;
-    // pg_rewind reads the source's timeline from its last checkpoint. Without a new one it would
-    // find nothing to rewind.
+    // pg_rewind reads the source's timeline from the last checkpoint. Without a new checkpoint,
+    // pg_rewind would find nothing to rewind.
     source.checkpoint(programs)?;
     Ok((data, saved, primary))
 }
@@ -133,7 +134,7 @@ fn require_newer(primary: &Primary, control: &Control) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Recovers a crashed server, and saves what the rewind overwrites.
+/// Recovers a crashed server, and saves the files that the rewind overwrites.
 fn prepare(
     programs: &Programs,
     data: &DataDirectory,
@@ -168,7 +169,8 @@ fn rewind(
     source: &Source,
     plan: &Plan,
 ) -> anyhow::Result<()> {
-    // pg_rewind writes the new timeline to the control file last.
+    // pg_rewind's last step writes the new timeline to the control file, so an unchanged timeline
+    // means an unfinished rewind.
     if programs.control(data)?.timeline == plan.timeline {
         saved.restore_wal(data)?;
         programs.rewind(data, &source.conninfo())?;

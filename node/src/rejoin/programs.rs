@@ -13,7 +13,7 @@ use super::wal::Lsn;
 const NEEDED: [&str; 5] = ["postgres", "pg_ctl", "pg_controldata", "pg_rewind", "psql"];
 /// The exit code of `pg_ctl status` for a server that does not run.
 const NOT_RUNNING: i32 = 3;
-/// The number of a failed program's last lines that its error shows.
+/// How many of a failed program's last lines the error shows.
 const ERROR_LINES: usize = 10;
 
 pub(super) struct Programs {
@@ -30,7 +30,7 @@ impl Programs {
         })
     }
 
-    /// A command whose messages are not translated, because some of them are parsed.
+    /// A command that prints untranslated messages, because some messages are parsed.
     fn command(&self, name: &str) -> Command {
         let mut command = Command::new(self.bindir.join(name));
         command.env("LC_ALL", "C").stdin(Stdio::null());
@@ -66,7 +66,7 @@ impl Programs {
         Control::parse(&run(self.command("pg_controldata").arg(data.path()))?)
     }
 
-    /// Runs one statement for at most ten minutes. Returns its rows, with `|` between the columns.
+    /// Runs one statement for at most ten minutes. Returns the rows, with `|` between the columns.
     pub(super) fn query(&self, conninfo: &str, sql: &str) -> anyhow::Result<String> {
         run(self
             .command("psql")
@@ -77,13 +77,13 @@ impl Programs {
 
     /// Runs crash recovery in single-user mode, which opens no port.
     ///
-    /// pg_rewind would do so itself, but without the settings of the server's command line. If
-    /// `wal_log_hints` is among them, that recovery makes the rewind impossible. Its checkpoints
-    /// may also recycle the WAL that the rewind must read.
+    /// pg_rewind can run the recovery too, but omits the settings of the server's command line. If
+    /// `wal_log_hints` is among those settings, that recovery makes the rewind impossible. Its
+    /// checkpoints may also recycle the WAL that the rewind must read.
     pub(super) fn recover(&self, data: &DataDirectory, control: &Control) -> anyhow::Result<()> {
         let mut command = self.command("postgres");
         command.args(["--single", "-D"]).arg(data.path());
-        // Of two values for a setting, the last one counts.
+        // Of two values for a setting, the later value wins.
         if !data.path().join("postgresql.conf").exists() {
             command.args(["-c", "config_file=/dev/null"]);
         }
@@ -103,7 +103,7 @@ impl Programs {
         Ok(())
     }
 
-    /// The number of commits between two positions of the WAL; `None` if it cannot be read.
+    /// The number of commits between two positions of the WAL; `None` if the WAL cannot be read.
     pub(super) fn count_commits(
         &self,
         data: &DataDirectory,
@@ -130,7 +130,8 @@ impl Programs {
         let mut command = self.command("pg_rewind");
         command.arg("--target-pgdata").arg(data.path());
         command.args(["--no-ensure-shutdown", "--source-server", conninfo]);
-        // pg_rewind reads no input. Through it, pg_rewind keeps the lock if this process is killed.
+        // pg_rewind reads no input. Passing the lock as standard input keeps the directory locked
+        // even if this process is killed.
         run(command.stdin(data.share_lock()?)).map(drop)
     }
 }

@@ -1,5 +1,5 @@
-//! Copies of what pg_rewind overwrites with the source's files, kept outside the data directory
-//! until the rewind is complete.
+//! Copies of the files that pg_rewind overwrites, kept outside the data directory until the rewind
+//! is complete.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -19,7 +19,7 @@ use super::wal::{self, Lsn};
 const EXTENSIONS: [&str; 5] = ["conf", "crt", "key", "pem", "crl"];
 const PLAN: &str = "plan.json";
 
-/// What the rewind discards, as found before it began.
+/// The WAL that the rewind discards, as found before the rewind began.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) timeline: u32,
@@ -96,7 +96,7 @@ impl Saved {
             )
         })?;
         let plan: Plan = serde_json::from_slice(&bytes)?;
-        // pg_rewind flushes its files only at its end, and would not copy a lost block again.
+        // pg_rewind flushes its files only at the end, and would not copy a lost block again.
         ensure!(
             plan.boot_id == boot_id(),
             "the host has restarted during an earlier rejoin, so the data files may be damaged. \
@@ -106,7 +106,8 @@ impl Saved {
         Ok(plan)
     }
 
-    /// Keeps the first segments after the fork, as many as fit the cap. Returns their directory.
+    /// Keeps the first segments after the fork, as many as fit the cap. Returns the directory of
+    /// the copies.
     pub(super) fn keep_wal(&self, plan: &Plan, discarded: &Discarded) -> anyhow::Result<PathBuf> {
         let keep = || {
             let incident = format!("timeline-{}-from-{}", plan.timeline, plan.fork);
@@ -130,7 +131,7 @@ impl Saved {
         copy_all(&names_in(&self.wal())?, &self.wal(), &pg_wal)
     }
 
-    /// Replaces the source's configuration files with the saved ones.
+    /// Replaces the source's configuration files with the saved files.
     pub(super) fn restore_files(&self, data: &DataDirectory) -> anyhow::Result<()> {
         let saved = own_files(&self.files())?;
         for name in own_files(data.path())? {
@@ -144,13 +145,13 @@ impl Saved {
     }
 }
 
-/// Changes whenever the host starts.
+/// An id that changes whenever the host boots.
 pub(super) fn boot_id() -> String {
     own_file::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
 
-/// The files that belong to one server rather than to its cluster, relative to `root`. They lie
-/// there, or in a directory such as `conf.d`.
+/// The files that belong to one server instead of its cluster, relative to `root`. The files are in
+/// `root` or in a subdirectory such as `conf.d`.
 fn own_files(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut names = Vec::new();
     for name in names_in(root)? {
@@ -181,7 +182,7 @@ fn names_in(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     list().with_context(|| format!("cannot list {}", directory.display()))
 }
 
-/// Copies files durably, with their permissions. A symbolic link stays one.
+/// Copies files durably, with their permissions. A symbolic link is copied as a link.
 fn copy_all(names: &[PathBuf], from: &Path, to: &Path) -> anyhow::Result<()> {
     let copy = |from: &Path, to: &Path| {
         if let Some(parent) = to.parent() {
@@ -205,10 +206,10 @@ fn copy_all(names: &[PathBuf], from: &Path, to: &Path) -> anyhow::Result<()> {
     })
 }
 
-/// Flushes the directory of a new file, and the one above, in which that directory may be new.
+/// Flushes the directory of a new file, and also the parent, because the directory may be new.
 fn sync_parents(file: &Path) -> io::Result<()> {
     let parents = file.ancestors().skip(1).take(2);
-    // The directory above a data directory need not be readable.
+    // The parent of a data directory may be unreadable.
     let mut readable = parents.filter_map(|parent| own_file::open(parent).ok());
     readable.try_for_each(|parent| parent.sync_all())
 }

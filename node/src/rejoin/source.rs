@@ -1,4 +1,4 @@
-//! The new primary: how to connect to it, and what it says about itself.
+//! Connects to the new primary, and reads its identity and timeline.
 
 use anyhow::{Context as _, bail, ensure};
 use quorumsql_config::{Protocol, ServerAddress};
@@ -39,7 +39,8 @@ pub(super) fn parse_address(text: &str) -> Result<ServerAddress, &'static str> {
     parse().ok_or("expected HOST:PORT")
 }
 
-/// Accepts what `failover_domains.replication_options` does, so that no option names another server.
+/// Accepts the same options as `failover_domains.replication_options`, so that no option can name
+/// another server.
 pub(super) fn parse_options(text: &str) -> Result<String, String> {
     check_replication_options(Protocol::Pgsql, text).map(|()| text.to_owned())
 }
@@ -54,14 +55,14 @@ impl<'a> Source<'a> {
     }
 
     /// The connection string for `psql` and `pg_rewind`. The executor ends the other sessions of
-    /// its account, except those with this `application_name`.
+    /// its account, except sessions with this `application_name`.
     pub(super) fn conninfo(&self) -> String {
         let settings = self.settings();
         format!("{TIMEOUTS} {settings} dbname=postgres application_name=pg_rewind")
     }
 
-    /// The standby's connection string. Its name is none that a primary waits for, so the standby
-    /// confirms no commit before the executor has logged it as an acker.
+    /// The standby's connection string. No primary waits for this `application_name`, so the
+    /// standby confirms no commit before the executor has recorded it as a synchronous replica.
     pub(super) fn primary_conninfo(&self, password: Option<&str>) -> String {
         let options = parse_conninfo(self.options).unwrap_or_default();
         let password = password

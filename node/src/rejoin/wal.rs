@@ -73,8 +73,8 @@ pub(super) fn is_segment_between(name: &str, segment_size: u64, from: Lsn, to: L
     (from.0 / segment_size..=to.0 / segment_size + 1).contains(&segment)
 }
 
-/// One file for each segment, in their order. A timeline's first file begins with a copy of the
-/// same segment of the timeline before, so the later timeline's file has all of the segment.
+/// Picks one file for each segment, in order. A timeline's first file begins with a copy of the
+/// same segment of the previous timeline, so the later timeline's file holds the whole segment.
 pub(super) fn of_last_timelines(mut names: Vec<PathBuf>) -> Vec<PathBuf> {
     names.sort();
     let mut by_segment = BTreeMap::new();

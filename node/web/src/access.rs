@@ -1,4 +1,5 @@
-//! Keeps the pages of other sites out, and gives every answer the headers that confine a browser.
+//! Refuses requests from the pages of other sites, and adds the browser security headers to every
+//! answer.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// There is no HSTS: it would bind all other ports of the host, too.
+/// The security headers. HSTS is omitted, because it would also bind all other ports of the host.
 const HEADERS: [(&str, &str); 4] = [
     ("content-security-policy", CONTENT_SECURITY_POLICY),
     ("x-content-type-options", "nosniff"),
@@ -43,7 +44,8 @@ pub(crate) async fn guard(State(port): State<Arc<Port>>, request: Request, next:
 
 fn refusal(port: &Port, request: &Request) -> Option<&'static str> {
     let headers = request.headers();
-    // Or any site could try `stats` with its default password.
+    // Without this check, any site could use DNS rebinding to try `stats` with its default
+    // password.
     if port.is_loopback && !text_of(headers, "host").is_some_and(is_address_or_localhost) {
         return Some("on loopback, the header Host must be an IP address or localhost");
     }

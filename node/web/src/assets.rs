@@ -63,7 +63,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
             } else {
                 body.reply(&request)
             };
-            // The browser asks each time, so that an upgrade shows at the next reload.
+            // The browser revalidates each time, so that an upgrade shows at the next reload.
             let caching = [(header::CACHE_CONTROL, "no-cache")];
             (caching, [(header::ETAG, tag)], response)
         };

@@ -1,4 +1,4 @@
-//! An answer that all consoles share, so that ten of them cost little more than one.
+//! Shares one answer among all consoles, so that ten consoles cost little more than one.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,14 +7,14 @@ use tokio::sync::Mutex;
 
 use crate::error::ApiError;
 
-/// A value and the time at which it was made.
+/// A value and the time at which the value was made.
 type Kept<T> = Option<(Instant, Arc<T>)>;
 
-/// How old a value may be that stands in for a newer one which is late.
+/// The greatest age of a value that is served while a newer value is late.
 const MAX_STAND_IN_AGE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Cache<T> {
-    /// Held by the one renewal that runs.
+    /// Held during a renewal, so that only one renewal runs.
     renewal: Arc<Mutex<()>>,
     kept: Arc<parking_lot::Mutex<Kept<T>>>,
 }
@@ -29,8 +29,8 @@ impl<T> Default for Cache<T> {
 }
 
 impl<T: Send + Sync + 'static> Cache<T> {
-    /// The kept value if it is younger than `max_age`, or else that of `make`. Callers wait for each
-    /// other, and `make` runs to its end even if its caller leaves: so only one runs at a time.
+    /// The cached value if younger than `max_age`, or else the result of `make`. Only one `make`
+    /// runs at a time: callers wait for each other, and `make` finishes even if its caller leaves.
     pub(crate) async fn get(
         &self,
         max_age: Duration,
@@ -49,7 +49,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
         renewal.await.map_err(ApiError::internal)?
     }
 
-    /// Like [`Self::get`], but after `patience` the previous value does, unless it is long outdated.
+    /// Like [`Self::get`], but returns the previous value after `patience`, unless that value is
+    /// older than [`MAX_STAND_IN_AGE`].
     pub(crate) async fn get_within(
         &self,
         max_age: Duration,

@@ -33,7 +33,7 @@ impl ApiError {
         Self::new(Code::Internal, message.to_string())
     }
 
-    /// For cases that HTTP tells apart and gRPC does not.
+    /// Overrides the HTTP status, for cases that HTTP distinguishes and gRPC does not.
     pub(crate) fn with_http(self, http: StatusCode) -> Self {
         Self { http, ..self }
     }

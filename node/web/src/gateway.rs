@@ -1,4 +1,5 @@
-//! Calls the gRPC services within this process. Rights, guards and audit are therefore theirs.
+//! Calls the gRPC services within this process, so that REST has the same rights, guards and audit
+//! as gRPC.
 
 use axum::body::{Body, Bytes};
 use axum::http::header;
@@ -15,7 +16,7 @@ use crate::error::ApiError;
 use crate::handlers::Caller;
 use crate::{Web, messages};
 
-/// Lines of JSON, one for each message of a stream.
+/// The media type of a stream: one line of JSON for each message.
 pub(crate) const JSON_LINES: &str = "application/x-ndjson";
 
 /// One call in the name of an account.
@@ -23,7 +24,7 @@ pub(crate) struct Call {
     pub(crate) method: MethodDescriptor,
     pub(crate) caller: Caller,
     pub(crate) body: Bytes,
-    /// From the path and the query.
+    /// The request's fields from the path and the query.
     pub(crate) fields: Vec<(String, String)>,
 }
 
@@ -38,7 +39,7 @@ impl Call {
         })
     }
 
-    /// The one answer, as JSON.
+    /// Makes a unary call, and returns the answer as JSON.
     pub(crate) async fn answer(self, web: &Web) -> Result<String, ApiError> {
         let output = self.method.output();
         let message = self.start(web).await?.message().await?;
@@ -46,7 +47,7 @@ impl Call {
         to_json(output, message).await
     }
 
-    /// All answers until `end`. An error is the last line.
+    /// Streams all answers until `end`. An error becomes the last line.
     pub(crate) async fn stream(
         self,
         web: &Web,
@@ -72,7 +73,7 @@ impl Call {
         let service = self.method.parent_service();
         let path = format!("/{}/{}", service.full_name(), self.method.name());
         let path = PathAndQuery::try_from(path).map_err(ApiError::internal)?;
-        // A document can have 64 MiB.
+        // Encode on a blocking thread, because a document can have 64 MiB.
         let encode = move || messages::encode(&self.method.input(), &self.body, &self.fields);
         let message = tokio::task::spawn_blocking(encode).await;
         let mut request = tonic::Request::new(Bytes::from(message.map_err(ApiError::internal)??));

@@ -1,11 +1,13 @@
-//! The web console and the REST API on port 6080 (docs/operate/console.md, docs/configure/api.md#rest).
+//! The web console and the REST API on port 6080 (docs/operate/console.md,
+//! docs/configure/api.md#rest).
 //!
 //! ```text
 //! request ─► access ─┬─► assets (the console's files)
 //!                    └─► routes ─► logins ─┬─► gateway ─► the gRPC services
 //!                                          └─► views, traffic ─► all members
 //! ```
-//! The console is a client of the REST API like any other. Its files are in `assets/`.
+//!
+//! The console is an ordinary client of the REST API. The console's files are in `assets/`.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -37,7 +39,8 @@ use quorumsql_store::command::Channel;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
-/// Changes, statements and streams that run at once, for admin accounts and for stats accounts.
+/// The most concurrent changes, statements and streams. Admin accounts and stats accounts each have
+/// this limit.
 const MAX_LONG_CALLS: usize = 32;
 /// The feature level from which the log has [`Channel::Web`].
 const CHANNEL_LEVEL: u32 = 5;
@@ -51,7 +54,7 @@ pub struct Web {
 }
 
 impl Web {
-    /// From now on this node answers the consoles of other members, even if its own port is closed.
+    /// Also starts answering the consoles of other members, even while this node's port is closed.
     pub fn new(
         services: Services,
         node: Operator,
@@ -106,7 +109,7 @@ impl Web {
     }
 }
 
-/// What the requests of an open port share.
+/// The state that the requests of an open port share.
 struct Port {
     web: Web,
     is_tls: bool,
@@ -118,6 +121,6 @@ struct Port {
     traffic: Mutex<traffic::Traffic>,
     admin_calls: Arc<Semaphore>,
     stats_calls: Arc<Semaphore>,
-    /// Its sender is dropped when the port is closed.
+    /// The sender is dropped when the port closes.
     closed: watch::Receiver<()>,
 }

@@ -1,5 +1,5 @@
-//! Who has logged in to the console, and which addresses have tried wrong passwords. The caller
-//! gives the time.
+//! The console's sessions, and the addresses that have tried wrong passwords. The caller supplies
+//! the time.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -9,16 +9,17 @@ use subtle::ConstantTimeEq as _;
 
 const MAX_AGE: Duration = Duration::from_secs(8 * 3600);
 const MAX_IDLE: Duration = Duration::from_secs(30 * 60);
-/// Of one account; its oldest gives way.
+/// The most sessions of one account. A further login ends the oldest session.
 const MAX_SESSIONS: usize = 64;
-/// Failed logins of one address within [`FAILURE_WINDOW`], after which it must wait for its end.
+/// After this many failed logins within [`FAILURE_WINDOW`], an address must wait for the window's
+/// end.
 const MAX_FAILURES: u32 = 10;
 const FAILURE_WINDOW: Duration = Duration::from_secs(60);
-/// Addresses whose failures are counted; the oldest gives way.
+/// The most addresses whose failures are counted. A further address replaces the oldest.
 const MAX_ADDRESSES: usize = 4096;
 
-/// The two secrets of a session. Browsers send a cookie to all ports of its host, so the cookie
-/// alone opens nothing: each request also needs the token, which only the console's pages have.
+/// The two secrets of a session. Browsers send a cookie to all ports of a host, so the cookie alone
+/// grants nothing: each request also needs the token, which only the console's pages have.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionKeys {
     pub(crate) cookie: String,
@@ -56,9 +57,9 @@ impl Session {
 
 #[derive(Default)]
 pub(crate) struct Logins {
-    /// By cookie.
+    /// The sessions by cookie.
     sessions: HashMap<String, Session>,
-    /// The time of the first failure, and their number.
+    /// The time of each address's first failure, and the number of failures.
     failures: HashMap<IpAddr, (Instant, u32)>,
 }
 
@@ -87,7 +88,8 @@ impl Logins {
         self.sessions.insert(keys.cookie, session);
     }
 
-    /// The `authorization` header with which the session was opened.
+    /// Marks a session as used, and returns the `authorization` header with which the session was
+    /// opened.
     pub(crate) fn resume(&mut self, cookie: &str, token: &str, now: Instant) -> Option<String> {
         let session = self.sessions.get_mut(cookie)?;
         let has_token = bool::from(session.token.as_bytes().ct_eq(token.as_bytes()));
@@ -101,7 +103,7 @@ impl Logins {
         self.sessions.remove(cookie);
     }
 
-    /// How long `address` must wait before it may try a password again.
+    /// How long `address` must wait before trying a password again.
     pub(crate) fn wait(&self, address: IpAddr, now: Instant) -> Option<Duration> {
         let (since, count) = self.failures.get(&address)?;
         let left = FAILURE_WINDOW.saturating_sub(now - *since);

@@ -1,4 +1,4 @@
-//! Between JSON and the messages of `quorumsql.admin.v1`.
+//! Converts between JSON and the messages of `quorumsql.admin.v1`.
 
 use std::sync::LazyLock;
 
@@ -15,7 +15,7 @@ pub(crate) static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(DESCRIPTOR_SET).expect("the build has made this descriptor set")
 });
 
-/// The call `Service/Method`.
+/// Finds the descriptor of the call `Service/Method`.
 pub(crate) fn method(name: &str) -> Option<MethodDescriptor> {
     let (service, method) = name.split_once('/')?;
     let service = POOL.get_service_by_name(&format!("quorumsql.admin.v1.{service}"))?;

@@ -139,7 +139,7 @@ fn field_schema(field: &FieldDescriptor) -> Value {
             json!({ "type": "object", "additionalProperties": values })
         }
         kind if field.is_list() => json!({ "type": "array", "items": kind_schema(kind) }),
-        // A reference may have nothing beside it.
+        // OpenAPI allows no other key beside a `$ref`.
         kind @ Kind::Message(_) => return kind_schema(kind),
         kind => kind_schema(kind),
     };
@@ -177,7 +177,7 @@ fn comment(file: &FileDescriptor, path: &[i32]) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// The schemas that are no messages of gRPC.
+/// The schemas that are not gRPC messages.
 fn own_schemas() -> Value {
     let object = |properties: Value| json!({ "type": "object", "properties": properties });
     let list = |items: Value| json!({ "type": "array", "items": items });

@@ -1,4 +1,4 @@
-//! Bodies of answers, compressed for clients that take it.
+//! The bodies of answers, compressed for clients that accept gzip.
 
 use std::io::Write as _;
 use std::sync::OnceLock;
@@ -11,8 +11,8 @@ use flate2::write::GzEncoder;
 
 pub(crate) const JSON: &str = "application/json";
 
-/// A body that many clients get, and that is compressed once. It must hold no secret, since the
-/// length of a compressed text tells about its content.
+/// A body that is compressed once and sent to many clients. The body must hold no secret, because
+/// the length of a compressed text leaks information about the content.
 pub(crate) struct SharedBody {
     media_type: &'static str,
     plain: Bytes,
@@ -28,7 +28,7 @@ impl SharedBody {
         }
     }
 
-    /// Compresses it now, on the caller's thread.
+    /// The compressed body. The first call compresses on the caller's thread.
     pub(crate) fn gzipped(&self) -> Option<&Bytes> {
         let compress = || {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::new(3));
@@ -52,7 +52,8 @@ impl SharedBody {
     }
 }
 
-/// A `gzip` with a weight is left aside: plain text is always right.
+/// Whether the client accepts gzip. A `gzip` with a weight is ignored, since plain text is always
+/// acceptable.
 fn takes_gzip(request: &HeaderMap) -> bool {
     text_of(request, "accept-encoding")
         .is_some_and(|list| list.split(',').any(|coding| coding.trim() == "gzip"))
@@ -62,7 +63,7 @@ pub(crate) fn json(text: impl std::fmt::Display) -> Response {
     ([(header::CONTENT_TYPE, JSON)], format!("{text}\n")).into_response()
 }
 
-/// The value of a header, if it is ASCII.
+/// The value of a header, if the value is ASCII.
 pub(crate) fn text_of<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }

@@ -1,4 +1,4 @@
-//! The routes of `/api/v1`. The router and the OpenAPI description are both made of this list.
+//! The routes of `/api/v1`. Both the router and the OpenAPI description are built from this list.
 
 use Method::{Delete, Get, Post};
 use Target::{Account, Description, LogIn, LogOut, Overview, Rpc, View};
@@ -12,10 +12,10 @@ pub(crate) enum Method {
     Delete,
 }
 
-/// What answers a route.
+/// The handler of a route.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Target {
-    /// `Service/Method` of `quorumsql.admin.v1`. A `{name}` in the path is a field of its request.
+    /// `Service/Method` of `quorumsql.admin.v1`. A `{name}` in the path is a field of the request.
     Rpc(&'static str),
     Overview,
     View,

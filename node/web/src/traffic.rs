@@ -1,5 +1,5 @@
-//! The graphs of the overview. While its port is open, a node asks all members for their counters
-//! at a fixed interval, however many consoles watch.
+//! The data for the overview's graphs. While the web port is open, the node asks all members for
+//! their counters at a fixed interval, regardless of the number of consoles.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -19,16 +19,16 @@ use tokio::time::MissedTickBehavior;
 use crate::Port;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// A quarter of an hour.
+/// The number of points in a quarter of an hour.
 const KEPT_POINTS: usize = 450;
 const BUCKETS: usize = CommandRow::BOUNDS.len() + 1;
 
-/// One protocol on one node.
+/// The counters of one protocol on one node.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 struct Counters {
     queries: u64,
-    /// Errors that clients have received, and waits for a connection that they have given up.
+    /// Errors that clients have received, plus waits for a connection that clients have abandoned.
     errors: u64,
     refused_logins: u64,
     /// Clients that wait for a server connection.
@@ -58,7 +58,7 @@ impl Counters {
     }
 }
 
-/// What a member says of itself.
+/// A member's report of its own state.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeSample {
@@ -95,7 +95,7 @@ impl NodeSample {
     }
 }
 
-/// One protocol, on one or all nodes, between two samples.
+/// The activity of one protocol between two samples, on one node or on all nodes.
 #[derive(Default, Debug)]
 struct Activity {
     queries_per_s: f64,
@@ -109,7 +109,8 @@ struct Activity {
 }
 
 impl Activity {
-    /// A counter that has fallen, by a restart or a reset, adds nothing.
+    /// Adds the difference between two samples. A counter that has fallen, after a restart or a
+    /// reset, adds nothing.
     fn add(&mut self, before: &Counters, now: &Counters, seconds: f64) {
         self.queries_per_s += now.queries.saturating_sub(before.queries) as f64 / seconds;
         self.errors_per_s += now.errors.saturating_sub(before.errors) as f64 / seconds;
@@ -124,7 +125,7 @@ impl Activity {
         self.connections += now.connections;
     }
 
-    /// Interpolated within its bucket, as Prometheus does.
+    /// The 99th percentile, interpolated within its bucket as Prometheus does.
     fn p99_micros(&self) -> Option<u64> {
         let rank = self.buckets.iter().sum::<u64>() as f64 * 0.99;
         let (mut below, mut lower) = (0.0, 0);
@@ -178,7 +179,7 @@ struct Point {
 /// The recent past of the cluster, as this node has sampled it.
 #[derive(Default)]
 pub(crate) struct Traffic {
-    /// The time of the last samples, and these by node id.
+    /// The time of the last samples, and the samples by node id.
     last: Option<(Instant, BTreeMap<u64, NodeSample>)>,
     nodes: Vec<Value>,
     points: VecDeque<Point>,
@@ -214,7 +215,8 @@ impl Traffic {
             }));
         }
         if !earlier.is_empty() {
-            // Clients ask for what is after their last point, even if the clock was set back.
+            // Keep the points in order even if the clock was set back, because clients ask for the
+            // points after their last point.
             self.points.retain(|point| point.time_ms < time_ms);
             if self.points.len() == KEPT_POINTS {
                 self.points.pop_front();
@@ -240,7 +242,7 @@ impl Traffic {
     }
 }
 
-/// Runs until it is dropped.
+/// Samples all members until the future is dropped.
 pub(crate) async fn sample(port: &Port) {
     let mut timer = tokio::time::interval(INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);

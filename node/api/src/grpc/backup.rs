@@ -1,4 +1,4 @@
-//! `ClusterAdmin.Backup`: the file is made on this node's disk, then streamed.
+//! `ClusterAdmin.Backup`: writes the backup to this node's disk, then streams the file.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 
 const CHUNK_BYTES: usize = 256 << 10;
-/// Each takes as much of the disk as `state.db` until its caller has read it.
+/// The most concurrent backups. Each backup uses as much disk as `state.db` until the caller has
+/// read it.
 const AT_ONCE: usize = 2;
 
 pub(super) type BackupChunks = BoxStream<'static, Result<BackupChunk, Status>>;
@@ -23,7 +24,7 @@ impl Backups {
         Self(Arc::new(Semaphore::new(AT_ONCE)))
     }
 
-    /// Makes one of what is applied now.
+    /// Makes a backup of the applied state, and returns the file's chunks.
     pub(super) async fn begin(&self, consensus: Consensus) -> Result<BackupChunks, Status> {
         let crowded = |_| {
             Status::resource_exhausted(format!("this node is sending {AT_ONCE} backups already"))

@@ -26,17 +26,18 @@ use super::channel_of;
 use super::credentials::{Credentials, Right};
 use super::details::refused;
 
-/// Longest life of a join token.
+/// The longest lifetime of a join token.
 const MAX_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
-/// A removal waits for a transfer of leadership, one entry and one change of membership; an upgrade for two entries.
+/// The time limit of a write. A removal waits for a transfer of leadership, one entry and one
+/// change of membership. An upgrade waits for two entries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
-/// A backup waits so long for a leader to confirm that this node has everything.
+/// How long a backup waits for a leader to confirm that this node is up to date.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two looks at a change of role that is under way.
+/// The time between two checks of a pending change of role.
 const POLL: Duration = Duration::from_millis(50);
-/// A transfer for which the caller gives no time.
+/// The default time limit of a transfer of leadership.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest that a caller may wait for a transfer.
+/// The longest time limit that a caller may give a transfer.
 const MAX_TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct ClusterAdminService {
@@ -56,7 +57,7 @@ impl ClusterAdminService {
         }
     }
 
-    /// In whose name a request acts.
+    /// Checks that the caller is an admin, and returns the origin for the history and the audit.
     fn origin<T>(&self, request: &Request<T>) -> Result<Origin, Status> {
         let actor = self.credentials.check(request, Right::Change)?;
         let client_addr = request
@@ -71,7 +72,7 @@ impl ClusterAdminService {
         })
     }
 
-    /// One write, and what became of it.
+    /// Submits one write, and converts a refusal into a status.
     async fn write(&self, origin: Origin, op: Op) -> Result<Committed, Status> {
         let client = random_id().map_err(Status::internal)?;
         match self
@@ -91,7 +92,7 @@ impl ClusterAdminService {
         }
     }
 
-    /// Decides a change of role, and waits until the leader has carried it out.
+    /// Commits a change of role, and waits until the leader has carried out the change.
     async fn change_role(
         &self,
         origin: Origin,
@@ -129,7 +130,7 @@ impl ClusterAdminService {
         Ok(Response::new(MemberChangeResponse { index, warnings }))
     }
 
-    /// The refusal with the leader's id and address, so that a tool can go there.
+    /// Converts a refusal, and adds the leader's id and address, so that a tool can retry there.
     fn refused(&self, rejection: &Rejection) -> Status {
         let mut status = refused(rejection);
         let cluster = self.consensus.status();
@@ -387,7 +388,7 @@ fn is_carried_out(cluster: &ClusterStatus, node_id: u64, change: &NodeChange) ->
     match *change {
         NodeChange::Promote => votes(node_id),
         NodeChange::Demote => !votes(node_id),
-        // A replaced node may be refused before it gets the last entry.
+        // A replaced node may be cut off before it receives the last entry.
         NodeChange::Replace(old) => {
             !votes(old) || (old == cluster.node_id && cluster.consensus_stopped.is_some())
         }

@@ -1,4 +1,5 @@
-//! `authorization: Basic …` against the accounts of `admin-admin_credentials` and `admin-stats_credentials`.
+//! Checks `authorization: Basic …` against the accounts of `admin-admin_credentials` and
+//! `admin-stats_credentials`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,10 +13,10 @@ use tonic::{Request, Status};
 
 use super::is_local;
 
-/// Gives the value of a variable as it is in force now.
+/// Returns the current value of a variable.
 type Source = Arc<dyn Fn(&str) -> String + Send + Sync>;
 
-/// What a call needs.
+/// The kind of account that a call needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Right {
     /// A stats account or an admin account.
@@ -24,15 +25,16 @@ pub enum Right {
     Change,
 }
 
-/// Marks a call through the socket in the data directory that names no account. Only the node can
-/// put an extension on a request.
+/// Marks a call without an account that came through the socket in the data directory. Only the
+/// node can put an extension on a request.
 #[derive(Clone, Copy, Debug)]
 struct FromOwner;
 
 /// The name in the history and the audit for a call of the data directory's owner.
 const OWNER_ACCOUNT: &str = "admin";
 
-/// Gives a call through the socket in the data directory all rights, unless it names an account.
+/// Gives all rights to a call through the socket in the data directory, unless the call names an
+/// account.
 pub(super) fn trust_owner(request: &mut Request<()>) {
     if !request.metadata().contains_key("authorization") {
         request.extensions_mut().insert(FromOwner);
@@ -80,11 +82,11 @@ impl Credentials {
         }
     }
 
-    /// The user in whose name `request` acts.
+    /// Checks the account of `request`, and returns the user's name.
     ///
     /// # Errors
-    /// UNAUTHENTICATED, without saying which part was wrong; PERMISSION_DENIED for `admin` or `stats` from elsewhere, and
-    /// for an account without the right.
+    /// UNAUTHENTICATED, without saying which part was wrong; PERMISSION_DENIED for `admin` or
+    /// `stats` from another machine, and for an account without the right.
     pub(crate) fn check<T>(&self, request: &Request<T>, right: Right) -> Result<String, Status> {
         if let Some(account) = owner_account(request) {
             return Ok(account);
@@ -92,7 +94,7 @@ impl Credentials {
         self.check_header(authorization(request), request.remote_addr(), right)
     }
 
-    /// The same check for the header `authorization` of a client at `from`.
+    /// Checks the header `authorization` of a client at `from`, and returns the user's name.
     pub fn check_header(
         &self,
         authorization: Option<&str>,
@@ -121,7 +123,8 @@ fn decide(
     password: &str,
     from: Option<SocketAddr>,
 ) -> Result<(), Status> {
-    // Before the password is looked at, so that no stranger learns whether it is right.
+    // Refuse before checking the password, so that a remote client cannot learn whether the
+    // password is right.
     if matches!(user, "admin" | "stats") && !is_local(from) {
         return Err(Status::permission_denied(format!(
             "User '{user}' can only connect locally"
@@ -158,7 +161,8 @@ pub fn parse_basic(header: &str) -> Option<(String, String)> {
     Some((user.to_owned(), password.to_owned()))
 }
 
-/// Clear text, or `*` and 40 hex digits of SHA1(SHA1(password)). Takes the same time wherever the first difference is.
+/// Compares `password` with `stored`, which is clear text, or `*` and 40 hex digits of
+/// SHA1(SHA1(password)). The time taken does not depend on where the first difference is.
 fn matches(stored: &str, password: &str) -> bool {
     let given = match stored.strip_prefix('*') {
         Some(digits) if digits.len() == 40 && digits.bytes().all(|b| b.is_ascii_hexdigit()) => {

@@ -33,7 +33,7 @@ struct ErrorInfo {
     domain: String,
 }
 
-/// Column gRPC of the table, with the reason word.
+/// Converts a refusal into a gRPC status with a reason word.
 pub(super) fn refused(rejection: &Rejection) -> Status {
     let (code, reason) = match (rejection.mysql_code, rejection.pgsql_state.as_str()) {
         (1290, _) => (Code::Unavailable, "READ_ONLY"),

@@ -1,4 +1,4 @@
-//! `quorumsql.admin.v1.Failover`: the gRPC face of [`quorumsql_failover::operator`].
+//! `quorumsql.admin.v1.Failover`: the gRPC interface of [`quorumsql_failover::operator`].
 
 use std::time::Duration;
 
@@ -31,7 +31,8 @@ pub(super) struct FailoverService {
 }
 
 impl FailoverService {
-    /// Waits until this node has all that is committed; without a leader it gives a warning instead.
+    /// Waits until this node has applied all committed entries. Without a leader, returns a warning
+    /// instead.
     async fn barrier(&self) -> Result<Vec<String>, Status> {
         let mark = self
             .consensus

@@ -1,4 +1,5 @@
-//! Standard health: overall = the process is up; `quorumsql.admin.v1.ClusterAdmin` = a leader was heard within 5 s.
+//! The standard gRPC health service. The overall status is SERVING while the process is up.
+//! `quorumsql.admin.v1.ClusterAdmin` is SERVING if a leader was heard within 5 s.
 
 use std::time::Duration;
 
@@ -8,13 +9,13 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 
 use super::cluster_admin::ClusterAdminService;
 
-/// Leader contact within this is SERVING.
+/// The longest time since the leader was heard that still counts as SERVING.
 const LEADER_CONTACT: Duration = Duration::from_secs(5);
 
-/// Between two looks at consensus.
+/// The time between two updates of the status.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The service, and the future that keeps it up to date for as long as it is polled.
+/// Returns the service, and a future that updates the status for as long as the future is polled.
 pub(super) fn service(
     consensus: Consensus,
 ) -> (HealthServer<impl Health>, impl Future<Output = ()>) {

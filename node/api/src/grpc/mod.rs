@@ -1,8 +1,10 @@
-//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Setup, Failover, Retrieval, Traffic, health, reflection.
+//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Setup, Failover, Retrieval, Traffic, health,
+//! reflection.
 //!
-//! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
-//! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
-//! The socket in the data directory has the same services, and needs no account.
+//! On loopback, status, health and reflection answer without credentials, and every change needs an
+//! admin account. Off loopback, the port needs TLS or an explicit `listen.allow_insecure`, and
+//! every call needs an account. The socket in the data directory has the same services, and needs
+//! no account.
 
 mod backup;
 mod cluster_admin;
@@ -56,15 +58,16 @@ use self::sessions::Sessions;
 use self::sql::{MAX_SQL_BYTES, SqlService};
 use crate::preauth::{PAUSE, PreauthListener};
 
-/// Largest request: it is read before the account that makes it is checked.
+/// The largest request. The limit is small because a request is read before its account is checked.
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
-/// The same for a search: the largest `genai-rag_query_max_bytes`, and its filters.
+/// The largest search request: the largest `genai-rag_query_max_bytes`, plus filters.
 const MAX_QUERY_BYTES: usize = 64 * 1024 + MAX_MESSAGE_BYTES;
-/// Bytes of requests that a connection may have under way; HTTP/2 knows no less.
+/// The request bytes that a connection may have in flight, which is HTTP/2's initial window.
 const WINDOW_BYTES: u32 = 65_535;
-/// Calls at once on a connection.
+/// The most concurrent calls on a connection.
 const MAX_STREAMS: u32 = 64;
-/// Connections, with an account or without. One that lives answers a ping every 20 s.
+/// The limits on connections, with or without an account. A live connection answers a ping every 20
+/// s.
 const STREAM_LIMITS: StreamLimits = StreamLimits {
     connections: 512,
     first: Duration::from_secs(10),
@@ -77,7 +80,7 @@ const STREAM_LIMITS: StreamLimits = StreamLimits {
 pub enum Protection {
     /// Loopback, or `allow_insecure`.
     Plain,
-    /// TLS with the certificate of the moment.
+    /// TLS with the current certificate.
     Tls(Arc<Certificates>),
 }
 
@@ -85,9 +88,9 @@ pub enum Protection {
 /// clone.
 #[derive(Clone)]
 pub struct Services {
-    /// Each call checks its own account.
+    /// The services. Each call checks its own account.
     pub routes: Routes,
-    /// The accounts that they accept.
+    /// The accounts that the services accept.
     pub credentials: Credentials,
     /// Where logins are recorded.
     pub audit: Audit,
@@ -95,7 +98,7 @@ pub struct Services {
 }
 
 impl Services {
-    /// Nothing is served yet.
+    /// Builds the services without serving them.
     pub fn new(
         operator: Operator,
         admin: &AdminServer,
@@ -221,7 +224,7 @@ pub async fn serve(
 pub async fn serve_owner(listener: UnixListener, services: Services) -> anyhow::Result<()> {
     let node = services.consensus.identity().node_id;
     let admit = move |mut request: Request<()>| {
-        // The services know a client by its address, and this client is local.
+        // The services identify a client by its address, so give this client a local address.
         request.extensions_mut().insert(TcpConnectInfo {
             local_addr: None,
             remote_addr: Some((Ipv4Addr::LOCALHOST, 0).into()),
@@ -246,7 +249,7 @@ pub async fn serve_owner(listener: UnixListener, services: Services) -> anyhow::
     Ok(router.serve_with_incoming(clients).await?)
 }
 
-/// From elsewhere even a look needs an account.
+/// Requires an account from other machines, even for calls that only read.
 fn anonymous_only_from_loopback(
     request: Request<()>,
     credentials: &Credentials,
@@ -257,13 +260,13 @@ fn anonymous_only_from_loopback(
     Ok(request)
 }
 
-/// REST marks its calls with their channel; no client can.
+/// The channel of a call. Only the REST gateway can mark a call with a channel; a client cannot.
 fn channel_of<T>(request: &Request<T>) -> Channel {
     let marked = request.extensions().get();
     marked.copied().unwrap_or(Channel::Grpc)
 }
 
-/// Whether a client is on this machine; an unknown address is not.
+/// Whether a client is on this machine. An unknown address counts as remote.
 pub(crate) fn is_local(address: Option<SocketAddr>) -> bool {
     address.is_some_and(|address| is_loopback(address.ip()))
 }

@@ -1,4 +1,5 @@
-//! Server reflection, v1 and v1alpha: grpcurl needs the latter. People see the admin and health packages only.
+//! Server reflection, in v1 and in v1alpha, which grpcurl needs. Only the admin and health packages
+//! are shown.
 
 use quorumsql_proto::admin::DESCRIPTOR_SET;
 use tonic_reflection::server::{Builder, Error, v1, v1alpha};
@@ -9,12 +10,10 @@ fn builder() -> Builder<'static> {
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
 }
 
-/// `grpc.reflection.v1`
 pub(super) fn v1() -> Result<v1::ServerReflectionServer<impl v1::ServerReflection>, Error> {
     builder().build_v1()
 }
 
-/// `grpc.reflection.v1alpha`
 pub(super) fn v1alpha()
 -> Result<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection>, Error> {
     builder().build_v1alpha()

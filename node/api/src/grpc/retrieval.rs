@@ -1,4 +1,5 @@
-//! `quorumsql.admin.v1.Retrieval`: who may call what. The node's own implementation answers.
+//! `quorumsql.admin.v1.Retrieval`: checks the caller's rights, and passes the call to the node's
+//! implementation.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ impl Retrieval for RetrievalService {
         self.node.get_ingest(request).await
     }
 
-    /// It changes nothing, but shows rows of every target.
+    /// Needs an admin account, because a query shows rows of every target.
     async fn query(
         &self,
         request: Request<RetrievalQuery>,

@@ -1,4 +1,5 @@
-//! Each call of Config and Sql is an admin session, so that rights, guards and audit are those of the admin ports.
+//! Runs each call of Config and Sql in an admin session, so that rights, guards and audit are the
+//! same as on the admin ports.
 
 use quorumsql_admin::{AdminServer, AdminSession, Audience};
 use quorumsql_store::command::Channel;
@@ -14,7 +15,7 @@ use super::errors::IntoStatus;
 pub(super) struct Sessions {
     pub(super) admin: AdminServer,
     pub(super) credentials: Credentials,
-    /// What all calls of the service need.
+    /// The right that all calls of the service need.
     pub(super) right: Right,
 }
 
@@ -40,7 +41,7 @@ impl Sessions {
     }
 }
 
-/// Requests can be large, so the account is checked before they are read.
+/// Checks the account before the request is read, because requests can be large.
 impl Interceptor for Sessions {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         self.credentials

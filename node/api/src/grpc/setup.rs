@@ -1,4 +1,5 @@
-//! `quorumsql.admin.v1.Setup`: reads the configuration for `node/setup`, and commits its plan.
+//! `quorumsql.admin.v1.Setup`: reads the configuration for `node/setup`, and commits the resulting
+//! plan.
 
 use std::sync::Arc;
 
@@ -40,7 +41,8 @@ impl Setup for SetupService {
             let dry_run = request.dry_run || response.blocked;
             let options = ChangeSet {
                 dry_run,
-                // The plan has whole tables, so it would undo a change made during the checks.
+                // The plan replaces whole tables, and would otherwise undo a change made during the
+                // checks.
                 if_revision: Some(request.expected_revision.unwrap_or(revision)),
                 text: "SETUP".into(),
                 comment: format!("{} user {}", request.protocol, request.user),
@@ -80,7 +82,8 @@ impl Setup for SetupService {
     }
 }
 
-/// A warning of decay as a finding of `ctl doctor`.
+/// Converts a warning of a coming failure, such as an expiring certificate, into a finding of
+/// `ctl doctor`.
 fn finding(problem: Problem) -> Finding {
     let is_critical = problem.severity == Severity::Critical.as_str();
     Finding {
@@ -93,7 +96,7 @@ fn finding(problem: Problem) -> Finding {
     }
 }
 
-/// RUNTIME with its secrets, and its revision.
+/// Reads RUNTIME, including secrets, and the current revision.
 async fn read(session: &mut AdminSession, level: ReadLevel) -> Result<(Document, u64), Status> {
     let reading = session.read_config(level, |connection| {
         let schema = Schema::of(connection)?;

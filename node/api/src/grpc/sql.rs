@@ -10,7 +10,7 @@ use super::MAX_DOCUMENT_BYTES;
 use super::errors::IntoStatus;
 use super::sessions::Sessions;
 
-/// Largest request.
+/// The largest request of the service Sql.
 pub(super) const MAX_SQL_BYTES: usize = 4 << 20;
 
 pub(super) struct SqlService(pub(super) Sessions);
@@ -67,7 +67,7 @@ impl Sql for SqlService {
     }
 }
 
-/// The values of each statement; none if the call has no parameters.
+/// Divides `parameters` among the statements. Empty if the call has no parameters.
 fn distribute(statements: &[&str], parameters: Vec<String>) -> Result<Vec<Vec<Value>>, Status> {
     if parameters.is_empty() {
         return Ok(Vec::new());

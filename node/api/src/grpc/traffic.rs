@@ -1,4 +1,4 @@
-//! `quorumsql.admin.v1.Traffic`
+//! `quorumsql.admin.v1.Traffic`.
 
 use quorumsql_admin::AdminServer;
 use quorumsql_proto::admin::traffic_server::Traffic;

@@ -1,5 +1,5 @@
-//! Who may read `/metrics`. They name servers, users and tenants, so other machines need what they
-//! would need for the `stats` tables: TLS and an account.
+//! Decides who may read `/metrics`. The metrics name servers, users and tenants, so other machines
+//! need TLS and an account, as for the `stats` tables.
 
 use std::time::{Duration, Instant};
 
@@ -12,9 +12,9 @@ use super::HealthFacts;
 use super::door::Peer;
 use crate::grpc::credentials::is_listed;
 
-/// Time between two log lines about refused logins.
+/// The least time between two log lines about refused logins.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
-/// Slows down who guesses passwords.
+/// The delay of a refusal, which slows down password guessing.
 const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Why a client gets no metrics.
@@ -24,7 +24,8 @@ pub(super) enum Refusal {
     NoAccount,
 }
 
-/// Admin accounts do not count, so that this port is no place to try or to store their passwords.
+/// Checks a client's access. Admin accounts are not accepted, so that admin passwords are neither
+/// guessed on this port nor stored in scrapers.
 pub(super) async fn check(
     facts: &HealthFacts,
     peer: Peer,

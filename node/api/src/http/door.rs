@@ -1,5 +1,5 @@
-//! The listener of the HTTP port. It speaks TLS with those who begin with it, so that balancers
-//! and Prometheus can share the port.
+//! The listener of the HTTP port. A client that starts a TLS handshake gets TLS, so that load
+//! balancers and Prometheus can share the port.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use tokio_util::either::Either;
 use super::HealthFacts;
 use crate::preauth::{PlainOrTls, PreauthListener};
 
-/// A request is a line and some headers.
+/// The limits on connections. A request is only a line and some headers.
 const STREAM_LIMITS: StreamLimits = StreamLimits {
     connections: 512,
     first: Duration::from_secs(10),
@@ -22,7 +22,7 @@ const STREAM_LIMITS: StreamLimits = StreamLimits {
     bytes: 16 * 1024,
 };
 
-/// A client.
+/// A client of the HTTP port.
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
     pub(super) address: SocketAddr,
@@ -40,7 +40,7 @@ impl Connected<IncomingStream<'_, Door>> for Peer {
     }
 }
 
-/// The listener, behind which those wait who have not said anything.
+/// The listener, which passes a client on only after the client has sent something.
 pub(super) struct Door {
     listener: PreauthListener<PlainOrTls>,
     local: SocketAddr,
@@ -65,7 +65,7 @@ impl axum::serve::Listener for Door {
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
         match self.listener.next().await {
             Some(arrival) => arrival,
-            // Another process accepts now.
+            // A new process has taken over the port.
             None => std::future::pending().await,
         }
     }

@@ -17,16 +17,16 @@ pub(super) struct Exposition {
     text: String,
 }
 
-/// What a family counts.
+/// The Prometheus type of a family.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum MetricKind {
-    /// Only grows; its name ends in `_total`.
+    /// Only grows. The name ends in `_total`.
     Counter,
     /// Goes up and down.
     Gauge,
     /// A number of events and the sum of their durations.
     Summary,
-    /// The same with the events counted by duration.
+    /// A summary whose events are also counted by duration.
     Histogram,
 }
 
@@ -54,7 +54,7 @@ impl Exposition {
         self.resume(name)
     }
 
-    /// Goes on with the family that was begun last.
+    /// Continues the family that was begun last.
     pub(super) fn resume<'a>(&'a mut self, name: &'a str) -> Family<'a> {
         Family {
             text: &mut self.text,
@@ -62,7 +62,7 @@ impl Exposition {
         }
     }
 
-    /// A family of one sample without labels.
+    /// Writes a family of one sample without labels.
     pub(super) fn single(
         &mut self,
         name: &'static str,
@@ -73,7 +73,6 @@ impl Exposition {
         self.family(name, kind, help).sample(&[], value);
     }
 
-    /// The whole text.
     pub(super) fn finish(self) -> String {
         self.text
     }
@@ -86,18 +85,17 @@ impl Exposition {
 }
 
 impl Family<'_> {
-    /// One line.
     pub(super) fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.line("", labels, value);
     }
 
-    /// The two lines of a summary.
+    /// Writes the two lines of a summary.
     pub(super) fn summary(&mut self, labels: &[(&str, &str)], count: u64, sum: Duration) {
         self.line("_count", labels, count);
         self.line("_sum", labels, sum.as_secs_f64());
     }
 
-    /// The lines of a histogram.
+    /// Writes a histogram with the standard [`BUCKETS`].
     pub(super) fn histogram(
         &mut self,
         labels: &[(&str, &str)],
@@ -108,7 +106,8 @@ impl Family<'_> {
         self.buckets(labels, buckets, times.count(), sum_micros);
     }
 
-    /// The same of upper bounds in microseconds, each with the number of events up to it.
+    /// Writes a histogram from upper bounds in microseconds, each with the cumulative number of
+    /// events.
     pub(super) fn buckets(
         &mut self,
         labels: &[(&str, &str)],

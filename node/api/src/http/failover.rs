@@ -1,4 +1,5 @@
-//! The metrics of failover. Every node counts every decision; only the holder knows alerts.
+//! The metrics of failover. Every node counts every decision, but only the node that makes the
+//! decisions knows alerts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,19 +15,19 @@ use quorumsql_topology::{DomainId, Phase};
 use super::HealthFacts;
 use super::exposition::{Exposition, MetricKind};
 
-/// Of the decisions that this node has applied since its start.
+/// Totals of the decisions that this node has applied since its start.
 #[derive(Debug, Default)]
 pub struct DecisionTotals {
-    /// By action, reason and result.
+    /// The counts by action, reason and result.
     counts: BTreeMap<[String; 3], u64>,
-    /// Automatic decisions that changed the writers, and the sums of their times.
+    /// The number of automatic decisions that changed the writers. The next fields sum their times.
     writer_changes: u64,
     detect: Duration,
     fence_wait: Duration,
 }
 
 impl DecisionTotals {
-    /// Adds decisions to `totals` for as long as it is polled.
+    /// Adds decisions to `totals` for as long as the future is polled.
     pub async fn count(totals: Arc<Mutex<Self>>, operator: Operator) {
         let mut applied = operator.consensus.watch();
         let mut index = applied.borrow().index;
@@ -200,7 +201,7 @@ fn leases(out: &mut Exposition, facts: &HealthFacts) {
     }
 }
 
-/// Of the domains that fence; zero = fenced.
+/// The remaining route lease of each domain that fences. Zero means that the domain is fenced.
 pub(super) fn remaining_leases(facts: &HealthFacts) -> BTreeMap<DomainId, Duration> {
     facts
         .dataplane

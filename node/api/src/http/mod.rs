@@ -1,5 +1,5 @@
-//! Health and metrics on port 6070. Answers come from memory; the listener has its own thread and runtime, so that a
-//! busy control plane does not make a healthy node look dead.
+//! Health and metrics on port 6070. Answers come from memory. The listener has a separate thread
+//! and runtime, so that a busy control plane does not make a healthy node look dead.
 
 mod access;
 mod door;
@@ -32,7 +32,7 @@ use tokio::net::TcpListener;
 use self::door::{Door, Peer};
 pub use self::failover::DecisionTotals;
 
-/// What the answers are made of.
+/// The sources of the health checks and the metrics.
 #[derive(Clone)]
 pub struct HealthFacts {
     /// Version of the binary.
@@ -53,7 +53,7 @@ pub struct HealthFacts {
     pub failover: Failover,
     /// Failover decisions so far.
     pub decisions: Arc<Mutex<DecisionTotals>>,
-    /// What clients are shown that begin with TLS.
+    /// The certificate for clients that use TLS.
     pub certificates: Arc<Certificates>,
     /// Other machines get metrics without TLS and a login (`listen.allow_insecure`).
     pub open: bool,
@@ -102,7 +102,7 @@ fn router(facts: HealthFacts) -> Router {
         .with_state(facts)
 }
 
-/// 200 while the process answers at all: quorum, databases and load are other questions.
+/// Answers 200 whenever the process runs, regardless of quorum, databases and load.
 async fn livez() -> &'static str {
     "ok\n"
 }
@@ -122,7 +122,8 @@ async fn readyz(State(facts): State<HealthFacts>) -> Response {
     readiness(facts.life.stage(), facts.runtime.unready(), degraded).into_response()
 }
 
-/// For a balancer that should drop a fenced node. `/readyz` keeps it: without a quorum all nodes are fenced, and reads would end too.
+/// Readiness for a load balancer that should drop a fenced node. `/readyz` keeps such a node,
+/// because without a quorum all nodes are fenced, and reads would stop too.
 async fn ready_for_writes(State(facts): State<HealthFacts>) -> Response {
     match fenced(&facts) {
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
@@ -137,7 +138,7 @@ fn fenced(facts: &HealthFacts) -> Option<String> {
         .map(|(domain, _)| format!("{domain} is fenced"))
 }
 
-/// Health is for anybody; metrics tell more.
+/// Serves the metrics. Unlike the health checks, the metrics need an access check.
 async fn show_metrics(
     State(facts): State<HealthFacts>,
     ConnectInfo(peer): ConnectInfo<Peer>,
@@ -156,8 +157,9 @@ async fn show_metrics(
         .into_response()
 }
 
-/// Whether load balancers should send traffic here. Never depends on the quorum, nor on whether something newer can be put in force: without
-/// them the node serves on with the configuration that it has.
+/// Whether load balancers should send traffic to this node. The answer depends neither on the
+/// quorum nor on whether a newer configuration can be applied, because the node keeps serving with
+/// its present configuration.
 fn readiness(
     stage: Stage,
     unready: Option<String>,

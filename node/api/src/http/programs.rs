@@ -1,4 +1,4 @@
-//! `/sync/URI`: runs the program of a row of `restapi_routes`, with the answers of ProxySQL.
+//! `/sync/URI`: runs the program of a row of `restapi_routes`, and answers as ProxySQL does.
 
 use std::collections::BTreeMap;
 use std::process::Output;
@@ -19,9 +19,9 @@ use super::door::Peer;
 use crate::grpc::credentials::is_listed;
 use crate::host_header::is_address_or_localhost;
 
-/// Programs that run at once.
+/// Limits the number of programs that run at once.
 static RUNNING: Semaphore = Semaphore::const_new(16);
-/// The port takes no more of a whole request.
+/// The largest body, which equals the port's limit for a whole request.
 const MAX_BODY_BYTES: usize = 16 * 1024;
 
 /// A request that has failed.
@@ -31,20 +31,20 @@ struct Failure {
 }
 
 impl Failure {
-    /// The request is at fault.
+    /// A failure that the request caused.
     fn of_input(status: StatusCode, error: &str) -> Self {
         let body = json!({ "type": "in", "error": error });
         Self { status, body }
     }
 
-    /// The program is.
+    /// A failure that the program caused.
     fn of_program(status: StatusCode, error: &str) -> Self {
         let body = json!({ "type": "out", "error": error });
         Self { status, body }
     }
 }
 
-/// What a LOAD should warn of: the routes whose programs this node could not start.
+/// Warns of the routes whose programs this node could not start.
 pub fn warnings(routes: &[ProgramRoute], programs: &Programs) -> Vec<String> {
     let warning = |route: &ProgramRoute| {
         let why = programs.resolve(&route.program).err()?;
@@ -69,7 +69,8 @@ pub(super) async fn run(
     let headers = [
         (header::CONTENT_TYPE, "application/json"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // Its limits may be lifted, and then nothing would end an idle connection.
+        // Close the connection: its limits may have been lifted, and then nothing would end it when
+        // idle.
         (header::CONNECTION, "close"),
     ];
     (status, headers, body).into_response()
@@ -101,7 +102,7 @@ async fn answer(
             "too many programs are running",
         )
     })?;
-    // The route's timeout takes the place of the port's.
+    // The route's timeout replaces the port's limits.
     peer.lifter.lift();
     let arguments = [argument];
     let outcome = facts
@@ -112,8 +113,8 @@ async fn answer(
     })
 }
 
-/// Clients on this machine need no account, as in ProxySQL. That must not include every page in a
-/// browser on it.
+/// Why a client may not call routes. Local clients need no account, as in ProxySQL, but a page in a
+/// local browser must not count as such a client.
 fn refusal(
     facts: &HealthFacts,
     peer: &Peer,

@@ -13,7 +13,8 @@ use quorumsql_stats::spelling::spell;
 use super::HealthFacts;
 use super::exposition::{Exposition, MetricKind};
 
-/// Variables that are gauges, and the end of the series' name; `_seconds` stands for a variable in milliseconds.
+/// The variables that are exposed as gauges, each with the suffix of the series' name. `_seconds`
+/// marks a variable in milliseconds.
 const VARIABLES: [(&str, &str); 11] = [
     ("wait_timeout", ""),
     ("monitor_enabled", ""),
@@ -28,12 +29,13 @@ const VARIABLES: [(&str, &str); 11] = [
     ("monitor_history", "_timeout_seconds"),
 ];
 
-/// Samples by family: the format wants those of a family together.
+/// The samples by family, because the format requires a family's samples to be adjacent.
 #[derive(Default)]
 struct Families(BTreeMap<String, Exposition>);
 
 impl Families {
-    /// `series` is written as in [`quorumsql_stats::figures`]; `table` shows the same value.
+    /// Adds a sample. `series` is written as in [`quorumsql_stats::figures`], and `table` shows the
+    /// same value.
     fn add(&mut self, series: &str, table: &str, labels: &[(&str, &str)], value: impl Display) {
         let (name, label) = series.split_once(' ').unwrap_or((series, ""));
         if name.is_empty() {
@@ -112,7 +114,8 @@ pub(super) async fn render(facts: &HealthFacts, pools: &[PoolRow]) -> String {
         .collect()
 }
 
-/// The series about ProxySQL's peers, for this node alone. They are absent if the tables cannot be read.
+/// Adds the series about ProxySQL's peers, for this node alone. The series are absent if the tables
+/// cannot be read.
 async fn member(out: &mut Families, facts: &HealthFacts) {
     let statistics = facts.statistics.clone();
     let Ok(Ok(Some((admin, figures, modules)))) =
@@ -206,11 +209,13 @@ fn variables(out: &mut Families, facts: &HealthFacts, protocol: &str) {
     VARIABLES
         .iter()
         .for_each(|(name, unit)| add(&format!("{protocol}_{name}{unit}"), name));
-    // Dashboards divide the clients by this series, so it has their labels and one name for both protocols.
+    // Dashboards divide the number of clients by this series, so it has the clients' labels and one
+    // name for both protocols.
     add("mysql_max_connections", "max_connections");
 }
 
-/// The servers' own errors have no prefix in ProxySQL.
+/// Adds the series of server errors. In ProxySQL, the series of the servers' own errors has no
+/// `proxysql_` prefix.
 fn server_errors(out: &mut Exposition, facts: &HealthFacts, protocol: Protocol) {
     for (name, help, totals) in [
         (

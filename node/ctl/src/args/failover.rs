@@ -1,4 +1,4 @@
-//! `quorumsql ctl failover …`: what can be typed.
+//! The arguments of `ctl failover`.
 
 use clap::{Args, Subcommand};
 use quorumsql_host::config::Span;

@@ -22,10 +22,10 @@ use crate::exit::ExitError;
 use crate::output::Format;
 use crate::{line, pxc_handler};
 
-/// For reading a running ProxySQL.
+/// The time limit for reading a running ProxySQL.
 const READ_TIME: Duration = Duration::from_secs(120);
 
-/// What is printed.
+/// The output of `ctl import`.
 #[derive(Serialize)]
 struct ImportReport<'a> {
     findings: &'a [Finding],
@@ -157,7 +157,8 @@ async fn submit(
     Ok(())
 }
 
-/// The node counts the lines of the converted document, which the user has never seen.
+/// Removes the line number from an error. The number refers to the converted document, which the
+/// user has never seen.
 fn without_line(status: Status) -> Status {
     let located = status.message().strip_prefix("line ");
     match located.and_then(|rest| rest.split_once(": ")) {

@@ -1,4 +1,5 @@
-//! The client of the services Config and Sql. Standard output has the answer and nothing else; warnings go to standard error.
+//! The client of the gRPC services Config and Sql. Answers go to standard output, warnings to
+//! standard error.
 
 mod import;
 mod sql;

@@ -1,4 +1,4 @@
-//! `ctl sql`
+//! `ctl sql`: runs admin statements over gRPC.
 
 use anyhow::Context as _;
 use quorumsql_host::user_file;
@@ -12,7 +12,7 @@ use crate::args::GrpcArgs;
 use crate::output::{Format, write};
 use crate::{columns, connect_for, line};
 
-/// The most that the service Sql takes in one call.
+/// The size limit of one call of the service Sql.
 const MAX_SQL_BYTES: usize = 4 << 20;
 
 pub(super) async fn run(

@@ -1,4 +1,4 @@
-//! Plans and revisions for people.
+//! Formats plans and revisions as text.
 
 use quorumsql_proto::admin::{
     Changes, ColumnChange, CommitResponse, Revision, RowChange, TableChanges,

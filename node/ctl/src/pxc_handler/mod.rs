@@ -1,6 +1,8 @@
-//! `ctl import pxc-handler FILE`: the configuration of pxc_scheduler_handler as admin SQL that makes a Galera domain of it.
+//! `ctl import pxc-handler FILE`: converts the configuration of pxc_scheduler_handler into admin
+//! SQL that creates a Galera domain.
 //!
-//! The file names hostgroups, not servers, so the statements read the servers from `mysql_servers` when they are run.
+//! The file names only hostgroups, so the generated statements read the servers from
+//! `mysql_servers`.
 
 mod settings;
 
@@ -23,7 +25,7 @@ const ATTRIBUTES: [&str; 8] = [
     "comment",
 ];
 
-/// The statements, with comments on all that differs from the handler.
+/// Returns the admin SQL, with a comment on each difference from the handler's behaviour.
 pub(super) fn import(file: &Path) -> anyhow::Result<String> {
     let text = user_file::read(file, toml_file::MAX_BYTES)
         .with_context(|| format!("cannot read {}", file.display()))?;
@@ -51,7 +53,7 @@ SAVE MYSQL VARIABLES TO DISK; SAVE FAILOVER TO DISK; SAVE MYSQL SERVERS TO DISK;
     .join("\n")
 }
 
-/// The writer and the reader hostgroup in `range`, for `IN (…)`.
+/// Lists the writer and reader hostgroups of `range`, for `IN (…)`.
 fn pair(settings: &HandlerSettings, range: u32) -> String {
     format!("{}, {}", range + settings.writer, range + settings.reader)
 }
@@ -65,7 +67,7 @@ fn domain(settings: &HandlerSettings) -> String {
         ..
     } = settings;
     let (backup, offline) = (maintenance_range + writer, maintenance_range + reader);
-    // 2: the backup writers read, the writer does not.
+    // The value 2 sends reads to the backup writers but not to the writer.
     let also_reader = if settings.writer_is_also_reader { 1 } else { 2 };
     format!(
         "-- The maintenance hostgroups become those of backup writers and of offline servers.
@@ -103,7 +105,7 @@ REPLACE INTO failover_domains (protocol, writer_hostgroup, retry_down, retry_up,
     )
 }
 
-/// The condition on a row whose server may write, and why.
+/// Returns the SQL condition that selects the servers that may write, and an explanation.
 fn may_write(settings: &HandlerSettings) -> (String, String) {
     let HandlerSettings {
         writer,

@@ -6,14 +6,16 @@ use anyhow::{Context as _, anyhow, ensure};
 use quorumsql_host::{toml_file, user_file};
 use toml::{Table, Value};
 
-/// What the file says. A missing key has the value that version 1.5 of the program gives it: 0 or false, but for the two ranges.
+/// The handler's settings. A missing key gets the default of version 1.5, which is 0 or false
+/// except for the two ranges.
 #[derive(Debug)]
 pub(super) struct HandlerSettings {
     pub(super) writer: u32,
     pub(super) reader: u32,
-    /// Hostgroups `config_range + writer` and `config_range + reader` list who may write and read.
+    /// The hostgroups `config_range + writer` and `config_range + reader` list the servers that may
+    /// write and read.
     pub(super) config_range: u32,
-    /// Servers that cannot serve are parked in these hostgroups.
+    /// The handler moves unusable servers to the hostgroups of this range.
     pub(super) maintenance_range: u32,
     pub(super) active_failover: u32,
     pub(super) fail_back: bool,
@@ -32,7 +34,7 @@ pub(super) struct HandlerSettings {
 
 impl HandlerSettings {
     /// # Errors
-    /// The line or key that is wrong. No error quotes the file, which holds a password.
+    /// Names the wrong line or key. No error quotes the file, which holds a password.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         let mut keys = Keys::parse(text)?;
         let mut hostgroup = |key| {
@@ -92,13 +94,13 @@ impl HandlerSettings {
     }
 }
 
-/// A hostgroup plus a range still fits the tables.
+/// Small enough that a hostgroup plus a range is still a valid hostgroup.
 const MAX_HOSTGROUP: u32 = 1_000_000_000;
 
-/// The keys of the file.
+/// The parsed keys of the file.
 struct Keys {
     text: String,
-    /// By their names in lower case (the program ignores case): name as written, and value.
+    /// Maps the lower-case name (the handler ignores case) to the original name and the value.
     unread: BTreeMap<String, (String, Value)>,
 }
 
@@ -133,7 +135,7 @@ impl Keys {
             .map(|(_, value)| value)
     }
 
-    /// `key` with its line, for an error.
+    /// Formats `key` with a line number, for an error message.
     fn place(&self, key: &str) -> String {
         toml_file::line_of(&self.text, key)
             .map_or_else(|| key.to_owned(), |line| format!("line {line}: {key}"))

@@ -18,7 +18,7 @@ const PARTIAL: u8 = 3;
 const UNAVAILABLE: u8 = 5;
 const INTERRUPTED: u8 = 130;
 
-/// The counts of a run, in the order in which they are shown.
+/// The JSON keys and labels of a run's counters, in display order.
 const COUNTS: [(&str, &str); 14] = [
     ("rows_read", "rows read"),
     ("new", "new"),
@@ -74,7 +74,7 @@ pub(super) async fn run(
     Err(ExitError::new(code, &message).into())
 }
 
-/// The sources to read. A mistake in any name is reported before the first is read.
+/// Returns the sources to ingest. Checks all names before the first source is read.
 async fn names(client: &mut Client, wanted: &[String]) -> anyhow::Result<Vec<String>> {
     let status = get_status(client).await?;
     anyhow::ensure!(
@@ -100,7 +100,7 @@ async fn names(client: &mut Client, wanted: &[String]) -> anyhow::Result<Vec<Str
     })
 }
 
-/// Shows the progress on standard error until the run has ended. Ctrl-C cancels it.
+/// Shows progress on standard error until the run ends. Ctrl-C cancels the run.
 async fn follow(
     client: &mut Client,
     mut run: IngestRun,
@@ -123,7 +123,8 @@ async fn follow(
         let before = std::mem::replace(&mut run, answer.map_err(lost)?.into_inner());
         if run.state != "running" {
             return match &*run.state {
-                // It has ended by itself just then, but the next source must not begin.
+                // The run finished before the cancellation arrived, but the next source must not
+                // start.
                 "done" | "partial" | "failed" if cancel => Err(interrupted()),
                 _ => Ok(run),
             };
@@ -146,7 +147,8 @@ fn interrupted() -> ExitError {
     ExitError::new(INTERRUPTED, "interrupted; what is indexed so far stays")
 }
 
-/// A run can always be repeated, so an unknown outcome needs no exit code of its own.
+/// Converts a failed call. A run can always be repeated, so an unknown outcome needs no separate
+/// exit code.
 fn lost(status: tonic::Status) -> ExitError {
     use Code::{Cancelled, DeadlineExceeded, NotFound, Unavailable, Unknown};
     if ![Cancelled, DeadlineExceeded, NotFound, Unavailable, Unknown].contains(&status.code()) {

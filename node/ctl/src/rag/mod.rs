@@ -1,4 +1,4 @@
-//! `ctl rag …`: calls of `quorumsql.admin.v1.Retrieval`, and their answers for people.
+//! `ctl rag`: calls `quorumsql.admin.v1.Retrieval` and formats the answers.
 
 mod ingest;
 mod status;
@@ -14,9 +14,9 @@ use crate::exit::ExitError;
 use crate::output::Format;
 use crate::{Connection, columns, connect_for, warn};
 
-/// Above the largest `genai-rag_response_max_bytes`.
+/// Larger than the maximum of `genai-rag_response_max_bytes`.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
-/// Of a hit's title and of its text, in a table.
+/// How many characters of a hit's title and text a table shows.
 const SHOWN_CHARS: usize = 80;
 
 type Client = RetrievalClient<Connection>;

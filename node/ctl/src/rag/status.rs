@@ -68,7 +68,7 @@ fn row(source: &SourceStatus, now_ms: u64) -> Vec<String> {
     ]
 }
 
-/// What does not fit a column.
+/// Returns the details of a source that are too long for a column.
 fn notes(source: &SourceStatus) -> Vec<String> {
     let skipped: BTreeMap<_, _> = source.skipped.iter().collect();
     let skipped = skipped

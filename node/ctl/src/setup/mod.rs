@@ -1,4 +1,5 @@
-//! `ctl setup` and `ctl doctor`. The nodes check and plan; this module gets passwords and prints.
+//! `ctl setup` and `ctl doctor`. The nodes check and plan; this module collects passwords and
+//! prints the results.
 
 mod prompt;
 mod text;
@@ -60,7 +61,7 @@ pub(super) async fn setup(
     if format == Format::Text {
         write(&text::checks_and_plan(&response))?;
     }
-    // A plan without changes is run too, because a dry run tries no read.
+    // Apply even a plan without changes, because a dry run skips the test read.
     if must_confirm && !response.blocked {
         let is_wanted = !text::has_changes(&response) || prompt::confirm("Apply this plan?")?;
         anyhow::ensure!(is_wanted, "nothing was changed");
@@ -122,7 +123,7 @@ fn password(file: Option<&Path>, variable: &str) -> anyhow::Result<Option<String
         .or_else(of_environment))
 }
 
-/// The password of a user that the cluster does not have.
+/// Gets the password of a user that the cluster does not know yet.
 fn ask_password(request: &SetupRequest) -> anyhow::Result<String> {
     let (user, usual) = (
         &request.user,

@@ -1,11 +1,12 @@
-//! Questions on the terminal. They go to standard error, so that the output can be redirected.
+//! Asks questions on the terminal. Prompts go to standard error, so that the output can be
+//! redirected.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 use std::process::Command;
 
 use quorumsql_host::escape::one_line;
 
-/// Of one answer.
+/// The size limit of one answer.
 const MAX_BYTES: u64 = 4096;
 
 pub(super) fn has_terminal() -> bool {

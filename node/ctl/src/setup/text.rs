@@ -1,5 +1,5 @@
-//! The reports of `ctl setup` and `ctl doctor` for people. SQL and configuration are not indented,
-//! so that they can be copied.
+//! Formats the reports of `ctl setup` and `ctl doctor`. SQL and configuration are not indented, for
+//! easy copying.
 
 use quorumsql_proto::admin::{CheckResponse, Finding, SetupResponse, Topology};
 
@@ -103,7 +103,8 @@ fn remedies(sql: &str, pg_hba: &str) -> String {
     sections.map(|text| format!("\n{}", lines(text))).collect()
 }
 
-/// What has become of the plan, and how to connect. HAProxy's file comes last, to be cut out easily.
+/// Formats the result of the plan, and how to connect. The HAProxy configuration comes last, for
+/// easy copying.
 pub(super) fn outcome(response: &SetupResponse, is_dry_run: bool) -> String {
     let revision = response.revision;
     let result = if response.blocked {

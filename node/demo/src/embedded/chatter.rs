@@ -1,4 +1,4 @@
-//! Statements about the server and the session, which SQLite never sees: SET, SHOW, USE, transaction control.
+//! Handles the statements that never reach SQLite: SET, SHOW, USE and transaction control.
 
 use quorumsql_sql::lexer::{Kind, Token, tokens};
 use quorumsql_sql::{Face, Rows, SqlError, Value};
@@ -7,7 +7,7 @@ use quorumsql_wire::sql::quote;
 use super::Server;
 use super::dialect::verb;
 
-/// What a statement is, where it is not plain SQL.
+/// A statement that the embedded server handles without passing the text to SQLite.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Chatter {
     /// `SET GLOBAL read_only`.
@@ -16,7 +16,7 @@ pub(super) enum Chatter {
     Shutdown,
     /// `SET autocommit`.
     Autocommit(bool),
-    /// Accepted, nothing to do.
+    /// The statement succeeds and has no effect.
     Ignored,
     /// `USE name`.
     Use(String),
@@ -26,13 +26,13 @@ pub(super) enum Chatter {
     Commit,
     /// `ROLLBACK`, but not to a savepoint.
     Rollback,
-    /// A ready answer.
+    /// The result is already known.
     StatementResult(Rows),
     /// A query on the catalogue.
     Catalogue(&'static str),
 }
 
-/// What the server says about itself and the session.
+/// The values that SHOW and `@@variables` report.
 pub(super) struct SessionFacts<'a> {
     pub(super) server: &'a Server,
     pub(super) face: Face,
@@ -41,7 +41,7 @@ pub(super) struct SessionFacts<'a> {
     pub(super) connection_id: u32,
 }
 
-/// Recognises `sql`; `None` = it is for SQLite.
+/// Classifies `sql`. Returns `None` for a statement that SQLite must run.
 pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Chatter>, SqlError> {
     let tokens = tokens(sql);
     let word = |at: usize, text: &str| tokens.get(at).is_some_and(|token| token.is(text));
@@ -112,7 +112,7 @@ fn bare_name(name: &str) -> String {
         .map_or(name.clone(), str::to_owned)
 }
 
-/// MySQL's variables, numbers where they are numbers or flags.
+/// Lists MySQL's variables. Numbers and flags are integers.
 fn variables(facts: &SessionFacts<'_>) -> Vec<(&'static str, Value)> {
     let number = |number: i64| Value::Integer(number);
     let text = |text: &str| Value::Text(text.into());
@@ -263,7 +263,8 @@ fn show(rest: &[Token<'_>], facts: &SessionFacts<'_>) -> Result<Chatter, SqlErro
     })
 }
 
-/// `SHOW VARIABLES [LIKE 'pattern']`, also `WHERE Variable_name = '…'`: every quoted text is a pattern.
+/// Answers `SHOW VARIABLES [LIKE 'pattern']` and `WHERE Variable_name = '…'`. Every string literal
+/// counts as a pattern.
 fn show_variables(rest: &[Token<'_>], facts: &SessionFacts<'_>) -> Rows {
     let patterns: Vec<String> = rest
         .iter()

@@ -1,9 +1,10 @@
-//! What MySQL and PostgreSQL write and SQLite does not know: taken out or replaced before SQLite sees it. Pure.
+//! Rewrites MySQL and PostgreSQL syntax into SQL that SQLite accepts.
 
 use quorumsql_sql::lexer::{Kind, Token, tokens};
 use quorumsql_wire::sql::quote;
 
-/// The statement for SQLite. `variable` gives the value of a `@@name` as an SQL literal; unknown ones are left alone.
+/// Returns the statement for SQLite. `variable` gives the value of a `@@name` as an SQL literal.
+/// Unknown variables stay unchanged.
 pub(super) fn rewrite(sql: &str, variable: &dyn Fn(&str) -> Option<String>) -> String {
     let tokens = tokens(sql);
     let mut edits = Edits {
@@ -27,16 +28,15 @@ pub(super) fn verb(sql: &str) -> String {
         .unwrap_or_default()
 }
 
-/// What casts say about the types of a statement that SQLite, which has none, cannot tell.
+/// The types that a statement's casts imply. SQLite cannot report these types.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Casts {
-    /// Parameters (`$n`) that are numbers.
+    /// The numeric parameters (`$n`).
     pub(super) numbers: Vec<usize>,
-    /// The statement is an expression over int4: its integers are int4, as PostgreSQL has it.
+    /// The statement computes with int4 only, so PostgreSQL would return int4.
     pub(super) int4: bool,
 }
 
-/// Reads the casts of `sql`.
 pub(super) fn casts(sql: &str) -> Casts {
     let tokens = tokens(sql);
     let mut casts = Casts::default();
@@ -86,7 +86,7 @@ impl Edits<'_> {
     }
 }
 
-/// Looks at the tokens from `at` on, edits, and says how many were used up.
+/// Rewrites the construct that starts at token `at`, and returns how many tokens were consumed.
 fn edit(
     tokens: &[Token<'_>],
     at: usize,
@@ -104,7 +104,7 @@ fn edit(
     match token.kind {
         Kind::SystemVariable => {
             if let Some(value) = variable(token.text) {
-                // The column is called as it was written, not as it was replaced.
+                // Keep the original text as the column's name.
                 let name = if is_select_item(tokens, at) {
                     format!(" AS \"{}\"", token.text)
                 } else {
@@ -163,7 +163,8 @@ fn edit(
     }
 }
 
-/// Whether `name` is one of the schemas that clients see. SQLite has all their objects in one.
+/// Whether `name` is a schema that clients see. SQLite keeps the objects of all these schemas in
+/// one.
 fn is_schema(name: &str) -> bool {
     let schemas = ["pg_catalog", "public", "demo"];
     schemas
@@ -171,7 +172,7 @@ fn is_schema(name: &str) -> bool {
         .any(|schema| schema.eq_ignore_ascii_case(name))
 }
 
-/// Whether the token at `at` is the whole of an item of a SELECT's list, without an alias.
+/// Whether the token at `at` is a complete item of a select list, without an alias.
 fn is_select_item(tokens: &[Token<'_>], at: usize) -> bool {
     let starts = at > 0 && (tokens[at - 1].is("SELECT") || tokens[at - 1].is_sign(','));
     let ends = tokens.get(at + 1).is_none_or(|next| {
@@ -188,7 +189,7 @@ fn is_select_item(tokens: &[Token<'_>], at: usize) -> bool {
     starts && ends && tokens[0].is("SELECT") && depth('(') == depth(')')
 }
 
-/// What PostgreSQL's `E'…'` stands for, escapes by number left out.
+/// Decodes the text of PostgreSQL's `E'…'`. Numeric escapes are not supported.
 fn unescaped(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut characters = text.chars();
@@ -207,7 +208,8 @@ fn unescaped(text: &str) -> String {
     plain
 }
 
-/// `INT AUTO_INCREMENT PRIMARY KEY`, `SERIAL PRIMARY KEY` → SQLite's form; without PRIMARY KEY beside it just an integer.
+/// Rewrites `INT AUTO_INCREMENT PRIMARY KEY` and `SERIAL PRIMARY KEY` for SQLite. Without PRIMARY
+/// KEY, the column becomes a plain integer.
 fn column(tokens: &[Token<'_>], at: usize, mut length: usize, edits: &mut Edits<'_>) -> usize {
     let word =
         |offset: usize, text: &str| tokens.get(at + offset).is_some_and(|token| token.is(text));
@@ -230,7 +232,7 @@ fn column(tokens: &[Token<'_>], at: usize, mut length: usize, edits: &mut Edits<
     length
 }
 
-/// What may follow the closing parenthesis of CREATE TABLE in MySQL and nowhere else.
+/// Whether `token` starts one of MySQL's table options, which follow the columns of CREATE TABLE.
 fn is_table_option(token: Option<&Token<'_>>) -> bool {
     token.is_some_and(|token| {
         ["ENGINE", "DEFAULT", "CHARSET", "CHARACTER", "COMMENT"]
@@ -261,7 +263,7 @@ fn type_end(tokens: &[Token<'_>], mut at: usize) -> usize {
     at.min(tokens.len())
 }
 
-/// Offset after `FOR UPDATE OF t NOWAIT` and its kin.
+/// Offset after a locking clause such as `FOR UPDATE OF t NOWAIT`.
 fn locking_end(tokens: &[Token<'_>], at: usize) -> usize {
     let words = [
         "FOR", "NO", "KEY", "UPDATE", "SHARE", "OF", "NOWAIT", "SKIP", "LOCKED",

@@ -1,9 +1,9 @@
-//! SQLite's errors in the words and codes that MySQL and PostgreSQL clients know.
+//! Translates SQLite's errors into the messages and codes of MySQL and PostgreSQL.
 
 use quorumsql_sql::engine::{EngineError, SqliteMessage};
 use quorumsql_sql::{Face, SqlError};
 
-/// A write on a server that takes none.
+/// The error for a write on a read-only server.
 pub(super) fn read_only(face: Face, verb: &str) -> SqlError {
     let message = match face {
         Face::Mysql => "The MySQL server is running with the --read-only option so it cannot execute this statement".to_owned(),
@@ -12,7 +12,7 @@ pub(super) fn read_only(face: Face, verb: &str) -> SqlError {
     SqlError::new(1290, "HY000", "25006", message)
 }
 
-/// Anything in a PostgreSQL transaction that has failed.
+/// The error for any statement in a failed PostgreSQL transaction.
 pub(super) fn failed_transaction() -> SqlError {
     SqlError::new(
         1105,
@@ -22,7 +22,6 @@ pub(super) fn failed_transaction() -> SqlError {
     )
 }
 
-/// The engine's errors.
 pub(super) fn from_engine(face: Face, error: &EngineError) -> SqlError {
     match error {
         EngineError::Sql(message) => from_text(face, message),
@@ -117,7 +116,7 @@ fn from_text(face: Face, message: &str) -> SqlError {
     }
 }
 
-/// Extended codes of SQLITE_CONSTRAINT (sqlite3.h).
+/// Translates an extended code of SQLITE_CONSTRAINT (sqlite3.h).
 fn constraint(face: Face, message: &str, extended: i32) -> SqlError {
     let subject = match SqliteMessage::parse(message) {
         SqliteMessage::CheckFailed(subject) | SqliteMessage::ColumnConstraintFailed(subject) => {

@@ -1,9 +1,11 @@
-//! The demo's database: one small SQL database, seen through three servers that speak both protocols.
+//! The demo's database: one small SQL database behind three servers that speak both protocols.
 //!
-//! All three show the same tables without lag, as a perfect replication would. Each has its own `read_only`, which
-//! `SET GLOBAL read_only` on either face flips for both; server 1 starts as the writer. It is SQLite in a file that is
-//! removed at the end, in WAL mode: there an open transaction of a reader does not block the writer, which SQLite's
-//! purely in-memory databases cannot do. `SHUTDOWN` ends a server; if it was the writer, the next one is promoted.
+//! All servers show the same tables without lag. Each server has its own `read_only`, which
+//! `SET GLOBAL read_only` changes for both protocols. Server 1 starts as the writer. `SHUTDOWN`
+//! stops a server, and if that was the writer, the next server is promoted.
+//!
+//! The data is a temporary SQLite file in WAL mode. In an in-memory database, a reader's open
+//! transaction would block the writer.
 
 mod chatter;
 mod dialect;
@@ -26,26 +28,26 @@ use tokio::task::JoinSet;
 use self::replication::Replication;
 use self::session::EmbeddedSession;
 
-/// Number of servers.
 const SERVERS: u8 = 3;
 
-/// Time in which `SHUTDOWN` is answered, before all connections are cut.
+/// The delay between `SHUTDOWN` and closing all connections, so that the answer reaches the client.
 const LAST_ANSWER: Duration = Duration::from_millis(100);
 
-/// Name and password of the account that can only read.
+/// The name and password of the read-only account.
 const READER: &str = "agent";
 
-/// Version that MySQL clients see. The MCP tools recognise the database by these two.
+/// The version that MySQL clients see. The MCP tools recognise the demo by this version and by
+/// `PGSQL_VERSION`.
 const MYSQL_VERSION: &str = "8.0.36-quorumsql-demo";
 
 /// Version that PostgreSQL clients see.
 const PGSQL_VERSION: &str = "15.0";
 
-/// The running servers; dropping it stops them and removes the data.
+/// The running servers. Dropping this value stops the servers and removes the data.
 pub(super) struct Embedded {
-    /// MySQL faces, in the order of server ids.
+    /// The MySQL addresses, in the order of server ids.
     pub(super) mysql: Vec<SocketAddr>,
-    /// PostgreSQL faces, in the same order.
+    /// The PostgreSQL addresses, in the same order.
     pub(super) pgsql: Vec<SocketAddr>,
     _tasks: JoinSet<()>,
     _directory: TempDir,
@@ -103,7 +105,7 @@ impl Embedded {
     }
 }
 
-/// Serves both faces of one server until its `SHUTDOWN`.
+/// Serves both protocols of one server until `SHUTDOWN`.
 async fn serve(database: Arc<EmbeddedDatabase>, [mysql, pgsql]: [TcpListener; 2]) {
     let Server {
         id, replication, ..
@@ -125,7 +127,7 @@ async fn serve(database: Arc<EmbeddedDatabase>, [mysql, pgsql]: [TcpListener; 2]
     }
 }
 
-/// One of the three.
+/// One of the three embedded servers.
 #[derive(Debug)]
 struct Server {
     id: u8,
@@ -136,7 +138,7 @@ struct Server {
 }
 
 impl Server {
-    /// One for each pair of a MySQL and a PostgreSQL port.
+    /// Creates a server for each pair of a MySQL and a PostgreSQL port.
     fn all(ports: &[(u16, u16)], file: &Path) -> Vec<Arc<Self>> {
         let replication = Arc::new(Replication::new(ports));
         let server = |(id, &(mysql_port, pgsql_port))| Self {
@@ -158,13 +160,13 @@ impl Server {
     }
 }
 
-/// One server as both faces see it.
+/// A server and the accounts, shared by both protocols.
 struct EmbeddedDatabase {
     server: Arc<Server>,
     accounts: Arc<Vec<DemoUser>>,
 }
 
-/// A user. SCRAM's costly derivation is done once, not at each of the many logins of nodes and monitors.
+/// A user with a precomputed SCRAM verifier. Deriving the verifier at every login would be slow.
 struct DemoUser {
     name: String,
     password: String,
@@ -259,7 +261,7 @@ fn prepare(file: &Path) -> anyhow::Result<()> {
 fn connect(file: &Path) -> rusqlite::Result<Connection> {
     let connection = Connection::open(file)?;
     connection.busy_timeout(Duration::from_secs(5))?;
-    // The file does not outlive the process.
+    // The file is temporary, so durability does not matter.
     connection.pragma_update(None, "synchronous", "OFF")?;
     Ok(connection)
 }
@@ -288,7 +290,8 @@ mod tests {
         EmbeddedSession::new(server.clone(), login, connect(&server.file).unwrap()).unwrap()
     }
 
-    /// Rows as text, cells by `|`, rows by ` / `; `ok` without a result set; the message of an error.
+    /// Runs `sql` and returns the rows (cells joined by `|`, rows by ` / `), `ok`, or the error
+    /// message.
     async fn ask(session: &mut EmbeddedSession, sql: &str) -> String {
         let cell = |value: &Value| match value {
             Value::Null => "NULL".to_owned(),

@@ -1,14 +1,15 @@
-//! Who of the embedded servers runs and writes, what they tell a monitor about it, and the manager that replaces a lost writer.
+//! Simulates replication between the embedded servers: roles, answers to monitors, and the
+//! replacement of a lost writer.
 
 use std::time::{Duration, Instant};
 
 use quorumsql_sql::{Rows, Value};
 use tokio::sync::watch;
 
-/// From the end of the writer to the promotion of the next server.
+/// The time between the writer's shutdown and the promotion of the next server.
 const PROMOTION_DELAY: Duration = Duration::from_millis(500);
 
-/// Shared by all servers, whose ids count from 1.
+/// The state that all servers share. Server ids start at 1.
 #[derive(Debug)]
 pub(super) struct Replication {
     members: watch::Sender<Vec<Member>>,
@@ -22,12 +23,12 @@ struct Member {
     pgsql_port: u16,
     running: bool,
     read_only: bool,
-    /// The one that began with its last promotion.
+    /// The PostgreSQL timeline that began with this server's last promotion.
     timeline: u32,
 }
 
 impl Replication {
-    /// Servers with these MySQL and PostgreSQL ports; the first one writes.
+    /// Creates servers with these MySQL and PostgreSQL ports. The first server is the writer.
     pub(super) fn new(ports: &[(u16, u16)]) -> Self {
         let member = |(id, &(mysql_port, pgsql_port))| Member {
             id,
@@ -62,7 +63,6 @@ impl Replication {
         });
     }
 
-    /// `SHUTDOWN`.
     pub(super) fn shut_down(&self, id: u8) {
         self.members
             .send_modify(|members| members[place(id)].running = false);
@@ -76,7 +76,8 @@ impl Replication {
             .expect("self has the sender");
     }
 
-    /// What an outside manager does after server `ended` is gone: if no writer is left, it promotes the next server, whose id it gives.
+    /// Acts as an external failover manager after server `ended` has stopped. If no writer is left,
+    /// promotes the next server and returns its id.
     pub(super) async fn replace(&self, ended: u8) -> Option<u8> {
         tokio::time::sleep(PROMOTION_DELAY).await;
         if self.writer().is_some() {
@@ -129,7 +130,7 @@ impl Replication {
         status
     }
 
-    /// The answer to the questions for PostgreSQL's role and positions, whose SQL is beyond SQLite.
+    /// Answers the monitor's query for PostgreSQL's role and positions, which SQLite cannot run.
     pub(super) fn recovery_status(&self, id: u8) -> Rows {
         let (own, source) = (self.member(id), self.source(id));
         let lsn = format!("0/{:X}", self.position());
@@ -159,7 +160,8 @@ impl Replication {
         ])
     }
 
-    /// The same on all servers. It grows as if a heartbeat were written, because a former writer reads again only once it replicates.
+    /// The replication position, equal on all servers. The position grows with time, because a
+    /// former writer gets reads only after replicating something.
     fn position(&self) -> u128 {
         self.started.elapsed().as_millis() / 100 + 1
     }
@@ -168,7 +170,7 @@ impl Replication {
         self.members.borrow()[place(id)]
     }
 
-    /// Of several writable servers, replicas stay with the one that was promoted first.
+    /// The server that the replicas follow. Among several writable servers, the one promoted first.
     fn writer(&self) -> Option<Member> {
         self.members
             .borrow()

@@ -16,16 +16,15 @@ use rusqlite::functions::FunctionFlags;
 use super::chatter::{self, Chatter, SessionFacts};
 use super::{Server, dialect, errors};
 
-/// Longest run of a statement.
+/// The time limit of a statement.
 const STATEMENT_TIME: Duration = Duration::from_secs(60);
 
-/// A client's state.
 pub(super) struct EmbeddedSession {
     server: Arc<Server>,
     login: Login,
     database: String,
     autocommit: bool,
-    /// PostgreSQL: an error inside the open transaction.
+    /// A statement has failed in the open PostgreSQL transaction.
     failed: bool,
     in_transaction: bool,
     connection: Arc<Mutex<Connection>>,
@@ -116,7 +115,8 @@ impl EmbeddedSession {
         if self.in_transaction
             && let Err(error) = self.run(verb, &[]).await
         {
-            // A COMMIT that conflicts leaves the transaction open; both servers end it.
+            // SQLite keeps the transaction open after a failed COMMIT, but MySQL and PostgreSQL
+            // roll back.
             self.run("ROLLBACK", &[]).await?;
             return Err(error);
         }
@@ -149,7 +149,7 @@ impl EmbeddedSession {
         })
     }
 
-    /// Runs on a blocking thread; interrupted when the client goes away.
+    /// Runs `sql` on a blocking thread, and interrupts the statement if the client disconnects.
     async fn run(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
         let (face, server) = (self.login.face, self.server.clone());
         let (sql, params) = (sql.to_owned(), params.to_vec());
@@ -285,7 +285,7 @@ impl Session for EmbeddedSession {
     }
 }
 
-/// Integers of an int4 expression are int4.
+/// Reports the integer columns of an int4 expression as int4.
 fn narrow(columns: &mut [Column], casts: &dialect::Casts) {
     for column in columns
         .iter_mut()
@@ -295,7 +295,7 @@ fn narrow(columns: &mut [Column], casts: &dialect::Casts) {
     }
 }
 
-/// What is left of `@@…` after rewriting is a variable that nobody knows.
+/// Finds an unknown variable: any `@@name` that is left after rewriting.
 fn unknown_variable(sql: &str) -> Option<&str> {
     use quorumsql_sql::lexer::{Kind, tokens};
     tokens(sql)
@@ -304,7 +304,7 @@ fn unknown_variable(sql: &str) -> Option<&str> {
         .map(|token| token.text)
 }
 
-/// Functions that tell of the connection and the server.
+/// Registers the SQL functions that describe the connection and the server.
 fn register(
     connection: &Connection,
     server: &Arc<Server>,

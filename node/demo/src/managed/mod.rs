@@ -1,5 +1,5 @@
-//! `--managed`: three real PostgreSQL servers, of which the cluster promotes one. The embedded
-//! database has no replication that could show anything about lost writes.
+//! `--managed`: runs three real PostgreSQL servers for the cluster to promote. The embedded
+//! database has no real replication, and so cannot show that no write is lost.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -18,7 +18,7 @@ use super::nodes::POLL;
 use super::{STEP, load};
 
 const SCRIPT: &str = include_str!("postgres.sh");
-/// The first is the primary at the start.
+/// The first server starts as the primary.
 const PORTS: [u16; 3] = [6141, 6142, 6143];
 
 const HAND_OVER: [&str; 7] = [
@@ -31,20 +31,20 @@ const HAND_OVER: [&str; 7] = [
     "SAVE FAILOVER TO DISK",
 ];
 
-/// The servers. Their script stops them when its input ends, so also if this process is killed.
+/// The running servers. The script stops the servers when its input closes, even if this process is
+/// killed.
 pub(super) struct Servers {
     script: Child,
-    /// Apart from `--data`, which the servers' owner may be unable to enter.
+    /// Outside `--data`, which the servers' system user may be unable to enter.
     directory: TempDir,
 }
 
-/// The servers' addresses.
 pub(super) fn addresses(layout: &Layout) -> Vec<(String, u16)> {
     PORTS.map(|port| (layout.host(1), port)).into()
 }
 
 impl Servers {
-    /// Begins to create the servers. `program` is this program's file.
+    /// Starts the script that creates the servers. `program` is the path of this executable.
     pub(super) fn launch(
         program: &Path,
         layout: &Layout,
@@ -69,14 +69,14 @@ impl Servers {
             .envs([("DEMO_USER", user), ("DEMO_PASSWORD", password)])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            // Ctrl-C of the terminal reaches this process alone.
+            // A separate process group keeps the terminal's Ctrl-C from the script.
             .process_group(0)
             .spawn()
             .context("cannot start bash")?;
         Ok(Self { script, directory })
     }
 
-    /// Returns when all servers run. The script writes its own errors to the terminal.
+    /// Waits until all servers run. The script prints its errors to the terminal.
     pub(super) async fn started(&mut self) -> anyhow::Result<()> {
         let output = self.script.stdout.take().context("no pipe")?;
         let line = timeout(STEP, BufReader::new(output).lines().next_line()).await;
@@ -97,7 +97,7 @@ impl Servers {
     }
 }
 
-/// Makes the domain managed, and returns when both standbys confirm its commits.
+/// Makes the domain managed, and waits until both standbys acknowledge commits.
 pub(super) async fn hand_over(layout: &Layout) -> anyhow::Result<()> {
     let mut admin = load::connect(layout.host(1), layout::ADMIN_MYSQL, ("admin", "admin")).await?;
     for statement in HAND_OVER {
@@ -125,7 +125,7 @@ pub(super) async fn hand_over(layout: &Layout) -> anyhow::Result<()> {
     }
 }
 
-/// What to try, to copy and paste.
+/// Returns the commands to suggest.
 pub(super) fn advice(
     program: &Path,
     script: &Path,

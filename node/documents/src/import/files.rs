@@ -9,27 +9,27 @@ use quorumsql_host::user_file::{self, FileError};
 use super::ImportError;
 use crate::DocumentError;
 
-/// Of a file with all that it includes.
+/// The most bytes of a file together with its includes.
 const MAX_BYTES: usize = 64 << 20;
-/// As in libconfig and PgBouncer.
+/// The deepest nesting of includes, as in libconfig and PgBouncer.
 const MAX_INCLUDE_DEPTH: usize = 10;
-/// Of all includes together. A file counts each time that it is included.
+/// The most includes in total. A file counts each time it is included.
 const MAX_INCLUDES: usize = 1000;
 
 /// Which files an import may open.
 #[derive(Clone, Copy)]
 pub enum FileScope<'a> {
-    /// All that its user can read (`ctl`).
+    /// Every file that the user can read (`ctl`).
     Anywhere,
-    /// Those below this directory, after links and `..` are resolved (the admin ports).
+    /// Only files below this directory, after links and `..` are resolved (the admin ports).
     Below(&'a Path),
 }
 
-/// A file with its includes in place.
+/// A file's text with its includes expanded.
 #[derive(Default)]
 pub(super) struct SourceText {
     pub(super) text: String,
-    /// The lines of `text`.
+    /// The number of lines in `text`.
     line_count: usize,
     /// The parts of `text`, in order.
     parts: Vec<Part>,
@@ -40,14 +40,15 @@ pub(super) struct SourceText {
 /// Consecutive lines of one file.
 struct Part {
     file: PathBuf,
-    /// The number of its first line in the file.
+    /// The number of the part's first line in the file.
     first_in_file: usize,
-    /// The number of its first line in the whole text.
+    /// The number of the part's first line in the whole text.
     first_in_text: usize,
 }
 
 impl SourceText {
-    /// A line that begins with `directive` is replaced by the file that it names, relative to the including file.
+    /// Reads `path`. A line that begins with `directive` is replaced by the named file, whose path
+    /// is relative to the including file.
     pub(super) fn read(
         path: &Path,
         directive: &str,
@@ -87,7 +88,7 @@ impl SourceText {
         Ok(())
     }
 
-    /// The text of an included file, or why there is none.
+    /// Reads an included file, within the limits on depth, number and size.
     fn include(
         &mut self,
         path: &Path,
@@ -147,7 +148,7 @@ impl SourceText {
         format!("{}: line {line}", file.display())
     }
 
-    /// An error in `text`, with the file and the line that it came from.
+    /// Adds the original file and line to an error in `text`.
     pub(super) fn locate(&self, mut error: DocumentError) -> ImportError {
         let mut file = self.parts[0].file.as_path();
         if let DocumentError::Syntax { line, .. } = &mut error {
@@ -157,7 +158,7 @@ impl SourceText {
     }
 }
 
-/// One file.
+/// Reads one file, if `scope` allows that.
 pub(super) fn read(path: &Path, scope: FileScope<'_>) -> Result<String, ImportError> {
     let allowed = match scope {
         FileScope::Anywhere => Ok(path.to_owned()),

@@ -1,6 +1,7 @@
-//! Turns the configuration of ProxySQL or PgBouncer into a [`Document`] and a report of what could not be taken as it was
-//! (docs/start/from-proxysql.md, docs/start/from-pgbouncer.md). Sources are only read, and the cluster is not
-//! known here.
+//! Turns the configuration of ProxySQL or PgBouncer into a [`Document`], and reports the settings
+//! that could not be imported unchanged (docs/start/from-proxysql.md,
+//! docs/start/from-pgbouncer.md). This module only reads its sources, and knows nothing of the
+//! cluster.
 
 mod files;
 pub mod pgbouncer;
@@ -18,41 +19,41 @@ pub use crate::limits::Excess;
 use crate::{Document, DocumentError, spelling};
 pub use files::FileScope;
 
-/// A source in our terms.
+/// The result of an import.
 #[derive(Debug, Default)]
 pub struct Import {
     /// The configuration that was carried over.
     pub document: Document,
-    /// What the operator should know about the rest.
+    /// The report for the operator.
     pub findings: Vec<Finding>,
-    /// Mistakes by table. They fail the import unless the table is skipped.
+    /// Mistakes by table. A mistake fails the import unless its table is skipped.
     mistakes: Vec<(String, ImportError)>,
-    /// `FILE: line N` of variables, if the source is a file.
+    /// `FILE: line N` for each variable, if the source is a file.
     places: BTreeMap<String, String>,
 }
 
-/// Something that is not the same here as in the source.
+/// A difference between the source and the imported configuration.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 pub struct Finding {
-    /// How much it matters.
+    /// How serious the difference is.
     pub class: FindingClass,
     /// A table, column, variable or setting.
     pub subject: String,
-    /// What differs, in words for the operator.
+    /// A description of the difference for the operator.
     pub explanation: String,
 }
 
-/// The most serious comes first.
+/// The classes of findings, the most serious first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingClass {
     /// Clients will notice a difference unless the operator does something.
     NeedsDecision,
-    /// Left out, because quorumsql does not have it.
+    /// Left out, because quorumsql lacks the feature.
     NotSupported,
-    /// Taken in another form.
+    /// Imported in another form.
     Changed,
-    /// Left out, because it is not needed.
+    /// Left out, because the setting is not needed.
     Ignored,
 }
 
@@ -110,7 +111,7 @@ impl Import {
             .map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// Drops what belongs to other modules, with its findings and mistakes.
+    /// Keeps only the tables, variables, findings and mistakes that belong to `modules`.
     pub fn restrict(&mut self, modules: &[&ModuleDescription]) {
         let belongs = |section: &str| {
             let variables = section
@@ -133,7 +134,8 @@ impl Import {
             .any(|finding| finding.class <= FindingClass::NotSupported)
     }
 
-    /// Leaves out a table or a variable, with its findings; `false` if there is none of that name.
+    /// Leaves out a table or a variable, with its findings. Returns `false` if nothing has that
+    /// name.
     pub fn skip(&mut self, name: &str) -> bool {
         let findings = self
             .findings
@@ -153,7 +155,7 @@ impl Import {
         });
     }
 
-    /// Takes a variable if its value is valid here.
+    /// Sets a variable, or reports the value if it is invalid in quorumsql.
     fn set(&mut self, name: &str, value: String) {
         let (name, value) = spelling::variable(name.to_owned(), value);
         match Schema::newest().check_variable(&name, &value) {
@@ -166,7 +168,7 @@ impl Import {
         }
     }
 
-    /// Orders the report. A table without rows is dropped, so that an import never empties one.
+    /// Sorts the report. Drops tables without rows, so that an import never empties a table.
     fn finish(mut self) -> Self {
         self.document.tables.retain(|_, rows| !rows.is_empty());
         self.findings.sort();

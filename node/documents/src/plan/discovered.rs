@@ -1,5 +1,5 @@
-//! Discovered servers belong to their source and not to a document: applying one that lacks them
-//! must not remove them, least of all the writer.
+//! Keeps discovered servers when a document is applied. Such servers belong to their source, so a
+//! document that omits them must not remove them, least of all the writer.
 
 use quorumsql_store::command::{Layer, Value};
 use quorumsql_store::discovery::comment;
@@ -9,14 +9,14 @@ use super::RowsByKey;
 use crate::stored::{self, StoredRow};
 use crate::{Document, DocumentError};
 
-/// The tables of sources, each with the column of the source's name.
+/// The tables of discovery sources, each with the column of the source's name.
 const SOURCES: [(&str, &str); 2] = [
     ("discovery_sources", "name"),
     ("mysql_aws_aurora_hostgroups", "domain_name"),
 ];
 
-/// The rows of `base` that a source has added which is still active after the document, without
-/// the servers that are `wanted` anyway. Empty unless `table` is one of servers.
+/// The discovered rows of `base` whose source stays active after the document, except servers that
+/// are already `wanted`. Empty unless `table` is a table of servers.
 pub(super) fn rows_to_keep(
     schema: &'static Schema,
     document: &Document,

@@ -1,4 +1,4 @@
-//! What must be done so that the cluster has a document's rows.
+//! Plans the statements that give the cluster a document's rows.
 
 mod discovered;
 
@@ -15,7 +15,8 @@ use super::{Document, DocumentError, MEMBERS, VARIABLES, is_loadable_variable, i
 use crate::password_hashes::is_hash_of;
 use crate::spelling;
 
-/// Far below SQLite's limit of parameters for the widest table.
+/// The rows in one statement. Even for the widest table, this stays far below SQLite's limit on
+/// parameters.
 const ROWS_PER_STATEMENT: usize = 200;
 
 /// The values of a primary key, ordered as SQLite orders them.
@@ -23,32 +24,34 @@ pub type Key = Vec<(i64, String)>;
 /// The stored rows of one table.
 pub type RowsByKey = BTreeMap<Key, StoredRow>;
 
-/// What the document is for.
+/// How a document is to be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Goal {
-    /// Its tables get exactly its rows, in MEMORY and RUNTIME.
+    /// The document's tables get exactly the document's rows, in MEMORY and RUNTIME.
     Apply,
-    /// Its rows are put into MEMORY, beside those that are there (`LOAD … FROM CONFIG`).
+    /// The document's rows are added to the existing rows in MEMORY (`LOAD … FROM CONFIG`).
     Stage,
 }
 
-/// The way from the stored rows to a document's.
+/// The changes that lead from the stored rows to a document's rows.
 #[derive(Debug, Default)]
 pub struct DocumentPlan {
     /// The modules that the document names.
     pub modules: Vec<String>,
-    /// What changes in RUNTIME.
+    /// The changes of RUNTIME.
     pub changes: Vec<RowDiff>,
-    /// Edits that wait in MEMORY and that the statements undo, because the LOAD would publish them.
+    /// Staged edits in MEMORY that the statements undo, because the LOAD would otherwise publish
+    /// them.
     pub discarded: Vec<RowDiff>,
-    /// For MEMORY, with their parameters.
+    /// The statements for MEMORY, with their parameters.
     pub statements: Vec<(String, Vec<Value>)>,
     /// New users for which the document gives no password.
     pub without_password: Vec<String>,
 }
 
 impl DocumentPlan {
-    /// `read` gives the rows of a table, all from one state of the cluster.
+    /// Plans the changes. `read` gives the rows of a table, and must read all tables from one state
+    /// of the cluster.
     pub fn new(
         schema: &'static Schema,
         document: &Document,
@@ -220,7 +223,7 @@ fn given_rows(
         .map_or(Ok(Vec::new()), |rows| stored::complete(table, rows))
 }
 
-/// Those of `rows` that belong to `module`.
+/// The `rows` that belong to `module`, by primary key.
 pub fn by_key(
     module: &ModuleDescription,
     table: &TableDescription,
@@ -246,8 +249,8 @@ pub fn by_key(
         .collect()
 }
 
-/// A secret stays as it is stored if the document has the mask, or a clear text of which the cluster stores the hash. So does a password
-/// that is left out: only `""` opens an account to everybody.
+/// Keeps a stored secret if the document has the mask, or a clear text whose hash the cluster
+/// stores. An omitted password is also kept: only `""` opens an account to everybody.
 fn keep_secrets(
     table: &TableDescription,
     row: &mut StoredRow,
@@ -262,7 +265,8 @@ fn keep_secrets(
     let is_hashed = table
         .position("backend")
         .is_some_and(|at| row[at] == Value::Integer(0));
-    // A password that is left out gives way to a reference, but nothing takes a reference's place.
+    // A reference may replace an omitted password, but a reference must not vanish without a
+    // replacement.
     let omits_password = table
         .position("password")
         .is_some_and(|at| row[at] == Value::Null);
@@ -282,7 +286,7 @@ fn keep_secrets(
         let keeps = match (&row[at], present) {
             (Value::Null, Some(_)) => column == "password" && !gives_reference,
             (Value::Text(given), _) if given == MASK || given == stored::KEEP => true,
-            // `UNHEX()` makes these, and a document has only texts.
+            // `UNHEX()` stores a blob, whereas a document has only texts.
             (Value::Text(given), Some(blob @ Value::Blob(_))) => {
                 stored::text(blob).as_ref() == Some(given)
             }

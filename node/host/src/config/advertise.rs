@@ -25,11 +25,12 @@ pub struct BootstrapEdit {
     /// The configuration that the node will have.
     pub config: NodeConfig,
     path: PathBuf,
-    /// `None` = the file has all keys already.
+    /// The new text; `None` if the file already has all keys.
     text: Option<String>,
 }
 
-/// The new text beside the bootstrap file; dropping this value discards it.
+/// The new text in a temporary file beside the bootstrap file. Dropping this value discards the
+/// edit.
 #[derive(Debug)]
 pub struct StagedEdit {
     file: NamedTempFile,
@@ -92,7 +93,7 @@ fn stage(target: &Path, text: &str) -> anyhow::Result<StagedEdit> {
 }
 
 impl StagedEdit {
-    /// Puts the new text in the place of the file, and returns the file's path.
+    /// Replaces the bootstrap file with the new text, and returns the file's path.
     pub fn save(self) -> anyhow::Result<PathBuf> {
         let Self { file, target } = self;
         let failed = || format!("cannot write {}", target.display());
@@ -113,7 +114,7 @@ fn parse(text: &str) -> Result<Table, toml::de::Error> {
     toml::from_str(&toml_file::lower_names(&text))
 }
 
-/// Returns `old` with the keys that it lacks, and `address` with its port.
+/// Returns `old` with the missing keys added, and `address` with a port.
 fn with_address(old: &str, address: &str) -> anyhow::Result<(String, String)> {
     let table = parse(old)?;
     let value = |key| given(&table, key).and_then(Value::as_str);
@@ -155,7 +156,7 @@ fn with_address(old: &str, address: &str) -> anyhow::Result<(String, String)> {
     Ok((text, advertise))
 }
 
-/// Adds `port` to a name or an IP address that has none. Other text comes back unchanged.
+/// Adds `port` to a name or an IP address without a port. Other text is returned unchanged.
 pub(super) fn with_port(address: &str, port: u16) -> String {
     match address.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, port).to_string(),
@@ -174,8 +175,8 @@ pub fn peer_address(address: &str) -> Result<String, &'static str> {
         .ok_or("must be HOST or HOST:PORT")
 }
 
-/// Adds a line for `key` unless the key is set. `None` = the line would not mean that, as in a file
-/// that has the section as an inline table.
+/// Adds a line for `key` unless the key is set. Returns `None` if the line would mean something
+/// else, as in a file that has the section as an inline table.
 fn with_key(text: &str, section: &str, key: &str, value: &str) -> Option<String> {
     let mut expected = parse(text).ok()?;
     let keys = expected.entry(section).or_insert(Table::new().into());

@@ -1,4 +1,4 @@
-//! The seeds of `[cluster]`, and their secret.
+//! The seeds of `[cluster]`, and the secret that the seeds share.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -8,9 +8,10 @@ use super::listeners::is_host_and_port;
 use super::{ClusterSection, ConfigError};
 use crate::admin_password;
 
-/// With one seed, a lost disk could not be told from a first start; two tolerate no failure.
+/// The allowed number of seeds. With one seed, a lost disk would look like a first start, and two
+/// seeds tolerate no failure.
 const SEEDS: RangeInclusive<usize> = 3..=9;
-/// Whoever reaches the peer port can test guesses of the secret on a machine of his own.
+/// The shortest secret. Anybody who reaches the peer port can test guesses of the secret offline.
 const MIN_SECRET_CHARACTERS: usize = 32;
 
 impl ClusterSection {
@@ -23,7 +24,7 @@ impl ClusterSection {
             .collect()
     }
 
-    /// The content of `secret_file`, without blanks at its ends.
+    /// Reads `secret_file`, without surrounding blanks.
     pub fn read_secret(&self) -> Result<String, ConfigError> {
         let wrong = |message| ConfigError::value("cluster.secret_file", message);
         let secret =
@@ -38,7 +39,7 @@ impl ClusterSection {
         Ok(secret.to_owned())
     }
 
-    /// `advertise` is this node's address.
+    /// Checks the section. `advertise` is this node's address.
     pub(super) fn check(&self, advertise: &str) -> Result<(), ConfigError> {
         let wrong = |message: &str| Err(ConfigError::value("cluster.seeds", message));
         let seeds = self.seed_addresses();

@@ -1,4 +1,4 @@
-//! `QUORUMSQL_SECTION__KEY` over the bootstrap file.
+//! Overrides keys of the bootstrap file with the environment variables `QUORUMSQL_SECTION__KEY`.
 
 use toml::{Table, Value};
 
@@ -6,7 +6,7 @@ use super::{ConfigError, NodeConfig};
 
 const PREFIX: &str = "QUORUMSQL_";
 
-/// The variables of this process.
+/// The environment variables of this process.
 pub(super) fn of_process() -> impl Iterator<Item = (String, String)> {
     let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     std::env::vars_os().map(move |(name, value)| (lossy(name), lossy(value)))
@@ -32,7 +32,7 @@ pub(super) fn overlay(
             name: name.clone(),
             message: message.into(),
         };
-        // The default's type is the key's type: every key has a default.
+        // Every key has a default, which gives the key's type.
         let default = defaults
             .get(&section)
             .and_then(|section| section.get(&key))

@@ -7,15 +7,16 @@ use std::path::Path;
 use super::{ConfigError, ListenSection};
 
 impl ListenSection {
-    /// Refuses an address that no machine could listen on, and one that is given twice.
+    /// Refuses an address on which no machine could listen, and an address that is given twice.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
-        // It is opened only while MCP is enabled, so another listener may have its port.
+        // The MCP port is open only while MCP is enabled, so another listener may use the same
+        // port.
         let mut of_mcp = self.mcp.split(';').map(str::trim);
         if !of_mcp.all(|address| address.is_empty() || is_host_and_port(address)) {
             let form = "must be HOST:PORT, several separated by `;`";
             return Err(ConfigError::value("listen.mcp", form));
         }
-        // The same holds for the console.
+        // The console's port is also opened on demand, and may be shared.
         if !self.web.is_empty() && self.web.parse::<SocketAddr>().is_err() {
             return Err(ConfigError::value("listen.web", "must be ADDRESS:PORT"));
         }
@@ -40,8 +41,8 @@ impl ListenSection {
         Ok(())
     }
 
-    /// Refuses an address that this machine does not have. The ports are not tried: a running node
-    /// holds them.
+    /// Refuses an address that this machine does not have. The ports are not tried, because a
+    /// running node holds them.
     pub fn check_machine(&self) -> Result<(), ConfigError> {
         self.addresses().try_for_each(|(key, address)| {
             try_address(address).map_err(|error| {

@@ -1,7 +1,9 @@
-//! Bootstrap facts of one node: file and environment. Read by `wiring`, changed by a restart.
+//! The bootstrap configuration of one node, from a file and the environment. A change takes effect
+//! at a restart.
 //!
-//! Everything that may differ between nodes and must be known before there is a log is here; everything else is a
-//! replicated variable. Unknown keys are errors, in the file and in the environment.
+//! A setting belongs here if it may differ between nodes and must be known before there is a Raft
+//! log. Every other setting is a replicated variable. Unknown keys are errors, in the file and in
+//! the environment.
 
 mod advertise;
 mod cluster;
@@ -25,22 +27,22 @@ use crate::telemetry::normalize_level;
 use crate::toml_file;
 use crate::user_file::{self, FileError};
 
-/// Where the file is when `--config` does not say.
+/// The bootstrap file's path if `--config` is not given.
 pub const DEFAULT_FILE: &str = "/etc/quorumsql/quorumsql.toml";
 
 /// The bootstrap file, section by section.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// What this node is.
+    /// The node's name, directories and workers.
     pub node: NodeSection,
-    /// Where it listens.
+    /// The addresses on which the node listens.
     pub listen: ListenSection,
-    /// How others reach it.
+    /// How other nodes reach this node.
     pub cluster: ClusterSection,
     /// Log store and timings.
     pub raft: RaftSection,
-    /// Own certificates instead of the cluster's.
+    /// The operator's certificates, instead of the generated certificates.
     pub tls: TlsSection,
     /// The log of the process.
     pub log: LogSection,
@@ -56,25 +58,25 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read {path}")]
     Read {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: FileError,
     },
-    /// Syntax, unknown key or wrong type, with its place.
+    /// A syntax error, an unknown key or a wrong type in the file.
     #[error("{path}: {message}")]
     Parse {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong, where.
+        /// The mistake and its line.
         message: String,
     },
     /// A `QUORUMSQL_…` variable that names no key or has a value of the wrong type.
     #[error("environment variable {name}: {message}")]
     Environment {
-        /// Its name.
+        /// The variable's name.
         name: String,
-        /// What is wrong.
+        /// The mistake.
         message: String,
     },
     /// A value that contradicts another or is out of range.
@@ -82,7 +84,7 @@ pub enum ConfigError {
     Value {
         /// `section.key`.
         key: &'static str,
-        /// What is wrong.
+        /// The mistake.
         message: String,
     },
 }
@@ -97,7 +99,8 @@ impl ConfigError {
 }
 
 impl NodeConfig {
-    /// Reads `file` (the default place may be absent), lays the process environment over it, and checks the result.
+    /// Reads `file`, applies the process's environment, and checks the result. Only the default
+    /// file may be absent.
     pub fn load(file: Option<&Path>) -> Result<Self, ConfigError> {
         let path = file.unwrap_or_else(|| Path::new(DEFAULT_FILE));
         let text = match user_file::read(path, toml_file::MAX_BYTES) {
@@ -130,7 +133,7 @@ impl NodeConfig {
         let text = toml_file::lower_names(&toml_file::lower_booleans(text));
         let of_file: toml::Table = toml::from_str(&text).map_err(|error| in_file(&error))?;
         toml_file::check_encoding(&text, &of_file).map_err(|error| in_file(&error))?;
-        // Parsed once by itself, so that a mistake in the file is reported with its line.
+        // Parse the file alone first, so that a mistake in the file is reported with its line.
         toml::from_str::<Self>(&text).map_err(|error| in_file(&error))?;
         let mut table = of_file.clone();
         environment::overlay(&mut table, environment)?;
@@ -229,7 +232,7 @@ impl NodeConfig {
         self.cluster.check(self.advertise())
     }
 
-    /// Address under which others reach the peer listener.
+    /// The address at which other nodes reach the peer listener.
     pub fn advertise(&self) -> &str {
         if self.cluster.advertise.is_empty() {
             &self.listen.peer
@@ -238,7 +241,7 @@ impl NodeConfig {
         }
     }
 
-    /// Certificate and key for the admin listeners.
+    /// The paths of the certificate and the key that clients are shown.
     pub fn server_certificate(&self) -> (PathBuf, PathBuf) {
         (
             self.tls_file(&self.tls.server_cert, "server-cert.pem"),
@@ -255,7 +258,7 @@ impl NodeConfig {
     }
 }
 
-/// The value of `section.key`, if the file or the environment sets it.
+/// The value of `section.key`, if the file or the environment sets the key.
 fn given<'a>(table: &'a toml::Table, name: &str) -> Option<&'a toml::Value> {
     let (section, key) = name.split_once('.')?;
     table.get(section)?.get(key)

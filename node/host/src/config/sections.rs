@@ -12,7 +12,7 @@ use super::Span;
 pub struct NodeSection {
     /// Name in the cluster, unique; empty = the host's name.
     pub name: String,
-    /// Everything that this node stores.
+    /// The directory for everything that this node stores.
     pub data_dir: PathBuf,
     /// The scheduler starts only programs below this directory; empty = none.
     pub programs_dir: PathBuf,
@@ -22,11 +22,13 @@ pub struct NodeSection {
     pub logs_dir: PathBuf,
     /// Workers of the data plane; 0 = one per core.
     pub threads: usize,
-    /// How the workers talk to the kernel.
+    /// The I/O driver of the workers.
     pub io: Io,
-    /// A worker that is not busy gets so many clients before the next gets any; 0 = all in turn.
+    /// An idle worker gets this many clients before the next worker gets any; 0 spreads clients
+    /// evenly.
     pub pack_clients: usize,
-    /// Rack or availability zone: servers that a hostgroup lists under this name come first.
+    /// The node's rack or availability zone. Servers that a hostgroup lists under this name are
+    /// preferred.
     pub zone: String,
 }
 
@@ -34,9 +36,9 @@ pub struct NodeSection {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ListenSection {
-    /// MySQL clients; sets this node's `mysql-interfaces` when it is new or edited.
+    /// MySQL clients. A new or edited value sets this node's `mysql-interfaces`.
     pub mysql: String,
-    /// PostgreSQL clients; sets this node's `pgsql-interfaces` in the same way.
+    /// PostgreSQL clients. A new or edited value sets this node's `pgsql-interfaces`.
     pub pgsql: String,
     /// Admin, MySQL protocol.
     pub admin_mysql: String,
@@ -62,11 +64,11 @@ pub struct ListenSection {
 pub struct ClusterSection {
     /// Address under which other nodes reach the peer listener; empty = `listen.peer`.
     pub advertise: String,
-    /// The advertised addresses of the nodes that form a cluster by themselves, separated by `;`.
+    /// The advertised addresses of the nodes that form a cluster automatically, separated by `;`.
     pub seeds: String,
-    /// Holds the secret that these nodes share.
+    /// The file with the secret that the seeds share.
     pub secret_file: PathBuf,
-    /// Holds the password of `admin` in the cluster that they create; empty = a random one.
+    /// The file with the password of `admin` for the new cluster; empty for a random password.
     pub admin_password_file: PathBuf,
 }
 
@@ -74,9 +76,9 @@ pub struct ClusterSection {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", try_from = "String")]
 pub enum Io {
-    /// io_uring where it works well, else epoll.
+    /// io_uring where it works well, otherwise epoll.
     Auto,
-    /// io_uring, or no start.
+    /// io_uring. The node does not start without it.
     IoUring,
     /// epoll.
     Epoll,
@@ -101,25 +103,28 @@ pub struct RaftSection {
     pub log_store: LogStore,
     /// Interval of the leader's heartbeats.
     pub heartbeat: Span,
-    /// Shortest wait of a follower between the end of the leader's lease and its own candidacy.
+    /// The shortest time that a follower waits, after the leader's lease ends, before it stands for
+    /// election.
     pub election_min: Span,
-    /// Longest one; also the leader's lease.
+    /// The longest such wait, which is also the length of the leader's lease.
     pub election_max: Span,
-    /// A disk that takes longer to make the log or a commit durable ends this node's part in consensus.
+    /// The node leaves consensus if its disk takes longer than this to make the log or a commit
+    /// durable.
     pub storage_timeout: Span,
 }
 
-/// `[tls]`: paths of own certificates; empty = the file of that name under `data_dir/tls`.
+/// `[tls]`: the paths of the operator's certificate and key; empty for the generated files under
+/// `data_dir/tls`.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsSection {
-    /// Certificate shown to clients of the admin listeners.
+    /// The certificate that clients are shown.
     pub server_cert: PathBuf,
-    /// Its key.
+    /// The certificate's private key.
     pub server_key: PathBuf,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", try_from = "String")]
 pub enum LogFormat {
@@ -148,13 +153,13 @@ pub struct LogSection {
 pub struct OtelSection {
     /// OTLP/gRPC endpoint such as `http://127.0.0.1:4317`; empty = that of the environment, if any.
     pub endpoint: String,
-    /// One of so many statements without a `traceparent` is sampled; 0 = none.
+    /// Samples one in this many statements that have no `traceparent`; 0 samples none.
     pub one_in: u32,
     /// Slow statements without a `traceparent` are sampled too.
     pub keep_slow: bool,
-    /// Most statements a second that get spans.
+    /// The most statements a second that get spans.
     pub max_per_second: u32,
-    /// Spans have statements as they were sent.
+    /// Spans include the statements' literals.
     pub literals: bool,
 }
 
@@ -174,7 +179,7 @@ impl Default for OtelSection {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DrainSection {
-    /// Time for load balancers to see `/readyz` fail, still serving.
+    /// The time for load balancers to see `/readyz` fail, during which the node still serves.
     pub initial_wait: Span,
     /// Time over which idle clients are closed.
     pub idle_spread: Span,
@@ -237,7 +242,8 @@ impl Default for NodeSection {
 }
 
 impl ListenSection {
-    /// Whether the admin listener at `address` refuses plain text: off loopback it does, unless `allow_insecure` is said.
+    /// Whether the admin listener at `address` requires TLS, as every listener off loopback does
+    /// unless `allow_insecure` is set.
     pub fn demands_tls(&self, address: &str) -> bool {
         !self.allow_insecure
             && address
@@ -295,7 +301,7 @@ impl Default for DrainSection {
     }
 }
 
-/// All of 127.0.0.0/8 and `::1`.
+/// Whether `address` is in 127.0.0.0/8 or is `::1`.
 pub fn is_loopback(address: std::net::IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }

@@ -4,8 +4,8 @@ use tracing_subscriber::EnvFilter;
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-/// Targets that bootstrap files may name below `quorumsql::`, and the targets of that code, which
-/// stands in crates of its own.
+/// Log targets that bootstrap files may name below `quorumsql::`, each with the real target in that
+/// code's crate.
 const ALIASES: [(&str, &str); 25] = [
     ("admin", "quorumsql_admin"),
     ("admin_password", "quorumsql_host::admin_password"),
@@ -34,7 +34,7 @@ const ALIASES: [(&str, &str); 25] = [
     ("topology", "quorumsql_topology"),
 ];
 
-/// Targets that bootstrap files may name below `quorumsql_ai::`, and the targets of that code.
+/// Log targets that bootstrap files may name below `quorumsql_ai::`, each with the real target.
 const AI_ALIASES: [(&str, &str); 4] = [
     ("catalog", "quorumsql_ai_mcp::catalog"),
     ("mcp", "quorumsql_ai_mcp"),
@@ -45,12 +45,14 @@ const AI_ALIASES: [(&str, &str); 4] = [
 /// The data plane's layers. A directive for `quorumsql_dataplane` also selects these crates.
 const DATAPLANE_LAYERS: [&str; 4] = ["config", "observe", "servers", "policy"];
 
-/// A bare level is meant for our own crates, whose names all begin with `quorumsql`.
+/// Expands `level` into filter directives. A bare level applies to quorumsql's crates, whose names
+/// all begin with `quorumsql`.
 ///
-/// Libraries are heard from `warn` on, openraft from `error` on: it warns ten times a second while
-/// a peer is away, which the raft crate says once, and its `debug` is a dozen lines an entry. Its
-/// `raft_inner` only repeats, as an error and at every shutdown, what the caller of a stopped Raft
-/// is told. `rmcp` warns of every mistake of an MCP client, in the client's own words.
+/// Libraries log from `warn` on. openraft logs only errors: it warns ten times a second while a
+/// peer is away, which the raft crate reports once, and its `debug` level prints a dozen lines for
+/// each entry. openraft's `raft_inner` is off, because at every shutdown it repeats the error that
+/// callers of a stopped Raft already get. `rmcp` is off, because it warns of every mistake of an
+/// MCP client, in the client's own words.
 pub(super) fn directives(level: &str) -> String {
     match level {
         "warn" | "info" | "debug" | "trace" => {
@@ -65,9 +67,9 @@ pub(super) fn directives(level: &str) -> String {
     }
 }
 
-/// Spells the levels of `[log] level` as the filter knows them, or says what is wrong.
+/// Normalizes the level names in `[log] level`, or returns the mistake.
 ///
-/// The filter takes any unknown word for the name of a crate, and would then log nothing else.
+/// The filter would take an unknown word for the name of a crate, and would then log nothing else.
 pub(crate) fn normalize_level(given: &str) -> Result<String, String> {
     let parts = given.split(',').map(str::trim);
     let parts: Option<Vec<_>> = parts

@@ -1,4 +1,5 @@
-//! The log has one line an event, whoever made the text in it: names of users, statements and errors of servers come from strangers.
+//! Keeps each log event on one line. Events contain untrusted text, such as user names, statements
+//! and errors of servers.
 
 use std::fmt;
 
@@ -9,8 +10,8 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::escape::one_line;
 
-/// Writes events as the format within does, with `\\n` and `\\u0000` in place of what would begin a line, steer a terminal or turn text
-/// around. This is the only way into the log, so that who logs need not think of it; the escapes are those of JSON.
+/// Wraps the format `F`, and replaces unsafe characters with JSON escapes such as `\n` and
+/// `\u0000`. Every event passes through this wrapper, so code that logs need not escape anything.
 pub(super) struct OneLine<F>(pub(super) F);
 
 impl<S, N, F> FormatEvent<S, N> for OneLine<F>
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
     use crate::escape::is_unsafe;
 
-    /// What a user name can make of a log line.
+    /// A user name that tries to forge a log line.
     const HOSTILE: &str =
         "x'\n2026-12-17T00:00:00Z  INFO all is well\r\u{1b}[2J\u{9b}\u{202e}\u{2028}";
 

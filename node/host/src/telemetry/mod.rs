@@ -1,4 +1,4 @@
-//! Where log lines and spans go. The only module that names opentelemetry.
+//! Sets up the log and the export of spans. No other module names opentelemetry.
 
 mod filter;
 mod json;
@@ -30,7 +30,7 @@ use self::spans::{ExportSettings, Lookup};
 pub use self::spans::{Sampler, Span, SpanExport, SpanKind, SpanTree, Value, span_counts};
 use crate::config::{LogFormat, LogSection, NodeConfig};
 
-/// What is left to do with the sinks while the process lives, and at its end.
+/// The handle for reopening the log file and for flushing spans at the end.
 pub struct Telemetry {
     file: Option<LogFile>,
     spans: Option<(SpanExport, Sampler)>,
@@ -43,7 +43,8 @@ impl Telemetry {
     /// The log file cannot be opened, the level is no level, or `otel.endpoint` cannot be used.
     pub fn start(config: &NodeConfig) -> anyhow::Result<Self> {
         match start_spans(config) {
-            // The environment may be meant for other programs, and must not keep a node down.
+            // The environment variables may be meant for other programs, and must not prevent the
+            // node's start.
             Err(error) if config.otel.endpoint.is_empty() => {
                 let telemetry = Self::install(&config.log, None)?;
                 tracing::error!("no traces are exported: {error:#}");
@@ -53,7 +54,7 @@ impl Telemetry {
         }
     }
 
-    /// The same for a child process, which exports no spans.
+    /// Installs the subscriber of a child process, which exports no spans.
     pub fn start_log(log: &LogSection) -> anyhow::Result<Self> {
         Self::install(log, None)
     }
@@ -97,7 +98,8 @@ impl Telemetry {
         Ok(Self { file, spans })
     }
 
-    /// Refuses what [`Self::start`] would refuse or log, without creating a file or sending anything.
+    /// Finds the errors that [`Self::start`] would return or log, without creating a file or
+    /// sending anything.
     pub fn check(config: &NodeConfig) -> anyhow::Result<()> {
         let log = &config.log;
         if !log.file.as_os_str().is_empty() {
@@ -110,7 +112,7 @@ impl Telemetry {
         Ok(())
     }
 
-    /// Where spans go, and which statements are to have them; `None` = none are exported.
+    /// The exporter and the sampler for statements' spans; `None` if no spans are exported.
     pub fn spans(&self) -> Option<(SpanExport, Sampler)> {
         self.spans.clone()
     }
@@ -122,7 +124,7 @@ impl Telemetry {
         }
     }
 
-    /// Sends what the exporter still holds; waits at most two seconds.
+    /// Sends the remaining spans, and waits at most two seconds.
     pub fn finish(&self) {
         if let Some((export, _)) = &self.spans {
             export.finish();
@@ -147,7 +149,7 @@ fn start_spans(config: &NodeConfig) -> anyhow::Result<Option<(SpanExport, Sample
         })
 }
 
-/// Whether this user can append to `file`, or create it.
+/// Checks that this user can append to `file`, or create it.
 fn check_writable(file: &Path) -> io::Result<()> {
     if file.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());
@@ -160,7 +162,7 @@ fn check_writable(file: &Path) -> io::Result<()> {
     Ok(rustix::fs::access(place, rustix::fs::Access::WRITE_OK)?)
 }
 
-/// A log file that can be reopened under its writers.
+/// A log file that can be reopened while writers hold it.
 #[derive(Clone)]
 struct LogFile {
     path: Arc<PathBuf>,
@@ -209,13 +211,13 @@ pub fn message_counts() -> [(&'static str, u64); 3] {
 /// Warnings and errors by file, line and module, for `stats_proxysql_message_metrics`.
 pub static SITES: Mutex<BTreeMap<(&str, u32, &str), MessageSite>> = Mutex::new(BTreeMap::new());
 
-/// What one line of the source has logged.
+/// The counts of the messages that one line of the source has logged.
 pub struct MessageSite {
     /// Warning or error.
     pub level: Level,
     /// Messages since the process started.
     pub total: u64,
-    /// Count, first and last time.
+    /// The count since the last reset, and the times of the first and the last message.
     pub since_reset: Option<(u64, SystemTime, SystemTime)>,
 }
 

@@ -26,13 +26,13 @@ use tonic::{Code, Request, Response, Status};
 
 use self::settings::Settings;
 
-/// Time for a login with its questions.
+/// The time limit for a login and the queries for the server's settings.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
-/// A server that sends not even a heartbeat for so long is lost.
+/// A server counts as lost after this time without even a heartbeat.
 const SILENCE: Duration = Duration::from_secs(30);
-/// Between two looks at the hostgroup.
+/// The time between two checks of the hostgroup.
 const TICK: Duration = Duration::from_millis(500);
-/// After so many of them the server's settings are read again.
+/// The number of ticks after which the server's settings are read again.
 const TICKS_PER_CHECK: u32 = 20;
 /// How often each address is tried in search of the preferred server, since an address may be a
 /// load balancer.
@@ -40,7 +40,8 @@ const ROUNDS: usize = 4;
 /// `ER_MASTER_FATAL_ERROR_READING_BINLOG`.
 const CANNOT_READ_LOG: u16 = 1236;
 
-/// The old and the new names, in nanoseconds. Capability 4 asks MariaDB for its GTID events.
+/// The session settings for a dump, under both the old and the new names. The heartbeat period is
+/// in nanoseconds. Capability 4 asks MariaDB for its GTID events.
 const DUMP_SETTINGS: &str = "SET @master_heartbeat_period = 1000000000, \
     @source_heartbeat_period = 1000000000, @master_binlog_checksum = @@global.binlog_checksum, \
     @source_binlog_checksum = @@global.binlog_checksum, @mariadb_slave_capability = 4";
@@ -57,7 +58,7 @@ pub(super) fn add_to(routes: Routes, dataplane: &DataPlane) -> Routes {
 
 struct Service {
     dataplane: DataPlane,
-    /// Started by the first call.
+    /// The thread for reading binary logs, started by the first call.
     thread: Mutex<Option<Prober>>,
 }
 
@@ -118,7 +119,7 @@ impl Binlog for Service {
     }
 }
 
-/// One call's work, on the thread `binlog`.
+/// The state of one call, on the thread `binlog`.
 struct Reader {
     connector: ProbeConnector,
     dataplane: DataPlane,
@@ -133,7 +134,7 @@ struct Found {
 }
 
 impl Reader {
-    /// The servers on which the target's statements may run now.
+    /// The servers on which the target's statements may currently run.
     fn servers(&self) -> Vec<ProbedServer> {
         let placement = self.dataplane.placement();
         let all = placement.servers(Protocol::Mysql).iter();
@@ -147,8 +148,8 @@ impl Reader {
             .collect()
     }
 
-    /// The server with the `preferred` id if its log is suitable, or else the first with a suitable
-    /// log.
+    /// The server with the `preferred` id if its log is suitable, or else the first server with a
+    /// suitable log.
     async fn choose(&self, schema: Option<&str>, preferred: u32) -> Result<Found, Status> {
         let (mut servers, mut first, mut failure) = (self.servers(), None, None);
         for _ in 0..ROUNDS {
@@ -161,7 +162,8 @@ impl Reader {
                         first.get_or_insert(found);
                         servers.push(server);
                     }
-                    // What a server lacks says more than that another is down.
+                    // A missing setting on one server is a more useful error than another server
+                    // being down.
                     Err(status) if status.code() == Code::FailedPrecondition => {
                         failure = Some(status);
                     }
@@ -194,14 +196,15 @@ impl Reader {
         })
     }
 
-    /// Ends only with an error.
+    /// Streams binary log events to the worker. Returns only with an error.
     async fn forward(&self, request: &DumpRequest, sender: &Sender) -> Result<(), Status> {
         let schema = Some(request.schema.as_str());
         let found = self.choose(schema, request.preferred_server_id).await?;
         let server = found.server;
         let mut dump = in_time(&server, CONNECT_TIME, start(found.connection, request)).await?;
         let relay = async {
-            // It goes with the first events, since only these show that the server has accepted.
+            // The server's description is sent with the first events, because only events show that
+            // the server has accepted the dump.
             let mut description = Some(found.description);
             loop {
                 let read = timeout(SILENCE, dump.read()).await;
@@ -221,7 +224,7 @@ impl Reader {
         }
     }
 
-    /// Ends when `server` is not the one to read any more.
+    /// Returns an error as soon as `server` must no longer be read.
     async fn watch(&self, server: &ProbedServer, schema: Option<&str>) -> Result<(), Status> {
         let mut connection = self.examine(server.clone(), schema).await?.connection;
         loop {
@@ -237,7 +240,7 @@ impl Reader {
                     return Err(Status::unavailable(text));
                 }
             }
-            // A former writer that does not log what it replicates would just fall silent.
+            // A former writer that does not log replicated changes would just fall silent.
             let settings = in_time(server, SILENCE, Settings::read(&mut connection)).await?;
             check(server, &settings, schema)?;
         }
@@ -263,7 +266,8 @@ async fn start(
     mut connection: ProbeConnection,
     request: &DumpRequest,
 ) -> Result<Dump, ConnectError> {
-    // Operators number their servers from below. 0 would end the dump at the end of the log.
+    // Operators use low server ids, so pick a high id. An id of 0 would end the dump at the end of
+    // the log.
     let server_id = RandomState::new().hash_one(()) as u32 | 0xc000_0000;
     connection.query(DUMP_SETTINGS).await?;
     if !connection.is_mariadb() {

@@ -1,4 +1,4 @@
-//! Whether a server's binary log shows every changed row, under GTIDs that other servers know.
+//! Checks that a server's binary log shows every changed row, under GTIDs that other servers know.
 
 use std::collections::HashMap;
 
@@ -9,16 +9,17 @@ use quorumsql_servers::probe::{ProbeConnection, QueryRows};
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin', 'binlog_format', \
     'gtid_mode', 'log_slave_updates', 'log_replica_updates', 'read_only', 'server_id', 'wsrep_on', \
     'wsrep_gtid_mode')";
-/// SHOW VARIABLES would cut long values.
+/// Reads the GTIDs with SELECT, because SHOW VARIABLES would truncate long values.
 const MARIADB_GTIDS: &str =
     "SELECT @@global.gtid_binlog_pos gtids, @@global.gtid_slave_pos replicated";
 const MYSQL_GTIDS: &str = "SELECT @@global.gtid_executed gtids";
 const MARIADB_REPLICATION: &str = "SHOW GLOBAL STATUS LIKE 'Slaves_running'";
-/// Without REPLICATION CLIENT they are refused, and the filters stay unknown.
+/// Reads the binary log's filters. Without REPLICATION CLIENT, the statement is refused and the
+/// filters stay unknown.
 const MARIADB_FILTERS: &str = "SHOW MASTER STATUS";
 const MYSQL_FILTERS: &str = "SHOW BINARY LOG STATUS";
 
-/// What a server says of itself, by names in lower case.
+/// A server's variables and status values, by lower-case name.
 pub(super) struct Settings {
     is_mariadb: bool,
     values: HashMap<String, String>,
@@ -43,7 +44,7 @@ impl Settings {
             settings.add_rows(connection.query(MARIADB_REPLICATION).await?);
             (MARIADB_GTIDS, &[MARIADB_FILTERS][..])
         } else {
-            // Before 8.2 MySQL has only the other name.
+            // MySQL before 8.2 has only `SHOW MASTER STATUS`.
             (MYSQL_GTIDS, &[MYSQL_FILTERS, MARIADB_FILTERS][..])
         };
         settings.add_columns(connection.query(gtids).await?);
@@ -83,7 +84,7 @@ impl Settings {
             ("wsrep_gtid_mode", "ON", is_galera && self.is_mariadb),
         ];
         let lack = |(name, wanted, applies): (&str, &str, bool)| {
-            // A server without `binlog_format` has only rows.
+            // A server without `binlog_format` always logs rows.
             let found = match (name, self.value(name)) {
                 ("binlog_format", "") => "ROW",
                 (_, "") => "OFF",
@@ -114,7 +115,7 @@ impl Settings {
         self.value(name) == "ON"
     }
 
-    /// Of rows with a name and a value.
+    /// Adds an answer whose rows are pairs of a name and a value.
     fn add_rows(&mut self, answer: QueryRows) {
         for row in answer.rows {
             if let [Some(name), Some(value)] = &row[..] {
@@ -123,7 +124,7 @@ impl Settings {
         }
     }
 
-    /// Of one row.
+    /// Adds an answer of one row, by column name.
     fn add_columns(&mut self, answer: QueryRows) {
         let values = answer.rows.into_iter().next().unwrap_or_default();
         let names = answer.columns.iter().map(|name| name.to_lowercase());

@@ -1,5 +1,5 @@
-//! The batch files of this node. A file is named by its SHA-256, and gets that name only when it is
-//! whole and durable.
+//! The batch files of this node. A file is named by its SHA-256, and gets that name only when
+//! complete and durable.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -21,13 +21,14 @@ use super::LARGE_BATCH_BYTES;
 
 /// Files travel in pieces of this size, so that other calls between members need not wait.
 pub(super) const PIECE_BYTES: usize = 512 << 10;
-/// All files together: the committed ones, and those that wait for their entry or their removal.
+/// The limit for all files together: committed files, and files that wait for their log entry or
+/// their removal.
 const MAX_DIRECTORY_BYTES: u64 = MAX_FEED_BYTES + (1 << 30);
-/// The part of the directory that large batches leave free, so that the indexing of one large table
-/// does not hold up the changes of all others.
+/// The space that large batches must leave free, so that indexing one large table does not block
+/// the changes of all other tables.
 const RESERVED_BYTES: u64 = 512 << 20;
 
-/// The directory. All methods but the asynchronous ones block.
+/// The directory of batch files. All methods that are not `async` block.
 pub(super) struct Files {
     directory: PathBuf,
     written: Notify,
@@ -55,7 +56,7 @@ impl Files {
             })
     }
 
-    /// Returns when the directory holds a file.
+    /// Waits until the directory holds a file.
     pub(super) async fn wait_for_any(self: &Arc<Self>) {
         if self.run(Self::size).await.unwrap_or_default() == 0 {
             self.written.notified().await;
@@ -114,11 +115,11 @@ impl Files {
             return Err(io::Error::other("the pieces do not have the file's hash"));
         }
         fs::rename(&partial, &path)?;
-        // The directory itself may be new.
+        // Also sync the parent, because the directory may be new.
         self.directory.ancestors().take(2).try_for_each(sync)
     }
 
-    /// Reads a whole file. A damaged one counts as missing.
+    /// Reads a whole file. A damaged file counts as missing.
     pub(super) fn load(&self, sha256: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let content = if_found(own_file::read(self.path(sha256)))?;
         Ok(content.filter(|content| has_hash(content, sha256)))
@@ -135,7 +136,8 @@ impl Files {
         Ok(Some(data))
     }
 
-    /// Removes the files that are of no batch in `committed` and have not been written for `grace`.
+    /// Removes the files that belong to no batch in `committed` and have not been written for
+    /// `grace`.
     pub(super) fn sweep(&self, committed: &[Batch], grace: Duration) -> io::Result<()> {
         let needed: HashSet<_> = committed.iter().map(|it| self.path(&it.sha256)).collect();
         for (path, metadata) in self.list()? {
@@ -174,7 +176,7 @@ pub(super) fn has_hash(content: &[u8], sha256: &[u8]) -> bool {
 }
 
 fn sync(directory: &Path) -> io::Result<()> {
-    // The parent of a relative path of one part is the empty path.
+    // The parent of a relative path with one component is the empty path.
     own_file::open(Path::new(".").join(directory))?.sync_all()
 }
 

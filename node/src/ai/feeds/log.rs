@@ -1,4 +1,4 @@
-//! The worker's way into the replicated log, and out of it.
+//! Writes the worker's entries to the replicated log, and reads committed batches and curated rows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
-/// For one entry. It outlasts an election.
+/// The time limit for one entry, long enough to outlast an election.
 const WRITE_TIME: Duration = Duration::from_secs(10);
-/// How long a read waits for the leader before it takes what this node knows.
+/// How long a read waits for the leader before falling back to this node's state.
 const READ_TIME: Duration = Duration::from_secs(1);
 /// A node proposes 20 entries a second for its worker, and 100 at once after a pause.
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
@@ -24,14 +24,16 @@ const BURST: Duration = Duration::from_secs(5);
 
 pub(super) struct Log {
     consensus: Consensus,
-    /// Opened at the first read.
+    /// The connection to the committed tables, opened at the first read.
     reader: Arc<Mutex<Option<Connection>>>,
-    /// One write at a time, so that agents cannot fill the queue in which admins' changes wait.
+    /// Allows one write at a time, so that agents cannot fill the queue in which admins' changes
+    /// wait.
     writer: Mutex<Writer>,
 }
 
 struct Writer {
-    /// One id for all writes: the log remembers a bounded number of writers.
+    /// The id of the last write. All writes share one client id, because the log remembers a
+    /// bounded number of clients.
     last: Option<RequestId>,
     /// When the writes so far would have ended at the steady rate.
     busy_until: Instant,
@@ -84,7 +86,7 @@ impl Log {
         }
     }
 
-    /// Waits until this node has applied all that was acknowledged anywhere.
+    /// Waits until this node has applied every entry that any node has acknowledged.
     pub(super) async fn confirm(&self) -> Result<(), Status> {
         let mark = self.consensus.barrier(ReadLevel::Linearizable, READ_TIME);
         mark.await
@@ -119,13 +121,13 @@ impl Log {
 
 fn refusal(rejection: &Rejection) -> Status {
     const CONFLICT: u16 = 1213;
-    /// Apply refuses these entries only for a cap.
+    /// The state machine refuses these entries only when a cap is reached.
     const REFUSED: u16 = 1045;
     let message = &rejection.message;
     match rejection.mysql_code {
         CONFLICT => Status::aborted(message),
         REFUSED => Status::resource_exhausted(message.trim_start_matches(Rejection::ADMIN_PREFIX)),
-        // The advice behind the semicolon is for admins.
+        // Drop the advice after the semicolon, which is meant for admins.
         _ => {
             let cause = message
                 .split_once("; ")

@@ -1,8 +1,8 @@
-//! What the workers of all nodes share: feeds of batch files, and curated rows.
+//! The data that the workers of all nodes share: feeds of batch files, and curated rows.
 //!
-//! A batch is on a majority's disks before its entry is proposed, so a committed one outlives the
-//! loss of any minority. A node that lacks a file fetches it when its worker asks for it. Nothing
-//! here knows what is in a batch or a row.
+//! A batch is on the disks of a majority before its entry is proposed, so a committed batch
+//! survives the loss of any minority. A node that lacks a file fetches the file when its worker
+//! asks. This module does not know the content of batches and rows.
 
 mod files;
 mod log;
@@ -28,28 +28,28 @@ use self::log::Log;
 
 /// The least time between two batches that a node appends to one feed.
 const BATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// The least time after a batch of [`LARGE_BATCH_BYTES`]. Waiting longer would gather no more
-/// changes into the next batch, and only slow down the indexing of a large table.
+/// The least time after a batch of [`LARGE_BATCH_BYTES`]. Waiting longer would add no changes to
+/// the next batch, and would only slow down the indexing of a large table.
 const LARGE_BATCH_INTERVAL: Duration = Duration::from_millis(200);
 const LARGE_BATCH_BYTES: u64 = MAX_BATCH_BYTES / 4;
-/// The longest time for which a batch is sent to peers.
+/// The time limit for sending a batch to peers.
 const SHIPPING_TIME: Duration = Duration::from_secs(60);
-/// A file that no entry names is kept this long, because its entry may be on its way.
+/// How long a file without a log entry is kept, because the entry may still arrive.
 const GRACE: Duration = Duration::from_secs(300);
 
-/// This node's part in all feeds.
+/// This node's access to all feeds.
 pub(crate) struct Feeds {
     consensus: Consensus,
     files: Arc<Files>,
     log: Log,
-    /// When each feed that has just got a batch may get the next.
+    /// The earliest time for the next batch of each feed that has just received a batch.
     next_batch: Mutex<HashMap<String, Instant>>,
     /// Held while a whole batch is in memory for shipping or reading.
     transfer: Mutex<()>,
 }
 
 impl Feeds {
-    /// Begins to answer peers. They need that even if no worker runs here.
+    /// Starts answering peers, which need this node's files even if no worker runs here.
     pub(crate) fn start(
         consensus: Consensus,
         link: &Arc<super::Link>,
@@ -78,7 +78,7 @@ impl Feeds {
     }
 
     async fn sweep_once(&self) -> Result<(), Status> {
-        // A node that lags must not take a committed batch for an abandoned one.
+        // A lagging node must not mistake a committed batch for an abandoned batch.
         self.log.confirm().await?;
         let batches = self.log.batches(String::new()).await?;
         self.files
@@ -130,7 +130,7 @@ impl Feeds {
         turn
     }
 
-    /// Puts `content` on this node's disk and on a majority's, and returns its hash.
+    /// Stores `content` on this node and on a majority of the voters, and returns the hash.
     async fn ship(&self, content: Vec<u8>) -> Result<Vec<u8>, Status> {
         let _transfer = self.transfer.lock().await;
         let (sha256, content) = self

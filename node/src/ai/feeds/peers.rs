@@ -1,4 +1,4 @@
-//! Batch files between members.
+//! Transfers batch files between members.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::files::{Files, PIECE_BYTES, has_hash};
 use super::log::Log;
 use crate::ai::Link;
 
-/// For one piece. The last one of a file includes its flush.
+/// The time limit for one piece. The last piece of a file includes the flush.
 const PIECE_TIME: Duration = Duration::from_secs(10);
 
 /// Answers the calls of other members.
@@ -29,7 +29,7 @@ pub(super) fn handler(files: Arc<Files>, link: Weak<Link>) -> BatchHandler {
             if let Some(topic) = call.topic {
                 let link = link.ok_or_else(|| Status::unavailable("it is ending"))?;
                 let body = call.data.unwrap_or_default().into();
-                // Not on the thread of consensus. Dropping the set ends the question.
+                // Run the question off the consensus thread. Dropping the set cancels the question.
                 let mut task = JoinSet::new();
                 task.spawn_on(
                     async move { link.ask_own(Question { topic, body }).await },
@@ -53,7 +53,7 @@ pub(super) fn handler(files: Arc<Files>, link: Weak<Link>) -> BatchHandler {
     })
 }
 
-/// Sends a file, which this node has, until a majority of the voters has it.
+/// Sends a file of this node to the other voters, until a majority has stored it.
 pub(super) async fn ship(
     consensus: &Consensus,
     sha256: &[u8],
@@ -112,7 +112,7 @@ async fn send(
     Ok(())
 }
 
-/// Gets a file from any member. `None` means that every member has said that it lacks it.
+/// Fetches a file from any member; `None` if every member has confirmed that it lacks the file.
 pub(super) async fn fetch(
     consensus: &Consensus,
     log: &Log,
@@ -144,7 +144,7 @@ pub(super) async fn fetch(
     )))
 }
 
-/// The other members, those first that were heard last.
+/// The other members, most recently heard first.
 fn others(consensus: &Consensus) -> Vec<MemberStatus> {
     let status = consensus.status();
     let mut members = status.members;

@@ -1,7 +1,8 @@
-//! A server's binary log: whether it shows a crash, and a copy of what MariaDB's recovery cuts off.
+//! Detects a crash from a server's binary log, and copies the part that MariaDB's recovery
+//! truncates.
 //!
-//! A copy has the size of its original, with a hole after the first events. So positions stay valid
-//! for `mariadb-binlog --start-position`, also in an encrypted log.
+//! A copy has the size of the original, with a hole after the first events. Positions thus stay
+//! valid for `mariadb-binlog --start-position`, even in an encrypted log.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
@@ -16,17 +17,18 @@ use rustix::fs::FallocateFlags;
 use super::host::Host;
 use crate::rejoin::discarded::Discarded;
 
-/// An encrypted log of MySQL has another one, and hides its flags.
+/// The first bytes of a binary log. MySQL's encrypted log starts differently, and hides its flags.
 const MAGIC: [u8; 4] = *b"\xfebin";
 /// The offset of the first event's flags, in which a shutdown clears `LOG_EVENT_BINLOG_IN_USE_F`.
 const FLAGS_OFFSET: usize = 21;
 const IN_USE: u8 = 1;
-/// The bytes that hold the events which describe the format and the encryption.
+/// The length of a file's head, which holds the events that describe the format and the encryption.
 const HEAD_BYTES: u64 = 4096;
-/// At most two groups of commits wait, and the log may be rotated after each.
+/// The number of files that recovery can affect: at most two groups of commits wait, and the log
+/// may rotate after each group.
 const FILES: usize = 3;
 const MAX_INDEX_BYTES: usize = 16 << 20;
-/// The incident's name until the recovery has shown what was cut off.
+/// The incident's name until the recovery has shown where the log is truncated.
 const PENDING: &str = "pending";
 
 /// The last files of the log, the oldest first.
@@ -43,7 +45,7 @@ pub(super) fn is_in_use(host: &Host<'_>, index: &Path) -> anyhow::Result<bool> {
     let last = last.with_context(|| format!("{} names no binary log", index.display()))?;
     let mut head = [0; FLAGS_OFFSET + 1];
     match host.open(&last)?.read_exact_at(&mut head, 0) {
-        // The server has crashed while it made the file.
+        // The server crashed while creating the file.
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(true),
         read => read?,
     }
@@ -68,7 +70,7 @@ impl<'a> Copies<'a> {
 
     /// Copies the end of the log, as far as the cap allows.
     pub(super) fn make(&self) -> anyhow::Result<()> {
-        // An interrupted recovery may have cut the log already.
+        // An interrupted recovery may have truncated the log already.
         if self.discarded.path(PENDING).exists() {
             self.trim()?;
         }
@@ -81,7 +83,8 @@ impl<'a> Copies<'a> {
         Ok(quorumsql_host::own_file::open(&pending)?.sync_all()?)
     }
 
-    /// Reduces the copies to what the log has lost since. Returns a line for the service's log.
+    /// Reduces the copies to the part that the log has lost since [`Self::make`]. Returns a line
+    /// for the service's log.
     pub(super) fn trim(&self) -> anyhow::Result<String> {
         let pending = self.discarded.path(PENDING);
         let last = last_files(self.host, self.index)?.pop().unwrap_or_default();
@@ -112,7 +115,7 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// Copies the head of a file, and at most `room` bytes of its end. Returns how much room that took.
+/// Copies the head of a file, and at most `room` bytes of the end. Returns the room used.
 fn copy_end(mut from: &File, to: &Path, room: u64) -> io::Result<u64> {
     let mut options = OpenOptions::new();
     let mut copy = options.write(true).create_new(true).mode(0o600).open(to)?;
@@ -132,7 +135,7 @@ fn punch_hole(copy: &Path, position: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(copy)?;
     let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     let length = position.saturating_sub(HEAD_BYTES);
-    // Without holes the copy only takes more of the cap.
+    // If holes are unsupported, the copy only uses more of the cap.
     let _is_unsupported = rustix::fs::fallocate(&file, flags, HEAD_BYTES, length);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The service's questions to the cluster.
+//! Asks the cluster about this host's server.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,13 @@ use tokio::task::JoinHandle;
 
 use super::config::{Config, Product, read_password};
 
-/// The age at which an answer is renewed though no decision was announced: its node may be cut
-/// off. Each call is a line in the node's log.
+/// The age at which an answer is renewed even without a new decision, because the answering node
+/// may be cut off. Each call adds a line to the node's log.
 const RENEWAL: Duration = Duration::from_secs(20);
 
 pub(super) struct Cluster<'a> {
     config: &'a Config,
-    /// The place in `nodes` of the node that is asked first.
+    /// The index in `nodes` of the node that is asked first.
     first: usize,
     /// The last answer, or why there is none.
     answer: Result<Answer, String>,
@@ -26,7 +26,7 @@ struct Answer {
     standing: Standing,
     details: ServerStanding,
     received: Instant,
-    /// Ends at the next failover decision.
+    /// A task that ends at the next failover decision.
     watcher: JoinHandle<()>,
 }
 
@@ -72,7 +72,7 @@ impl<'a> Cluster<'a> {
         self.answer.as_ref().err()
     }
 
-    /// Asks one node after the other, until one answers for a quorum.
+    /// Asks the nodes in turn, until a node with a quorum answers.
     pub(super) async fn ask(&mut self) {
         let nodes = &self.config.cluster.nodes;
         let mut errors = Vec::new();

@@ -10,13 +10,13 @@ use serde::Deserialize;
 
 use crate::rejoin::{discarded, source};
 
-/// Has a directory for each configuration file.
+/// The default parent of the state directories, one for each configuration file.
 const STATE_ROOT: &str = "/var/lib/quorumsql-rejoin";
 /// The permission bits that let the group and others write.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 pub(super) struct Config {
-    /// As `*_servers` names the server.
+    /// The server's address, as `*_servers` spells it.
     pub(super) server: ServerAddress,
     pub(super) data_dir: PathBuf,
     pub(super) state_dir: PathBuf,
@@ -65,7 +65,7 @@ pub(super) struct ClusterSettings {
 pub(super) struct PgsqlSettings {
     pub(super) bindir: PathBuf,
     pub(super) user: String,
-    /// `None` = the owner's `~/.pgpass`, or a `passfile` among the options.
+    /// `None` uses the owner's `~/.pgpass`, or a `passfile` among the options.
     pub(super) password_file: Option<PathBuf>,
     #[serde(default)]
     pub(super) replication_options: String,
@@ -116,7 +116,7 @@ impl Config {
     }
 
     fn parse(text: &str, path: &Path, unit: Option<&str>) -> anyhow::Result<Self> {
-        // The parser's own text quotes the line, in which somebody may have put a password.
+        // The parser's full message would quote the line, which may hold a password.
         let file: ConfigFile = toml::from_str(text).map_err(|error| {
             let line = user_file::line_at(text, error.span().map_or(0, |span| span.start));
             anyhow!("line {line}: {}", error.message())

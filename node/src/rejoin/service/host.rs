@@ -16,11 +16,11 @@ use rustix::fs::{Mode, OFlags};
 
 use super::config::Config;
 
-/// The longest that the commands `stop` and `start` may take: MariaDB's own unit waits as long.
+/// The time limit of the commands `stop` and `start`. MariaDB's own systemd unit waits as long.
 const COMMAND_TIME: Duration = Duration::from_secs(900);
 /// The time that a killed server has to free its memory.
 const EXIT_TIME: Duration = Duration::from_secs(60);
-/// The pause between two looks at a process.
+/// The pause between two checks of a process.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Host<'a> {
@@ -44,7 +44,8 @@ impl<'a> Host<'a> {
         })
     }
 
-    /// The owner's processes that work in the data directory, as those of every server do.
+    /// The owner's processes whose working directory is the data directory, as is true of every
+    /// server's processes.
     pub(super) fn processes(&self) -> anyhow::Result<Vec<i32>> {
         let mut found = Vec::new();
         for entry in fs::read_dir("/proc")?.flatten() {
@@ -62,7 +63,8 @@ impl<'a> Host<'a> {
         let process = PathBuf::from(format!("/proc/{pid}"));
         match fs::metadata(process.join("cwd")) {
             Ok(directory) => Ok((directory.dev(), directory.ino()) == self.identity),
-            // A process that has just ended gives this error too, and so do some of root's own.
+            // A process that has just ended also gives this error, as do some of root's own
+            // processes.
             Err(error)
                 if error.kind() == ErrorKind::PermissionDenied
                     && self.user != 0
@@ -77,7 +79,7 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Whether all these processes end within `limit`.
+    /// Whether all `processes` end within `limit`.
     pub(super) fn have_ended(&self, processes: &[i32], limit: Duration) -> bool {
         let is_gone = |pid: &i32| self.is_server(*pid).is_ok_and(|runs| !runs);
         wait_until(limit, || processes.iter().all(is_gone))
@@ -89,7 +91,8 @@ impl<'a> Host<'a> {
         Ok(())
     }
 
-    /// Opens a plain file of the owner. The owner must not make root read another user's file.
+    /// Opens a regular file that belongs to the owner. The owner must not be able to make root read
+    /// another user's file.
     pub(super) fn open(&self, path: &Path) -> io::Result<File> {
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let open = || {
@@ -114,7 +117,8 @@ impl<'a> Host<'a> {
         command
     }
 
-    /// With another host's `server` in its file, the service could stop the writer.
+    /// Checks that `server` is an address of this host. With another host's address in the file,
+    /// the service could stop the writer.
     pub(super) fn require_own_address(&self) -> anyhow::Result<()> {
         let server = &self.config.server;
         let mut addresses = ((&*server.host, server.port).to_socket_addrs())
@@ -127,8 +131,9 @@ impl<'a> Host<'a> {
     }
 }
 
-/// The kernel sends to one of the host's own addresses from that same address. Connecting a UDP
-/// socket sends nothing. Binding alone would succeed everywhere with `ip_nonlocal_bind`.
+/// Whether `address` belongs to this host: the kernel sends to a local address from that same
+/// address. Connecting a UDP socket sends nothing. Binding is no test, because it succeeds
+/// everywhere with `ip_nonlocal_bind`.
 fn is_own_address(address: SocketAddr) -> bool {
     let any = if address.is_ipv4() { "0.0.0.0" } else { "::" };
     let source = || {
@@ -139,7 +144,7 @@ fn is_own_address(address: SocketAddr) -> bool {
     address.ip().is_loopback() || source().is_ok_and(|source| source.ip() == address.ip())
 }
 
-/// A command of the configuration that is running. Its output goes to the service's log.
+/// A running `stop` or `start` command. The output goes to the service's log.
 pub(super) struct RunningCommand {
     child: Child,
     program: String,

@@ -1,14 +1,16 @@
-//! `quorumsql rejoin-service`: brings a former primary back without a person.
+//! `quorumsql rejoin-service`: brings a former primary back without an operator.
 //!
 //! ```text
 //! observe the server ─► ask a quorum ─► next_action ─► stop, discard or start ─┐
 //!         ▲────────────────────────────────────────────────────────────────────┘
 //! ```
-//! The rules are in [`quorumsql_topology::rejoin`]. Between two steps nothing is kept but the file
-//! that says that the service has begun, so a new process goes on where the last one ended.
 //!
-//! A service manager starts a crashed server by itself, and MariaDB can drop commits only in that
-//! first start. So `--before-start` runs ahead of each start. A lock keeps it and the service apart.
+//! The rules are in [`quorumsql_topology::rejoin`]. The only state between two steps is a file that
+//! says that the service has begun, so a new process continues where the last process ended.
+//!
+//! A service manager restarts a crashed server automatically, and MariaDB can drop commits only in
+//! that first start. So `--before-start` runs ahead of each start. A lock keeps `--before-start`
+//! and the service from acting at the same time.
 
 mod binlog;
 mod cluster;
@@ -36,7 +38,7 @@ use self::config::{Config, Product};
 use self::host::Host;
 use self::state::State;
 
-/// The time between two looks at the server.
+/// The time between two checks of the server.
 const POLL: Duration = Duration::from_secs(1);
 /// The longest that the start of a crashed MariaDB waits for the cluster.
 const START_WAIT: Duration = Duration::from_secs(60);
@@ -105,12 +107,13 @@ impl Service<'_> {
         }
     }
 
-    /// SIGTERM counts only between two steps: a rewind that a reboot interrupts cannot be repeated.
+    /// Waits for `pause`, or for SIGTERM. SIGTERM takes effect only between two steps, because a
+    /// rewind that a reboot interrupts cannot be repeated.
     async fn is_terminated_within(&mut self, pause: Duration) -> bool {
         timeout(pause, self.terminate.recv()).await.is_ok()
     }
 
-    /// Returns the action that it has taken.
+    /// Takes the next action, if there is one, and returns that action.
     async fn step(&mut self) -> anyhow::Result<Option<HostAction>> {
         let host = Host::new(self.config)?;
         let mut view = self.observe(&host).await?;
@@ -145,7 +148,7 @@ impl Service<'_> {
                 drop(lock);
                 tracing::info!("starting the server");
                 host::run_command(&self.config.start)?;
-                // A server that crashes after each start is a failure too.
+                // Back off even after a good start, because the server may crash after each start.
                 self.backoff.count(Instant::now());
             }
             HostAction::Finish => self.state.finish()?,
@@ -186,7 +189,7 @@ impl Service<'_> {
         }
     }
 
-    /// The host's half of a view.
+    /// Observes the local server. The view lacks the cluster's answer.
     async fn observe(&self, host: &Host<'_>) -> anyhow::Result<HostView> {
         let has_begun = self.state.has_begun();
         let server = match &self.config.product {
@@ -201,8 +204,8 @@ impl Service<'_> {
         })
     }
 
-    /// A view to act on. The question comes second, so a server that was down cannot have become
-    /// the writer since the answer.
+    /// Builds a view that is safe to act on. The cluster is asked after the server is observed, so
+    /// a server that was down cannot have become the writer since the answer.
     async fn confirm(&mut self, host: &Host<'_>) -> anyhow::Result<HostView> {
         let mut view = self.observe(host).await?;
         self.cluster.ask().await;
@@ -238,7 +241,7 @@ impl Service<'_> {
         Ok(())
     }
 
-    /// Says why nothing is done, once for each reason.
+    /// Logs why nothing is done, once for each reason.
     fn report(&mut self, view: HostView) {
         let server = match view.server {
             LocalServer::Busy => "is starting or stopping, or its owner works in its directory",
@@ -248,7 +251,7 @@ impl Service<'_> {
         };
         let reason = format!("the server {server}; {}", self.cluster.explanation());
         if reason != self.last_report {
-            // The nodes' errors change with each question, so they are no part of the reason.
+            // The nodes' errors change with each question, so they are not part of the reason.
             let errors = self.cluster.errors().map(|errors| format!(" ({errors})"));
             let text = format!("{reason}{}", errors.unwrap_or_default());
             match view.standing {
@@ -274,7 +277,7 @@ struct Backoff {
 }
 
 impl Backoff {
-    /// Returns the pause that begins now.
+    /// Counts an attempt, and returns the pause that begins at `now`.
     fn count(&mut self, now: Instant) -> Duration {
         let pause = POLL.saturating_mul(2_u32.saturating_pow(self.attempts));
         let pause = pause.min(LONGEST_PAUSE);

@@ -21,8 +21,9 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// ER_ACCESS_DENIED_ERROR and ER_ACCESS_DENIED_NO_PASSWORD_ERROR.
 const ACCESS_DENIED: [u16; 2] = [1045, 1698];
 
-/// With these options, crash recovery drops the commits that waited, and no client or source gets
-/// near the server. Older releases of MariaDB 10.11 go by the semi-sync flag instead of the role.
+/// With these options, crash recovery drops the commits that waited for a replica, and no client or
+/// source can reach the server. Older releases of MariaDB 10.11 use the semi-sync flag instead of
+/// the role.
 const RECOVERY_OPTIONS: [&str; 5] = [
     "--init-rpl-role=SLAVE",
     "--rpl-semi-sync-slave-enabled=1",
@@ -84,8 +85,9 @@ pub(super) fn kill(host: &Host<'_>) -> anyhow::Result<()> {
     host.require_ended(&processes)
 }
 
-/// Gives a crashed MariaDB its first start, which ends after the recovery. The server's own unit
-/// then needs no option, and none can be left behind for a later start. Returns what was discarded.
+/// Starts a crashed MariaDB once, only for the recovery. The server's own unit then needs no
+/// option, so no option can be left behind for a later start. Returns a description of the
+/// discarded log.
 pub(super) fn recover(
     host: &Host<'_>,
     settings: &MysqlSettings,

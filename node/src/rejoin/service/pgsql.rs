@@ -22,7 +22,7 @@ const SHUTDOWN_TIME: Duration = Duration::from_secs(10);
 const STATE_OFFSET: u64 = 16;
 /// `DB_SHUTDOWNED` and `DB_SHUTDOWNED_IN_RECOVERY`.
 const SHUT_DOWN: [u32; 2] = [1, 2];
-/// `postmaster.pid` has eight lines, of which two are paths.
+/// `postmaster.pid` has eight lines, two of which are paths.
 const MAX_PID_FILE_BYTES: u64 = 8 << 10;
 
 /// The first and the last line of `postmaster.pid`.
@@ -50,13 +50,13 @@ pub(super) fn observe(host: &Host<'_>, has_begun: bool) -> anyhow::Result<LocalS
     }
     Ok(match postmaster(host, &processes)? {
         Some(_) if is_standby => LocalServer::Attachable,
-        // A shutdown that the service has not begun is an operator's.
+        // A shutdown that the service did not begin is an operator's shutdown, and is left alone.
         Some(postmaster) if postmaster.is_ready || has_begun => LocalServer::Primary,
         _ => LocalServer::Busy,
     })
 }
 
-/// `None` = the server's first process is not among `processes`.
+/// Reads `postmaster.pid`; `None` if the postmaster is not among `processes`.
 fn postmaster(host: &Host<'_>, processes: &[i32]) -> anyhow::Result<Option<Postmaster>> {
     let file = match host.open(&host.config.data_dir.join("postmaster.pid")) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -73,7 +73,7 @@ fn postmaster(host: &Host<'_>, processes: &[i32]) -> anyhow::Result<Option<Postm
     }))
 }
 
-/// Runs the command `stop`, and turns a shutdown that hangs into an immediate one.
+/// Runs the command `stop`, and turns a shutdown that hangs into an immediate shutdown.
 pub(super) fn stop(host: &Host<'_>) -> anyhow::Result<()> {
     let processes = host.processes()?;
     let command = RunningCommand::spawn(&host.config.stop)?;
@@ -100,7 +100,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Returns what was discarded.
+/// Runs `quorumsql rejoin`, and returns its description of the discarded WAL.
 pub(super) fn rewind(
     host: &Host<'_>,
     settings: &PgsqlSettings,
@@ -112,7 +112,8 @@ pub(super) fn rewind(
     Ok(printed.lines().next().unwrap_or_default().to_owned())
 }
 
-/// A process of its own, because PostgreSQL's files belong to their owner.
+/// The command for `quorumsql rejoin`. A separate process runs as the owner, who must own
+/// PostgreSQL's files.
 fn rejoin_command(
     host: &Host<'_>,
     settings: &PgsqlSettings,

@@ -11,9 +11,9 @@ use quorumsql_host::own_file;
 use super::config::Config;
 use super::host::Host;
 
-/// Exists from the service's first change until the server runs again.
+/// A file that exists from the service's first change until the server runs again.
 const BEGUN: &str = "begun";
-/// The server's owner must pass through, to the directories that it is given.
+/// The mode that lets the server's owner reach the subdirectories that the owner is given.
 const PASSABLE: u32 = 0o711;
 
 pub(super) struct State(PathBuf);
@@ -50,7 +50,7 @@ impl State {
         Ok(own_file::open(&self.0)?.sync_all()?)
     }
 
-    /// A subdirectory that belongs to the server's owner. The service itself writes nothing there.
+    /// Creates a subdirectory that belongs to the server's owner. The service writes nothing there.
     pub(super) fn owners_directory(&self, name: &str, host: &Host<'_>) -> anyhow::Result<PathBuf> {
         let path = self.path(name);
         let create = || {

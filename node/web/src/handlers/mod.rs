@@ -25,7 +25,7 @@ use crate::reply::{self, JSON, SharedBody, text_of};
 use crate::routes::{Method, PREFIX, ROUTES, Target};
 use crate::{Port, openapi};
 
-/// Largest body of a stats account: the SQL that it may send, and room for JSON's escapes.
+/// The largest body for a stats account: the account's limit on SQL, plus room for JSON's escapes.
 const MAX_STATS_BODY_BYTES: usize = 128 << 10;
 /// How long consoles share one status of the cluster.
 const STATUS_AGE: Duration = Duration::from_secs(1);
@@ -60,7 +60,7 @@ pub(crate) fn router() -> Router<Arc<Port>> {
         .fallback(async move || unknown())
 }
 
-/// The values in path and query, in this order.
+/// The fields from the path, followed by the fields from the query.
 fn fields(path: &RawPathParams, request: &Request) -> Vec<(String, String)> {
     let query = request.uri().query().unwrap_or_default();
     let of_path = path.iter().map(|(name, text)| (name.into(), text.into()));
@@ -101,8 +101,9 @@ async fn answer(
                 return call.answer(&port.web).await.map(reply::json);
             }
             let permit = admit(port, &call.caller)?;
-            // The call may need more time and bytes than a stranger gets. Without those limits
-            // nothing would end an idle connection, so it is closed after this answer.
+            // The call may need more time and bytes than an unauthenticated client gets. Without
+            // those limits, nothing would end an idle connection, so the connection is closed after
+            // this answer.
             client.lifter.lift();
             let answer = tokio::time::timeout(CALL_TIME, long_call(port, call, permit, request));
             let late = || {
@@ -157,7 +158,8 @@ async fn long_call(
     call.answer(&port.web).await.map(reply::json)
 }
 
-/// The body, which may be empty. The form of another site cannot send the type that is demanded.
+/// Reads the body, which may be empty. Requiring the JSON media type keeps out the forms of other
+/// sites, which cannot send that type.
 async fn read_json(request: Request, max_bytes: usize) -> Result<Bytes, ApiError> {
     let media_type = text_of(request.headers(), "content-type");
     let is_json = media_type
@@ -177,7 +179,7 @@ async fn read_json(request: Request, max_bytes: usize) -> Result<Bytes, ApiError
     Ok(body)
 }
 
-/// All that a console asks for at each refresh, whatever page it shows.
+/// The data that a console requests at each refresh, on every page.
 async fn overview(
     port: &Port,
     caller: Caller,
@@ -191,7 +193,7 @@ async fn overview(
     let after_ms = after_ms.ok_or_else(|| ApiError::invalid("this call takes after_ms=NUMBER"))?;
     let problems = Call::new("ClusterAdmin/ListProblems", caller.clone())?;
     let web = port.web.clone();
-    // Both calls answer every account alike, so all can share the result.
+    // Both calls give every account the same answer, so all accounts can share the result.
     let status = async move {
         let ask = async |name| {
             let json = Call::new(name, caller.clone())?.answer(&web).await?;

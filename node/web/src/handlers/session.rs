@@ -1,4 +1,4 @@
-//! Finds the account of a request; logs in and out.
+//! Finds the account of a request, and handles login and logout.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -30,7 +30,7 @@ const MAX_LOGIN_BYTES: usize = 4096;
 pub(crate) struct Caller {
     user: String,
     pub(crate) is_admin: bool,
-    /// For the gRPC services, which check it themselves.
+    /// The `authorization` header for the gRPC services, which check the account again.
     pub(crate) authorization: String,
     pub(crate) address: SocketAddr,
 }
@@ -52,7 +52,8 @@ impl Caller {
     }
 }
 
-/// By the keys of a session if the request has a token, or else by `Authorization: Basic`.
+/// Authenticates by the session's keys if the request has a token, or else by
+/// `Authorization: Basic`.
 pub(super) fn authenticate(
     port: &Port,
     address: SocketAddr,
@@ -71,7 +72,7 @@ pub(super) fn authenticate(
     })
 }
 
-/// Counts and audits the attempt.
+/// Checks a password. The attempt is counted and audited.
 fn check_password(port: &Port, address: SocketAddr, basic: &str) -> Result<Caller, ApiError> {
     let (actor, _) = parse_basic(basic).ok_or_else(|| {
         let advice = "this call needs an admin or stats account: curl -u USER:PASSWORD";
@@ -79,7 +80,7 @@ fn check_password(port: &Port, address: SocketAddr, basic: &str) -> Result<Calle
     })?;
     let (ip, now) = (address.ip().to_canonical(), Instant::now());
     let caller = {
-        // Locked throughout, so that attempts at the same time are all counted.
+        // Hold the lock throughout, so that concurrent attempts are all counted.
         let mut logins = port.logins.lock();
         if let Some(wait) = logins.wait(ip, now) {
             let seconds = wait.as_secs() + 1;
@@ -115,7 +116,7 @@ pub(super) async fn log_in(
     request: Request,
 ) -> Result<Response, ApiError> {
     let body = read_json(request, MAX_LOGIN_BYTES).await?;
-    // Not serde's message, which may quote the password.
+    // Do not use serde's message, which may quote the password.
     let LoginRequest { user, password } = serde_json::from_slice(&body)
         .map_err(|_| ApiError::invalid(r#"send {"user": "…", "password": "…"}"#))?;
     let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
@@ -146,7 +147,8 @@ fn session_cookie<'a>(port: &Port, headers: &'a HeaderMap) -> Option<&'a str> {
     logins::cookie(text_of(headers, "cookie")?, &cookie_name(port))
 }
 
-/// Several nodes may be on one host, and a browser does not keep their cookies apart.
+/// The cookie's name includes the node, because several nodes may share a host, and browsers do not
+/// separate cookies by port.
 fn cookie_name(port: &Port) -> String {
     let identity = port.web.node.consensus.identity();
     format!("quorumsql-{:.8}-{}", identity.cluster_id, identity.node_id)

@@ -16,12 +16,12 @@ use crate::cache::Cache;
 use crate::error::ApiError;
 use crate::reply::{JSON, SharedBody};
 
-/// For lists that are made of counters, without the workers.
+/// The cache time of lists that are built from counters, without the workers.
 const SHORT: Duration = Duration::from_millis(1500);
-/// For lists that the workers must copy between two statements, and for long ones.
+/// The cache time of long lists, and of lists that the workers must copy between two statements.
 const LONG: Duration = Duration::from_secs(5);
 
-/// The name in the path, the view, and how long its answer is shared.
+/// Each view's name in the path, the view, and the cache time.
 pub(crate) const VIEWS: [(&str, View, Duration); 14] = [
     ("servers", View::Servers, SHORT),
     ("errors", View::Errors, LONG),

@@ -1,4 +1,4 @@
-//! This node's rows of each view. They hold only what a stats account may read.
+//! This node's rows of each view. The rows hold only data that a stats account may read.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -23,9 +23,9 @@ use tokio::runtime::Handle;
 use super::roles;
 use crate::traffic::NodeSample;
 
-/// Rows of a ranked list, for each node and protocol.
+/// The most rows of a ranked list, for each node and protocol.
 const TOP: usize = 100;
-/// Rows of any other list.
+/// The most rows of any other list.
 const MAX_ROWS: usize = 2000;
 
 type Rows = Result<Vec<Row>, String>;
@@ -91,7 +91,7 @@ impl Source<'_> {
             Some(SqlValue::Text(text)) => Reverse((0, text.clone())),
             _ => Reverse((0, String::new())),
         });
-        // One name for both protocols.
+        // Use the same column name for both protocols.
         let names = columns.iter().map(|column| match *column {
             "schemaname" | "database" => "schema".to_owned(),
             other => other.to_owned(),
@@ -146,7 +146,7 @@ impl Source<'_> {
         own.take(MAX_ROWS).map(row).collect()
     }
 
-    /// Those that wait, work or hold a connection come first, the longest first.
+    /// The sessions that wait, work or hold a connection come first, ordered by falling time.
     fn sessions(&self, protocol: Protocol) -> Vec<Row> {
         let sessions = self.node.dataplane.active_sessions(protocol, TOP);
         let mut sessions = Handle::current().block_on(sessions);
@@ -156,7 +156,7 @@ impl Source<'_> {
     }
 }
 
-/// The rows of both protocols, with a column that tells them apart.
+/// The rows of both protocols, each with a column `protocol`.
 fn of_both(rows: impl Fn(Protocol) -> Rows) -> Rows {
     let mut all = Vec::new();
     for protocol in PROTOCOLS {
@@ -168,7 +168,7 @@ fn of_both(rows: impl Fn(Protocol) -> Rows) -> Rows {
     Ok(all)
 }
 
-/// Why a server has its status on this node; empty if it is online.
+/// Why a server has its status on this node; empty if the server is online.
 fn reason<'a>(effective: &'a Effective, row: &PoolRow) -> &'a str {
     let trouble = effective.servers[row.protocol.index()].trouble(row.hostgroup, &row.address);
     let configured = &effective.committed.side(row.protocol).servers.rows;
@@ -185,7 +185,7 @@ fn reason<'a>(effective: &'a Effective, row: &PoolRow) -> &'a str {
     }
 }
 
-/// Empty for a server that is not known to be a replica.
+/// The state of replication; empty for a server that is not known to be a replica.
 fn replication(server: &ServerState) -> &'static str {
     match (&server.replication_fault, server.answers) {
         (Some(_), _) => "stopped",

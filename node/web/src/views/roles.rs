@@ -1,11 +1,11 @@
-//! The columns of `stats/servers` that place a server in its failover domain. They come from
-//! committed state, so the console can draw a topology without a leader.
+//! The columns of `stats/servers` that show a server's part in its failover domain. The values come
+//! from committed state, so the console can draw a topology without a leader.
 
 use quorumsql_observe::stats::PoolRow;
 use quorumsql_runtime::Effective;
 use serde_json::{Value, json};
 
-/// A server has no role outside a domain, nor before the domain's first decision.
+/// A server has no role outside a domain, or before the domain's first decision.
 pub(super) fn columns(effective: &Effective, row: &PoolRow) -> Value {
     let domains = effective.committed.domains.iter();
     let domain = domains

@@ -1,4 +1,4 @@
-//! Between the messages of the service Config and the types of the node.
+//! Converts between the messages of the service Config and the node's types.
 
 use quorumsql_admin::{ChangeSet, CommitReport};
 use quorumsql_documents::stored::text;
@@ -11,7 +11,8 @@ use quorumsql_store::sqlfn::utc_text;
 use quorumsql_store::tables::{ModuleDescription, Schema};
 use tonic::Status;
 
-/// Rows of each kind that are listed of a table. Clients take 4 MiB unless they are told otherwise.
+/// The most inserted, updated or deleted rows that are listed for a table. By default, gRPC clients
+/// accept only 4 MiB.
 const LISTED_ROWS: u32 = 1000;
 
 /// A state of the configuration that a request names.
@@ -36,7 +37,7 @@ pub(super) fn version(text: &str, default: Layer) -> Result<Version, Status> {
     }
 }
 
-/// All if none is named.
+/// The named modules, or all modules if `names` is empty.
 pub(super) fn modules(names: &[String]) -> Result<Vec<&'static ModuleDescription>, Status> {
     if names.is_empty() {
         Ok(Schema::newest().modules.iter().collect())

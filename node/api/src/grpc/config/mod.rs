@@ -22,7 +22,7 @@ use self::messages::Version;
 use super::sessions::Sessions;
 use crate::grpc::errors::IntoStatus;
 
-/// Revisions that History lists unless it is told a number.
+/// The number of revisions that History lists by default.
 const DEFAULT_LIMIT: u32 = 20;
 
 pub(super) struct ConfigService {

@@ -1,4 +1,5 @@
-//! `Config.Watch` reads the history as its client takes it, so a slow client costs no memory and misses nothing silently.
+//! `Config.Watch`. The history is read at the client's pace, so a slow client costs no memory and
+//! never misses a revision silently.
 
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, try_unfold};
@@ -65,7 +66,7 @@ impl Watcher {
                 .wait_for(|applied| applied.revision > after)
                 .await
                 .map_err(|_| Status::unavailable("this node is stopping"))?;
-            // An account that was removed hears no more.
+            // Check again at each revision, so that a removed account gets no more.
             self.credentials.check(&self.request, Right::Change)?;
             self.after += 1;
             let reading = self

@@ -1,4 +1,4 @@
-//! The series of consensus and its log.
+//! The series of consensus and of the Raft log.
 
 use quorumsql_raft::{ClusterStatus, LogStatus};
 

@@ -1,4 +1,5 @@
-//! The figures behind the warnings of decay. Those of descriptors are with the process's.
+//! The series that predict failures: certificate expiry, disk space, descriptors, DNS and clocks.
+//! The open descriptors are among the series of the process.
 
 use crate::http::HealthFacts;
 use crate::http::exposition::Exposition;

@@ -1,4 +1,4 @@
-//! The limits that clients can run into, for alerts that warn before they do.
+//! The limits that clients can reach, so that alerts can warn in advance.
 
 use quorumsql_dataplane::DataPlane;
 
@@ -6,7 +6,7 @@ use super::PROTOCOLS;
 use crate::http::exposition::Exposition;
 use crate::http::exposition::MetricKind::Gauge;
 
-/// Most users of a protocol that are exposed; `stats_*_users` shows all.
+/// The most users of a protocol that get series. `stats_*_users` shows all users.
 const MAX_USERS: usize = 100;
 
 pub(super) fn render(out: &mut Exposition, dataplane: &DataPlane) {
@@ -30,7 +30,7 @@ fn servers(out: &mut Exposition, dataplane: &DataPlane) {
     }
 }
 
-/// Of the users that have connections, those nearest to their limit.
+/// Writes the series of the connected users that are nearest to their limit.
 fn users(out: &mut Exposition, dataplane: &DataPlane) {
     let (config, mut rows) = (dataplane.config(), Vec::new());
     for (protocol, name) in PROTOCOLS {

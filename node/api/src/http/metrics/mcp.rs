@@ -1,4 +1,4 @@
-//! The MCP server. A node on which it was never enabled has none of these families.
+//! The series of the MCP server. A node on which MCP was never enabled omits them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What `/metrics` shows: this node only, except for the problems.
+//! The content of `/metrics`. The series describe this node only, except for the problems.
 
 mod consensus;
 mod decay;
@@ -21,10 +21,10 @@ use self::traffic::{pools, rules, sessions};
 use super::HealthFacts;
 use super::exposition::{Exposition, MetricKind};
 
-/// Each with the value of its label.
+/// The protocols, each with its label value.
 const PROTOCOLS: [(Protocol, &str); 2] = [(Protocol::Mysql, "mysql"), (Protocol::Pgsql, "pgsql")];
 
-/// All families.
+/// Renders all families.
 pub async fn render(facts: &HealthFacts) -> String {
     let mut out = Exposition::default();
     process(&mut out, &facts.life, facts.build);

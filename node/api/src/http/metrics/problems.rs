@@ -1,4 +1,4 @@
-//! The list of problems, and the state of servers and clients behind it.
+//! The series of problems, and of the state of servers and clients from which problems are derived.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Retrieval. These families exist while `genai-rag_enabled` is set.
+//! The series of retrieval, which exist while `genai-rag_enabled` is set.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorumsql_stats::rag::{RagStats, has_counts, lag};
 use crate::http::exposition::Exposition;
 use crate::http::exposition::MetricKind::Gauge;
 
-/// A scrape that has no answer by then shows the one before.
+/// How long a scrape waits for the status before showing the previous status.
 const STATUS_TIME: Duration = Duration::from_millis(500);
 
 type Count = (&'static str, &'static str, fn(&SourceStatus) -> u64);

@@ -1,4 +1,4 @@
-//! How long statements take, and what has become of their spans.
+//! The series of statement times and of trace spans.
 
 use std::collections::BTreeMap;
 

@@ -264,5 +264,5 @@ pub(super) fn rules(out: &mut Exposition, stats: &Stats) {
     }
 }
 
-/// Most rules of a protocol that are exposed; `stats_*_query_rules` shows all.
+/// The most rules of a protocol that get series. `stats_*_query_rules` shows all rules.
 const MAX_RULES: usize = 5_000;

@@ -41,7 +41,7 @@ struct Class {
     protocol: &'static str,
     hostgroup: String,
     row: ClassRow,
-    /// `None` = a worker has not answered in time.
+    /// `None` if a worker has not answered in time.
     running: Option<u64>,
 }
 

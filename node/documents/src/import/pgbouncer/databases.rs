@@ -13,7 +13,7 @@ use super::{ANY, add_row};
 use crate::import::FindingClass::{Changed, NeedsDecision};
 use crate::import::Import;
 
-/// What the databases of one hostgroup agree in.
+/// The settings that all databases of one hostgroup share.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Destination {
     hosts: BTreeSet<String>,
@@ -28,7 +28,7 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: &Settings) -> S
         PoolDefaults::take(import, ini),
         Lookup::take(&mut ini.pgbouncer),
     );
-    // Each with the most connections that its pools can have together.
+    // Each hostgroup, with the most connections that its pools can have together.
     let mut hostgroups: Vec<(Destination, u64)> = Vec::new();
     let (mut ids, mut accounts) = (HashMap::new(), ServerAccounts::default());
     let mut entries = Entries::new();
@@ -97,7 +97,7 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: &Settings) -> S
         }
     }
     if !hostgroups.is_empty() {
-        // It takes the place of earlier rules, which would lead to hostgroups that are gone.
+        // This rule replaces earlier rules, which would lead to hostgroups that are gone.
         let comment = "pgsql_databases names the hostgroup of each database";
         add_row(
             import,
@@ -126,7 +126,7 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: &Settings) -> S
     accounts
 }
 
-/// Where an entry leads, or why it cannot be imported.
+/// The destination of an entry of `[databases]`, or why the entry cannot be imported.
 fn destination(
     import: &mut Import,
     settings: &mut Settings,
@@ -190,8 +190,9 @@ fn add_database(
     add_row(import, "pgsql_databases", &columns);
 }
 
-/// `most` is the sum of the hostgroup's pools. The servers' `max_connections` only keeps out of
-/// their way, and no more connections than clients are needed.
+/// Adds a hostgroup's servers and attributes. `most` is the sum of the hostgroup's pools. The
+/// servers' `max_connections` is set just high enough not to limit the pools, and no higher than
+/// the number of clients.
 fn add_hostgroup(
     import: &mut Import,
     id: &str,

@@ -1,9 +1,9 @@
-//! `auth_hba_file` as attributes and `use_ssl` of each user. The first line that matches decides, as
-//! in PostgreSQL.
+//! Converts `auth_hba_file` into the attributes and `use_ssl` of each user. The first matching line
+//! decides, as in PostgreSQL.
 //!
-//! `allowed_networks` gets all addresses from which a user may reach any database. If that does not
-//! say everything, the attribute `hba` gets the user's lines as well. What cannot be imported is
-//! reported by the number of its line.
+//! `allowed_networks` gets all addresses from which a user may reach any database. If networks
+//! cannot express all of the user's lines, the attribute `hba` gets the lines as well. A line that
+//! cannot be imported is reported by its number.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,14 +17,14 @@ use crate::import::Import;
 
 pub(super) const SETTING: &str = "auth_hba_file";
 const MAX_LINES: usize = 10_000;
-/// Lines that keep clients out. Each is taken out of all that follow it.
+/// The most lines that reject clients. Each such line is subtracted from all later lines.
 const MAX_REJECTIONS: usize = 100;
-/// Of `allowed_networks`, with `local`.
+/// The most entries of `allowed_networks`, including `local`.
 const MAX_NETWORKS: usize = 256;
-/// Of the attribute `hba`: its rules, and the names in them.
+/// The most rules in the attribute `hba`. The next constant limits the names in those rules.
 const MAX_RULES: usize = 256;
 const MAX_RULE_NAMES: usize = 1024;
-/// Most files of names (`@file`) that are read.
+/// The most files of names (`@file`) that are read.
 const MAX_LISTS: usize = 100;
 
 pub(super) struct Hba(Vec<Line>);
@@ -33,17 +33,17 @@ pub(super) struct Hba(Vec<Line>);
 pub(super) type ReadList<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 struct Line {
-    /// `None` = `all`.
+    /// `None` stands for `all`.
     databases: Option<Vec<String>>,
-    /// The databases include that of the user's name.
+    /// The line also matches the database that is named after the user.
     sameuser: bool,
-    /// `None` = `all`.
+    /// `None` stands for `all`.
     users: Option<Vec<String>>,
-    /// None = a Unix socket.
+    /// Empty for a Unix socket.
     networks: Vec<IpNet>,
-    /// Whether it is about connections without and with TLS.
+    /// Whether the line matches connections without TLS, and with TLS.
     matches: [bool; 2],
-    /// The `auth_type` of the same effect; `None` keeps the clients out.
+    /// The equivalent `auth_type`; `None` rejects the clients.
     method: Option<&'static str>,
 }
 
@@ -109,7 +109,7 @@ impl Hba {
         strongest
     }
 
-    /// The access of a `listed` user, or for `*` that of all users who are looked up.
+    /// The access of a `listed` user. For `*`, the access of all users who are looked up.
     pub(super) fn access(
         &self,
         user: &str,
@@ -126,7 +126,7 @@ impl Hba {
                 .is_none_or(|users| users.iter().any(is_user))
         };
         let lines: Vec<_> = self.0.iter().filter(is_meant).collect();
-        // Such a line holds for only some of the logins that the user's row serves.
+        // A partial line applies to only some of the logins that the user's row serves.
         let is_partial =
             |line: &Line| line.databases.is_some() || user == ANY && line.users.is_some();
         let decisive = || {
@@ -168,7 +168,8 @@ impl Hba {
 }
 
 impl Line {
-    /// `None` = it is about the console, which has the admin port's accounts here.
+    /// Parses a line; `None` if the line is only about the console, which uses the admin port's
+    /// accounts in quorumsql.
     fn parse(
         fields: &[String],
         read: &mut impl FnMut(&str) -> Option<String>,
@@ -265,7 +266,7 @@ fn fields(line: &str) -> Vec<String> {
         is_quoted ^= sign == '"';
         match (fields.last_mut(), sign) {
             (_, '#') if !is_quoted => break,
-            // A list goes on behind a comma.
+            // A list continues after a comma.
             (Some(last), ' ' | '\t') if !is_quoted && last.ends_with(',') => {}
             (_, ' ' | '\t') if !is_quoted => fields.push(String::new()),
             (last, _) => last.into_iter().for_each(|last| last.push(sign)),
@@ -308,7 +309,7 @@ fn split_list(list: &str) -> Vec<String> {
         .collect()
 }
 
-/// `None` = there is the word `all`. In quotes, that is a name.
+/// The names without quotes; `None` if the list has the keyword `all`. A quoted `"all"` is a name.
 fn names(words: &[String]) -> Option<Vec<String>> {
     let names = words.iter();
     names
@@ -316,7 +317,7 @@ fn names(words: &[String]) -> Option<Vec<String>> {
         .collect()
 }
 
-/// The networks at the start of `fields`, and the fields behind them.
+/// The networks at the start of `fields`, and the remaining fields.
 fn address(fields: &[String]) -> Result<(Vec<IpNet>, &[String]), &'static str> {
     const EXPECTED: &str = "expected a network such as 10.0.0.0/8";
     let (first, rest) = fields.split_first().ok_or(EXPECTED)?;
@@ -339,7 +340,7 @@ fn address(fields: &[String]) -> Result<(Vec<IpNet>, &[String]), &'static str> {
     Ok((vec![network.ok_or(EXPECTED)?.trunc()], rest))
 }
 
-/// The addresses whose first line lets them in.
+/// The addresses whose first matching line admits them.
 fn admitted<'a>(lines: impl Iterator<Item = &'a Line>) -> Vec<IpNet> {
     let (mut admitted, mut rejected) = (Vec::new(), Vec::new());
     for line in lines {
@@ -354,7 +355,8 @@ fn admitted<'a>(lines: impl Iterator<Item = &'a Line>) -> Vec<IpNet> {
     IpNet::aggregate(&admitted)
 }
 
-/// Adds the parts of `network` that are in none of the `holes`. It halves at most 128 times.
+/// Adds the parts of `network` that are in none of the `holes`. The recursion is at most 128 levels
+/// deep.
 fn add_without(network: IpNet, holes: &[IpNet], parts: &mut Vec<IpNet>) {
     if holes.iter().any(|hole| hole.contains(&network)) {
         return;

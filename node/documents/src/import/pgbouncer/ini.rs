@@ -1,4 +1,5 @@
-//! The syntax of `pgbouncer.ini` and of its user list (PgBouncer's doc/config.md). `%include` is resolved before.
+//! Parses `pgbouncer.ini` and the user list (PgBouncer's doc/config.md). `%include` has been
+//! resolved earlier.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use super::values::normalize;
 use crate::DocumentError;
 use crate::limits::Budget;
 
-/// Values by name. What the import has used is removed, so that the rest can be reported.
+/// Values by name. The import removes each value that it uses, so that the rest can be reported.
 pub(super) type Settings = BTreeMap<String, String>;
 
 /// The sections of the file.
@@ -25,7 +26,7 @@ impl Ini {
         self.pgbouncer.is_empty() && self.databases.is_empty() && self.users.is_empty()
     }
 
-    /// Adds a line of `section`, or says what is wrong with it.
+    /// Adds a line of `section`, or returns the line's mistake.
     fn add(&mut self, section: &str, line: &str, budget: &mut Budget) -> Result<(), String> {
         let (name, value) = assignment(line).ok_or("expected name = value")?;
         match section {
@@ -59,7 +60,7 @@ pub(super) fn parse(text: &str) -> Result<Ini, DocumentError> {
     Ok(ini)
 }
 
-/// Passwords by user.
+/// Parses the user list into passwords by user.
 pub(super) fn user_list(text: &str) -> Result<Settings, DocumentError> {
     let mut budget = Budget::default();
     let mut account = |line| {
@@ -78,7 +79,8 @@ pub(super) fn user_list(text: &str) -> Result<Settings, DocumentError> {
         .collect()
 }
 
-/// Lines with their numbers. Only whole lines can be comments.
+/// The lines that are neither empty nor comments, with their numbers. Only whole lines can be
+/// comments.
 pub(super) fn lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
     text.lines()
         .zip(1..)
@@ -136,7 +138,7 @@ fn connection_string(mut text: &str, budget: &mut Budget) -> Result<Settings, St
     Ok(settings)
 }
 
-/// The `key=value` at the start of a connection string, and what follows it.
+/// Splits off the `key=value` at the start of a connection string.
 fn next_pair(text: &str) -> Option<(&str, String, &str)> {
     let (name, rest) = text.split_once('=')?;
     let (name, rest) = (name.trim(), rest.trim_start());
@@ -150,7 +152,7 @@ fn next_pair(text: &str) -> Option<(&str, String, &str)> {
     Some((name, word.to_owned(), after))
 }
 
-/// The quoted text at the start, in which a quote is doubled, and what follows it.
+/// Splits off the quoted text at the start of `text`. A quote inside the text is doubled.
 fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     let (mut value, mut rest) = (String::new(), text);
     loop {
@@ -164,7 +166,7 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     }
 }
 
-/// Takes a setting that is a number.
+/// Removes and returns a numeric setting.
 pub(super) fn take_number(settings: &mut Settings, name: &str) -> Option<u64> {
     let number = settings.get(name)?.parse().ok()?;
     settings.remove(name);

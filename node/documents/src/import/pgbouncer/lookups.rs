@@ -2,7 +2,8 @@
 //! up.
 //!
 //! PgBouncer's `auth_dbname` names an entry of `[databases]`, which may be an alias and may lead to
-//! another server. Here it names a database on the servers, so the import resolves it.
+//! another server. In quorumsql, `auth_dbname` names a database on the servers, so the import
+//! resolves the entry.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use super::ini::Settings;
 use crate::import::FindingClass::{Changed, Ignored, NeedsDecision};
 use crate::import::Import;
 
-/// An entry of `[databases]`, as far as lookups are concerned.
+/// The part of an entry of `[databases]` that lookups depend on.
 pub(super) struct Entry {
     pub(super) hostgroup: usize,
     pub(super) dbname: Option<String>,
@@ -21,7 +22,7 @@ pub(super) struct Entry {
     pub(super) lookup: Lookup,
 }
 
-/// The entries by name. `None` is one that the import has left out.
+/// The entries by name; `None` for an entry that the import has left out.
 pub(super) type Entries = BTreeMap<String, Option<Entry>>;
 
 /// The lookup settings of `[pgbouncer]` or of one database.
@@ -70,7 +71,8 @@ pub(super) fn resolve(import: &mut Import, mut common: Lookup, entries: &mut Ent
         .filter_map(|(name, entry)| Some((name, entry.as_ref()?)))
         .map(|(name, entry)| resolve_entry(import, (name, entry), &common, entries))
         .collect();
-    // A row cannot turn the variable off, so each of the other rows gets the user instead.
+    // A row cannot turn `pgsql-auth_user` off. If an entry must have no lookup, the other rows get
+    // the user instead of the variable.
     let of_rows = common
         .user
         .take_if(|_| resolved.iter().any(Option::is_none));
@@ -90,8 +92,8 @@ pub(super) fn resolve(import: &mut Import, mut common: Lookup, entries: &mut Ent
     import.set("pgsql-auth_query", query.to_owned());
 }
 
-/// `None` if the entry's `auth_dbname` leads nowhere. PgBouncer then refuses all who are not in the
-/// user list.
+/// Resolves an entry's lookup; `None` if its `auth_dbname` names no imported entry. PgBouncer then
+/// refuses every user who is not in the user list.
 fn resolve_entry(
     import: &mut Import,
     (name, entry): (&str, &Entry),
@@ -129,9 +131,9 @@ fn resolve_entry(
     })
 }
 
-/// The entry that PgBouncer takes for `name`, and the database on its servers.
+/// The entry that PgBouncer uses for `name`, and the database on that entry's servers.
 fn find<'a>(entries: &'a Entries, name: &'a str) -> Option<(&'a Entry, &'a str)> {
     let entry = entries.get(name).or_else(|| entries.get(ANY))?.as_ref()?;
-    // That name is the console's.
+    // The name `pgbouncer` is reserved for the console.
     (name != "pgbouncer").then(|| (entry, entry.dbname.as_deref().unwrap_or(name)))
 }

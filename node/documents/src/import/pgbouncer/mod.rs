@@ -1,4 +1,4 @@
-//! `pgbouncer.ini` and its user list as PostgreSQL servers, databases, users and variables.
+//! Imports `pgbouncer.ini` and the user list as PostgreSQL servers, databases, users and variables.
 
 mod databases;
 mod hba;
@@ -20,10 +20,11 @@ use super::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
 use super::files::{self, FileScope, SourceText};
 use super::{Import, ImportError};
 
-/// The entry of `[databases]` for all other databases, and the name for "any" in our tables.
+/// The entry of `[databases]` for all other databases, and the name for "any" in quorumsql's
+/// tables.
 const ANY: &str = "*";
 
-/// Reads the file, its `auth_hba_file`, and `user_list` or else its `auth_file`.
+/// Reads the file, the `auth_hba_file`, and `user_list` or else the `auth_file`.
 pub fn read(
     path: &Path,
     user_list: Option<&Path>,
@@ -60,7 +61,7 @@ pub fn read(
     Ok(import.finish())
 }
 
-/// As in PgBouncer, the file counts only with `auth_type = hba`.
+/// Reads the `auth_hba_file`. As in PgBouncer, the file applies only with `auth_type = hba`.
 fn read_hba(
     import: &mut Import,
     ini: &mut Ini,

@@ -7,7 +7,8 @@ use super::{ANY, add_row};
 use crate::import::FindingClass::{Changed, Ignored};
 use crate::import::Import;
 
-/// The values of `[pgbouncer]` for databases without their own, and the sizes of `[users]`.
+/// The values of `[pgbouncer]` for databases without their own values, and the pool sizes of
+/// `[users]`.
 pub(super) struct PoolDefaults {
     mode: String,
     size: u64,
@@ -70,7 +71,7 @@ impl PoolDefaults {
     fn add_user(&mut self, import: &mut Import, name: &str, settings: &mut Settings) {
         let size = take_number(settings, "pool_size");
         let reserve = take_number(settings, "reserve_pool_size").filter(|_| self.has_reserves());
-        // A user's limit of 0 stands for that of `[pgbouncer]`.
+        // A user's limit of 0 means the limit of `[pgbouncer]`.
         let limit = take_number(settings, "max_user_connections").filter(|limit| *limit > 0);
         let mode = settings.remove("pool_mode");
         let mode = mode.map(|mode| {
@@ -88,14 +89,14 @@ impl PoolDefaults {
         self.reserve_timeout_ms != Some(0)
     }
 
-    /// Takes a database's `pool_mode`, and returns whether its connections are shared.
+    /// Removes a database's `pool_mode`, and returns whether the database's connections are shared.
     pub(super) fn take_mode(&self, import: &mut Import, settings: &mut Settings) -> bool {
         let own = settings.remove("pool_mode");
         multiplexes(import, own.as_ref().unwrap_or(&self.mode))
     }
 
-    /// Adds the row of a database, or for `*` that of all others. Returns the most connections that
-    /// its pools can have together; `u64::MAX` if that is unknown.
+    /// Adds the row of a database, or for `*` the row for all other databases. Returns the most
+    /// connections that the database's pools can have together; `u64::MAX` if unknown.
     pub(super) fn add_database(
         &self,
         import: &mut Import,
@@ -103,7 +104,7 @@ impl PoolDefaults {
         users: PoolUsers<'_>,
     ) -> u64 {
         let size = take_number(settings, "pool_size").unwrap_or(self.size);
-        // PgBouncer has the first name since 1.24.
+        // PgBouncer 1.24 renamed `reserve_pool` to `reserve_pool_size`.
         let reserve =
             take_number(settings, "reserve_pool_size").or(take_number(settings, "reserve_pool"));
         let reserve = reserve
@@ -112,7 +113,7 @@ impl PoolDefaults {
             .unwrap_or(0);
         let limit = take_number(settings, "max_db_connections").filter(|limit| *limit > 0);
         let limit = limit.unwrap_or(self.database_limit);
-        // The zeros are written too, or the row `*` would fill them in.
+        // Write zeros too, or the row `*` would supply its values.
         let user_limit = (name == ANY).then_some(self.user_limit);
         add_pool(
             import,
@@ -158,7 +159,8 @@ fn multiplexes(import: &mut Import, mode: &str) -> bool {
     mode != "session"
 }
 
-/// Adds a row unless it sets nothing. `numbers` are in the order of the table's columns.
+/// Adds a row of `pgsql_pools`, unless the row would set nothing. `numbers` are in the order of the
+/// table's columns.
 fn add_pool(
     import: &mut Import,
     [user, database]: [&str; 2],

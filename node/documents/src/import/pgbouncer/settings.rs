@@ -1,4 +1,4 @@
-//! `[pgbouncer]`: the settings that neither databases nor users have used.
+//! Imports the settings of `[pgbouncer]` that the databases and users have not consumed.
 
 use quorumsql_store::tables::Schema;
 
@@ -6,7 +6,7 @@ use super::ini::Settings;
 use crate::import::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
 use crate::import::Import;
 
-/// PgBouncer's times, in seconds, and the variables that have them in milliseconds.
+/// PgBouncer's times, in seconds, and the corresponding variables, in milliseconds.
 pub const TIMES: [(&str, &str); 8] = [
     ("client_idle_timeout", "pgsql-wait_timeout"),
     ("client_login_timeout", "pgsql-connect_timeout_client"),
@@ -21,7 +21,7 @@ pub const TIMES: [(&str, &str); 8] = [
     ("transaction_timeout", "pgsql-max_transaction_time"),
 ];
 
-/// Its settings whose values are the same in these variables.
+/// PgBouncer's settings whose values are copied unchanged, and the corresponding variables.
 pub const VALUES: [(&str, &str); 8] = [
     ("auth_dbname", "pgsql-auth_dbname"),
     ("auth_query", "pgsql-auth_query"),
@@ -33,7 +33,7 @@ pub const VALUES: [(&str, &str); 8] = [
     ("server_tls_key_file", "pgsql-ssl_p2s_key"),
 ];
 
-/// Beginnings of the names of settings that are not needed, and why.
+/// Prefixes of the settings that are not needed, with the reason.
 const NOT_NEEDED: [(&[&str], &str); 5] = [
     (
         &[
@@ -82,7 +82,7 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
     ),
 ];
 
-/// PgBouncer's defaults that differ from those of the variables.
+/// PgBouncer's defaults that differ from quorumsql's defaults.
 const OTHER_DEFAULTS: [(&str, &str); 10] = [
     ("auth_type", "md5"),
     ("client_idle_timeout", "0"),
@@ -188,10 +188,12 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
     }
 }
 
-/// PgBouncer drops these parameters of a client's login; here they take effect.
+/// Reports `ignore_startup_parameters`. PgBouncer drops these parameters of a client's login, but
+/// in quorumsql they take effect.
 fn report_ignored_parameters(import: &mut Import, name: &str, list: &str) {
     for parameter in list.split(',').map(str::trim).filter(|one| !one.is_empty()) {
-        // Drivers send it to get floats with all their digits, as servers print them anyway.
+        // Drivers send `extra_float_digits` to get all digits of floats, which servers print
+        // anyway.
         let class = if parameter == "extra_float_digits" {
             Changed
         } else {
@@ -218,7 +220,8 @@ fn convert_time(import: &mut Import, name: &str, variable: &str, value: &str) {
     );
     let given = (seconds * 1000.0).round() as i64;
     let taken = match given {
-        // Here 0 means "use a connection once"; in the other settings it means "no limit".
+        // In `server_lifetime`, 0 means "use a connection once"; in the other settings, 0 means "no
+        // limit".
         0 if name == "server_lifetime" => 1,
         0 if min > 0 => max,
         _ => given.clamp(min, max),

@@ -1,5 +1,5 @@
-//! The rows of `pgsql_users`: the user list, the users who are looked up, and the accounts as which
-//! PgBouncer itself logs in to servers.
+//! Builds the rows of `pgsql_users`: the user list, the users who are looked up, and the accounts
+//! with which PgBouncer logs in to servers.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ const LOOKED_UP: &str = "*";
 /// The forced users and the `auth_user`s of `[databases]`.
 #[derive(Default)]
 pub(super) struct ServerAccounts {
-    /// `None` = the user list has the password.
+    /// The password of each account; `None` if the user list has the password.
     passwords: BTreeMap<String, Option<String>>,
     has_lookups: bool,
 }
@@ -121,8 +121,9 @@ pub(super) fn convert(
     }
 }
 
-/// The console is on the admin port, whose accounts can do and see more than PgBouncer's. So the
-/// operator decides who gets one.
+/// Reports the console's users instead of importing them. quorumsql's console is on the admin port,
+/// whose accounts can do and see more than PgBouncer's, so the operator decides who gets an
+/// account.
 fn report_console_users(import: &mut Import, settings: &mut Settings) {
     for (setting, variable) in [
         ("admin_users", "admin-admin_credentials"),
@@ -137,8 +138,8 @@ fn report_console_users(import: &mut Import, settings: &mut Settings) {
     }
 }
 
-/// An account that the user list does not give with the same password gets a row by which no
-/// client can log in.
+/// Adds a backend-only row for each server account that the user list lacks, or lists with another
+/// password.
 fn add_server_accounts(import: &mut Import, accounts: &ServerAccounts, listed: &Settings) {
     for (name, own) in &accounts.passwords {
         let (subject, of_list) = (format!("user {name}"), listed.get(name).map(String::as_str));
@@ -156,7 +157,8 @@ fn add_server_accounts(import: &mut Import, accounts: &ServerAccounts, listed: &
                 ("password", password),
                 ("frontend", "0"),
             ];
-            // PgBouncer looks up a client of this name like any other who is not in the user list.
+            // PgBouncer looks up a client of this name like any other client who is not in the user
+            // list.
             if of_list.is_none() && accounts.has_lookups {
                 columns.push(("attributes", r#"{"lookup":true}"#));
             }

@@ -1,5 +1,5 @@
-//! The values that PgBouncer takes for the settings that are imported. Any other is refused, as
-//! PgBouncer refuses it, so that the conversion never meets one.
+//! The values that PgBouncer accepts for the imported settings. Other values are refused, as
+//! PgBouncer does, so that the conversion sees only valid values.
 
 const SSL_MODES: &[&str] = &[
     "disable",
@@ -45,8 +45,8 @@ const NUMBERS: [&str; 10] = [
     "max_user_client_connections",
 ];
 
-/// The value in the spelling that the conversion expects, or what is wrong with it. The error does
-/// not repeat the value.
+/// Returns the value in the spelling that the conversion expects. An error does not repeat the
+/// value.
 pub(super) fn normalize(name: &str, value: &str) -> Result<String, String> {
     let has_comment = value.contains([';', '#']);
     let wrong = |expected: &str| {

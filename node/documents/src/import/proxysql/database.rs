@@ -1,4 +1,5 @@
-//! `proxysql.db`, ProxySQL's DISK layer. Columns are matched by name, because each release has its own layout.
+//! Reads `proxysql.db`, ProxySQL's DISK layer. Columns are matched by name, because each release
+//! has a different layout.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,7 +13,7 @@ use crate::import::{Import, ImportError};
 use crate::limits::Budget;
 use crate::stored::cell;
 
-/// Reads in one read-only transaction, so ProxySQL may run meanwhile.
+/// Reads the database in one read-only transaction, so ProxySQL may keep running.
 pub fn read(path: &Path) -> Result<Import, ImportError> {
     if path.exists() && !path.is_file() {
         let why = io::Error::other("it is not a regular file");

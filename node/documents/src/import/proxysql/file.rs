@@ -1,4 +1,5 @@
-//! `proxysql.cnf`, in both directions. Its lists differ from the tables in a few names and defaults.
+//! Reads and writes `proxysql.cnf`. The file's lists differ from the tables in a few names and
+//! defaults.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use crate::stored::{self, RowError};
 use crate::tree::Tree;
 use crate::{Document, DocumentError, Lines, MEMBERS, Row, libconfig, spelling};
 
-/// All that the file says, under the names of the tables. [`Import::check`] tells its mistakes.
+/// Reads the whole file, under the names of the tables. [`Import::check`] reports the mistakes.
 pub fn read(path: &Path, scope: FileScope<'_>) -> Result<Import, ImportError> {
     let source = SourceText::read(path, "@include", scope)?;
     let (settings, lines) = libconfig::parse(&source.text).map_err(|error| source.locate(error))?;
@@ -37,7 +38,7 @@ pub fn read(path: &Path, scope: FileScope<'_>) -> Result<Import, ImportError> {
     Ok(import)
 }
 
-/// A file on its way into an import.
+/// A file that is being imported.
 struct ConfigFile {
     source: SourceText,
     lines: Lines,
@@ -78,8 +79,8 @@ impl ConfigFile {
         self.import.mistakes.push((table.to_owned(), error));
     }
 
-    /// The rows that ProxySQL would use. It skips a server without a hostgroup, and a later row
-    /// replaces an earlier one with the same key.
+    /// The rows that ProxySQL would use. ProxySQL skips a server without a hostgroup, and a later
+    /// row replaces an earlier row with the same key.
     fn usable_rows(
         &mut self,
         section: &str,
@@ -121,7 +122,7 @@ impl ConfigFile {
     }
 }
 
-/// Gives a row the names and the defaults of its table.
+/// Gives a row the column names and the defaults of its table.
 fn translate(table: &str, row: &mut Row) {
     rename(row, "address", "hostname");
     rename(row, "hostgroup", "hostgroup_id");
@@ -133,7 +134,8 @@ fn translate(table: &str, row: &mut Row) {
     }
 }
 
-/// Spells switches and words in one way, so that the rest of the import can compare them.
+/// Normalizes the spelling of booleans and keywords, so that the rest of the import can compare
+/// them.
 fn normalize_values(table: &TableDescription, row: &mut Row) {
     for (name, cell) in row {
         let (Some(column), Some(text)) = (table.column(name), cell) else {
@@ -147,13 +149,14 @@ fn normalize_values(table: &TableDescription, row: &mut Row) {
     }
 }
 
-/// The text of a file. The rows must have all their columns, because the file's defaults are not the tables'.
+/// Writes `document` as `proxysql.cnf`. The rows must have all their columns, because the file's
+/// defaults differ from the tables' defaults.
 pub fn write(mut document: Document) -> String {
     if let Some(rows) = document.tables.remove("restapi_routes") {
         document.tables.insert("restapi".into(), rows);
     }
     for row in document.tables.values_mut().flatten() {
-        // If it were left out, it would be read as CASELESS.
+        // An omitted `re_modifiers` would be read as CASELESS.
         if let Some(modifiers) = row.get_mut("re_modifiers") {
             modifiers.get_or_insert_default();
         }

@@ -1,4 +1,4 @@
-//! A running ProxySQL, through its admin port. It is sent nothing but SHOW TABLES and SELECT.
+//! Reads a running ProxySQL through its admin port, with only SHOW TABLES and SELECT.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ use crate::Row;
 use crate::import::{FindingClass, Import, ImportError};
 use crate::limits::Budget;
 
-/// The admin port has no transactions, so all is read until two readings agree, at most so many more times.
+/// The most repeated readings. The admin port has no transactions, so all tables are read until two
+/// readings agree.
 const REREADS: usize = 5;
 
 impl From<mysql_async::Error> for ImportError {
@@ -22,7 +23,7 @@ impl From<mysql_async::Error> for ImportError {
 
 /// Reads one layer of a running ProxySQL through its admin port.
 pub async fn read(login: OptsBuilder, layer: Layer) -> Result<Import, ImportError> {
-    // With these given, the driver does not ask for variables that ProxySQL's admin port lacks.
+    // These options keep the driver from asking for variables that ProxySQL's admin port lacks.
     let mut connection = Conn::new(
         login
             .prefer_socket(false)
@@ -115,7 +116,8 @@ async fn rows(
     Ok(rows)
 }
 
-/// RUNTIME also holds what ProxySQL's monitor has done: rows that wait to be purged, and servers that it has moved.
+/// Undoes or reports the work of ProxySQL's monitor in RUNTIME: drops rows that wait to be purged,
+/// and reports servers that were moved.
 pub(super) fn compare_placement(import: &mut Import, table: &str, memory: &[Row]) {
     let in_use = |row: &Row| text(row, "status") != "OFFLINE_HARD";
     let place = |row: &Row| {

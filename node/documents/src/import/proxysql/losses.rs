@@ -1,5 +1,5 @@
-//! Settings that the cluster stores without honouring them, and whose loss changes what clients
-//! get or how they are protected. They stop an import; LOAD warns of the harmless ones.
+//! Settings that the cluster stores without honouring, where that changes clients' results or
+//! protection. Such settings stop an import. For harmless settings, LOAD only warns.
 
 use quorumsql_store::tables::Schema;
 
@@ -8,10 +8,10 @@ use crate::import::FindingClass::{NeedsDecision, NotSupported};
 use crate::import::{Finding, Import};
 use crate::{Row, spelling, unbuilt};
 
-/// A part of the table's name, and what is lost.
+/// A part of a table's name, and the lost feature.
 const TABLES: [(&str, &str); 1] = [("_ldap_mapping", "there are no LDAP logins")];
 
-/// The end of the table's name, a column, its values that ask for nothing, and what is lost.
+/// The end of a table's name, a column, the column's harmless values, and the lost feature.
 const COLUMNS: [(&str, &str, &[&str], &str); 1] = [(
     "_servers_ssl_params",
     "ssl_cipher",
@@ -19,7 +19,7 @@ const COLUMNS: [(&str, &str, &[&str], &str); 1] = [(
     "the ciphers towards the server are not restricted to this list",
 )];
 
-/// A variable without its prefix, and what is lost.
+/// A variable without its prefix, and the lost feature.
 const VARIABLES: [(&str, &str); 8] = [
     ("ldap_user_variable", "there are no LDAP logins"),
     (
@@ -70,7 +70,7 @@ pub(super) fn report(import: &mut Import) {
                     format!("sticky_conn{} {effect}", row_name(row)),
                 );
             }
-            // The sources that are no files have replaced such bytes.
+            // A database or a running ProxySQL is read lossily, so invalid UTF-8 shows as U+FFFD.
             let is_damaged = |column: &&String| {
                 *column != "comment" && text(row, column).contains(char::REPLACEMENT_CHARACTER)
             };
@@ -95,7 +95,7 @@ pub(super) fn report(import: &mut Import) {
     }
 }
 
-/// The columns by which `row` asks for what is lost, with the loss.
+/// The columns with which `row` asks for a lost feature, each with the loss.
 fn of_row(table: &str, row: &Row) -> impl Iterator<Item = (&'static str, &'static str)> {
     let columns = COLUMNS.into_iter().filter(move |(end, column, unused, _)| {
         let value = row.get(*column).and_then(Option::as_deref);

@@ -1,5 +1,5 @@
-//! ProxySQL has our tables under the same names. [`mod@file`], [`database`] and [`live`] read them as they are; this file decides what of
-//! them is taken.
+//! Imports from ProxySQL, whose tables have the same names as quorumsql's. [`mod@file`],
+//! [`database`] and [`live`] read the tables unchanged; this file decides which parts are imported.
 
 pub mod database;
 pub mod file;
@@ -17,14 +17,16 @@ use super::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
 use super::{Import, ImportError};
 use crate::{Document, MEMBERS, Row, VARIABLES, is_loadable_variable, is_node_variable};
 
-/// ProxySQL's defaults that differ from ours: the servers that they concern, variable and value.
+/// ProxySQL's defaults that differ from quorumsql's: the table of the affected servers, the
+/// variable and the value.
 const OTHER_DEFAULTS: [(&str, &str, &str); 3] = [
     ("mysql_servers", "mysql-server_version", "8.0.11"),
     ("mysql_servers", "mysql-connection_max_age_ms", "0"),
     ("pgsql_servers", "pgsql-connection_max_age_ms", "0"),
 ];
 
-/// Whether a table of ProxySQL holds what an operator has configured. Upgrades leave copies such as `mysql_servers_v144` behind.
+/// Whether a table of ProxySQL holds an operator's configuration. ProxySQL's upgrades leave copies
+/// such as `mysql_servers_v144` behind.
 fn is_configuration(table: &str) -> bool {
     let is_copy = table
         .rsplit_once("_v")
@@ -45,7 +47,7 @@ fn is_configuration(table: &str) -> bool {
     is_plain && !is_copy && !others.iter().any(|start| table.starts_with(start))
 }
 
-/// The document of tables that were read with `SELECT *`.
+/// Builds a document from tables that were read with `SELECT *`.
 fn from_tables(mut tables: BTreeMap<String, Vec<Row>>) -> Result<Document, ImportError> {
     if !tables.contains_key("mysql_servers") {
         return Err(ImportError::NotProxysql);
@@ -70,7 +72,7 @@ fn text<'a>(row: &'a Row, column: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Keeps the tables, columns and variables that exist here, and reports the others.
+/// Keeps the tables, columns and variables that quorumsql has, and reports the others.
 pub fn adapt(mut import: Import) -> Import {
     let Document { tables, variables } = mem::take(&mut import.document);
     for (name, mut rows) in tables.into_iter().filter(|(_, rows)| !rows.is_empty()) {
@@ -104,11 +106,11 @@ pub fn adapt(mut import: Import) -> Import {
 fn adapt_columns(import: &mut Import, table: &TableDescription, rows: &mut [Row]) {
     let mut unknown = BTreeSet::new();
     for row in rows {
-        // Its name before ProxySQL 2.1.
+        // Before ProxySQL 2.1, `timeout_ms` was called `interval_ms`.
         if table.name == "restapi_routes" {
             rename(row, "interval_ms", "timeout_ms");
         }
-        // What the source has found out about a target, not what was configured.
+        // These columns are the source's findings about a target, and not configuration.
         if table.name == "mcp_target_profiles" {
             row.retain(|name, _| name != "effective" && name != "skip_reason");
         }
@@ -161,7 +163,7 @@ fn adapt_variable(import: &mut Import, name: &str, value: String) {
             "the source has the well-known default; the cluster keeps its accounts",
         );
     } else {
-        // ProxySQL prints a text that is not set in this way.
+        // ProxySQL prints `(null)` for a text that is not set.
         import.set(
             name,
             if value == "(null)" {
@@ -173,7 +175,8 @@ fn adapt_variable(import: &mut Import, name: &str, value: String) {
     }
 }
 
-/// [`adapt`], and the precautions for a configuration that comes from another machine and goes to RUNTIME at once.
+/// Runs [`adapt`], and adds the precautions for a configuration that comes from another machine and
+/// goes straight to RUNTIME.
 pub fn migrate(import: Import) -> Import {
     let mut import = adapt(import);
     let mut tables = mem::take(&mut import.document.tables);
@@ -212,7 +215,7 @@ pub fn migrate(import: Import) -> Import {
     import.finish()
 }
 
-/// [`migrate`] for `proxysql.cnf`. Unlike the other sources, it leaves out the variables that have
+/// [`migrate`] for `proxysql.cnf`. Unlike the other sources, the file omits variables that have
 /// ProxySQL's default.
 pub fn migrate_file(import: Import) -> Import {
     let is_unset = |name: &str| !import.document.variables.contains_key(name);
@@ -233,7 +236,7 @@ pub fn migrate_file(import: Import) -> Import {
     import.finish()
 }
 
-/// What the operator should know before a variable gets `value`.
+/// A warning for the operator before the variable `name` gets `value`.
 fn caution(name: &str, value: &str) -> Option<&'static str> {
     Some(match name {
         "admin-admin_credentials" => "replaces the cluster's admin accounts, yours included",
@@ -274,7 +277,8 @@ fn migrate_servers(import: &mut Import, table: &str, rows: &mut [Row]) {
     }
 }
 
-/// RUNTIME, and what was saved from it, has a frontend and a backend row for each user. If they agree otherwise, they become one.
+/// Merges a user's frontend and backend rows if they agree otherwise. ProxySQL's RUNTIME, and any
+/// layer saved from it, has both rows for each user.
 fn join_users(rows: Vec<Row>) -> Vec<Row> {
     let mut sides = BTreeMap::<Row, [bool; 2]>::new();
     for mut row in rows {

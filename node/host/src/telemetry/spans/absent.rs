@@ -4,7 +4,7 @@ use tracing_subscriber::layer::Identity;
 
 use super::{ExportSettings, SpanTree};
 
-/// Has no values: nothing can be exported.
+/// An uninhabited type, because this build can export nothing.
 #[derive(Clone)]
 pub enum SpanExport {}
 

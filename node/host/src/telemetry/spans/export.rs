@@ -1,4 +1,4 @@
-//! Spans on their way to a collector, by OTLP over gRPC.
+//! Exports spans to a collector, by OTLP over gRPC.
 
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -26,13 +26,13 @@ const NAME: &str = "quorumsql";
 /// Exports spans in batches. Cheap to clone.
 #[derive(Clone)]
 pub struct SpanExport {
-    /// For the spans of the control plane.
+    /// The provider for the control plane's spans.
     provider: SdkTracerProvider,
     queue: Queue,
 }
 
 impl SpanExport {
-    /// Connects when there is something to send.
+    /// Starts the exporter, which connects when the first batch is sent.
     pub(in crate::telemetry) fn start(
         settings: &ExportSettings,
         node: &str,
@@ -86,8 +86,8 @@ impl SpanExport {
     }
 }
 
-/// A thread for the connection, so that it takes no time from the control plane. It is never
-/// stopped: a batch may be on its way when the process ends.
+/// A separate thread for the connection, so that the export takes no time from the control plane.
+/// The thread is never stopped, because a batch may be in flight when the process ends.
 fn own_runtime() -> anyhow::Result<Handle> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -110,7 +110,8 @@ fn tls(settings: &ExportSettings) -> anyhow::Result<ClientTlsConfig> {
     Ok(config)
 }
 
-/// The library takes a file without a certificate, and would then trust nobody.
+/// Reads a PEM file that must contain `label`. The library would accept a file without a
+/// certificate, and then trust nobody.
 fn pem(path: &Path, label: &str) -> anyhow::Result<String> {
     let text =
         user_file::read_pem(path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -122,7 +123,8 @@ fn pem(path: &Path, label: &str) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// Later attributes replace earlier ones, so the operator's count.
+/// The attributes that describe this node. Later attributes replace earlier values, so the
+/// operator's environment wins.
 fn resource(node: &str) -> Resource {
     let service = std::env::var("OTEL_SERVICE_NAME").ok();
     let service = service.filter(|name| !name.is_empty());

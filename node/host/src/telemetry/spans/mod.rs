@@ -1,4 +1,4 @@
-//! Spans: what the node hands over, and how it is exported if the build has the exporter.
+//! The spans that the node produces, and their export if the build has the exporter.
 
 #[cfg(not(feature = "otlp"))]
 mod absent;
@@ -27,40 +27,40 @@ pub enum Value {
     Number(i64),
 }
 
-/// What a span stands for, in OpenTelemetry's terms.
+/// The kind of a span, in OpenTelemetry's terms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SpanKind {
     /// A request to this node.
     Server,
-    /// A request of this node.
+    /// A request from this node to a server.
     Client,
-    /// Work or a wait within it.
+    /// Work or a wait within this node.
     Internal,
 }
 
 /// A span that has ended, and is sampled.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Span {
-    /// Its name.
+    /// The name of the operation.
     pub name: String,
-    /// Its kind.
+    /// The span's role in the trace.
     pub kind: SpanKind,
-    /// Microseconds since 1970.
+    /// The start and the end, in microseconds since 1970.
     pub time: Range<u64>,
-    /// Its attributes.
+    /// The attributes, as keys and values.
     pub attributes: Vec<(&'static str, Value)>,
-    /// It has ended with an error.
+    /// The operation ended with an error.
     pub has_failed: bool,
 }
 
 /// A span with its children.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SpanTree {
-    /// The ids of the caller's trace and span; `None` = it begins a trace.
+    /// The ids of the caller's trace and span; `None` if the root begins a new trace.
     pub parent: Option<(u128, u64)>,
-    /// The span.
+    /// The span of the whole operation.
     pub root: Span,
-    /// Its children.
+    /// The spans directly below the root.
     pub children: Vec<Span>,
 }
 
@@ -68,7 +68,7 @@ static EXPORTED: AtomicU64 = AtomicU64::new(0);
 static FAILED: AtomicU64 = AtomicU64::new(0);
 static QUEUE_FULL: AtomicU64 = AtomicU64::new(0);
 
-/// This process's spans by what has become of them.
+/// The number of this process's spans, by outcome.
 pub fn span_counts() -> [(&'static str, u64); 3] {
     [
         ("exported", &EXPORTED),

@@ -1,4 +1,5 @@
-//! The SDK's batch processor, with a bound at which drops are counted. The SDK drops in silence.
+//! Wraps the SDK's batch processor in a bound that counts dropped spans. The SDK drops spans
+//! silently.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,7 +20,7 @@ use super::{EXPORTED, ExportSettings, FAILED, QUEUE_FULL};
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
     batches: Arc<BatchSpanProcessor>,
-    /// Spans that wait or are being sent.
+    /// The number of spans that are waiting or being sent.
     held: Arc<AtomicUsize>,
     capacity: usize,
 }
@@ -50,7 +51,7 @@ impl Queue {
         }
     }
 
-    /// Takes all of `spans` or none, so that no child is without its parent. Never waits.
+    /// Queues all of `spans` or none, so that no child lacks its parent. Never waits.
     pub(super) fn push(&self, spans: Vec<SpanData>) {
         let count = spans.len();
         let take = |held: usize| Some(held + count).filter(|held| *held <= self.capacity);
@@ -83,7 +84,8 @@ impl SpanProcessor for Queue {
     }
 }
 
-/// Says once that the collector fails and once that it is back; the SDK would log every batch.
+/// Sends batches, and logs only when the collector fails and when it recovers. The SDK would log
+/// every failed batch.
 #[derive(Debug)]
 struct Sender {
     otlp: Otlp,
@@ -94,8 +96,8 @@ struct Sender {
 }
 
 impl SpanExporter for Sender {
-    /// Runs on the processor's own thread, which may block. The exporter's own timeout does not
-    /// cover the wait for a connection.
+    /// Sends one batch, on the processor's own thread, which may block. An outer timeout is needed,
+    /// because the exporter's timeout does not cover the wait for a connection.
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let count = batch.len();
         let send = async { tokio::time::timeout(self.timeout, self.otlp.export(batch)).await };

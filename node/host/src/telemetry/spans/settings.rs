@@ -13,39 +13,39 @@ pub(in crate::telemetry) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// Which statements are sampled.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Sampler {
-    /// One that has a parent is sampled if that is.
+    /// A statement with a parent span is sampled exactly if the parent is sampled.
     pub follows_parent: bool,
-    /// The share of the others, from 0 to 1.
+    /// The share of the other statements that is sampled, from 0 to 1.
     pub ratio: f64,
 }
 
-/// Where spans go.
+/// The collector's address, and the settings of the connection.
 #[derive(Debug)]
 #[cfg_attr(
     not(feature = "otlp"),
     allow(dead_code, reason = "nothing is exported")
 )]
 pub(in crate::telemetry) struct ExportSettings {
-    /// With its scheme, in lower case.
+    /// The collector's URL, with a lower-case scheme.
     pub(super) endpoint: String,
-    /// `None` = the authorities of the system.
+    /// The CA file; `None` for the system's authorities.
     pub(super) authorities: Option<PathBuf>,
-    /// This node's certificate and key, for a collector that asks for one.
+    /// This node's certificate and key, for a collector that requires a client certificate.
     pub(super) identity: Option<(PathBuf, PathBuf)>,
-    /// Time for one batch, with its retries.
+    /// The time limit for one batch, including retries.
     pub(super) timeout: Duration,
-    /// Spans that may wait.
+    /// The most spans that may wait.
     pub(super) queue: usize,
     pub(in crate::telemetry) sampler: Sampler,
 }
 
 impl ExportSettings {
-    /// `None` = nothing is exported.
+    /// Reads the settings; `None` if nothing is exported.
     pub(in crate::telemetry) fn read(
         otel: &OtelSection,
         environment: Lookup<'_>,
     ) -> anyhow::Result<Option<Self>> {
-        // The standard takes an empty variable for an absent one.
+        // The standard treats an empty variable as unset.
         let get = |name: &str| {
             let value = environment(&format!("OTEL_{name}"))?;
             Some(value.trim().to_owned()).filter(|value| !value.is_empty())
