@@ -1,4 +1,5 @@
-//! What the executor reads from a server, in words that fit all three products.
+//! The state that the executor reads from a server, in terms that fit MySQL, MariaDB and
+//! PostgreSQL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,8 +9,8 @@ use quorumsql_types::ServerAddress;
 use crate::Position;
 use crate::position::Gtid;
 
-/// One round of inspections; an error says why the server gave none. The writer, or in step
-/// `promote` the target, is inspected after all others.
+/// The inspections of one round; an error says why a server gave none. The writer, or in step
+/// `promote` the target, is inspected after all other servers.
 pub type Inspections = BTreeMap<ServerAddress, Result<Inspection, String>>;
 
 /// The state of one server's replication.
@@ -17,19 +18,19 @@ pub type Inspections = BTreeMap<ServerAddress, Result<Inspection, String>>;
 pub struct Inspection {
     /// `read_only` is off, or PostgreSQL is not in recovery.
     pub is_writable: bool,
-    /// It is not writable, and the executor has not made it so. MySQL and MariaDB: the process
-    /// lacks the semi-sync timeout that every [`Require`](super::Operation::Require) sets.
+    /// The server is read-only, but not through the executor. MySQL and MariaDB show a restart by
+    /// lacking the semi-sync timeout that every [`Require`](super::Operation::Require) sets.
     pub has_restarted: bool,
-    /// Its own commits may be gone: MariaDB has restarted with `init_rpl_role=SLAVE`, or
+    /// The server's own commits may be gone: MariaDB has restarted with `init_rpl_role=SLAVE`, or
     /// PostgreSQL is in recovery.
     pub may_lack_commits: bool,
-    /// What it has written or applied, commits that wait for a replica included. PostgreSQL: the
-    /// flushed LSN of a primary, the replayed LSN of a standby.
+    /// The position that the server has written or applied, including commits that wait for a
+    /// replica. On PostgreSQL, a primary's flushed LSN or a standby's replayed LSN.
     pub applied: Position,
-    /// `applied`, but for MariaDB with the last transaction of every `server_id`.
+    /// Like `applied`, but on MariaDB with the last transaction of every `server_id`.
     pub history: Position,
-    /// `applied` and what it has yet to apply. A standby that has replayed all that it can gives
-    /// its replayed LSN: the rest is a torn record, of which no client was told.
+    /// `applied` plus the changes that are not yet applied. A standby that has replayed all it can
+    /// gives its replayed LSN: the rest is a torn record, which was never acknowledged.
     pub received: Position,
     /// MariaDB's `server_id`; see [`Gap`].
     pub origin: Option<u64>,
@@ -37,21 +38,24 @@ pub struct Inspection {
     pub uuid: Option<String>,
     /// Whether `received` is applied.
     pub backlog: Backlog,
-    /// What keeps the server from applying, or the executor from changing its replication.
+    /// The blocker that keeps the server from applying, or the executor from changing the server's
+    /// replication.
     pub hold: Option<super::Hold>,
-    /// The server that it is set to replicate from.
+    /// The configured replication source.
     pub source: Option<Source>,
-    /// It is proven to receive nothing until it is attached again. Never true of a writable server.
+    /// The server is proven to receive nothing until it is attached again. Never true of a writable
+    /// server.
     pub is_revoked: bool,
-    /// Its connection to its source confirms commits: semi-sync is in use on it, or the standby has
-    /// the name that the executor gives it. Only meaningful while it receives.
+    /// The replica's connection confirms commits: the connection uses semi-sync, or the standby has
+    /// the name that the executor gives it. Meaningful only while the replica receives.
     pub confirms: bool,
-    /// It has all that it ever confirmed. MySQL and MariaDB: the semi-sync flag is on, and SQL has
-    /// set it since the start of the process. PostgreSQL: always.
+    /// The replica still has everything that it confirmed. Always true on PostgreSQL. On MySQL and
+    /// MariaDB, true if the semi-sync flag is on and SQL has set the flag since the process
+    /// started.
     pub remembers: bool,
-    /// What its own commits wait for.
+    /// The confirmation that the server's own commits wait for.
     pub waiting: Waiting,
-    /// The replicas' connections that can confirm its commits.
+    /// The number of replica connections that can confirm the server's commits.
     pub confirmers: usize,
     /// Some commit is waiting for a replica.
     pub commits_wait: bool,
@@ -59,65 +63,68 @@ pub struct Inspection {
     pub confirmations: u64,
     /// PostgreSQL's replication slots.
     pub slots: super::Slots,
-    /// The grants and settings that it lacks.
+    /// The grants and settings that the server is missing.
     pub lacks: Vec<Lack>,
 }
 
-/// What becomes of the changes that a replica has received.
+/// The state of the changes that a replica has received.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Backlog {
-    /// All are applied. PostgreSQL: the startup process waits for more.
+    /// All changes are applied. On PostgreSQL, the startup process is waiting for more WAL.
     Applied,
-    /// Some are left, or that cannot be ruled out.
+    /// Some changes are left, or that cannot be ruled out.
     Applying,
-    /// Some are left that it cannot apply, for this reason: an error of the SQL thread, or MariaDB
-    /// has both threads stopped and would drop them at the next start.
+    /// Changes are left that the replica cannot apply, for the given reason: the SQL thread has an
+    /// error, or MariaDB has both threads stopped and would drop the changes at the next start.
     Stuck(String),
 }
 
-/// Commits that a MariaDB made as a primary, dropped in a restart, and that its source has. Without
-/// the semi-sync flag a replica skips all commits of its own `server_id`, and reports no error.
+/// Commits that a MariaDB server made as a primary and dropped in a restart, but that its source
+/// has. Without the semi-sync flag, a replica skips all commits of its own `server_id` and reports
+/// no error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Gap {
-    /// It has yet to fetch them, so it must be attached as an acker or not at all.
+    /// The server has yet to fetch the commits, so it must be attached as a synchronous replica or
+    /// not at all.
     Ahead,
-    /// It has passed them, and lacks their rows for good.
+    /// The server has skipped the commits, and lacks their rows for good.
     Skipped,
 }
 
 /// A replica's connection to its source.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Source {
-    /// As the replica names it.
+    /// The source's address, as the replica names it.
     pub address: ServerAddress,
-    /// It receives or keeps trying, and applies: no thread is stopped.
+    /// No replication thread is stopped: the replica applies, and receives or keeps trying.
     pub is_running: bool,
-    /// It is connected.
+    /// The replica is connected to the source.
     pub is_receiving: bool,
-    /// The last error of its IO thread.
+    /// The last error of the IO thread.
     pub error: Option<String>,
 }
 
-/// What the commits of a server wait for.
+/// The confirmation that a server's commits wait for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Waiting {
-    /// Nothing.
+    /// Commits do not wait.
     Off,
-    /// MySQL and MariaDB: any semi-synchronous replica, for ever, before the commit is visible.
+    /// MySQL and MariaDB: a commit waits without a timeout for any semi-synchronous replica, before
+    /// the commit is visible.
     ForAny,
-    /// PostgreSQL: any one of these; none = `quorumsql_none`.
+    /// PostgreSQL: a commit waits for any one of these standbys. An empty set is `quorumsql_none`.
     For(BTreeSet<ServerAddress>),
-    /// Something that the executor has not set, or that does not protect. The text is a clause,
+    /// A setting that the executor has not made, or that does not protect. The text is a clause,
     /// such as "rpl_semi_sync_master_timeout is 10000".
     Otherwise(String),
 }
 
-/// A grant or setting that a server lacks: a row of `FAILOVER PREPARE`.
+/// A grant or setting that a server is missing: a row of `FAILOVER PREPARE`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lack {
-    /// What is wrong, as a clause about the server.
+    /// The fault, as a clause about the server.
     pub problem: String,
-    /// The statement or setting that mends it.
+    /// The statement or setting that fixes the fault.
     pub remedy: Remedy,
     /// How much the lack matters.
     pub kind: LackKind,
@@ -145,21 +152,21 @@ impl fmt::Display for Remedy {
     }
 }
 
-/// How much a [`Lack`] matters, and so who is told of it.
+/// The severity of a [`Lack`], which decides where the lack is reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LackKind {
-    /// The executor must not rely on the server meanwhile.
+    /// The executor must not rely on the server until the lack is fixed.
     Blocking,
     /// A failover works, but leaves something behind, or a later `rejoin` or restart fails.
     Advisory,
-    /// Work that a promotion leaves to the operator. Only `FAILOVER PREPARE` and a switchover name
-    /// it, because a server in good order can have it for ever.
+    /// Work that a promotion leaves to the operator. Only `FAILOVER PREPARE` and a switchover
+    /// report a reminder, because a server in good order can have one permanently.
     Reminder,
-    /// An optional grant. Nobody is told of it, unless a problem of the rehearsal needs it.
+    /// An optional grant, reported only when a problem of the rehearsal needs the grant.
     Optional(Purpose),
 }
 
-/// What an optional grant lets the executor do.
+/// The ability that an optional grant gives the executor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     /// See and end the sessions that block a replica.
@@ -172,14 +179,14 @@ impl Lack {
         self.kind == LackKind::Blocking
     }
 
-    /// Whether every managed domain should mend the lack.
+    /// Whether the lack should be fixed in every managed domain.
     pub fn is_unmet(&self) -> bool {
         matches!(self.kind, LackKind::Blocking | LackKind::Advisory)
     }
 }
 
 impl Inspection {
-    /// Whether it lacks nothing that the executor relies on.
+    /// Whether the server has every grant and setting that the executor relies on.
     pub fn is_prepared(&self) -> bool {
         self.lacks.iter().all(|lack| !lack.blocks())
     }
@@ -189,7 +196,7 @@ impl Inspection {
         (self.lacks.iter()).find(|lack| lack.kind == LackKind::Optional(purpose))
     }
 
-    /// Whether `source` has commits of this server that this server lacks.
+    /// Whether `source` has commits that this server once made and has lost.
     pub(super) fn gap(&self, source: &Self) -> Option<Gap> {
         let is_own = |gtid: &Gtid| Some(gtid.server_id) == self.origin;
         let gap = |wanted: Gtid| {
@@ -200,20 +207,21 @@ impl Inspection {
             if last(&self.applied, &|_| true) < Some(wanted.sequence) {
                 return Some(Gap::Ahead);
             }
-            // A server that was restored from a backup has the rows, but not their history.
+            // A server that was restored from a backup has the rows but no history of its own
+            // commits, which is no gap.
             (last(&self.history, &is_own)? < wanted.sequence).then_some(Gap::Skipped)
         };
         let gaps = source.history.gtids().filter(is_own).filter_map(gap);
         gaps.max_by_key(|gap| *gap == Gap::Skipped)
     }
 
-    /// Whether its data is a prefix of the data of `source`.
+    /// Whether this server's data is a prefix of the data of `source`.
     pub(super) fn can_follow(&self, source: &Self) -> bool {
         source.history.includes(&self.applied) && self.gap(source) != Some(Gap::Skipped)
     }
 
-    /// Whether `writer` has all that this replica has received, apart from errant transactions that
-    /// the replica has made itself. No client of `writer` was told of those.
+    /// Whether `writer` has everything that this replica has received, apart from the replica's own
+    /// errant transactions, which no client of `writer` has seen.
     pub(super) fn is_covered_by(&self, writer: &Self) -> bool {
         let Some(extra) = self.received.beyond(&writer.history) else {
             return writer.history.includes(&self.received);
@@ -230,12 +238,12 @@ impl Inspection {
             && lacked.all(|gtid| Some(gtid.server_id) != writer.origin)
     }
 
-    /// Its connection to `writer`, if that is its source.
+    /// The replica's connection to `writer`, if `writer` is its source.
     pub(super) fn link_to(&self, writer: &ServerAddress) -> Option<&Source> {
         (self.source.as_ref()).filter(|source| source.address == *writer)
     }
 
-    /// Whether it is connected to `writer`.
+    /// Whether the replica is connected to `writer`.
     pub(super) fn receives_from(&self, writer: &ServerAddress) -> bool {
         self.link_to(writer).is_some_and(|link| link.is_receiving)
     }

@@ -15,8 +15,8 @@ use crate::executor::grants::mysql_privileges;
 
 type Version = [u32; 3];
 
-/// A variable, its good values with the recommended one first, and whether a change needs a
-/// restart. Each product has only some of them.
+/// The required settings: a variable, its good values with the recommended value first, and whether
+/// a change needs a restart. Each product has only some of these variables.
 const SETTINGS: [(&str, &[&str], bool); 6] = [
     ("log_bin", &["ON"], true),
     ("log_replica_updates", &["ON"], true),
@@ -26,7 +26,8 @@ const SETTINGS: [(&str, &[&str], bool); 6] = [
     ("innodb_flush_log_at_trx_commit", &["1", "3"], false),
 ];
 
-/// Columns of `SHOW REPLICA STATUS`. MariaDB also has most as variables, which show on a writer.
+/// The replication filters, as columns of `SHOW REPLICA STATUS`. MariaDB also has most filters as
+/// variables, which are visible on a writer.
 const FILTERS: [&str; 10] = [
     "replicate_do_db",
     "replicate_ignore_db",
@@ -116,7 +117,7 @@ impl Mysql {
     }
 }
 
-/// The switches that a former primary has as a replica, from the executor or by default.
+/// The TLS switches that a former primary gets as a replica, from the executor or by default.
 fn default_tls(dialect: Dialect, version: Version) -> &'static [&'static str] {
     match dialect {
         Dialect::Mysql => &["SOURCE_SSL"],
@@ -142,7 +143,7 @@ fn missing_privileges<'a>(
     lacking(needed, lines, dialect, version)
 }
 
-/// Those of `wanted` that the lines of `SHOW GRANTS` do not give.
+/// The `wanted` privileges that the lines of `SHOW GRANTS` do not give.
 fn lacking<'a>(
     wanted: &[&'static str],
     lines: impl Iterator<Item = &'a str>,
@@ -150,7 +151,8 @@ fn lacking<'a>(
     version: Version,
 ) -> Vec<&'static str> {
     let global = lines.filter_map(|line| line.strip_prefix("GRANT ")?.split_once(" ON *.* TO "));
-    // A list with a quote belongs to another kind of grant, whose names contain the marker.
+    // A list with a quote belongs to another kind of grant, in which a name merely contains " ON
+    // *.* TO ".
     let lists = global.filter(|(list, _)| !list.contains(['`', '\'', '"']));
     let held: BTreeSet<_> = (lists.flat_map(|(list, _)| list.split(',')).map(str::trim)).collect();
     let is_held = |privilege: &str| {
@@ -200,8 +202,8 @@ fn wrong_settings(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
     lacks
 }
 
-/// What the server would do wrong after a restart. Once a statement has set a variable, the server
-/// no longer tells the value with which it started.
+/// The start options that would be unsafe after a restart. Once a statement has set a variable, the
+/// server hides the value with which it started.
 fn wrong_start_options(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
     let mut lacks = Vec::new();
     if variables.is_writable() && !variables.is_set_by_sql("read_only") {
@@ -216,7 +218,7 @@ fn wrong_start_options(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
             lacks.push(Lack {
                 problem: format!("it starts with {name} on, which only the executor may set"),
                 remedy: format!("remove {name} from the option file, and restart").into(),
-                // Such a replica confirms commits without being an acker.
+                // Such a replica confirms commits although the Raft log does not list it.
                 kind: if flag == REPLICA_FLAG {
                     LackKind::Blocking
                 } else {

@@ -1,5 +1,6 @@
-//! The slots that a promotion would lose, and what a server lacks to keep its slots. These need no
-//! other server's state, so `FAILOVER PREPARE` also has them before a domain is managed.
+//! Finds the slots that a promotion would lose, and the grants and settings that a server lacks to
+//! keep its slots. These checks need no other server's state, so `FAILOVER PREPARE` can run them
+//! before a domain is managed.
 
 use std::collections::BTreeSet;
 
@@ -63,7 +64,7 @@ fn judge(slots: &Slots, settings: &Settings, is_standby: bool, role: &str) -> Ve
     lacks
 }
 
-/// What lets the executor change these parameters; nothing if it can.
+/// The remedies that let the executor change these parameters; empty if the executor already can.
 fn remedies(settings: &Settings, names: &[&str], role: &str) -> Vec<Remedy> {
     let list = |column, value| {
         let names = names.iter().copied();
@@ -108,7 +109,8 @@ fn lost_on_primary(slot: &Slot, has_failover_slots: bool) -> Option<Lack> {
     Some(advisory(problem, remedy))
 }
 
-/// Another failover manager may have left such a slot, which nothing moves any more.
+/// The lack for an unused slot on a standby. Another failover manager may have left such a slot,
+/// which nothing advances any more.
 fn unused_on_standby(slot: &Slot) -> Option<Lack> {
     let is_foreign = matches!(slot.kind, SlotKind::Physical | SlotKind::Logical);
     (is_foreign && !slot.is_active && slot.restart.is_some()).then(|| {
@@ -122,7 +124,8 @@ fn unused_on_standby(slot: &Slot) -> Option<Lack> {
     })
 }
 
-/// A slot's name has only lower-case letters, digits and underscores.
+/// The statement that drops a slot. A slot's name has only lower-case letters, digits and
+/// underscores, and needs no escaping.
 fn drop_statement(name: &str) -> String {
     format!("SELECT pg_drop_replication_slot('{name}')")
 }
