@@ -3,6 +3,7 @@
 use std::fmt;
 
 use quorumsql_types::HostgroupId;
+use quorumsql_wire::sql::quote;
 
 use super::{Class, Limit, OverAction, Tenant, WorkloadConfig};
 use crate::origin::Origin;
@@ -146,12 +147,11 @@ impl Limit {
 /// Names the limit by its criteria, which are unique among the rows.
 impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
         let criteria = [
             self.class.map(|class| format!("class={class}")),
             self.hostgroup.map(|id| format!("hostgroup={}", id.0)),
-            (self.tenant.as_deref()).map(|name| format!("tenant={}", quoted(name))),
-            (self.username.as_deref()).map(|name| format!("username={}", quoted(name))),
+            (self.tenant.as_deref()).map(|name| format!("tenant={}", quote::string(name))),
+            (self.username.as_deref()).map(|name| format!("username={}", quote::string(name))),
             self.digest.map(|digest| format!("digest=0x{digest:016X}")),
         ];
         let named: Vec<_> = criteria.into_iter().flatten().collect();
