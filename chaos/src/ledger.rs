@@ -18,11 +18,11 @@ pub(crate) const CREATE: &str = "CREATE TABLE ledger (id BIGINT PRIMARY KEY)";
 /// The statement whose output [`missing`] takes.
 pub(crate) const SELECT: &str = "SELECT id FROM ledger";
 
-/// One INSERT outside a transaction.
+/// A single INSERT outside a transaction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Write {
     pub(crate) id: u64,
-    /// The clients are numbered from 1, in the order of their start.
+    /// Clients are numbered from 1, in starting order.
     pub(crate) client: usize,
     pub(crate) sent: Instant,
     pub(crate) answered: Instant,
@@ -125,7 +125,8 @@ pub(crate) fn ids(rows: &str) -> BTreeSet<u64> {
     rows.lines().filter_map(|id| id.parse().ok()).collect()
 }
 
-/// The acknowledged `writes` that are not among `rows`, which were read after them.
+/// The acknowledged `writes` that are missing from `rows`. `rows` must have been read after the
+/// writes.
 pub(crate) fn missing(writes: &[Write], rows: &str) -> Vec<Write> {
     let stored = ids(rows);
     let is_lost = |write: &&Write| write.is_acknowledged && !stored.contains(&write.id);

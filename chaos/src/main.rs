@@ -1,6 +1,7 @@
-//! `quorumsql-chaos lab` starts real databases on loopback and prints how to reach them, until Ctrl-C;
-//! `quorumsql-chaos bench` measures; `quorumsql-chaos run` injects faults into a cluster and checks its invariants;
-//! `quorumsql-chaos promotion` does so with the servers of a managed domain.
+//! `quorumsql-chaos lab` starts real databases on loopback, prints the addresses, and runs until
+//! Ctrl-C. `quorumsql-chaos bench` measures. `quorumsql-chaos run` injects faults into a cluster
+//! and checks invariants; `quorumsql-chaos promotion` does the same with the servers of a managed
+//! domain.
 
 mod bench;
 mod ledger;

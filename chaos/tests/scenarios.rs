@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use quorumsql_harness::cluster::binary;
-use quorumsql_harness::process::{Process, Signal, run, wait_for};
-use quorumsql_harness::{depth, own_file};
+use quorumsql_harness::process::{Process, Signal, run};
+use quorumsql_harness::wait::wait_for;
+use quorumsql_harness::{admin, depth, own_file};
 use tempfile::TempDir;
 
 const README: &str = include_str!("../README.md");
-/// A run gives up by itself long before.
+/// The run's own limits are much shorter.
 const LIMIT: Duration = Duration::from_secs(1200);
 
 /// The nodes' `[raft]` sections. A heartbeat's interval is also its timeout, and debug builds on a busy machine miss the default.
@@ -34,8 +35,8 @@ const LONG_ONLY: [&str; 7] = [
 ];
 const ON_FIVE_NODES: &str = "split bridge kill-majority";
 
-/// One run at a time: two clusters of debug builds would take the CPU from each other. This is for
-/// `cargo test`; nextest gives each test a process and has the group `chaos` instead.
+/// Allows one run at a time under `cargo test`, because two clusters of debug builds would starve
+/// each other. nextest gives each test a process, and has the group `chaos` instead.
 static TURN: Mutex<()> = Mutex::new(());
 
 /// Cargo tells tests of no example. `deploy/test` builds it, beside the directory of this test.
@@ -179,7 +180,7 @@ fn all_invariants_hold_on_five_nodes_with_the_log_in_sqlite() {
 
 #[test]
 fn no_acknowledged_write_is_lost_in_a_managed_domain() {
-    // The servers, the variable that chooses another version of them, and its value.
+    // Each case has the servers, and optionally the variable and value that choose another version.
     let all = [
         ("postgresql", None),
         ("mariadb", None),
@@ -235,25 +236,14 @@ fn a_lost_write_ends_the_run_with_1() {
         assert!(run.process.running(), "{}", run.process.output());
         Some(run.process.output()).filter(|output| output.contains("== bridge"))
     });
-    // The harness is held, so that it cannot finish before its acknowledged rows are deleted.
+    // Pause the run, so that the acknowledged rows are deleted before the final check.
     run.process.signal(Signal::STOP);
     let host = output
         .lines()
         .find_map(|line| line.strip_prefix("node1 is at "))
         .expect("an address");
-    let mut delete = Command::new("mariadb");
-    delete.args([
-        "--no-defaults",
-        "-h",
-        host,
-        "-P6032",
-        "-uadmin",
-        "-padmin",
-        "-e",
-        "DELETE FROM mysql_query_rules",
-    ]);
     wait_for("the rows to be deleted", LIMIT, || {
-        delete.status().ok().filter(|status| status.success())
+        admin::run_blocking(host, "DELETE FROM mysql_query_rules")
     });
     run.process.signal(Signal::CONT);
     for report in run.finish(1) {

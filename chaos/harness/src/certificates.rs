@@ -16,7 +16,7 @@ use crate::process::run;
 /// An authority that certifies whatever a test asks for.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate.
+    /// The authority's own certificate.
     pub pem: String,
 }
 
@@ -35,7 +35,7 @@ pub struct Certified {
 pub enum Validity {
     /// From 2000 to 2100.
     Long,
-    /// It ended in 2001.
+    /// Expired in 2001.
     Expired,
 }
 
@@ -133,7 +133,7 @@ fn params(name: &str, validity: Validity) -> CertificateParams {
     params
 }
 
-/// Files in a temporary directory that other accounts may enter, for processes that read them.
+/// Files in a temporary directory that processes of other accounts may read.
 #[derive(Debug)]
 pub struct Files(TempDir);
 
@@ -147,7 +147,8 @@ impl Default for Files {
 }
 
 impl Files {
-    /// In the temporary directory of a chroot; [`Files::inside`] is what processes in there call it.
+    /// Creates the directory inside a chroot. [`Files::inside`] gives the paths that processes in
+    /// the chroot see.
     ///
     /// # Panics
     /// When there is no such chroot.
@@ -170,7 +171,7 @@ impl Files {
         format!("/tmp/{directory}/{name}")
     }
 
-    /// Makes a file its reader's own and private, as PostgreSQL demands of a key.
+    /// Makes `account` the owner and only reader of a file, as PostgreSQL demands of a key.
     ///
     /// # Panics
     /// When there is no such account.

@@ -10,10 +10,12 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::own_file;
+use crate::client::{Error, Rows};
 use crate::ports::{Ports, START_LIMIT};
-use crate::process::{Process, run, signal_pid, wait_for};
+use crate::process::{Process, run, signal_pid};
 use crate::reservation::{can_listen, reserve};
+use crate::wait::wait_for;
+use crate::{admin, own_file};
 
 /// Raft's timings for a test that is not about elections. With the defaults, a debug build on a busy
 /// machine misses heartbeats, and statements fail while a new leader is elected.
@@ -32,7 +34,8 @@ pub const SLOW_TIMINGS: [(&str, &str); 3] = [
     ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
 ];
 
-/// The binary under test: `QUORUMSQL_BIN`, which `deploy/test` sets; without it, the one beside this program.
+/// The binary under test: `QUORUMSQL_BIN`, which `deploy/test` sets, or else the binary beside this
+/// program.
 ///
 /// # Panics
 /// When there is none.
@@ -50,7 +53,8 @@ pub fn binary() -> PathBuf {
     path
 }
 
-/// `quorumsql` in the directory above this program, where cargo puts it for tests and examples.
+/// Finds `quorumsql` in the directory above this program, which is cargo's layout for tests and
+/// examples.
 fn beside() -> Option<PathBuf> {
     Some(std::env::current_exe().ok()?.with_file_name("../quorumsql")).filter(|path| path.exists())
 }
@@ -61,7 +65,7 @@ fn beside() -> Option<PathBuf> {
 /// When there is none.
 #[must_use]
 pub fn own_net() -> String {
-    // Nodes and Galera members of a killed run may outlive its reservation.
+    // Nodes and Galera members of a killed run may outlive that run's reservation.
     let is_empty = |[a, b]: [u8; 2]| {
         (1..=5).all(|host| {
             [6035, 4567]
@@ -82,7 +86,7 @@ pub(crate) fn cuts_table(net: &str) -> String {
     format!("quorumsql_{}", net.replace('.', "_"))
 }
 
-/// Removes that table if it exists.
+/// Removes the table [`cuts_table`], if there is one.
 pub(crate) fn remove_cuts(net: &str) {
     let _absent = Command::new("nft")
         .args(["delete", "table", "ip", &cuts_table(net)])
@@ -97,7 +101,8 @@ pub struct Demo {
     /// Address prefix; node `i` is at `NET.i`.
     pub net: String,
     restarted: Vec<(usize, Process)>,
-    /// Which of `web` and `mcp` each killed node had open. A restart waits for these ports too.
+    /// The optional ports (`web`, `mcp`) that each killed node had open. A restart waits for these
+    /// ports too.
     switched_on: HashMap<usize, Vec<&'static str>>,
     /// Unmounted when all processes have ended, and before the directory is removed.
     disks: Vec<SmallDisk>,
@@ -109,7 +114,7 @@ pub struct Demo {
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one, until it is dropped.
+    /// Mounts a tmpfs at `path` until the result is dropped.
     ///
     /// # Panics
     /// Without the right to mount.
@@ -136,29 +141,30 @@ impl Drop for SmallDisk {
 }
 
 impl Demo {
-    /// Starts a demo of `nodes` nodes with further arguments (`--mysql`, `--pgsql` …). Returns when it has printed
-    /// `ready` and all ports of all nodes are open.
+    /// Starts a demo of `nodes` nodes with further arguments (`--mysql`, `--pgsql` …). Returns when
+    /// the demo has printed `ready` and all ports of all nodes are open.
     ///
     /// # Panics
-    /// When it does not become ready.
+    /// When the demo does not become ready.
     #[must_use]
     pub fn start(nodes: usize, args: &[&str]) -> Self {
         Self::start_with(nodes, args, &[])
     }
 
-    /// As [`Self::start`], with environment variables such as `("QUORUMSQL_DRAIN__INITIAL_WAIT", "1s")` for every node.
+    /// Like [`Self::start`], with environment variables for every node, such as
+    /// `("QUORUMSQL_DRAIN__INITIAL_WAIT", "1s")`.
     ///
     /// # Panics
-    /// When it does not become ready.
+    /// When the demo does not become ready.
     #[must_use]
     pub fn start_with(nodes: usize, args: &[&str], environment: &[(&str, &str)]) -> Self {
         Self::start_binary(&binary(), nodes, args, environment)
     }
 
-    /// As [`Self::start_with`], of another build.
+    /// Like [`Self::start_with`], with another build of quorumsql.
     ///
     /// # Panics
-    /// When it does not become ready.
+    /// When the demo does not become ready.
     #[must_use]
     pub fn start_binary(
         binary: &Path,
@@ -218,7 +224,8 @@ impl Demo {
         format!("{}.{node}", self.net)
     }
 
-    /// The Unix group of node `i` once it was started again, by which [`crate::network::Network`] knows its packets.
+    /// The Unix group of a restarted node. [`crate::network::Network`] recognises the node's
+    /// packets by this group.
     pub(crate) fn group(&self, node: usize) -> u32 {
         self.host(node)
             .parse::<Ipv4Addr>()
@@ -262,14 +269,14 @@ impl Demo {
         }
         // A thread that is inside an fsync ends only when the disk has answered.
         wait_for("a killed node to be gone", Duration::from_secs(60), || {
-            gone(pid).then_some(())
+            gone(pid)
         });
     }
 
     /// Moves the data of node `i`, which does not run, to a disk of this size; root only.
     ///
     /// # Panics
-    /// When it cannot be mounted, or is too small.
+    /// When the disk cannot be mounted, or is too small.
     pub fn move_to_small_disk(&mut self, node: usize, mebibytes: u32) {
         let (data, aside) = (
             self.node_dir(node).join("data"),
@@ -285,17 +292,17 @@ impl Demo {
         ]);
     }
 
-    /// Starts node `i` again with `quorumsql run`, as the demo says it. Returns when all its ports are open.
+    /// Starts a node again with `quorumsql run`. Returns when all ports of the node are open.
     pub fn restart(&mut self, node: usize) {
         self.restart_with(node, &[]);
     }
 
-    /// As [`Self::restart`], with environment variables.
+    /// Like [`Self::restart`], with environment variables.
     pub fn restart_with(&mut self, node: usize, environment: &[(&str, &str)]) {
         self.restart_under(node, &[], environment);
     }
 
-    /// As [`Self::restart`], with the file `hosts` as the only source of host names; root only.
+    /// Like [`Self::restart`], with the file `hosts` as the only source of host names. Needs root.
     pub fn restart_with_hosts(&mut self, node: usize, hosts: &Path) {
         let script = r#"printf 'passwd: files\ngroup: files\nhosts: files\n' >"$0.nss" &&
             mount --bind "$0.nss" /etc/nsswitch.conf && mount --bind "$0" /etc/hosts && exec "$@""#;
@@ -307,14 +314,16 @@ impl Demo {
         );
     }
 
-    /// As [`Self::restart_with`]. `wrapper` is a command that runs the rest of its arguments in its own process.
+    /// Like [`Self::restart_with`], under `wrapper`: a command that ends with an `exec` of the
+    /// remaining arguments.
     pub fn restart_under(&mut self, node: usize, wrapper: &[&str], environment: &[(&str, &str)]) {
         let ports = self.ports(node, environment);
         let switched_on = self.switched_on.remove(&node).unwrap_or_default();
         ports.wait_open(self.launch(node, wrapper, environment), &switched_on);
     }
 
-    /// As [`Self::restart_under`], but returns at once: for a start that must fail, or that the test observes.
+    /// Like [`Self::restart_under`], but returns at once: for a start that must fail, or that the
+    /// test observes.
     pub fn launch(
         &mut self,
         node: usize,
@@ -323,7 +332,7 @@ impl Demo {
     ) -> &mut Process {
         let dir = self.node_dir(node);
         let config = dir.join("quorumsql.toml").display().to_string();
-        // A change of group clears the signal that ends the process with its parent, so it is set again.
+        // A change of group clears the parent-death signal, so `--pdeathsig` is given again.
         let own_group = [
             "setpriv",
             "--regid",
@@ -354,7 +363,8 @@ impl Demo {
         &mut self.restarted.last_mut().expect("it was just added").1
     }
 
-    /// Exit code of node `i`, which was started again, once it has ended; `None` = it runs longer than `limit`.
+    /// Waits for the end of a restarted node and returns the exit code, or `None` if the node still
+    /// runs after `limit`.
     pub fn exit_code(&mut self, node: usize, limit: Duration) -> Option<i32> {
         self.restarted
             .iter_mut()
@@ -364,7 +374,7 @@ impl Demo {
             .wait_exit(limit)
     }
 
-    /// What node `i` has logged and, since it was started again, printed.
+    /// The log of a node, followed by the output of all restarts of the node.
     #[must_use]
     pub fn logs(&self, node: usize) -> String {
         let read =
@@ -372,7 +382,8 @@ impl Demo {
         read("log") + &read("log.restarted")
     }
 
-    /// Makes the bootstrap file of a further node as node 1 has it, and returns its path; it must still join.
+    /// Writes the bootstrap file of a further node, modelled on node 1, and returns the path. The
+    /// node must still join.
     ///
     /// # Errors
     /// When the files cannot be read or written.
@@ -390,10 +401,11 @@ impl Demo {
         Ok(path)
     }
 
-    /// Lets a further node join as a `voter` or `learner` through another one, and starts it with these environment variables.
+    /// Joins a further node as a `voter` or `learner` through the node `through`, and starts the
+    /// new node with these environment variables.
     ///
     /// # Panics
-    /// When it is refused.
+    /// When the join is refused.
     pub fn add_member(
         &mut self,
         node: usize,
@@ -405,10 +417,10 @@ impl Demo {
         self.restart_with(node, environment);
     }
 
-    /// As [`Self::add_member`], without the start.
+    /// Like [`Self::add_member`], without the start.
     ///
     /// # Panics
-    /// When it is refused.
+    /// When the join is refused.
     pub fn join_member(&self, node: usize, role: &str, through: usize) {
         let [binary, config] = [binary(), self.configure(node).expect("a bootstrap file")]
             .map(|path| path.display().to_string());
@@ -437,7 +449,7 @@ impl Demo {
     /// Writes a backup of the cluster into the directory of node `i`, through that node.
     ///
     /// # Panics
-    /// When it is refused.
+    /// When the backup is refused.
     pub fn create_backup(&self, node: usize) {
         let [binary, backup] =
             [binary(), self.node_dir(node).join("backup")].map(|path| path.display().to_string());
@@ -453,10 +465,11 @@ impl Demo {
         ]);
     }
 
-    /// Makes node `i`, which has no data, a new cluster from [`Self::create_backup`], and starts it.
+    /// Restores the backup of [`Self::create_backup`] on a node without data, and starts the node
+    /// as a new cluster.
     ///
     /// # Panics
-    /// When it is refused.
+    /// When the restore is refused.
     pub fn restore_backup(&mut self, node: usize) {
         let dir = self.node_dir(node);
         let [binary, backup, config] = [binary(), dir.join("backup"), dir.join("quorumsql.toml")]
@@ -465,13 +478,37 @@ impl Demo {
         self.restart(node);
     }
 
-    /// Ends the demo as Ctrl-C does and returns its exit code; `None` = it did not end in time.
+    /// Runs a script on a node with [`admin::run_blocking`].
+    pub fn try_admin(&self, node: usize, script: &str) -> Result<Rows, Error> {
+        admin::run_blocking(&self.host(node), script)
+    }
+
+    /// Runs a script that must succeed, and returns the rows of its last statement.
+    ///
+    /// # Panics
+    /// When a statement fails.
+    #[track_caller]
+    pub fn admin(&self, node: usize, script: &str) -> Rows {
+        self.try_admin(node, script).expect(script)
+    }
+
+    /// The command `quorumsql ctl` with a node as its endpoint.
+    #[must_use]
+    pub fn ctl(&self, node: usize) -> Command {
+        let mut command = Command::new(binary());
+        command.args(["ctl", "--endpoint", &format!("{}:6034", self.host(node))]);
+        command
+    }
+
+    /// Ends the demo as Ctrl-C does. Returns the exit code, or `None` if the demo still runs after
+    /// 30 s.
     pub fn interrupt(&mut self) -> Option<i32> {
         self.process.signal(Signal::INT);
         self.process.wait_exit(Duration::from_secs(30))
     }
 
-    /// Body of an HTTP GET on node `i`'s port 6070 with its status code; `None` = no answer.
+    /// Sends an HTTP GET to a node's port 6070. Returns the status code and the body, or `None`
+    /// without an answer.
     #[must_use]
     pub fn http(&self, node: usize, path: &str) -> Option<(u16, String)> {
         // Tests poll this, and a start of curl costs more than the answer. HTTP/1.0 has no chunks.
@@ -487,7 +524,8 @@ impl Demo {
     }
 }
 
-/// Whether a process has ended (a zombie has) with all its threads: the last one to go closes its sockets.
+/// Whether all threads of a process have ended; a zombie counts as ended. The sockets close only
+/// with the last thread.
 #[must_use]
 pub fn gone(pid: u32) -> bool {
     let ended = own_file::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| {

@@ -1,6 +1,7 @@
 //! How deep random and repeated tests go. Every case runs at both depths.
 
-/// `short` by default; `long` if `QUORUMSQL_LONG` is set, as it is by `./deploy/test --long`.
+/// Returns `long` if `QUORUMSQL_LONG` is set, as under `./deploy/test --long`, and otherwise
+/// `short`.
 #[must_use]
 pub fn depth<T>(short: T, long: T) -> T {
     if std::env::var_os("QUORUMSQL_LONG").is_some() {

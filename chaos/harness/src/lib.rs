@@ -1,20 +1,25 @@
-//! The harness of tests, labs and benchmarks: starts real databases, HAProxy and built quorumsql binaries on loopback,
-//! kills and restarts them, and speaks to them through public protocols only.
+//! The kit that tests, labs and benchmarks share. The harness starts real databases, other proxies
+//! and built quorumsql binaries on loopback, and uses public protocols only. [`wait`] waits for
+//! conditions, [`admin`] runs admin SQL, and [`client`] speaks both traffic protocols.
 //!
-//! Everything that it starts is stopped by pid when its handle is dropped, and ends with the thread that started it even
-//! if that thread is killed. Every wait is for a condition, with a limit after which the test fails and says what it
-//! waited for. A server that is not installed is a failure of set-up, not a skip: `deploy/test --full` installs them all.
+//! Each process is stopped by pid when its handle is dropped, and also ends with the thread that
+//! started it, even if that thread is killed. A server that is not installed fails the test instead
+//! of skipping it; `deploy/test --full` installs all servers.
 #![forbid(unsafe_code)]
 
+pub mod admin;
 pub mod certificates;
+pub mod client;
 pub mod cluster;
 mod depth;
 pub mod network;
+pub mod nodes;
 pub mod own_file;
 pub mod ports;
 pub mod process;
 pub mod random;
 mod reservation;
 pub mod servers;
+pub mod wait;
 
 pub use depth::depth;

@@ -1,12 +1,13 @@
 //! Partitions on loopback. Packets are dropped, so a cut link is silent, as a real one is.
 //!
-//! All nodes dial from 127.0.0.1, so nftables tells them apart by the Unix group of their sockets. The rules stand in a table of their
-//! own and match nothing but the packets of one demo's nodes.
+//! All nodes dial from 127.0.0.1, so nftables identifies a node by the Unix group of its sockets.
+//! The rules have a separate table, and match only the packets of one demo's nodes.
 
 use std::time::Duration;
 
 use crate::cluster::{Demo, cuts_table, remove_cuts};
-use crate::process::{run, wait_for};
+use crate::process::run;
+use crate::wait::wait_for;
 
 /// The links from the nodes of a demo to each other and to servers.
 #[derive(Debug)]
@@ -17,7 +18,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Starts the `nodes` nodes of `demo` again, each in a group of its own, and returns when they are ready.
+    /// Restarts the `nodes` nodes of `demo`, each in a separate Unix group, and returns when all
+    /// are ready.
     ///
     /// # Panics
     /// When nftables is not installed.
@@ -49,7 +51,7 @@ impl Network {
         self.cut(node, "127.0.0.1", port);
     }
 
-    /// Cuts the links between these nodes and all other nodes. Clients still reach all of them.
+    /// Cuts the links between `nodes` and all other nodes. Clients still reach every node.
     pub fn isolate(&self, nodes: &[usize]) {
         for &inside in nodes {
             for outside in (1..=self.nodes.len()).filter(|node| !nodes.contains(node)) {

@@ -1,4 +1,4 @@
-//! The ports of a node, and waiting until it has opened them.
+//! The ports of a node, and the wait until the ports are open.
 
 use std::net::SocketAddrV4;
 use std::path::Path;
@@ -30,7 +30,8 @@ pub(crate) const START_LIMIT: Duration = Duration::from_secs(120);
 pub struct Ports(Vec<(&'static str, SocketAddrV4)>);
 
 impl Ports {
-    /// Reads a bootstrap file. `QUORUMSQL_LISTEN__*` in `environment` overrules it, as in the node.
+    /// Reads a bootstrap file. `QUORUMSQL_LISTEN__*` in `environment` overrides the file, as in the
+    /// node.
     ///
     /// # Panics
     /// When the file is missing or no TOML.
@@ -51,16 +52,17 @@ impl Ports {
         Self(ports)
     }
 
-    /// Waits until the node listens on the ports that every node has, and on those whose keys are
-    /// in `switched_on`.
+    /// Waits until the node listens on the ports that every node has, and on the optional ports in
+    /// `switched_on`.
     ///
     /// # Panics
-    /// When `process` ends first, or the ports stay closed; with the end of its output.
+    /// When `process` ends first, or the ports stay closed. The message has the end of the
+    /// process's output.
     pub fn wait_open(&self, process: &mut Process, switched_on: &[&str]) {
         let is_expected = |key| ALWAYS_OPEN.contains(key) || switched_on.contains(key);
         for (key, address) in self.0.iter().filter(|(key, _)| is_expected(key)) {
             let what = format!("listening on {address} ({key})");
-            process.wait_until(&what, START_LIMIT, || is_open(*address));
+            process.wait_state(&what, START_LIMIT, || is_open(*address));
         }
     }
 

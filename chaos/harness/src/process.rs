@@ -1,4 +1,4 @@
-//! Child processes that never outlive their owner, and waiting for conditions.
+//! Child processes that never outlive their owner.
 
 use std::fs::{File, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -14,56 +14,14 @@ use rustix::process::{Pid, kill_process};
 use crate::own_file;
 use crate::reservation::{can_listen, reserve};
 
-/// Below those that Linux gives to outgoing connections and to listeners on port 0, which begin at 32768.
+/// Linux gives ports from 32768 to outgoing connections and to listeners on port 0, so tests stay
+/// below.
 const PORTS: Range<u16> = 20_000..32_000;
-/// How long a process may take to end after SIGTERM before it is killed.
+/// The time between SIGTERM and SIGKILL.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
-/// The time limit of a wait for a condition, and the pauses between its checks.
-#[derive(Debug)]
-pub struct Deadline {
-    start: Instant,
-    limit: Duration,
-}
-
-impl Deadline {
-    /// Begins now.
-    #[must_use]
-    pub fn after(limit: Duration) -> Self {
-        let start = Instant::now();
-        Self { start, limit }
-    }
-
-    /// The pause before the next check. It grows with the wait, because a check costs the nodes
-    /// processor time that they need to reach the condition.
-    ///
-    /// # Panics
-    /// When the limit has passed, naming what was waited for: in a test that is the failure.
-    #[must_use]
-    #[track_caller]
-    pub fn next_pause(&self, what: &str) -> Duration {
-        let (waited, seconds) = (self.start.elapsed(), self.limit.as_secs());
-        assert!(waited < self.limit, "waited {seconds} s for {what}");
-        (waited / 8).clamp(Duration::from_millis(20), Duration::from_millis(250))
-    }
-}
-
-/// Polls `test` until it answers, at most for `limit`.
-///
-/// # Panics
-/// When the limit has passed, naming what was waited for: in a test that is the failure.
-#[track_caller]
-pub fn wait_for<T>(what: &str, limit: Duration, mut test: impl FnMut() -> Option<T>) -> T {
-    let deadline = Deadline::after(limit);
-    loop {
-        if let Some(answer) = test() {
-            return answer;
-        }
-        thread::sleep(deadline.next_pause(what));
-    }
-}
-
-/// A TCP port of this process: no other test gets it, neither before its server listens nor while that is down.
+/// Reserves a TCP port for this process. No other test gets the port, even while no server listens
+/// there.
 ///
 /// # Panics
 /// When the machine has no free port.
@@ -89,15 +47,16 @@ pub struct Process {
     child: Child,
     log: PathBuf,
     name: String,
-    /// Ends it when it is dropped.
+    /// The signal that ends the process on drop.
     last_signal: Signal,
 }
 
 impl Process {
-    /// Starts `argv` so that it gets SIGTERM when the calling thread ends; `user` = run as that account.
+    /// Starts `argv`, as the account `user` if given. The process gets SIGTERM when the calling
+    /// thread ends.
     ///
     /// # Panics
-    /// When the program cannot be started: it is not installed.
+    /// When the program is not installed.
     #[must_use]
     pub fn start(name: &str, user: Option<&str>, argv: &[String], log: &Path) -> Self {
         let mut command = Command::new("setpriv");
@@ -129,7 +88,8 @@ impl Process {
         }
     }
 
-    /// Has it ended by `signal` when it is dropped, instead of SIGTERM: a server whose data is thrown away need not save it.
+    /// Sends `signal` instead of SIGTERM on drop. A server whose data is thrown away needs no
+    /// orderly shutdown.
     #[must_use]
     pub(crate) fn ended_by(mut self, signal: Signal) -> Self {
         self.last_signal = signal;
@@ -142,13 +102,13 @@ impl Process {
         self.child.id()
     }
 
-    /// What it has printed so far.
+    /// The output so far, of stdout and stderr.
     #[must_use]
     pub fn output(&self) -> String {
         own_file::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Whether it still runs.
+    /// Whether the process still runs.
     pub fn running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
@@ -156,13 +116,13 @@ impl Process {
     /// Waits until `ready` holds.
     ///
     /// # Panics
-    /// When the process ends before, or `limit` passes; with the end of its log.
+    /// When the process ends first, or `limit` passes. The message has the end of the log.
     pub fn wait_ready(&mut self, limit: Duration, ready: impl FnMut() -> bool) {
-        self.wait_until("ready", limit, ready);
+        self.wait_state("ready", limit, ready);
     }
 
-    /// As [`Self::wait_ready`]; a failure names the `state` that was waited for.
-    pub(crate) fn wait_until(
+    /// Like [`Self::wait_ready`]. A failure names the awaited `state`.
+    pub(crate) fn wait_state(
         &mut self,
         state: &str,
         limit: Duration,
@@ -195,7 +155,7 @@ impl Process {
     /// SIGTERM, and waits for the end.
     ///
     /// # Panics
-    /// When it does not end.
+    /// When the process does not end.
     pub fn stop(&mut self) {
         self.signal(Signal::TERM);
         assert!(
@@ -211,7 +171,8 @@ impl Process {
         let _status = self.child.wait();
     }
 
-    /// Waits for the end; `None` when it still runs after `limit`.
+    /// Waits for the end and returns the exit code, or `None` if the process still runs after
+    /// `limit`.
     pub fn wait_exit(&mut self, limit: Duration) -> Option<i32> {
         let end = Instant::now() + limit;
         loop {
@@ -246,24 +207,31 @@ pub fn signal_pid(pid: u32, signal: Signal) {
     }
 }
 
-/// Runs a command to its end and returns what it printed on stdout.
+/// The Python that has the client libraries: `QUORUMSQL_PYTHON`, which `deploy/test` sets.
+#[must_use]
+pub fn python_program() -> String {
+    std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into())
+}
+
+/// Runs a command to completion and returns the stdout.
 ///
 /// # Panics
-/// When it cannot be started or fails, with what it printed on stderr.
+/// When the command cannot be started or fails. The message has the stderr.
 #[must_use]
 pub fn run(argv: &[&str]) -> String {
     try_run(argv).unwrap_or_else(|error| panic!("{argv:?} failed: {error}"))
 }
 
-/// As [`run`], for a command that may fail: the error is what it printed on stderr.
+/// Like [`run`], for a command that may fail. The error is the stderr.
 pub(crate) fn try_run(argv: &[&str]) -> Result<String, String> {
     try_output(Command::new(argv[0]).args(&argv[1..]))
 }
 
-/// Runs a command to its end, without input. Returns its stdout, or its stderr if it fails.
+/// Runs a command to completion, without input. Returns the stdout, or the stderr if the command
+/// fails.
 ///
 /// # Panics
-/// When it cannot be started.
+/// When the command cannot be started.
 pub fn try_output(command: &mut Command) -> Result<String, String> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.unwrap_or_else(|error| {
@@ -278,7 +246,7 @@ pub fn try_output(command: &mut Command) -> Result<String, String> {
     }
 }
 
-/// As [`try_output`], without white space around the text.
+/// Like [`try_output`], without white space around the text.
 pub fn try_output_trimmed(command: &mut Command) -> Result<String, String> {
     let trim = |text: String| text.trim().to_owned();
     try_output(command).map(trim).map_err(trim)

@@ -19,7 +19,7 @@ impl SeededRandom {
         self.below(times) == 0
     }
 
-    /// One of `items`.
+    /// Chooses a random item.
     pub fn of<T: Copy>(&mut self, items: &[T]) -> T {
         items[self.below(items.len())]
     }

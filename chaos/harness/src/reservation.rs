@@ -1,6 +1,7 @@
 //! Reserves ports and loopback nets among all threads and processes of the machine.
 //!
-//! A reservation is a bound abstract Unix socket: the kernel gives each name to one owner, and frees it however the process ends.
+//! A reservation is a bound abstract Unix socket: the kernel gives each name to one owner, and
+//! frees the name however the owner ends.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
@@ -18,7 +19,8 @@ pub(crate) fn reserve(
     numbers: Range<u16>,
     usable: impl Fn(u16) -> bool,
 ) -> Option<u16> {
-    // A random start keeps clear of what the last run has left, such as clients that still dial its ports.
+    // A random start avoids the leftovers of the last run, such as clients that still dial that
+    // run's ports.
     let start = RandomState::new().hash_one(kind) as usize % numbers.len();
     numbers
         .clone()
@@ -38,7 +40,8 @@ pub(crate) fn reserve(
         })
 }
 
-/// Whether a server could listen there. It only binds: a child that another thread is starting would keep a listener open.
+/// Whether a server could listen at this address. The check binds without listening, because a
+/// child that another thread is starting would inherit a listener.
 pub(crate) fn can_listen(host: Ipv4Addr, port: u16) -> bool {
     socket_with(
         AddressFamily::INET,

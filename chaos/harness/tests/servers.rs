@@ -1,4 +1,5 @@
-//! The harness itself: every server that the tests rely on starts, answers, and is gone when its handle is dropped.
+//! Tests of the harness: every kind of server starts, answers, and is gone when the handle is
+//! dropped.
 
 use quorumsql_harness::process::connects;
 use quorumsql_harness::servers::{HaProxy, MariaDb, Mysql9, Postgres};

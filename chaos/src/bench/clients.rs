@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, Row, SslOpts};
+use quorumsql_harness::client::pgsql_login;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -35,7 +36,7 @@ impl Client {
         Self::connect_as(protocol, host, port, "demo").await
     }
 
-    /// Logs in to the database demo, with the user's name as its password.
+    /// Logs in to the database `demo`. The password is the user's name.
     pub(crate) async fn connect_as(
         protocol: Protocol,
         host: &str,
@@ -49,15 +50,12 @@ impl Client {
             Protocol::Pgsql => {
                 let settings =
                     format!("host={host} port={port} user={user} password={user} dbname=demo");
-                let (client, connection) =
-                    tokio_postgres::connect(&settings, tokio_postgres::NoTls).await?;
-                tokio::spawn(connection);
-                Ok(Self::Pgsql(client))
+                Ok(Self::Pgsql(pgsql_login(&settings).await?))
             }
         }
     }
 
-    /// Runs one query and returns how many bytes its values have.
+    /// Runs one query and returns the size of the values in bytes.
     pub(crate) async fn read(&mut self, sql: &str) -> anyhow::Result<u64> {
         match self {
             Self::Mysql(conn) => {
@@ -92,18 +90,11 @@ fn mysql(host: &str, port: u16, user: &str, database: Option<&str>) -> OptsBuild
         .user(Some(user))
         .pass(Some(user))
         .db_name(database);
-    // Both given: else the driver asks for them at each login.
+    // The driver would query these two settings at each login.
     options
         .prefer_socket(false)
         .max_allowed_packet(Some(16 << 20))
         .wait_timeout(Some(28_800))
-}
-
-/// An admin connection to the node at `host`.
-pub(crate) async fn admin(host: &str) -> anyhow::Result<Conn> {
-    Conn::new(mysql(host, 6032, "admin", None))
-        .await
-        .with_context(|| format!("no login on the admin port of {host}"))
 }
 
 /// A client on the MySQL port of the node at `host`.

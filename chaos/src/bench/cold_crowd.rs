@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 
 use super::compare;
 use super::generator::PATIENCE;
@@ -54,7 +54,7 @@ pub(crate) fn run(field: &Field, limits: Limits) -> anyhow::Result<()> {
         let reconfigure = |sql| way.role.is_node().then(|| configure(&way.host, sql));
         reconfigure(EMPTY_POOL);
         wait_for("the backends to end", PATIENCE, || {
-            (children(server).len() <= most_processes).then_some(())
+            children(server).len() <= most_processes
         });
         reconfigure(REOPEN_POOL);
     }

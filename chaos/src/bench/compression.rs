@@ -4,11 +4,13 @@ use std::time::Instant;
 
 use anyhow::ensure;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Compression, Conn, OptsBuilder};
+use mysql_async::{Compression, Conn};
+use quorumsql_harness::admin;
+use quorumsql_harness::client::mysql_login;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::MariaDb;
 
-use super::clients::{admin, execute};
+use super::clients::execute;
 use super::compare;
 use super::generator::Done;
 use super::pass::Pass;
@@ -31,7 +33,7 @@ pub(crate) async fn run(limits: Limits) -> anyhow::Result<()> {
         "UPDATE mysql_servers SET compression = 1".into(),
         "LOAD MYSQL SERVERS TO RUNTIME".into(),
     ];
-    execute(&mut admin(&demos[1].host(1)).await?, &compress).await?;
+    execute(&mut admin::connect(&demos[1].host(1)).await?, &compress).await?;
     let ways = [
         (DIRECT, Role::Baseline(None)),
         (NODE, Role::Subject(None)),
@@ -52,12 +54,7 @@ pub(crate) async fn run(limits: Limits) -> anyhow::Result<()> {
 }
 
 async fn connect(host: &str, port: u16) -> mysql_async::Result<Conn> {
-    let options = OptsBuilder::default()
-        .ip_or_hostname(host)
-        .tcp_port(port)
-        .prefer_socket(false)
-        .user(Some("demo"))
-        .pass(Some("demo"))
+    let options = mysql_login((host, port), ("demo", "demo"))
         .db_name(Some("demo"))
         .compression(Compression::default());
     Conn::new(options).await

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::admin;
 use quorumsql_harness::cluster::Demo;
 use tokio::task::JoinSet;
 
 use super::Extent;
-use super::clients::{admin, execute, traffic};
+use super::clients::{execute, traffic};
 use super::leader_loss::leader_loss;
 use super::report::{Table, figure, fine, median, percentile};
 use super::usage::core_shares;
@@ -28,7 +29,7 @@ pub(crate) fn millis(begin: Instant) -> f64 {
     begin.elapsed().as_secs_f64() * 1000.0
 }
 
-/// What has been measured so far, one row for each figure and size of cluster.
+/// The measurements so far, with one row for each figure and size of cluster.
 struct Tables {
     times: Table,
     gaps: Table,
@@ -147,12 +148,12 @@ async fn measure(tables: &mut Tables, nodes: usize, extent: Extent) -> anyhow::R
     Ok(())
 }
 
-/// Slot of the leader as a node sees it.
+/// The slot of the leader, according to the first node that knows one.
 pub(crate) async fn leader(demo: &Demo, nodes: usize) -> anyhow::Result<usize> {
     let end = Instant::now() + HANG;
     loop {
         for node in 1..=nodes {
-            let Ok(mut conn) = admin(&demo.host(node)).await else {
+            let Ok(mut conn) = admin::connect(&demo.host(node)).await else {
                 continue;
             };
             let slot: Option<String> = conn
@@ -176,7 +177,7 @@ async fn idle_cpu(demo: &Demo, nodes: usize, seconds: u64) -> anyhow::Result<Str
 
 /// The demo probes its six servers almost three times as often as a node does by default.
 async fn probe_at_default_intervals(demo: &Demo) -> anyhow::Result<()> {
-    let mut conn = admin(&demo.host(1)).await?;
+    let mut conn = admin::connect(&demo.host(1)).await?;
     for protocol in ["mysql", "pgsql"] {
         let intervals = [("ping", 8000), ("read_only", 1000), ("connect", 120_000)];
         execute(
@@ -223,11 +224,11 @@ async fn loads_under_traffic(demo: &Demo, nodes: usize) -> anyhow::Result<Vec<f6
 async fn loads(demo: &Demo, nodes: usize) -> anyhow::Result<(Vec<f64>, Vec<f64>)> {
     let (mut admins, mut clients) = (Vec::new(), Vec::new());
     for node in 1..=nodes {
-        admins.push(admin(&demo.host(node)).await?);
+        admins.push(admin::connect(&demo.host(node)).await?);
         clients.push(traffic(&demo.host(node)).await?);
     }
-    // The demo's own rules send what is FOR UPDATE to the writer. Its session's next reads would
-    // follow it there, so it is none of those that are timed.
+    // The demo's rules send FOR UPDATE to the writer. Later reads of the same session would go
+    // there too, so this query has a session that is not timed.
     let writer: Option<String> = traffic(&demo.host(1))
         .await?
         .query_first("SELECT @@server_id FOR UPDATE")
@@ -284,7 +285,7 @@ async fn follow(
 
 /// Reads that are confirmed by the leader, one after the other: milliseconds each.
 async fn reads(host: &str, duration: Duration) -> anyhow::Result<Vec<f64>> {
-    let mut conn = admin(host).await?;
+    let mut conn = admin::connect(host).await?;
     execute(
         &mut conn,
         &["SET CONNECTION read_level = 'linearizable'".into()],
@@ -301,7 +302,7 @@ async fn reads(host: &str, duration: Duration) -> anyhow::Result<Vec<f64>> {
     Ok(times)
 }
 
-/// One row, by writer `name`.
+/// The INSERT of one row by the writer `name`.
 pub(crate) fn insert(name: &str) -> String {
     format!("INSERT INTO mysql_query_rules (active, digest, comment) VALUES (0, '0xbe', '{name}')")
 }
@@ -317,7 +318,7 @@ pub(super) async fn writers(
     for (number, node) in (0..count).zip(nodes.iter().cycle()) {
         conns.push((
             insert(&format!("writer {number}")),
-            admin(&demo.host(*node)).await?,
+            admin::connect(&demo.host(*node)).await?,
         ));
     }
     let (begin, mut tasks) = (Instant::now(), JoinSet::new());
@@ -336,7 +337,7 @@ pub(super) async fn writers(
     while let Some(times) = tasks.join_next().await {
         all.extend(times??);
     }
-    let mut conn = admin(&demo.host(nodes[0])).await?;
+    let mut conn = admin::connect(&demo.host(nodes[0])).await?;
     execute(
         &mut conn,
         &["DELETE FROM mysql_query_rules WHERE digest = '0xbe'".into()],

@@ -1,5 +1,5 @@
-//! What open web consoles cost: point selects through a node, in turns with and without ten
-//! consoles that ask that node for what their pages show.
+//! The cost of open web consoles: point selects through a node, in turns with and without ten
+//! consoles that poll that node.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -17,11 +17,11 @@ use super::rig::{Duty, Field, Protocol, Rig, Role, Way};
 use super::rounds::{Limits, Rounds};
 
 const CLIENTS: usize = 16;
-/// As in `node/web/assets/main.js`.
+/// The refresh interval of `node/web/assets/main.js`.
 const REFRESH: Duration = Duration::from_secs(2);
 /// A run covers at least one renewal of the lists that a node keeps longest.
 const MIN_SECONDS: f64 = 6.0;
-/// What each console asks for besides `overview`.
+/// The paths that each console polls besides `overview`.
 const PAGES: [&[&str]; 10] = [
     &["stats/servers", "stats/breakers"],
     &["stats/servers", "stats/breakers"],
@@ -77,7 +77,7 @@ fn pass_with_consoles(load: &Load, node: &Way, is_first: bool) -> anyhow::Result
     thread::scope(|scope| {
         let open = |(views, place): (&'static [&'static str], u32)| {
             scope.spawn(move || {
-                // People do not open their consoles at the same moment.
+                // Real users open consoles at different moments.
                 thread::sleep(REFRESH / 10 * place);
                 watch(&node.host, views, is_over)
             })
@@ -107,7 +107,7 @@ fn watch(host: &str, views: &[&str], is_over: &AtomicBool) -> anyhow::Result<()>
     Ok(())
 }
 
-/// One request as `admin`, on a connection that stays open, as a browser's does.
+/// Sends a request as `admin` on a connection that stays open, as a browser does.
 fn get(connection: &mut BufReader<TcpStream>, path: &str) -> anyhow::Result<()> {
     let request = format!(
         "GET /api/v1/{path} HTTP/1.1\r\nHost: localhost\r\nAccept-Encoding: gzip\r\n\

@@ -21,11 +21,12 @@ use rustix::time::{
     timerfd_settime,
 };
 
-/// Keys of epoll. Listeners count up from 0, and connections follow them.
+/// The timer's key in epoll. The keys of listeners count up from 0, followed by the keys of
+/// connections.
 const TIMER: u64 = u64::MAX;
 const STOP: u64 = u64::MAX - 1;
 
-/// A listener, and the address to which its connections lead.
+/// A listener, and the address to which accepted connections are forwarded.
 pub(crate) type Route = (TcpListener, SocketAddr);
 
 /// A running relay; stopped on drop.
@@ -73,7 +74,7 @@ impl DelayRelay {
     }
 }
 
-/// Bytes on their way. No bytes stand for the end of the stream.
+/// Delayed bytes. An empty message stands for the end of the stream.
 struct Message {
     due: Instant,
     to: Rc<TcpStream>,

@@ -25,7 +25,7 @@ pub(crate) fn now() -> Duration {
     UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
-/// What the clients did in a period.
+/// The results of the clients in a period.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct Done {
     pub(crate) queries: f64,
@@ -45,12 +45,12 @@ impl Done {
     }
 }
 
-/// How a generator is told to finish its queries and write the rest of its log.
+/// The way to make a generator finish the running queries and flush the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stop {
     /// The file that `logged.lua` looks for.
     File,
-    /// The signal by which pgbench tells itself that its time is up.
+    /// The signal that pgbench uses internally for the end of the run.
     Alarm,
 }
 
@@ -90,7 +90,7 @@ impl Generator {
         Ok(())
     }
 
-    /// Ends the run and reads its log.
+    /// Ends the run and reads the log.
     pub(crate) fn stop(mut self) -> anyhow::Result<Log> {
         match self.stop {
             Stop::File => fs::write(self.directory.path().join("stop"), "")?,
@@ -150,7 +150,7 @@ fn log_files(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 #[derive(Debug)]
 pub(crate) struct Log(Vec<Logged>);
 
-/// One query, from when it was sent to its answer.
+/// The times at which a query was sent and answered.
 #[derive(Debug)]
 struct Logged {
     start: Duration,

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::admin;
 use quorumsql_harness::cluster::{Demo, gone};
 use quorumsql_harness::process::Signal;
 
-use super::clients::admin;
 use super::consensus::{insert, leader, millis};
 
-/// Nothing takes longer unless it hangs.
+/// A time limit that only a hang exceeds.
 const HANG: Duration = Duration::from_secs(60);
 
 /// Milliseconds for each way of ending, `ends` times each.
@@ -33,7 +33,7 @@ pub(crate) async fn leader_loss(
 /// From kill -9 of the leader to the acknowledgement of a write that was begun after it.
 async fn kill(demo: &mut Demo, nodes: usize) -> anyhow::Result<f64> {
     let (led, survivor) = leader_and_other(demo, nodes).await?;
-    let mut conn = admin(&demo.host(survivor)).await?;
+    let mut conn = admin::connect(&demo.host(survivor)).await?;
     let begin = Instant::now();
     demo.signal(led, Signal::KILL);
     let mut refusal = String::new();
@@ -57,11 +57,11 @@ async fn kill(demo: &mut Demo, nodes: usize) -> anyhow::Result<f64> {
 /// The slowest of the writes through another node between SIGTERM of the leader and its end.
 async fn stop(demo: &mut Demo, nodes: usize) -> anyhow::Result<f64> {
     let (led, survivor) = leader_and_other(demo, nodes).await?;
-    let mut conn = admin(&demo.host(survivor)).await?;
+    let mut conn = admin::connect(&demo.host(survivor)).await?;
     let (pid, begin, mut slowest) = (demo.pid(led), Instant::now(), 0.0_f64);
     demo.signal(led, Signal::TERM);
     let mut ended = false;
-    // One more write once it is gone.
+    // The loop makes one more write after the process is gone.
     while !ended {
         ended = gone(pid);
         let sent = Instant::now();
@@ -86,7 +86,7 @@ async fn leader_and_other(demo: &Demo, nodes: usize) -> anyhow::Result<(usize, u
     Ok((led, other))
 }
 
-/// Starts a node again and waits until it is ready.
+/// Starts a node again and waits until the node is ready.
 async fn come_back(demo: &mut Demo, node: usize) -> anyhow::Result<()> {
     demo.restart(node);
     let end = Instant::now() + HANG;

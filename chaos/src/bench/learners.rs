@@ -1,9 +1,9 @@
-//! What learners cost the leader of three voters.
+//! The cost of learners for the leader of three voters.
 
 use std::time::Duration;
 
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 
 use super::consensus::{leader, writers};
 use super::report::{Table, fine, median};

@@ -42,11 +42,11 @@ end
 /// The number that the point selects of [`Query::Mix`] have in a log.
 pub(crate) const READ_SCRIPT: u8 = 0;
 
-/// What the clients do over and over.
+/// The operation that the clients repeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Query {
     PointSelect,
-    /// Point selects of so few rows that a cache soon has them all.
+    /// Point selects of so few rows that a cache soon has every row.
     FewRows,
     /// Nine point selects to one update of a row, at random and outside transactions.
     Mix,
@@ -62,7 +62,7 @@ pub(crate) enum Query {
     Login,
 }
 
-/// One run of the load generator.
+/// The parameters of one run of the load generator.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     pub(crate) protocol: Protocol,
@@ -91,7 +91,7 @@ impl Load {
         }
     }
 
-    /// Runs the load for its `seconds`.
+    /// Runs the load for `self.seconds`.
     pub(crate) fn run(&self, way: &Way) -> anyhow::Result<Done> {
         let generator = self.start(way).context(way.name)?;
         let start = now();
@@ -100,14 +100,14 @@ impl Load {
         generator.stop().context(way.name)?.ended_in(period)
     }
 
-    /// Starts the clients, and returns when they have logged in and send queries.
+    /// Starts the clients, and returns when all have logged in and send queries.
     pub(crate) fn start(&self, way: &Way) -> anyhow::Result<Generator> {
         let directory = TempDir::with_prefix("quorumsql-load-")?;
         let (mut command, stop) = match self.protocol {
             Protocol::Mysql => (self.sysbench(way, directory.path())?, Stop::File),
             Protocol::Pgsql => (self.pgbench(way, directory.path())?, Stop::Alarm),
         };
-        // The generator ends by itself only if the benchmark is killed.
+        // The generator reaches this limit only if the benchmark is killed.
         let longest = (2 * PATIENCE).as_secs() + self.seconds as u64;
         command.arg(format!("--time={longest}"));
         let mut generator = Generator::spawn(&mut command, stop, directory)?;

@@ -1,8 +1,10 @@
-//! What idle clients cost in memory, what big results cost, and what rules that do not match cost.
+//! The memory of idle clients, and the costs of large results and of rules that do not match.
 
 use std::time::{Duration, Instant};
 
-use super::clients::{Client, admin, execute, idle};
+use quorumsql_harness::admin;
+
+use super::clients::{Client, execute, idle};
 use super::compare;
 use super::generator::Done;
 use super::load::{Load, Query};
@@ -91,7 +93,7 @@ async fn stream(protocol: Protocol, way: &Way, sql: &str, seconds: f64) -> anyho
 
 /// Point selects with and without [`RULES`] rules before the one that matches.
 async fn rules(node: &Way, limits: Limits) -> anyhow::Result<()> {
-    let mut conn = admin(&node.host).await?;
+    let mut conn = admin::connect(&node.host).await?;
     let rule = |id: usize, pattern: &str, hostgroup: usize| {
         format!(
             "INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES ({id}, 1, '{pattern}', {hostgroup}, 1)"

@@ -48,7 +48,7 @@ use self::traffic::{Selection, Series};
 
 const BOTH: &[Protocol] = &[Protocol::Mysql, Protocol::Pgsql];
 
-/// What is measured.
+/// A part of the benchmark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Part {
     /// Nine point selects to one update behind `ctl setup --split`, at each read consistency, beside PgBouncer or HAProxy on the primary.
@@ -214,8 +214,8 @@ impl BenchArgs {
     }
 }
 
-/// Runs the parts one after the other; each prints its tables when it is done. One that fails says why, and the others
-/// still run.
+/// Runs the parts in turn; each prints tables at the end. A part that fails prints the cause, and
+/// the other parts still run.
 ///
 /// # Errors
 /// When a part has failed.
@@ -366,7 +366,7 @@ fn generator(protocol: Protocol) -> bool {
     }
 }
 
-/// As many open files as the system allows: thousands of clients are in this process.
+/// Raises the limit of open files to the maximum, since this process has thousands of clients.
 fn raise_files() -> anyhow::Result<()> {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -394,7 +394,7 @@ fn load() -> String {
     text.split(' ').next().unwrap_or_default().to_owned()
 }
 
-/// What the figures depend on.
+/// Describes the machine on which the figures depend.
 fn machine() -> String {
     let read = |path: &str| own_file::read_to_string(path).unwrap_or_default();
     let cores = std::thread::available_parallelism().map_or(0, usize::from);

@@ -1,16 +1,18 @@
-//! What it costs to monitor 1,000 servers with the default intervals.
+//! The cost of monitoring 1,000 servers with the default intervals.
 //!
-//! The servers are 1,000 host names of one real MariaDB primary and its replica: each has its own probes, connection, record and role.
-//! They form 200 domains of one writer and four readers.
+//! The servers are 1,000 host names of one real MariaDB primary and one replica. Each name has
+//! separate probes, a connection, a record and a role. The names form 200 domains of one writer and
+//! four readers.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::admin;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::MariaDb;
 
-use super::clients::{admin, execute};
+use super::clients::execute;
 use super::report::{Table, figure};
 use super::usage::{Cpu, rss};
 
@@ -18,13 +20,13 @@ const SERVERS: usize = 1000;
 const DOMAIN_SIZE: usize = 5;
 /// Every server gets a new connection twice in this time.
 const RUN: Duration = Duration::from_secs(20);
-/// Nothing takes longer unless it hangs.
+/// A time limit that only a hang exceeds.
 const HANG: Duration = Duration::from_secs(120);
 
 pub(crate) async fn run() -> anyhow::Result<()> {
     let [writer, reader] = MariaDb::replicated();
     let demo = Demo::start(1, &[]);
-    let mut conn = admin(&demo.host(1)).await?;
+    let mut conn = admin::connect(&demo.host(1)).await?;
     execute(&mut conn, &configuration(writer.port, reader.port)).await?;
     let end = Instant::now() + HANG;
     let placed = "SELECT COUNT(*) FROM failover_roles WHERE protocol = 'mysql' AND role IN ('writer', 'reader')";
@@ -98,7 +100,8 @@ fn configuration(writer: u16, reader: u16) -> Vec<String> {
         ("read_only_interval", 1000),
         ("connect_interval", 120_000),
     ];
-    // Timeouts cost nothing. They are long because two processes answer for all servers, and must not look dead when they are busy.
+    // Long timeouts cost nothing. Two processes answer for all servers, and must not look dead
+    // while busy.
     let timeouts =
         ["ping_timeout", "read_only_timeout", "connect_timeout"].map(|name| (name, 30_000));
     let statements = [

@@ -1,4 +1,4 @@
-//! One timed run over one way, and what a query cost in it.
+//! A timed run over one way to the server, and the cost of a query in that run.
 
 use std::thread;
 use std::time::Duration;

@@ -51,7 +51,7 @@ impl fmt::Display for Table {
     }
 }
 
-/// A number with one digit after the point; empty when it is unknown.
+/// Formats a number with one decimal, or as empty if the number is unknown.
 pub(crate) fn figure(value: f64) -> String {
     if value.is_finite() {
         format!("{value:.1}")
@@ -69,7 +69,7 @@ pub(crate) fn fine(value: f64) -> String {
     }
 }
 
-/// The least and the greatest value; empty when they are unknown.
+/// Formats the least and the greatest value, or as empty if the values are unknown.
 pub(crate) fn spread(values: &[f64], show: fn(f64) -> String) -> String {
     match [0.0, 1.0].map(|share| percentile(values.iter().copied(), share)) {
         [least, most] if least.is_finite() && most.is_finite() => {

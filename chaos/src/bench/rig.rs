@@ -1,4 +1,4 @@
-//! One server, and the ways that lead to it: directly, through other proxies, through a node on each
+//! A server, and the ways to that server: directly, through other proxies, through a node on each
 //! I/O driver, and through nodes of another build or with other settings.
 
 use std::any::Any;
@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use quorumsql_harness::certificates::{Authority, Certified, Files, Validity};
 use quorumsql_harness::cluster::{Demo, binary};
-use quorumsql_harness::own_file;
 use quorumsql_harness::process::run;
 use quorumsql_harness::servers::{
     HaProxy, MariaDb, MysqlRouter, Odyssey, PeerOptions, PgBouncer, Postgres,
 };
+use quorumsql_harness::{admin, own_file};
 
 use super::load;
 
@@ -23,7 +23,7 @@ pub(crate) const CLIENT_OPENSSL_CONF: &str = "client.cnf";
 const X25519_FIRST: &str = "openssl_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = tls\n[tls]\nGroups = X25519:P-256\n";
 const DRIVER_VARIABLE: &str = "QUORUMSQL_NODE__IO";
 
-/// What is spoken.
+/// The wire protocol of a load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Protocol {
     Mysql,
@@ -38,7 +38,7 @@ impl Protocol {
         }
     }
 
-    /// With which its tables and variables begin.
+    /// The prefix of the protocol's tables and variables.
     pub(crate) fn prefix(self) -> &'static str {
         match self {
             Self::Mysql => "mysql",
@@ -63,15 +63,15 @@ impl Driver {
     }
 }
 
-/// A way's part in a comparison. A node has no driver here if it chooses its own.
+/// A way's part in a comparison. The driver is `None` for a node that chooses the default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role {
     Direct,
     /// Another proxy.
     Peer,
-    /// The way whose figures are divided by those of the others.
+    /// The way whose figures are divided by the figures of the other ways.
     Subject(Option<Driver>),
-    /// What a subject is measured against to the last round, such as another build.
+    /// A way that stays in the comparison to the last round, such as another build.
     Baseline(Option<Driver>),
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Way {
     pub(crate) port: u16,
     /// The process in between; `None` = directly.
     pub(crate) pid: Option<u32>,
-    /// The database server, if its processor time is measured.
+    /// The database server, if the benchmark measures the server's processor time.
     pub(crate) server_pid: Option<u32>,
     /// Whether prepared statements get through.
     pub(crate) prepared: bool,
@@ -124,7 +124,7 @@ impl Way {
     }
 }
 
-/// Names of the ways, as the tables show them.
+/// The names of the ways in the tables.
 pub(crate) const DIRECT: &str = "direct";
 pub(crate) const HAPROXY: &str = "HAProxy";
 pub(crate) const PGBOUNCER: &str = "PgBouncer";
@@ -146,7 +146,7 @@ pub(crate) struct Field {
     /// Ways that are left out: direct, HAProxy, PgBouncer, Odyssey, Router, and nodes on io_uring or epoll.
     #[arg(long, value_delimiter = ',', value_name = "WAYS")]
     without: Vec<String>,
-    /// The node chooses its driver, instead of running on each.
+    /// The node runs on the default driver, instead of on each driver.
     #[arg(skip)]
     has_default_driver: bool,
 }
@@ -157,7 +157,7 @@ fn assignment(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl Field {
-    /// One node on its default driver, for parts that compare the node with itself.
+    /// Chooses a single node on the default driver, for parts that compare settings of the node.
     pub(crate) fn without_peers() -> Self {
         let field = Self {
             has_default_driver: true,
@@ -196,7 +196,7 @@ pub(crate) enum TlsSide {
     Servers,
 }
 
-/// What all proxies of a rig do. HAProxy can do neither.
+/// The TLS and pooling that all proxies of a rig provide. HAProxy can provide neither.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Duty {
     pub(crate) tls: Option<TlsSide>,
@@ -206,7 +206,7 @@ pub(crate) struct Duty {
     pub(crate) has_rsa_key: bool,
 }
 
-/// A server with everything in front of it; all stopped on drop.
+/// A server and all proxies in front of the server. A drop stops everything.
 pub(crate) struct Rig {
     pub(crate) protocol: Protocol,
     /// Direct first, then the peers, then the nodes.
@@ -214,7 +214,7 @@ pub(crate) struct Rig {
     nodes: Vec<Demo>,
     peers: Vec<Box<dyn Any>>,
     _server: Box<dyn Any>,
-    /// One certificate for all, under the names that sysbench expects.
+    /// The certificate that all processes share, under the file names that sysbench expects.
     files: Files,
 }
 
@@ -228,7 +228,8 @@ fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, u32, 
     };
     match protocol {
         Protocol::Mysql => {
-            // One connection a client through HAProxy, one statement a connection where clients prepare.
+            // HAProxy needs a connection for each client, and prepared loads need a statement for
+            // each connection.
             let options = with_tls(
                 &[
                     "--max-connections=4000",
@@ -258,7 +259,7 @@ fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, u32, 
     }
 }
 
-/// Writes a certificate, its key and its authority into `files`.
+/// Writes a certificate, the key and the authority into `files`.
 fn certify(files: &Files, duty: Duty) -> anyhow::Result<Certified> {
     let authority = Authority::new("bench");
     let mut certified = authority.issue(&["localhost", "127.0.0.1"], Validity::Long);
@@ -310,7 +311,7 @@ impl Rig {
         Ok(rig)
     }
 
-    /// Starts this build's node and its baselines on one driver.
+    /// Starts this build's node and the baseline nodes on one driver.
     fn start_nodes(&mut self, field: &Field, driver: Option<Driver>, duty: Duty) {
         let named = |name: &str| -> &'static str {
             let suffix = driver.map_or_else(String::new, |it| format!(", {}", it.name()));
@@ -324,7 +325,7 @@ impl Rig {
         if let Some(other) = &field.against {
             self.start_node(named(BEFORE), baseline, other, &environment, duty);
         }
-        // Both drivers run anyway.
+        // A variant that only names a driver is skipped, because both drivers run anyway.
         let variants = field.variant.iter().filter(|it| it.0 != DRIVER_VARIABLE);
         for (name, value) in variants {
             let key = name.rsplit("__").next().unwrap_or(name).to_lowercase();
@@ -430,7 +431,7 @@ impl Rig {
         true
     }
 
-    /// The ways through nodes; their hosts have admin ports.
+    /// The ways through nodes, whose hosts have admin ports.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Way> {
         self.ways.iter().filter(|way| way.role.is_node())
     }
@@ -445,14 +446,12 @@ impl Rig {
 
 /// Runs admin statements on the node at `host`.
 pub(crate) fn configure(host: &str, sql: &str) {
-    let _done = run(&[
-        "mariadb", "-h", host, "-P6032", "-uadmin", "-padmin", "-e", sql,
-    ]);
+    admin::run_blocking(host, sql).expect(sql);
 }
 
 /// The admin statements that give a node this duty; `{p}` stands for the protocol.
 fn settings(duty: Duty) -> String {
-    // The peers, too, keep their idle connections while others have their turn.
+    // The peers, too, keep idle connections while other ways are measured.
     let mut sql = "SET {p}-free_connections_pct = 100; SET {p}-max_connections = 12000; \
         LOAD {p} VARIABLES TO RUNTIME; \
         UPDATE {p}_users SET max_connections = 12000; LOAD {p} USERS TO RUNTIME;"
@@ -468,7 +467,7 @@ fn settings(duty: Duty) -> String {
     sql + "LOAD {p} SERVERS TO RUNTIME"
 }
 
-/// Whether a program is installed; says so when it is not.
+/// Whether a program is installed. Prints a note for a missing program.
 pub(crate) fn wanted(program: &str, name: &str) -> bool {
     let paths = std::env::var_os("PATH").unwrap_or_default();
     let there = std::env::split_paths(&paths).any(|dir| dir.join(program).exists());

@@ -22,7 +22,7 @@ pub(crate) const TAIL_ALLOWANCE: f64 = 3.0;
 pub(crate) struct Limits {
     /// The timed part of a turn.
     pub(crate) seconds: f64,
-    /// An interval is narrow if it ends within this share of its ratio.
+    /// An interval is narrow if both ends are within this share of the ratio.
     pub(crate) precision: f64,
     pub(crate) rounds: usize,
     /// No round starts that would end after this time.
@@ -37,7 +37,7 @@ pub(crate) enum End {
     TimeLimit,
 }
 
-/// One way's passes, one for each round from the first.
+/// The passes of one way, one for each round from the first.
 #[derive(Clone, Debug)]
 pub(crate) struct Entrant {
     pub(crate) name: &'static str,
@@ -48,7 +48,7 @@ pub(crate) struct Entrant {
 }
 
 impl Entrant {
-    /// This way's figure divided by the other's, over the rounds that both have run.
+    /// Divides this way's figure by the other's, over the rounds that both have run.
     pub(crate) fn ratio(&self, other: &Self, measure: Measure) -> Option<Ratio> {
         let pairs = self.passes.iter().zip(&other.passes);
         Ratio::of(pairs.map(|(own, other)| (own.get(measure), other.get(measure))))
@@ -64,10 +64,10 @@ impl Entrant {
     }
 }
 
-/// One run that the caller is to make.
+/// The run that the caller must make next.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Turn {
-    /// The way's position among those given to [`Rounds::new`].
+    /// The way's position in the list given to [`Rounds::new`].
     pub(crate) way: usize,
     /// The way has not run this load yet.
     pub(crate) is_first: bool,
@@ -81,7 +81,7 @@ pub(crate) struct Rounds {
     /// The rounds that have begun.
     pub(crate) count: usize,
     pub(crate) end: Option<End>,
-    /// The ways that have not had their turn in this round.
+    /// The ways that have not yet run in this round.
     waiting: Vec<usize>,
     started: Instant,
     /// The time from `started` to the start of this round.

@@ -1,13 +1,15 @@
-//! What rules cost and gain: the query cache, long lists, and mirroring to a server that never
-//! answers. Each has a node of its own, which takes turns with one that has the demo's rules only.
+//! The costs and gains of rules: the query cache, long lists, and mirroring to a server that never
+//! answers. Each case has a separate node, which takes turns with a node that has only the demo's
+//! rules.
 
 use std::net::TcpListener;
 
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::admin;
 use quorumsql_harness::cluster::Demo;
 
-use super::clients::{admin, execute};
+use super::clients::execute;
 use super::compare;
 use super::load::{Load, Query};
 use super::rig::{DIRECT, Duty, Field, NODE, Protocol, Rig, Role, Way};
@@ -37,7 +39,7 @@ pub(crate) async fn run(protocol: Protocol, limits: Limits, routes: usize) -> an
         role: Role::Baseline(None),
         ..plain.clone()
     };
-    // It takes connections, and never says a word.
+    // The listener takes connections and never answers.
     let silent = TcpListener::bind("127.0.0.1:0")?;
     let cases = [
         cache(),
@@ -96,7 +98,7 @@ fn lists(protocol: Protocol, routes: usize) -> Case {
         )
     };
     let mut setup = vec![
-        // The time for a change grows with its text, and these texts are short.
+        // The time limit of a change grows with the length of the text, and these texts are short.
         "SET admin-write_timeout_ms = 60000".into(),
         "LOAD ADMIN VARIABLES TO RUNTIME".into(),
         "UPDATE {p}_query_rules SET rule_id = rule_id + 1000000, apply = 0".into(),
@@ -136,9 +138,9 @@ async fn measure(rig: &Rig, plain: &Way, case: &Case, limits: Limits) -> anyhow:
     let setup = case.setup.iter().map(String::as_str);
     let setup = setup.chain(["LOAD {p} QUERY RULES TO RUNTIME WAIT ALL 60000"]);
     let setup: Vec<_> = setup.map(|sql| sql.replace("{p}", prefix)).collect();
-    let mut admin = admin(&node.host).await?;
+    let mut admin = admin::connect(&node.host).await?;
     execute(&mut admin, &setup).await?;
-    // Only the cache is meant to beat the server itself.
+    // Only the cache is meant to be faster than a direct connection.
     let direct = Way {
         role: Role::Baseline(None),
         ..direct.clone()

@@ -5,15 +5,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use mysql_async::Row;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::admin;
 use quorumsql_harness::cluster::Demo;
 use tokio::task::JoinSet;
 
-use super::clients::{admin, execute};
+use super::clients::execute;
 use super::consensus::millis;
 use super::report::Table;
 
-/// Entries after which nodes have written two snapshots and dropped the first part of their log (they do both every 6,000 to 10,000):
-/// a node that joins must then take the snapshot.
+/// The number of entries after which nodes have written two snapshots and purged the first part of
+/// the log (both happen every 6,000 to 10,000 entries). A node that joins must then take the
+/// snapshot.
 const ENTRIES: u64 = 19_990;
 /// Writers at once.
 const WRITERS: usize = 8;
@@ -35,7 +37,7 @@ pub(crate) async fn run(users: usize) -> anyhow::Result<()> {
         eprintln!("{what}: {milliseconds:.0} ms");
         table.row(vec![what.into(), format!("{:.3}", milliseconds / 1000.0)]);
     };
-    let mut conn = admin(&demo.host(2)).await?;
+    let mut conn = admin::connect(&demo.host(2)).await?;
     // The servers do not exist.
     execute(
         &mut conn,
@@ -66,7 +68,7 @@ pub(crate) async fn run(users: usize) -> anyhow::Result<()> {
         );
         report(what, millis(begin));
     }
-    let mut conn = admin(&demo.host(3)).await?;
+    let mut conn = admin::connect(&demo.host(3)).await?;
     for (name, least) in [
         ("runtime_mysql_users", users),
         ("runtime_mysql_servers", users / 10),
@@ -141,7 +143,10 @@ async fn write_through_snapshots(demo: &Demo) -> anyhow::Result<Vec<f64>> {
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        let (mut conn, stopped) = (admin(&demo.host(writer % 3 + 1)).await?, stopped.clone());
+        let (mut conn, stopped) = (
+            admin::connect(&demo.host(writer % 3 + 1)).await?,
+            stopped.clone(),
+        );
         writers.spawn(async move {
             let mut waits = Vec::new();
             while waits.is_empty() || !*stopped.borrow() {
@@ -196,10 +201,11 @@ fn newest_snapshot(demo: &Demo, node: usize) -> Option<u64> {
         .max()
 }
 
-/// Milliseconds from the start of a learner until it has applied what the leader has, and how it got there.
+/// Returns the milliseconds from the start of a learner until the learner has caught up, and how
+/// the learner caught up.
 async fn join(demo: &mut Demo) -> anyhow::Result<(f64, String)> {
     demo.join_member(LEARNER, "learner", 1);
-    let mut conn = admin(&demo.host(1)).await?;
+    let mut conn = admin::connect(&demo.host(1)).await?;
     let applied = "SELECT applied_index FROM stats_cluster_nodes WHERE contact_ms IS NULL";
     let goal: u64 = conn
         .query_first(applied)
@@ -208,7 +214,7 @@ async fn join(demo: &mut Demo) -> anyhow::Result<(f64, String)> {
     let begin = Instant::now();
     demo.launch(LEARNER, &[], &[]);
     loop {
-        if let Ok(mut conn) = admin(&demo.host(LEARNER)).await
+        if let Ok(mut conn) = admin::connect(&demo.host(LEARNER)).await
             && conn
                 .query_first::<u64, _>(applied)
                 .await?
@@ -231,7 +237,7 @@ async fn join(demo: &mut Demo) -> anyhow::Result<(f64, String)> {
     Ok((took, how))
 }
 
-/// Bytes of the snapshot that a node says it has installed.
+/// The size in bytes of the installed snapshot, from a node's log.
 fn installed(log: &str) -> Option<f64> {
     let line = log
         .lines()

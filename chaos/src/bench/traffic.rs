@@ -1,4 +1,4 @@
-//! The loads that users run, through the node and its peers.
+//! The loads that users run, through the node and through other proxies.
 
 use clap::{Args, ValueEnum};
 
@@ -13,7 +13,7 @@ enum Statements {
     Prepared,
 }
 
-/// Which loads of a series run.
+/// The loads of a series that are selected to run.
 #[derive(Args, Debug)]
 pub(crate) struct Selection {
     /// Numbers of clients for point selects, up to 400 each [default: 1,16,64 in the part split, else 1,16,64,256].
@@ -47,9 +47,9 @@ impl Selection {
 pub(crate) struct Series {
     title: &'static str,
     duty: Duty,
-    /// Each with whether its statements are prepared.
+    /// Each query, and whether the statements are prepared.
     queries: &'static [(Query, bool)],
-    /// `None` = those of `--clients`.
+    /// With `None`, `--clients` decides.
     clients: Option<u16>,
 }
 
@@ -62,7 +62,7 @@ const CLIENT_TLS: Duty = Duty {
     tls: Some(TlsSide::Clients),
     ..NO_DUTY
 };
-/// What a pooler is for.
+/// The typical job of a pooler: few server connections for many clients.
 pub(crate) const POOLING: Duty = Duty {
     connections: Some(40),
     ..NO_DUTY

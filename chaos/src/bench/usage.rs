@@ -1,4 +1,4 @@
-//! What a process has used: processor time, context switches and resident memory, from its clock
+//! The processor time, context switches and resident memory of a process, from the process clock
 //! and /proc (proc(5)).
 
 use std::collections::HashMap;
@@ -17,8 +17,8 @@ const TICKS: f64 = 100.0;
 const USER_TIME: usize = 14;
 const TIMES_OF_ENDED_CHILDREN: [usize; 2] = [16, 17];
 
-/// Processor time of a process with all its threads, in seconds. The total is exact to the
-/// nanosecond; the kernel only samples how it divides.
+/// The processor time of all threads of a process, in seconds. The total is exact to the
+/// nanosecond; the kernel only samples the split into user and system time.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(crate) struct Cpu {
     pub(crate) user: f64,
@@ -26,7 +26,7 @@ pub(crate) struct Cpu {
 }
 
 impl Cpu {
-    /// What the process has used since it was started.
+    /// The time that the process has used since the start.
     pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
         let stat = own_file::read_to_string(format!("/proc/{pid}/stat"))
             .with_context(|| format!("process {pid} has ended"))?;
@@ -36,7 +36,7 @@ impl Cpu {
         Ok(Self { user, system })
     }
 
-    /// What it has used since `before`.
+    /// The time used since `before`.
     pub(crate) fn since(self, before: Self) -> Self {
         Self {
             user: self.user - before.user,
@@ -44,7 +44,7 @@ impl Cpu {
         }
     }
 
-    /// Both kinds together.
+    /// The sum of user and system time.
     pub(crate) fn total(self) -> f64 {
         self.user + self.system
     }
@@ -70,7 +70,7 @@ pub(crate) fn children(pid: u32) -> Vec<u32> {
     pids.flatten().collect()
 }
 
-/// The processor seconds of a process and of its children, also those that have ended.
+/// The processor seconds of a process and all children, including children that have ended.
 pub(crate) fn family_seconds(pid: u32) -> anyhow::Result<f64> {
     let stat = own_file::read_to_string(format!("/proc/{pid}/stat"))
         .with_context(|| format!("process {pid} has ended"))?;
@@ -94,7 +94,7 @@ impl Switches {
         Ok(Self(threads.flatten().filter_map(count).collect()))
     }
 
-    /// The switches since `before`, without those of threads that have ended meanwhile.
+    /// The switches since `before`, without threads that have ended meanwhile.
     pub(crate) fn since(&self, before: &Self) -> u64 {
         let earlier = |thread| before.0.get(thread).copied().unwrap_or_default();
         (self.0.iter())
@@ -145,8 +145,8 @@ fn parse_memory(status: &str, label: &str) -> Option<f64> {
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// Resident memory once it has moved by less than 128 KiB within a second: what was freed has then gone back to the kernel.
-/// After 15 seconds, what it is then.
+/// Returns the resident memory once the change within a second is below 128 KiB; freed memory has
+/// then gone back to the kernel. Waits at most 15 seconds.
 pub(crate) async fn settled_rss(pid: u32) -> anyhow::Result<f64> {
     let mut before = rss(pid)?;
     for _ in 0..15 {

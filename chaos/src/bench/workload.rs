@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use mysql_async::Conn;
+use quorumsql_harness::admin;
+use quorumsql_harness::client::pgsql_login;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::{HaProxy, Postgres};
 use tokio::task::JoinSet;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
-use super::clients::{admin, execute};
+use super::clients::execute;
 use super::compare;
 use super::generator::Done;
 use super::pass::Pass;
@@ -37,12 +39,12 @@ struct Crowd {
     sql: &'static str,
 }
 
-/// One row of a table: the crowd that is measured comes first.
+/// A row of a table. The measured crowd comes first.
 struct Case<'a> {
     name: &'static str,
     address: &'a str,
     crowds: &'a [Crowd],
-    /// What follows `INSERT INTO workload_`.
+    /// The text after `INSERT INTO workload_`, for each row.
     rows: &'a [&'a str],
 }
 
@@ -52,7 +54,7 @@ pub(crate) async fn run(limits: Limits) -> anyhow::Result<()> {
     let demo = Demo::start(1, &["--pgsql", &postgres.address()]);
     let (node, mut admin) = (
         format!("{}:6133", demo.host(1)),
-        admin(&demo.host(1)).await?,
+        admin::connect(&demo.host(1)).await?,
     );
     let user = "INSERT INTO pgsql_users (username, password, default_hostgroup) VALUES ('noisy', 'noisy', 10)";
     let rules = "DELETE FROM pgsql_query_rules";
@@ -180,7 +182,7 @@ async fn compare(
     Ok(())
 }
 
-/// What the first crowd did, and what the others did.
+/// Returns the results of the first crowd, and the results of the other crowds.
 async fn measure(admin: &mut Conn, case: &Case<'_>, seconds: f64) -> anyhow::Result<[Done; 2]> {
     let empty =
         ["limits", "tenants", "breakers"].map(|table| format!("DELETE FROM workload_{table}"));
@@ -198,8 +200,7 @@ async fn measure(admin: &mut Conn, case: &Case<'_>, seconds: f64) -> anyhow::Res
     for (position, crowd) in case.crowds.iter().enumerate() {
         for _ in 0..crowd.clients {
             let url = format!("postgres://{0}:{0}@{1}/demo", crowd.user, case.address);
-            let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
-            tokio::spawn(connection);
+            let client = pgsql_login(&url).await?;
             clients.push((position, client, crowd.sql));
         }
     }

@@ -8,10 +8,11 @@ use anyhow::ensure;
 use mysql_async::Row;
 use quorumsql_harness::cluster::own_net;
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_harness::wait::try_eventually;
 use quorumsql_proto::admin::TransferLeadershipRequest;
 use quorumsql_proto::admin::create_join_token_request::Role;
 
-use super::control::{as_admin, grpc, query, status, until};
+use super::control::{POLLING, as_admin, grpc, query, status};
 use super::history::FinalState;
 use super::links::{AddressLayout, Links};
 use super::node::{Node, NodeTemplate};
@@ -72,7 +73,7 @@ impl Cluster {
         };
         let ready = "SELECT count(*) FROM failover_roles WHERE role = 'writer'";
         for node in &cluster.nodes {
-            until("both writers", async || {
+            try_eventually("both writers", POLLING, async || {
                 ensure!(query::<usize>(&node.host, ready).await? == [2]);
                 Ok(())
             })
@@ -85,29 +86,33 @@ impl Cluster {
         &mut self.nodes[number - 1]
     }
 
-    /// Makes a node the leader, unless it is, and returns its term.
+    /// Makes a node the leader if necessary, and returns the term.
     pub(super) async fn transfer_leadership(&self, number: usize) -> anyhow::Result<u64> {
         let host = &self.nodes[number - 1].host;
-        until(&format!("node {number} to become the leader"), async || {
-            let mut own = status(host).await?;
-            if own.leader_id != own.node_id {
-                grpc(host)
-                    .transfer_leadership(as_admin(TransferLeadershipRequest {
-                        to: own.node_id,
-                        ..Default::default()
-                    }))
-                    .await?;
-                own = status(host).await?;
-            }
-            ensure!(own.leader_id == own.node_id);
-            Ok(own.term)
-        })
+        try_eventually(
+            &format!("node {number} to become the leader"),
+            POLLING,
+            async || {
+                let mut own = status(host).await?;
+                if own.leader_id != own.node_id {
+                    grpc(host)
+                        .transfer_leadership(as_admin(TransferLeadershipRequest {
+                            to: own.node_id,
+                            ..Default::default()
+                        }))
+                        .await?;
+                    own = status(host).await?;
+                }
+                ensure!(own.leader_id == own.node_id);
+                Ok(own.term)
+            },
+        )
         .await
     }
 
-    /// The tables of all nodes, read while none of them applies an entry.
+    /// The tables of all nodes, read while no node applies an entry.
     pub(super) async fn final_states(&self) -> anyhow::Result<Vec<FinalState>> {
-        until("all nodes to rest at one log index", async || {
+        try_eventually("all nodes to rest at one log index", POLLING, async || {
             let (mut states, mut indexes) = (Vec::new(), BTreeSet::new());
             for (node, number) in self.nodes.iter().zip(1..) {
                 let before = status(&node.host).await?;
@@ -142,11 +147,14 @@ pub(super) async fn start_nodes(
     first.start();
     let mut nodes = vec![first];
     for sql in statements {
-        until(sql, async || query::<Row>(&layout.host(1), sql).await).await?;
+        try_eventually(sql, POLLING, async || {
+            query::<Row>(&layout.host(1), sql).await
+        })
+        .await?;
     }
     for number in 2..=layout.nodes {
         let mut node = template.create(number, &format!("node{number}"))?;
-        until("a node to join", async || {
+        try_eventually("a node to join", POLLING, async || {
             node.join(layout, 1, Role::Voter).await
         })
         .await?;
@@ -155,7 +163,7 @@ pub(super) async fn start_nodes(
     }
     let voters = "SELECT sum(voter) FROM stats_cluster_nodes";
     for node in &nodes {
-        until("all voters", async || {
+        try_eventually("all voters", POLLING, async || {
             ensure!(query::<usize>(&node.host, voters).await? == [layout.nodes]);
             Ok(())
         })

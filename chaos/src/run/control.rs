@@ -1,42 +1,22 @@
-//! What the harness asks of nodes over gRPC and the admin port, and how it waits. These connections pass no proxy.
+//! Requests to nodes over gRPC and the admin port, and the limits of waits. These connections pass
+//! no proxy.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
 use mysql_async::prelude::{FromRow, Queryable as _};
+use quorumsql_harness::admin;
+use quorumsql_harness::wait::Polling;
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 use quorumsql_proto::admin::{StatusRequest, StatusResponse};
-use tokio::time::{sleep, timeout};
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::bench::clients::admin;
-
-/// What has not happened after this time will not happen, however slow the machine is.
+/// A time limit that only a hang exceeds, however slow the machine is.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 /// Between two looks at a condition.
 pub(super) const POLL: Duration = Duration::from_millis(100);
-
-/// Repeats `attempt` until it succeeds; gives up after [`PATIENCE`] with its last error.
-pub(super) async fn until<T>(
-    what: &str,
-    mut attempt: impl AsyncFnMut() -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        match timeout(PATIENCE, attempt())
-            .await
-            .unwrap_or_else(|_| Err(anyhow!("no answer")))
-        {
-            Err(_) if Instant::now() < end => sleep(POLL).await,
-            outcome => {
-                return outcome
-                    .with_context(|| format!("waited {} s for {what}", PATIENCE.as_secs()));
-            }
-        }
-    }
-}
+pub(super) const POLLING: Polling = Polling::every_ms(100, PATIENCE);
 
 /// A client that connects when it is used, and again after a restart of the node.
 pub(super) fn grpc(host: &str) -> ClusterAdminClient<Channel> {
@@ -62,10 +42,10 @@ pub(super) async fn status(host: &str) -> anyhow::Result<StatusResponse> {
         .into_inner())
 }
 
-/// One statement on an admin connection of its own.
+/// Runs one statement in a new admin session, and returns typed rows.
 pub(super) async fn query<T: FromRow + Send + 'static>(
     host: &str,
     sql: &str,
 ) -> anyhow::Result<Vec<T>> {
-    Ok(admin(host).await?.query(sql).await?)
+    Ok(admin::connect(host).await?.query(sql).await?)
 }

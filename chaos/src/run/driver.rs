@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use quorumsql_harness::process::Signal;
+use quorumsql_harness::wait::try_eventually;
 
 use super::cluster::Cluster;
-use super::control::{status, until};
+use super::control::{POLLING, status};
 use super::fault::Fault;
 use super::history::{Episode, History, Resources};
 use super::invariants::resources;
@@ -48,7 +49,7 @@ impl ScriptDriver {
     pub(super) async fn run(mut self, schedule: Schedule, length: Duration) -> History {
         let recorder = self.recorder.clone();
         recorder.failure(self.play_all(schedule, length).await);
-        // Also after a failure: the other invariants may tell its cause.
+        // Heal also after a failure, because the other invariants may show the cause.
         recorder.failure(self.heal().await);
         recorder.failure(self.workloads.stop().await);
         self.end_outages();
@@ -85,7 +86,7 @@ impl ScriptDriver {
         }
         self.workloads.stop_guests().await?;
         // Idle connections and freed pages are given back with a delay. If they never are, the invariant reports the last sample.
-        let _judged_later = until("resources to be released", async || {
+        let _judged_later = try_eventually("resources to be released", POLLING, async || {
             let after = self.resources().await?;
             let mut history = recorder.history();
             history.resources = before.iter().copied().zip(after).collect();
@@ -166,7 +167,7 @@ impl ScriptDriver {
     /// Waits for an admin write that began after `since`, on `node` or on any.
     async fn await_write(&self, node: Option<usize>, since: Duration) -> anyhow::Result<()> {
         let place = node.map_or_else(|| "any node".into(), |node| format!("node {node}"));
-        until(&format!("an admin write on {place}"), async || {
+        try_eventually(&format!("an admin write on {place}"), POLLING, async || {
             let history = self.recorder.history();
             let mut writes = history
                 .admin_in(&(since..Duration::MAX))
@@ -192,8 +193,9 @@ impl ScriptDriver {
         });
         for (node, protocol) in serving.flat_map(|node| PROTOCOLS.map(|protocol| (node, protocol)))
         {
-            until(
+            try_eventually(
                 &format!("node {node} to serve its {protocol:?} client"),
+                POLLING,
                 async || {
                     let history = self.recorder.history();
                     let own = history

@@ -6,9 +6,10 @@ use std::{fmt, fs};
 use anyhow::ensure;
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::Signal;
+use quorumsql_harness::wait::try_eventually;
 
 use super::cluster::Cluster;
-use super::control::{query, status, until};
+use super::control::{POLLING, query, status};
 use super::links::{Link, PROTOCOLS, Toxic};
 use super::workloads::Workloads;
 
@@ -54,8 +55,9 @@ impl Fault {
             Self::FullDisk(node) => {
                 let node = cluster.node(node);
                 node.fill_disk()?;
-                until(
+                try_eventually(
                     "the node with the full disk to stop its consensus",
+                    POLLING,
                     async || {
                         ensure!(!status(&node.host).await?.consensus_stopped.is_empty());
                         Ok(())
@@ -66,7 +68,7 @@ impl Fault {
             Self::SlowFsync { node, ms } => {
                 let file = cluster.node(node).slow_fsync_file();
                 fs::write(&file, ms.to_string())?;
-                until("an fsync to be delayed", async || {
+                try_eventually("an fsync to be delayed", POLLING, async || {
                     ensure!(own_file::read_to_string(&file)?.ends_with('.'));
                     Ok(())
                 })
@@ -102,7 +104,7 @@ impl Fault {
         Ok(())
     }
 
-    /// The node that cannot serve its clients while the fault lasts.
+    /// The node that cannot serve clients while the fault lasts.
     pub(super) fn outage(&self) -> Option<usize> {
         match *self {
             Self::Kill(node) | Self::Terminate(node) | Self::Pause(node) => Some(node),
@@ -127,7 +129,7 @@ impl Fault {
 async fn set_clock(cluster: &mut Cluster, node: usize, seconds: i64) -> anyhow::Result<()> {
     let node = cluster.node(node);
     node.set_clock(seconds)?;
-    until("the clock to jump", async || {
+    try_eventually("the clock to jump", POLLING, async || {
         let expected = UNIX_EPOCH
             .elapsed()?
             .as_secs()

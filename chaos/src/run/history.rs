@@ -1,4 +1,4 @@
-//! What a run records. Invariants and reports are pure functions of it.
+//! The record of a run. Invariants and reports are pure functions of this record.
 //!
 //! Times count from the start of the workloads, by the harness's clock. `node` is a node's number from 1; Raft's ids are `u64`.
 
@@ -15,16 +15,17 @@ pub(super) struct History {
     pub(super) events: Vec<(Duration, String)>,
     pub(super) episodes: Vec<Episode>,
     pub(super) faults: Vec<(Range<Duration>, String)>,
-    /// When a fault hit the data plane of a node itself: its process, or its links to clients or databases.
+    /// The periods in which a fault hit a node's data plane directly: the process, or the links to
+    /// clients or databases.
     pub(super) outages: Vec<(usize, Range<Duration>)>,
-    /// In the order of their answers.
+    /// Ordered by the time of the answer.
     pub(super) admin: Vec<AdminOperation>,
-    /// In the order of their answers.
+    /// Ordered by the time of the answer.
     pub(super) traffic: Vec<Transaction>,
     pub(super) loads: usize,
     pub(super) joins: usize,
     pub(super) statuses: Vec<StatusSample>,
-    /// Term and leader, as any node has told or logged them.
+    /// Each pair of term and leader that a node has reported or logged.
     pub(super) leaders: BTreeSet<(u64, u64)>,
     /// Applied index, node id, and the hash of that node's tables at that index.
     pub(super) prefixes: BTreeSet<(u64, u64, u64)>,
@@ -37,13 +38,13 @@ pub(super) struct History {
     pub(super) final_states: Vec<FinalState>,
     /// The rows of both databases in the end.
     pub(super) ledger: Vec<i64>,
-    /// Waits that did not end, and nodes that ended by themselves or panicked.
+    /// Waits that did not end, and nodes that exited unexpectedly or panicked.
     pub(super) failures: Vec<String>,
     /// Version and commit of the nodes.
     pub(super) build: String,
 }
 
-/// One scenario, from its first fault until all nodes work again.
+/// A scenario, from the first fault until all nodes work again.
 pub(super) struct Episode {
     pub(super) scenario: String,
     pub(super) time: Range<Duration>,
@@ -62,7 +63,7 @@ pub(super) struct AdminOperation {
 
 #[derive(Clone, Debug)]
 pub(super) enum AdminAnswer {
-    /// A write with the key of its row.
+    /// An acknowledged write, with the key of the new row.
     Acknowledged { row: String, key: u64 },
     /// A write that has not happened.
     Refused { row: String },
@@ -72,7 +73,7 @@ pub(super) enum AdminAnswer {
     Read(TableView),
 }
 
-/// What a read saw: the applied index, how many rows, and the one with the largest key.
+/// The result of a read: the applied index, the number of rows, and the row with the largest key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct TableView {
     pub(super) index: u64,
@@ -93,7 +94,7 @@ pub(super) struct Transaction {
     pub(super) result: Result<Vec<i64>, String>,
 }
 
-/// What a node said about its role.
+/// A node's own report of its role.
 pub(super) struct StatusSample {
     pub(super) at: Duration,
     pub(super) node: usize,
@@ -105,7 +106,7 @@ pub(super) struct StatusSample {
 pub(super) enum Role {
     Leader,
     Follower,
-    /// It knows no leader, or its consensus has stopped.
+    /// The node knows no leader, or has stopped consensus.
     Leaderless,
 }
 

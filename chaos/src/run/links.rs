@@ -1,4 +1,5 @@
-//! One toxiproxy proxy for each directed pair of nodes, each node and database, and each traffic port.
+//! A toxiproxy proxy for each directed pair of nodes, each node and database, and each traffic
+//! port.
 //!
 //! Members and servers are entered by name, and each node's own `/etc/hosts` leads to its own proxies. The last byte of an address:
 //! `i` is node i, `10i + j` its way to node j, `100 + i` its way to the databases, `200 + i` the clients' way to it.
@@ -83,7 +84,7 @@ pub(super) enum Link {
     Replication(usize, u16),
 }
 
-/// The name of its proxy.
+/// Shows the name of the link's proxy.
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -175,7 +176,7 @@ impl Links {
         Ok(links)
     }
 
-    /// Applies to open connections and to new ones.
+    /// Applies to open and to new connections.
     pub(super) fn add_toxic(&self, link: Link, toxic: Toxic) -> anyhow::Result<()> {
         let both: &[&str] = &["upstream", "downstream"];
         let (kind, streams, attributes) = match toxic {

@@ -1,5 +1,6 @@
-//! `quorumsql-chaos run` (chaos/README.md): `scenario` turns a seed into steps, `driver` plays them against a `cluster` while
-//! `workloads` record a `history`, `invariants` judge it, and `report` shows it.
+//! `quorumsql-chaos run` (chaos/README.md): `scenario` turns a seed into steps, and `driver` plays
+//! the steps against a `cluster` while `workloads` record a `history`. `invariants` check the
+//! history, and `report` shows the result.
 
 mod cluster;
 mod control;

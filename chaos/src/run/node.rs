@@ -1,4 +1,4 @@
-//! One node process with an `/etc/hosts`, a disk and a clock of its own.
+//! A node process with a private `/etc/hosts`, disk and clock.
 
 use std::fs;
 use std::io::Write as _;
@@ -19,10 +19,10 @@ use super::links::AddressLayout;
 /// Of each node's tmpfs. Only what is written takes memory.
 const DISK_MIB: u32 = 2048;
 
-/// What all nodes of a run have in common.
+/// The settings that all nodes of a run share.
 pub(super) struct NodeTemplate {
     pub(super) layout: AddressLayout,
-    /// Where each node has its `NAME.log`.
+    /// The directory with each node's `NAME.log`.
     logs: PathBuf,
     /// `LD_PRELOAD`
     preload: String,
@@ -93,20 +93,20 @@ pub(super) struct Node {
     directory: PathBuf,
     log: PathBuf,
     preload: String,
-    /// `None` while it is meant to be down.
+    /// `None` while the node is meant to be down.
     process: Option<Process>,
     _disk: SmallDisk,
 }
 
 impl Node {
-    /// Makes it the first member of a new cluster.
+    /// Makes the node the first member of a new cluster.
     pub(super) async fn init(&self) -> anyhow::Result<()> {
         fs::write(self.path("password"), "admin")?;
         self.command(&["init", "--admin-password-file", &self.path("password")])
             .await
     }
 
-    /// Gets a token from node `peer` and joins through it.
+    /// Joins through the node `peer`, with a token from that node.
     pub(super) async fn join(
         &self,
         layout: &AddressLayout,
@@ -159,14 +159,14 @@ impl Node {
             "{} does not end at {signal:?}",
             self.name
         );
-        // libfaketime removes these only at a regular exit.
+        // libfaketime removes the shared memory files only at a regular exit.
         for prefix in ["faketime_shm_", "sem.faketime_sem_"] {
             let _absent = fs::remove_file(format!("/dev/shm/{prefix}{}", process.pid()));
         }
         Ok(())
     }
 
-    /// Fails if it has ended by itself.
+    /// Fails if the process has exited unexpectedly.
     pub(super) fn ensure_running(&mut self) -> anyhow::Result<()> {
         match self.process.take_if(|process| !process.running()) {
             Some(process) => bail!(
@@ -178,7 +178,7 @@ impl Node {
         }
     }
 
-    /// Shifts its wall clock against the machine's, within two seconds.
+    /// Shifts the node's wall clock against the machine's. Takes effect within two seconds.
     pub(super) fn set_clock(&self, seconds: i64) -> anyhow::Result<()> {
         fs::write(self.path("clock.next"), format!("{seconds:+}"))?;
         Ok(fs::rename(self.path("clock.next"), self.path("clock"))?)
@@ -189,7 +189,7 @@ impl Node {
         self.path("slow-fsync")
     }
 
-    /// Shrinks its disk to little more than is used, and fills the rest.
+    /// Shrinks the node's disk to little more than the used space, and fills the rest.
     pub(super) fn fill_disk(&self) -> anyhow::Result<()> {
         let disk = rustix::fs::statvfs(self.path("disk"))?;
         self.resize_disk((((disk.f_blocks - disk.f_bfree) * disk.f_frsize) >> 20) + 32);

@@ -28,7 +28,7 @@ impl Recorder {
         self.history.lock()
     }
 
-    /// Prints a line of the timeline and keeps it.
+    /// Prints and records a line of the timeline.
     pub(super) fn event(&self, text: String) {
         let (mut history, now) = (self.history(), self.now());
         println!("{}  {text}", timestamp(now));

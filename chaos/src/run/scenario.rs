@@ -74,7 +74,7 @@ pub(super) enum ScriptStep {
     Transfer(usize),
 }
 
-/// One scenario with its nodes and figures chosen.
+/// A scenario with the chosen nodes and figures.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Script {
     pub(super) scenario: Scenario,
@@ -111,7 +111,7 @@ impl Schedule {
     /// Each scenario once in random order, for up to 10 s, aimed at the leader or at a follower.
     pub(super) fn next_round(&mut self) -> Vec<Script> {
         let mut scenarios = self.scenarios();
-        // It would hide leaks, so it is repeated only on request.
+        // `kill-all` would hide leaks, and so is repeated only on request.
         scenarios.retain(|scenario| *scenario != Scenario::KillAll || !self.named.is_empty());
         self.random.shuffle(&mut scenarios);
         let script = |scenario| {
@@ -308,7 +308,7 @@ impl Schedule {
     }
 }
 
-/// Its name on the command line.
+/// Shows the scenario's name on the command line.
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(

@@ -1,5 +1,5 @@
-//! What common ways to use a database cost its server: logins, pins and statements of the node's
-//! own. The expected counts are those of the manual's page on performance.
+//! The costs that common usage patterns cause on a server: logins, pins and the node's internal
+//! statements. The expected counts come from the manual's page on performance.
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 #[path = "../fixtures/mod.rs"]

@@ -1,14 +1,13 @@
 //! The costs on MariaDB, from the server's general log.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_config::Protocol;
 use quorumsql_harness::depth;
-use quorumsql_harness::process::Deadline;
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_harness::wait::{PATIENCE, eventually};
 
 use crate::fixtures::mysql_login;
 use crate::node::{Node, keep_busy};
@@ -90,7 +89,7 @@ fn logins(server: &MariaDb, user: &str) -> usize {
     count(server, &condition)
 }
 
-/// Logs in so that the driver sends no statement of its own.
+/// Logs in with options that keep the driver from sending statements.
 async fn connect(port: u16, user: &str, schema: &str) -> Conn {
     let options = mysql_login(port, user, "demo")
         .db_name(Some(schema))
@@ -174,10 +173,10 @@ async fn the_catalogs_of_busy_users_share_their_polls() {
     let _created = server.root(
         "CREATE TRIGGER t0.remembers BEFORE INSERT ON t0.orders FOR EACH ROW SET @last = NEW.note",
     );
-    let deadline = Deadline::after(Duration::from_secs(60));
-    let rows = || node.plane.sharing(Protocol::Mysql);
-    while rows().iter().all(|row| row.objects.is_empty()) {
-        tokio::time::sleep(deadline.next_pause("the trigger in the catalog")).await;
+    eventually("the trigger", PATIENCE, async || {
         clients[0].query_drop(READ).await.unwrap();
-    }
+        let rows = node.plane.sharing(Protocol::Mysql);
+        rows.iter().any(|row| !row.objects.is_empty())
+    })
+    .await;
 }

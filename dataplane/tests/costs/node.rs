@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorumsql_config::{HostgroupId, ProbeAccount, Protocol, ProtocolConfig, Server};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::depth;
-use quorumsql_harness::process::Deadline;
+use quorumsql_harness::wait::{Polling, eventually};
 
 use crate::fixtures::{first_state, listen, local_address, plain_user};
 
@@ -49,15 +49,9 @@ impl Node {
 
     /// Waits until the connection of a client that has left is back in the pool, or closed.
     pub(crate) async fn await_release(&self) {
-        let deadline = Deadline::after(Duration::from_secs(60));
-        while self.plane.stats().pool.iter().any(|row| row.used > 0) {
-            tokio::time::sleep(
-                deadline
-                    .next_pause("the release")
-                    .min(Duration::from_millis(1)),
-            )
-            .await;
-        }
+        let polling = Polling::every_ms(1, Duration::from_secs(60));
+        let is_released = async || self.plane.stats().pool.iter().all(|row| row.used == 0);
+        eventually("the release", polling, is_released).await;
     }
 }
 

@@ -1,15 +1,15 @@
 //! The costs on PostgreSQL, from the server's log. A real PgBouncer gets the same work.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use quorumsql_config::Protocol;
+use quorumsql_harness::client::pgsql_login;
 use quorumsql_harness::depth;
-use quorumsql_harness::process::Deadline;
 use quorumsql_harness::servers::{PgBouncer, Postgres};
+use quorumsql_harness::wait::{PATIENCE, eventually};
+use tokio_postgres::Client;
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, NoTls};
 
 use crate::node::{Node, keep_busy};
 use crate::table::{Clients, Costs, Pattern, TENANTS, check};
@@ -20,7 +20,8 @@ const SCHEMA: &str = "ALTER ROLE demo NOSUPERUSER; SET ROLE demo;
     ALTER TABLE notes ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
     CREATE POLICY own ON notes USING (tenant = current_setting('app.tenant', true))";
 
-/// A cached sequence changes the costs of all writes in its database, so only its pattern has one.
+/// A cached sequence changes the costs of all writes in the database, so only the pattern about
+/// sequences has one.
 const EVENTS: &str = "SET ROLE demo;
     CREATE TABLE events (id int GENERATED ALWAYS AS IDENTITY (CACHE 100), note text)";
 
@@ -121,7 +122,7 @@ fn start(tenants: usize) -> Postgres {
     server
 }
 
-/// What the server logs from now on.
+/// The server's log from the creation of this value onwards.
 struct Log<'s> {
     server: &'s Postgres,
     start: usize,
@@ -159,9 +160,7 @@ impl<'s> Log<'s> {
 
 async fn connect(port: u16, database: &str) -> Client {
     let login = format!("host=127.0.0.1 port={port} user=demo password=demo dbname={database}");
-    let (client, connection) = tokio_postgres::connect(&login, NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client
+    pgsql_login(&login).await.unwrap()
 }
 
 async fn run(client: &Client, sql: &str) {
@@ -250,7 +249,7 @@ async fn busy_databases_are_polled_without_logins() {
     let mut clients = Vec::new();
     for at in 0..databases {
         let client = connect(node.port, &format!("t{at}")).await;
-        // The poll must neither depend on a client's settings nor change them.
+        // The catalog poll must neither depend on nor change a client's settings.
         let settings = "CREATE SCHEMA own; CREATE TABLE own.pg_proc (); \
             SET search_path = own, pg_catalog, public";
         for sql in settings.split("; ") {
@@ -281,9 +280,9 @@ async fn busy_databases_are_polled_without_logins() {
         $$ BEGIN PERFORM set_config('app.last', new.note, false); RETURN new; END $$;
         CREATE TRIGGER remembers BEFORE INSERT ON orders FOR EACH ROW EXECUTE FUNCTION remember()";
     let _created = server.root("t0", trigger);
-    let deadline = Deadline::after(Duration::from_secs(60));
-    while node.plane.sharing(Protocol::Pgsql)[0].objects.is_empty() {
-        tokio::time::sleep(deadline.next_pause("the trigger in the catalog")).await;
+    eventually("the trigger", PATIENCE, async || {
         run(&clients[0], READ).await;
-    }
+        !node.plane.sharing(Protocol::Pgsql)[0].objects.is_empty()
+    })
+    .await;
 }

@@ -1,4 +1,4 @@
-//! The patterns of use, and the manual's table of their costs.
+//! The usage patterns, and the manual's table of costs.
 
 use quorumsql_harness::own_file;
 
@@ -9,7 +9,7 @@ const MANUAL: &str = concat!(
 
 /// A way to use a database.
 pub(crate) struct Pattern {
-    /// The first cell of its row in the manual.
+    /// The first cell of the pattern's row in the manual.
     pub(crate) name: &'static str,
     pub(crate) clients: Clients,
     /// The statements of one request. One with `$1` or `?` is sent with a parameter.

@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use quorumsql_config::Protocol;
+use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_servers::pool::StallCause;
 
-use crate::client::{answered, until};
+use crate::client::{POLLING, answered};
 use crate::database::Database;
 use crate::moves::unknown;
 use crate::proxy::Proxy;
@@ -45,7 +46,10 @@ pub(crate) async fn stalls_are_told_with_their_cause(server: &Database) {
         .client(&[])
         .await
         .will_get("INSERT INTO t VALUES (210)", "ok");
-    until("a stall", || cause() == Some(StallCause::Stalled)).await;
+    eventually("a stall", POLLING, async || {
+        cause() == Some(StallCause::Stalled)
+    })
+    .await;
     lock.run(&["ROLLBACK"]).await;
     answered(writer).await;
     server.require_acks(true);
@@ -53,7 +57,7 @@ pub(crate) async fn stalls_are_told_with_their_cause(server: &Database) {
         .client(&[])
         .await
         .will_get("INSERT INTO t VALUES (211)", "ok");
-    until("missing acknowledgements", || {
+    eventually("missing acknowledgements", POLLING, async || {
         cause() == Some(StallCause::AcksMissing)
     })
     .await;
@@ -109,7 +113,10 @@ pub(crate) async fn a_commit_that_waits_for_its_replica_is_not_cancelled(server:
         answered(client).await.gets("SELECT 1", "closed").await;
         assert_ne!(server.ack_waiters(), "", "{sql}: the commit still waits");
         server.require_acks(false);
-        until("the commit to end", || server.ack_waiters().is_empty()).await;
+        eventually("the commit to end", POLLING, async || {
+            server.ack_waiters().is_empty()
+        })
+        .await;
     }
 
     // A write that waits for something else is cancelled as ever.
@@ -175,7 +182,10 @@ pub(crate) async fn a_commit_is_not_cancelled_unless_it_is_known_not_to_wait(ser
     );
 
     proxy.client(&["SELECT 231 AS mirrored"]).await;
-    until("the copy's timeout", || proxy.failed_copies() == 1).await;
+    eventually("the copy's timeout", POLLING, async || {
+        equal(proxy.failed_copies(), 1)
+    })
+    .await;
     assert_eq!(server.ids(230), "", "a mirrored write has timed out");
     server.require_acks(false);
 }

@@ -1,14 +1,17 @@
 //! A client of either protocol whose answers are texts.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mysql_async::prelude::Queryable as _;
 use quorumsql_config::Protocol;
+use quorumsql_harness::client::pgsql_login;
+use quorumsql_harness::wait::Polling;
 use tokio::task::JoinHandle;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
-/// Nothing takes longer unless it hangs.
+/// A time limit that only a hang exceeds.
 pub(crate) const LIMIT: Duration = Duration::from_secs(90);
+pub(crate) const POLLING: Polling = Polling::every_ms(10, LIMIT);
 
 pub(crate) enum Client {
     Mysql(mysql_async::Conn),
@@ -18,7 +21,7 @@ pub(crate) enum Client {
 impl Client {
     pub(crate) async fn connect(protocol: Protocol, port: u16) -> Result<Self, String> {
         if protocol == Protocol::Mysql {
-            // With these options it sends no statement of its own.
+            // These options keep the driver from sending statements.
             let url = format!(
                 "mysql://demo:demo@127.0.0.1:{port}/demo?prefer_socket=false&max_allowed_packet=1048576&wait_timeout=600"
             );
@@ -28,11 +31,7 @@ impl Client {
                 .map_err(mysql_error);
         }
         let url = format!("postgres://demo:demo@127.0.0.1:{port}/demo");
-        let (client, connection) = tokio_postgres::connect(&url, NoTls)
-            .await
-            .map_err(pgsql_error)?;
-        tokio::spawn(connection);
-        Ok(Self::Pgsql(client))
+        Ok(Self::Pgsql(pgsql_login(&url).await.map_err(pgsql_error)?))
     }
 
     /// `ok` and the first value, if there is one; or the error's code and text; or `closed`.
@@ -66,7 +65,7 @@ impl Client {
         )
     }
 
-    /// The same as a prepared statement, without its value.
+    /// Like [`Self::ask`] with a prepared statement, but returns no value.
     pub(crate) async fn execute(&mut self, sql: &str) -> String {
         let answer = match self {
             Self::Mysql(conn) => conn.exec_drop(sql, ()).await.map_err(mysql_error),
@@ -88,7 +87,7 @@ impl Client {
         );
     }
 
-    /// The same while the test goes on.
+    /// Runs [`Self::gets`] in the background.
     pub(crate) fn will_get(mut self, sql: &str, expected: &str) -> JoinHandle<Self> {
         let (sql, expected) = (sql.to_owned(), expected.to_owned());
         tokio::spawn(async move {
@@ -153,15 +152,7 @@ fn pgsql_error(error: tokio_postgres::Error) -> String {
         })
 }
 
-/// The client of [`Client::will_get`], once it has got it.
+/// Waits for the answer of [`Client::will_get`], and returns the client.
 pub(crate) async fn answered(client: JoinHandle<Client>) -> Client {
     client.await.expect("the answer is the expected one")
-}
-
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + LIMIT;
-    while !condition() {
-        assert!(Instant::now() < end, "waited for {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await; // the pause between two looks at the condition
-    }
 }

@@ -3,8 +3,9 @@
 use quorumsql_config::ServerStatus;
 use quorumsql_harness::process::free_port;
 use quorumsql_harness::servers::Toxiproxy;
+use quorumsql_harness::wait::eventually;
 
-use crate::client::{answered, until};
+use crate::client::{POLLING, answered};
 use crate::database::Database;
 use crate::proxy::Proxy;
 
@@ -45,7 +46,7 @@ pub(crate) async fn the_only_server_is_never_shunned(server: &Database) {
         assert_eq!(proxy.row(link.port).status, ServerStatus::Online);
         proxy.row(link.port).err >= 18
     };
-    until("many connect errors", has_failed_often).await;
+    eventually("many connect errors", POLLING, async || has_failed_often()).await;
     link.heal();
     for client in waiting {
         answered(client).await;

@@ -2,10 +2,11 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{Signal, signal_pid, wait_for};
+use quorumsql_harness::process::{Signal, signal_pid};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+use quorumsql_harness::wait::{equal, eventually, wait_for};
 
-use crate::client::{Client, LIMIT, until};
+use crate::client::{Client, LIMIT, POLLING};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flavour {
@@ -52,7 +53,7 @@ impl Database {
         server
     }
 
-    /// What holds for its protocol.
+    /// Chooses the value for the server's protocol.
     pub(crate) fn pick<T>(&self, mysql: T, pgsql: T) -> T {
         if matches!(self, Self::Postgres(_)) {
             pgsql
@@ -118,7 +119,7 @@ impl Database {
                     "synchronous_standby_names",
                     if is_on { "absent" } else { "" },
                 );
-                // It is the checkpointer that tells the sessions.
+                // The checkpointer passes the change on to the sessions.
                 self.root("CHECKPOINT");
             }
         }
@@ -132,7 +133,7 @@ impl Database {
         if self.protocol() == Protocol::Pgsql {
             self.root("SELECT pg_reload_conf()");
             wait_for("the new setting", LIMIT, || {
-                (self.root(&format!("SHOW {name}")) == value).then_some(())
+                self.root(&format!("SHOW {name}")) == value
             });
         }
     }
@@ -146,7 +147,7 @@ impl Database {
     }
 
     pub(crate) async fn until_a_commit_waits(&self) {
-        until("a commit to wait for its replica", || {
+        eventually("a commit to wait for its replica", POLLING, async || {
             !self.ack_waiters().is_empty()
         })
         .await;
@@ -157,15 +158,18 @@ impl Database {
             "information_schema.PROCESSLIST WHERE INFO",
             "pg_stat_activity WHERE state = 'active' AND query",
         );
-        until("an INSERT to run", || {
-            self.root(&format!(
-                "SELECT 1 FROM {running} = 'INSERT INTO t VALUES ({id})'"
-            )) == "1"
+        eventually("an INSERT to run", POLLING, async || {
+            equal(
+                self.root(&format!(
+                    "SELECT 1 FROM {running} = 'INSERT INTO t VALUES ({id})'"
+                )),
+                "1",
+            )
         })
         .await;
     }
 
-    /// Stops its processes; returns what lets them go on.
+    /// Stops the server's processes. The returned function resumes the server.
     pub(crate) fn freeze(&self) -> impl FnOnce() + use<> {
         let (Self::MariaDb(MariaDb { process, .. })
         | Self::Mysql9(Mysql9 { process, .. })
@@ -191,9 +195,7 @@ impl Database {
                     .flatten()
                     .flatten()
             };
-            wait_for("all threads to stop", LIMIT, || {
-                (!tasks().any(runs)).then_some(())
-            });
+            wait_for("all threads to stop", LIMIT, || !tasks().any(runs));
         }
         move || {
             pids.into_iter()

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures::SinkExt as _;
 use quorumsql_config::Protocol;
+use quorumsql_harness::wait::eventually;
 use quorumsql_servers::fence::FenceScope;
 
-use crate::client::{Client, LIMIT, answered, until};
+use crate::client::{Client, LIMIT, POLLING, answered};
 use crate::database::Database;
 use crate::moves::unknown;
 use crate::proxy::Proxy;
@@ -21,7 +22,7 @@ fn fenced(server: &Database) -> String {
 
 async fn let_the_lease_end(proxy: &Proxy, scope: FenceScope) {
     proxy.lease(scope, Duration::from_millis(20));
-    until("the end of the lease", || {
+    eventually("the end of the lease", POLLING, async || {
         proxy.plane.fences()[0].remaining().is_zero()
     })
     .await;
@@ -55,7 +56,7 @@ pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
     let_the_lease_end(&proxy, FenceScope::Writes).await;
 
     beginning.gets("BEGIN", &fenced).await;
-    // Writes may be on their way behind it, and the lease be back when they come.
+    // Writes may be pipelined behind the BEGIN, and could arrive after the lease is back.
     beginning.gets("SELECT 1", "closed").await;
     for sql in [
         "DELETE FROM t",

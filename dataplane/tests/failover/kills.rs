@@ -2,8 +2,9 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_harness::wait::{equal, eventually};
 
-use crate::client::{Client, answered, until};
+use crate::client::{Client, POLLING, answered};
 use crate::database::Database;
 use crate::proxy::Proxy;
 
@@ -19,7 +20,7 @@ const OPTIONS: [&str; 3] = [
 enum Cause {
     ClientLeaves,
     Timeout,
-    /// Another client sends these words, and the victim's id.
+    /// Another client sends this text, followed by the victim's id.
     Statement(&'static str),
     MirrorTimeout,
     Drain,
@@ -71,14 +72,14 @@ async fn the_group_of_a_killed_commit_still_waits(server: &Database, cause: Caus
     };
     let victim = tokio::spawn(async move { victim.ask(&sql).await });
     // On a busy machine, a timeout may come before the commit.
-    until("the victim's commit", || {
+    eventually("the victim's commit", POLLING, async || {
         state_of(server, &insert) == "Commit" || kill_count() != kills_before
     })
     .await;
     let other_insert = format!("INSERT INTO t VALUES ({})", id + 1);
     let bystander = connect(server).await.will_get(&other_insert, "ok");
-    until("the bystander's commit", || {
-        state_of(server, &other_insert) == "Commit"
+    eventually("the bystander's commit", POLLING, async || {
+        equal(state_of(server, &other_insert), "Commit")
     })
     .await;
 
@@ -88,12 +89,15 @@ async fn the_group_of_a_killed_commit_still_waits(server: &Database, cause: Caus
         Cause::Drain => proxy.plane.kill_sessions().await,
         Cause::Timeout | Cause::MirrorTimeout => {}
     }
-    until("the node's KILL", || kill_count() != kills_before).await;
+    eventually("the node's KILL", POLLING, async || {
+        kill_count() != kills_before
+    })
+    .await;
     // A hard kill stands in for a replica that confirms the earlier commits and no more.
     for blocker in blockers {
         server.root(&format!("KILL HARD {blocker}"));
     }
-    until("the group's turn", || {
+    eventually("the group's turn", POLLING, async || {
         bystander.is_finished() || state_of(server, "INSERT").contains("semi-sync")
     })
     .await;
@@ -102,7 +106,7 @@ async fn the_group_of_a_killed_commit_still_waits(server: &Database, cause: Caus
 
     server.require_acks(false);
     answered(bystander).await;
-    until("all commits to end", || {
+    eventually("all commits to end", POLLING, async || {
         state_of(server, "INSERT").is_empty()
     })
     .await;
@@ -119,7 +123,10 @@ async fn block_the_binary_log(server: &Database) -> Vec<u32> {
         let mut client = connect(server).await;
         ids.push(client.mysql_id());
         tokio::spawn(async move { client.ask(sql).await });
-        until(state, || state_of(server, sql).starts_with(state)).await;
+        eventually(state, POLLING, async || {
+            state_of(server, sql).starts_with(state)
+        })
+        .await;
     }
     ids
 }

@@ -1,4 +1,5 @@
-//! What sessions see when the writer moves, stalls or is fenced. The tests make the placements that the cluster would decide.
+//! Sessions while the writer moves, stalls or is fenced. The tests make the placements that the
+//! cluster would decide.
 //!
 //! All cases run on each kind of server, one after the other on one pair. The two servers do not replicate, so a row shows where it was written.
 

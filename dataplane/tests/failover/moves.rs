@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use quorumsql_harness::wait::{equal, eventually};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::client::{LIMIT, answered, until};
+use crate::client::{LIMIT, POLLING, answered};
 use crate::database::Database;
 use crate::proxy::{BURST, Proxy};
 
@@ -45,7 +46,7 @@ pub(crate) async fn a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer
             }
         };
         let (answer, ()) = tokio::join!(write, async {
-            until("a request for a probe", || {
+            eventually("a request for a probe", POLLING, async || {
                 suspects
                     .try_recv()
                     .is_ok_and(|(_, server)| server.port == old.port())
@@ -133,16 +134,21 @@ pub(crate) async fn a_planned_switchover_drains(old: &Database, new: &Database) 
     pinned.run(&["SELECT 1"]).await;
 
     proxy.move_writer(old, new, Duration::from_millis(200));
-    until("the end of the drain", || proxy.row(old.port()).used == 1).await;
+    eventually("the end of the drain", POLLING, async || {
+        proxy.row(old.port()).used == 1
+    })
+    .await;
     late.gets("COMMIT", &writer_changed(old)).await;
     late.run(&["INSERT INTO t VALUES (35)"]).await;
     assert!(!pinned.ask("SELECT 1").await.starts_with("ok"));
     lock.run(&["ROLLBACK"]).await;
     answered(single).await;
     assert_eq!([old.ids(30), new.ids(30)], ["30 32", "33 34 35"]);
-    until("the last connection to the old writer to close", || {
-        proxy.plane.stats().pool.len() == 1
-    })
+    eventually(
+        "the last connection to the old writer to close",
+        POLLING,
+        async || equal(proxy.plane.stats().pool.len(), 1),
+    )
     .await;
 }
 
@@ -156,7 +162,7 @@ pub(crate) async fn sessions_without_work_outlive_the_cut_after_a_drain(
     let running = proxy.client(&[]).await;
     let running = running.will_get("INSERT INTO t VALUES (81)", "ok");
     proxy.until_work_on(old, 2).await;
-    // Each of these keeps its connection for a while, without state that its client needs.
+    // Each of these clients keeps a connection for a while, without needing any state there.
     let number = "SELECT nextval('s')";
     let mut called = proxy.client(&[old.pick("CALL p()", number)]).await;
     let unlock = ["DO GET_LOCK('a', 0)", "DO RELEASE_LOCK('a')"];
@@ -281,9 +287,11 @@ pub(crate) async fn transactions_on_a_killed_writer(old: &mut Database, new: &Da
     old.kill();
     answered(committing).await.gets("SELECT 1", "closed").await;
     let unsent = unsent.will_get("INSERT INTO t VALUES (62)", "ok");
-    until("more failures than connect_retries_on_failure", || {
-        proxy.row(old.port()).err > 11
-    })
+    eventually(
+        "more failures than connect_retries_on_failure",
+        POLLING,
+        async || proxy.row(old.port()).err > 11,
+    )
     .await;
     proxy.move_writer(old, new, FAILOVER);
     open.gets("COMMIT", old.pick("1213", "40001")).await;

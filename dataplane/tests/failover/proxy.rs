@@ -1,4 +1,4 @@
-//! A data plane with one domain; all statements go to its writer hostgroup.
+//! A data plane with one domain. All statements go to the writer hostgroup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,11 @@ use quorumsql_config::{
     Server, User, Variables,
 };
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+use quorumsql_harness::wait::eventually;
 use quorumsql_observe::stats::PoolRow;
 use quorumsql_servers::fence::{BootTime, Fence, FenceScope};
 
-use crate::client::{Client, LIMIT, until};
+use crate::client::{Client, LIMIT, POLLING};
 use crate::database::Database;
 use crate::fixtures::{listen, local_address, placement};
 
@@ -99,7 +100,7 @@ impl Proxy {
         proxy
     }
 
-    /// Puts writers in force, and a former one with its drain.
+    /// Puts writers in force, and optionally a former writer with a drain time.
     pub(crate) fn place(&self, writers: &[u16], demoted: Option<(u16, Duration)>) {
         self.place_in(WRITER, writers, demoted);
     }
@@ -182,14 +183,18 @@ impl Proxy {
     pub(crate) fn received(&self, count: u64) -> impl Future<Output = ()> {
         let all = || self.plane.stats().sessions[self.protocol.index()].queries;
         let goal = all() + count;
-        until("statements of clients", move || all() >= goal)
+        eventually("statements of clients", POLLING, async move || {
+            all() >= goal
+        })
     }
 
-    /// The same until they were sent to servers.
+    /// Waits until `count` more statements have been sent to servers.
     pub(crate) fn sent(&self, count: u64) -> impl Future<Output = ()> {
         let all = || self.plane.stats().sessions[self.protocol.index()].forwarded;
         let goal = all() + count;
-        until("statements to be sent", move || all() >= goal)
+        eventually("statements to be sent", POLLING, async move || {
+            all() >= goal
+        })
     }
 }
 

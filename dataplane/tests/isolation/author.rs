@@ -1,4 +1,4 @@
-//! What both grammars need to write steps at random.
+//! The helpers with which both grammars write random steps.
 
 use quorumsql_harness::random::SeededRandom;
 
@@ -30,7 +30,7 @@ impl Author<'_> {
         });
     }
 
-    /// One that others do not wait for.
+    /// Adds a step that other clients do not wait for.
     pub(crate) fn hasty(&mut self, message: impl Into<String>) {
         self.steps.push(Step {
             is_hasty: true,
@@ -66,7 +66,7 @@ impl Author<'_> {
         self.steps
     }
 
-    /// A statement with its row and value.
+    /// A random statement, with a row number and a value filled in.
     pub(crate) fn text(&mut self) -> String {
         let statement = self.choose(|_| true);
         self.filled(statement)

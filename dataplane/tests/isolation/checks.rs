@@ -1,4 +1,4 @@
-//! What must hold, whatever the clients do.
+//! The invariants that must hold whatever the clients do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::ledger::{Ledger, UNKNOWN, Written};
 pub(crate) const CLIENTS: usize = 8;
 const BEFORE: &str = "<mark";
 
-/// What stands in everything that is a client's: rows, schema, role, settings.
+/// The text that marks everything of one client: rows, schema, role and settings.
 pub(crate) fn marker(client: usize) -> String {
     format!("{BEFORE}{client}>")
 }
@@ -54,7 +54,7 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
     )
 }
 
-/// A row as it is on the server.
+/// A row that the server has stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Found {
     pub(crate) id: u64,
@@ -62,10 +62,11 @@ pub(crate) struct Found {
     pub(crate) value: String,
 }
 
-/// What a direct connection stores of each value; an error = it refuses it.
+/// The form in which a direct connection stores each value, or the server's refusal.
 pub(crate) type Stored = BTreeMap<Written, Result<String, String>>;
 
-/// The rows in a client's schema are those that it may have committed, with the values that a direct connection stores.
+/// Checks that a client's schema has only rows that the client may have committed, with the values
+/// that a direct connection stores.
 pub(crate) fn rows(
     client: usize,
     ledger: &Ledger,

@@ -1,4 +1,4 @@
-//! A client of plain bytes: it sends whatever it is told, and judges every answer.
+//! A client without a driver, which sends any message and checks every answer.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -11,11 +11,11 @@ use crate::ledger::Ledger;
 /// Nothing takes longer, whoever is in the way.
 const DEADLINE: Duration = Duration::from_secs(25);
 
-/// What a client of one protocol says and hears on one connection.
+/// The messages that a client of one protocol sends and receives on one connection.
 pub(crate) trait Dialogue: Sized {
     /// Begins a login; `words` are the rest of the script's message.
     fn log_in(client: usize, words: &str, out: &mut Vec<u8>, ledger: &mut Ledger) -> Self;
-    /// Appends a message, and notes what is due for it.
+    /// Appends a message to `out`, and records which answer is due.
     fn say(&mut self, message: &str, out: &mut Vec<u8>, ledger: &mut Ledger);
     /// Reads the first message of `bytes`, if it is whole. An error is what the test is there to find.
     fn hear(
@@ -32,37 +32,38 @@ pub(crate) trait Dialogue: Sized {
     /// From here on an answer may tell of this.
     fn excuse(&mut self, trouble: Trouble);
     fn is_excused(&self, trouble: Trouble) -> bool;
-    /// It has got the lock that all clients want, and not given it back.
+    /// Whether the client holds the lock that all clients compete for.
     fn holds_lock(&self) -> bool;
-    /// Its number, as others name it in a KILL.
+    /// The session's id, for a KILL by another client.
     fn id(&self) -> u32;
-    /// What asks, on a connection of its own, to cancel what it runs; empty = there is no such thing.
+    /// The bytes that cancel the running statement from a separate connection; empty if the
+    /// protocol has no such request.
     fn cancel_request(&self) -> Vec<u8>;
 }
 
-/// What was done to a client, so that it may hear of it.
+/// A disturbance that excuses certain errors of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Trouble {
-    /// Somebody asked to end its statement.
+    /// Somebody has asked to end the client's statement.
     Killed,
     /// Server connections were ended.
     Lost,
-    /// It said something illegal, for which a connection may be closed.
+    /// The client has sent an illegal message, for which the connection may be closed.
     Illegal,
-    /// Its BEGIN, SET or USE was interrupted, which ends a session that has no server yet.
+    /// The client's BEGIN, SET or USE was interrupted, which ends a session that has no server yet.
     NotBegun,
-    /// It said good-bye.
+    /// The client has announced the end of the session.
     Leaving,
 }
 
-/// One message from the proxy.
+/// A message from the proxy.
 pub(crate) struct Heard {
     pub(crate) size: usize,
     /// For the script's reader.
     pub(crate) note: Option<String>,
 }
 
-/// A client through all its connections.
+/// A client, across reconnects.
 pub(crate) struct Client<D> {
     pub(crate) number: usize,
     pub(crate) ledger: Ledger,
@@ -73,7 +74,7 @@ pub(crate) struct Client<D> {
     /// The rest of a message of which only a part was sent.
     rest: Vec<u8>,
     waits_since: Instant,
-    /// How often it has heard something worth a line.
+    /// The number of received messages that got a line in the script.
     pub(crate) heard: usize,
 }
 

@@ -1,4 +1,4 @@
-//! What a client has stored, as far as its answers tell, and what holds in its session.
+//! A client's model of the stored rows and the session's settings, derived from the answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,11 @@ pub(crate) struct Written {
     pub(crate) settings: Settings,
 }
 
-/// A row as it may be; `None` = there is none.
+/// A possible state of a row; `None` means that the row does not exist.
 pub(crate) type Row = Option<Written>;
 
-/// Rows and settings of one client. Below lies what is committed, above it the open transaction, and each savepoint of it.
+/// The rows and settings of one client, in layers: the committed state, then the open transaction,
+/// then each savepoint.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Ledger {
     base: Layer,
@@ -92,7 +93,7 @@ impl Ledger {
         self.layers.clear();
     }
 
-    /// The states that a row may be in, as its own client sees it.
+    /// The possible states of a row, from the view of the row's owner.
     pub(crate) fn row(&self, id: u64) -> BTreeSet<Row> {
         let known = self
             .layers
@@ -120,7 +121,7 @@ impl Ledger {
         self.top().rows.insert(id, new);
     }
 
-    /// The same, if it happened at all.
+    /// Applies a change that may or may not have happened.
     pub(crate) fn change_maybe(&mut self, id: u64, change: impl Fn(&Row) -> Vec<Row>) {
         let old = self.row(id);
         let new = old
@@ -135,7 +136,7 @@ impl Ledger {
         self.layers.last_mut().unwrap_or(&mut self.base)
     }
 
-    /// What it has committed, or may have.
+    /// The rows that the client has committed, or may have committed.
     pub(crate) fn committed(&self) -> &BTreeMap<u64, BTreeSet<Row>> {
         &self.base.rows
     }

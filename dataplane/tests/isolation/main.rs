@@ -1,15 +1,17 @@
-//! Strangers who share server connections: each of eight clients has its marker in everything that is its own, and does at random what clients do,
-//! legal or not. Nobody ever reads another's marker; every acknowledged row is there, and none that was rolled back; values are those that a direct
-//! connection stores; nothing hangs.
+//! Isolation of clients that share server connections. Each of eight clients puts a marker into its
+//! rows, schema, role and settings, and sends random messages, legal or not. No client may read
+//! another's marker. Every acknowledged row must exist, and no row that was rolled back. Values
+//! must equal the values that a direct connection stores. Nothing may hang.
 //!
 //! ```text
 //! grammar ─► script::Step ─► run (whose turn) ─► client (bytes) ─► proxy ─► server
 //!                                                  └─► dialogue: what an answer means ─► ledger ─► checks against the tables
 //! ```
-//! By hand: `QUORUMSQL_MARKER_SECONDS=3600 QUORUMSQL_MARKER_SEED=7 ./deploy/test --long quick clients_of_mariadb`.
-//! `QUORUMSQL_MARKER_ALL=1` goes on behind a failure.
-//! `QUORUMSQL_MARKER_DIRECT=1` connects the clients to the server itself, where nothing may be found.
-//! A failure prints a script; `QUORUMSQL_MARKER_SCRIPT=FILE` plays it, with the same checks.
+//! By hand: `QUORUMSQL_MARKER_SECONDS=3600 QUORUMSQL_MARKER_SEED=7 ./deploy/test --long quick
+//! clients_of_mariadb`. `QUORUMSQL_MARKER_ALL=1` goes on after a failure.
+//! `QUORUMSQL_MARKER_DIRECT=1` connects the clients directly to the server, where no check may
+//! fail. A failure prints a script, which `QUORUMSQL_MARKER_SCRIPT=FILE` replays with the same
+//! checks.
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod author;
@@ -43,7 +45,7 @@ use script::Line;
 
 /// Turns of one run.
 const TURNS: usize = 300;
-/// How long a failure is made shorter before it is told.
+/// The time spent on shrinking a failing script before the report.
 const REDUCTION: Duration = Duration::from_secs(60);
 
 #[test]
@@ -172,7 +174,7 @@ async fn reduce<D: Database>(
         match run.by_script(&fewer).await {
             Err(again) if kind(&again) == kind(found) => {
                 let text = format!("{header}\n{}", run.lines.join("\n"));
-                // What came behind the failure is not among the lines.
+                // The printed lines end at the failure.
                 steps = script::parse(&text)
                     .map(|(_, _, steps)| steps)
                     .unwrap_or_default();

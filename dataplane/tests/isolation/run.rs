@@ -23,9 +23,10 @@ pub(crate) trait Database {
     type Plane;
     const NAME: &'static str;
 
-    /// A data plane in front of it with so many connections, and its port.
+    /// Starts a data plane in front of the server with a pool of `connections`, and also returns
+    /// the port.
     fn plane(&self, connections: u32) -> (Self::Plane, u16);
-    /// Its own port.
+    /// The server's port, for direct connections.
     fn port(&self) -> u16;
     /// Empties all tables.
     async fn clear(&mut self);
@@ -33,9 +34,9 @@ pub(crate) trait Database {
     async fn end_connections(&mut self);
     /// The rows of a client's schema.
     async fn rows(&mut self, client: usize) -> Vec<Found>;
-    /// What is stored of a value in a client's schema.
+    /// The form in which a client's schema stores a value.
     async fn store(&mut self, client: usize, written: &Written) -> Result<String, String>;
-    /// What a client does from a login to the end of its connection.
+    /// Writes the random steps of a client from a login to the end of the connection.
     fn episode(client: usize, dice: &mut SeededRandom, rows: &mut u64) -> Vec<Step>;
 }
 
@@ -44,7 +45,7 @@ fn is_direct() -> bool {
     std::env::var_os("QUORUMSQL_MARKER_DIRECT").is_some()
 }
 
-/// One run: a new data plane, eight new clients, empty tables.
+/// A run with a new data plane, eight new clients and empty tables.
 pub(crate) struct Run<'d, D: Database> {
     database: &'d mut D,
     clients: Vec<Client<D::Dialogue>>,
@@ -68,7 +69,8 @@ impl<'d, D: Database> Run<'d, D> {
         }
     }
 
-    /// Clients do what their dice say. Whose turn it is depends on who waits; what each of them sends, on the seed alone.
+    /// Lets the clients take random steps. The order of turns depends on which clients wait; each
+    /// client's messages depend on the seed alone.
     pub(crate) async fn by_dice(&mut self, seed: u64, turns: usize) -> Result<(), String> {
         let mut turn = dice(seed);
         let mut authors: Vec<_> = (0..CLIENTS)
@@ -213,7 +215,7 @@ impl<'d, D: Database> Run<'d, D> {
         }
     }
 
-    /// Waits for a client's answer, if it comes without others going on.
+    /// Waits for a client's answer, unless the answer depends on other clients going on.
     async fn settle(&mut self, client: usize) -> Result<(), String> {
         loop {
             self.pump()?;

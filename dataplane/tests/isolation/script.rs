@@ -1,4 +1,4 @@
-//! What clients do, as text: what is printed of a failure is what can be played again.
+//! The steps of clients as text. A failure prints a script that can be replayed.
 //!
 //! ```text
 //! 3 > query BEGIN && query SELECT 1      client 3 sends these in one write, and waits for the answers
@@ -11,7 +11,7 @@ use std::fmt;
 
 use quorumsql_harness::random::SeededRandom;
 
-/// One write of a client, or something else that it does.
+/// A socket write of a client, or another action.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Step {
     pub(crate) client: usize,
@@ -59,7 +59,7 @@ impl fmt::Display for Step {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Line {
     Step(Step),
-    /// This client hears something.
+    /// The client with this number receives a message.
     Heard(usize),
 }
 
@@ -72,7 +72,7 @@ impl Line {
     }
 }
 
-/// Which server a script is for, and how many connections to it there are.
+/// The first line of a script, with the server and the size of the pool.
 pub(crate) fn header(server: &str, connections: u32) -> String {
     format!("server {server} connections {connections}")
 }

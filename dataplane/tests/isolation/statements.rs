@@ -1,26 +1,28 @@
-//! What clients say and what it does: each protocol has one table of it, which makes the random texts and explains those of a script.
+//! Statements and effects. Each protocol has one table, which both generates random texts and
+//! interprets the texts of a script.
 
 use std::sync::LazyLock;
 
 use crate::ledger::{Ledger, Row, Settings, Written};
 
-/// One thing that a client may say. In `text`, `#` stands for the number of a row and `~` for one of `values`.
+/// A statement that a client may send. In `text`, `#` stands for the number of a row and `~` for
+/// one of `values`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Statement {
     /// Weight in the choice.
     pub(crate) often: usize,
     pub(crate) text: &'static str,
     pub(crate) values: &'static [&'static str],
-    /// What it does, if it succeeds.
+    /// The effects of a success.
     pub(crate) does: &'static [Effect],
-    /// Errors that it may get by itself, and what it has done before.
+    /// The errors that the statement may get undisturbed, each with the effects before the error.
     pub(crate) fails: &'static [(&'static str, &'static [Effect])],
-    /// What must be there for it: without, its errors are right; with it, they are not.
+    /// The object that the statement needs. Errors are expected exactly if the object is missing.
     pub(crate) needs: Option<&'static str>,
     pub(crate) answer: Answer,
 }
 
-/// What a statement does to rows and session.
+/// An effect of a statement on rows or on the session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Effect {
     Begin,
@@ -36,7 +38,7 @@ pub(crate) enum Effect {
     Delete,
     /// A setting gets the value.
     Set(&'static str),
-    /// The same, to the end of the transaction.
+    /// A setting that lasts until the end of the transaction.
     SetLocal(&'static str),
     /// A setting gets the client's marker.
     Mark(&'static str),
@@ -57,21 +59,21 @@ pub(crate) enum Effect {
     Unlock,
 }
 
-/// What the first row of an answer must hold. Anybody else's marker is wrong everywhere.
+/// The expected content of an answer's first row. Another client's marker is always wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Answer {
     Any,
     /// The client's marker.
     Mine,
-    /// The client's marker, if it sees its new row in `ids`.
+    /// The client's marker, if the client sees the new row in `ids`.
     MyId,
     /// `count 1`, if there is the row, else `count 0`.
     Count,
-    /// A setting; or the second text, if it was never set.
+    /// The name of a setting, and the value to expect if the setting was never changed.
     Setting(&'static str, &'static str),
     /// `lock 1`, if the lock that all want is free.
     Lock,
-    /// The same out of sight, in a routine: the client has it to its next statement.
+    /// A lock that a routine takes unseen, and that the client holds until the next statement.
     BriefLock,
 }
 
@@ -130,10 +132,10 @@ impl Statement {
     }
 }
 
-/// A statement as it was said.
+/// A statement as the client sent it.
 #[derive(Clone, Debug)]
 pub(crate) struct Said {
-    /// `None` = not in the table: anything may come of it.
+    /// `None` for a text that is not in the table, and so may have any outcome.
     pub(crate) statement: Option<&'static Statement>,
     pub(crate) text: String,
     pub(crate) row: u64,
@@ -141,7 +143,7 @@ pub(crate) struct Said {
 }
 
 impl Said {
-    /// Whether its session ends if it gets no server.
+    /// Whether the session ends if the statement gets no server.
     pub(crate) fn must_succeed(&self) -> bool {
         let starts = [
             "BEGIN",
@@ -172,7 +174,7 @@ impl Said {
         }
     }
 
-    /// The same for a text with parameters.
+    /// Finds the table's entry for a text with parameters.
     pub(crate) fn find_prepared(
         table: &'static [Statement],
         text: &str,
@@ -187,7 +189,8 @@ impl Said {
         }
     }
 
-    /// Does to the row what the statement does, with one of these settings; `false` = it does nothing to rows.
+    /// Applies the statement to the row, under one of these settings. Returns `false` if the
+    /// statement changes no rows.
     pub(crate) fn change_row(
         &self,
         effect: Effect,

@@ -1,4 +1,5 @@
-//! What a server gives an account at its login, and what it says of it later, holds for every client.
+//! The settings that a server gives an account at login, and later changes of the account, hold for
+//! every client.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{ChangeUserOpts, Conn, Error};
@@ -52,7 +53,7 @@ fn all(server: u16) {
     });
 }
 
-/// With a further user, whose name is its password.
+/// A proxy with a further user, whose password is the name.
 fn proxy_for(server: u16, user: &str) -> Proxy {
     Setup {
         users: vec![(user.into(), user.into())],
@@ -104,7 +105,7 @@ fn character_sets_are_those_of_a_direct_login(server: u16) {
     }
 }
 
-/// MariaDB gives it at the login only.
+/// MariaDB applies the interactive timeout at login only.
 fn an_interactive_client_has_its_timeout(server: u16) {
     let proxy = Setup::sharing(server).start();
     let capabilities = PLAIN.with(Capabilities::INTERACTIVE);
@@ -151,7 +152,7 @@ async fn a_resource_group_ends_with_its_client(server: u16) {
     }
 }
 
-/// The server does not report a new schema unless it is asked to.
+/// The server reports a new schema only on request.
 async fn a_schema_ends_with_its_client(server: u16) {
     let proxy = Setup::sharing(server).start();
     for other in [
@@ -193,7 +194,7 @@ async fn a_change_of_user_is_refused_a_schema(server: u16) {
     }
 }
 
-/// One attempt each: an error that counted against the server would be tried again.
+/// Each client makes one attempt: an error that counted against the server would cause a retry.
 async fn a_refused_account_hears_it_at_once(server: u16) {
     let mut admin = direct(server).await;
     create_user(&mut admin, "locked", "ACCOUNT LOCK").await;
@@ -205,7 +206,7 @@ async fn a_refused_account_hears_it_at_once(server: u16) {
     .await;
     for (user, codes) in [("locked", &[3118, 4151][..]), ("audited", &[1184])] {
         let proxy = proxy_for(server, user);
-        // With both, the driver asks nothing behind its login.
+        // These two options keep the driver from sending statements after the login.
         let options = proxy
             .login_options(user, user)
             .max_allowed_packet(Some(1 << 20))
@@ -252,7 +253,7 @@ async fn counts_and_kills_can_be_prepared(server: u16) {
 }
 
 async fn a_killed_read_does_not_run_again(server: u16) {
-    // A statement that is not waiting yet may send an error of its own before its socket is closed.
+    // A statement that is not yet waiting may send an error before the socket is closed.
     const RUNNING: &str = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist \
         WHERE info LIKE 'SELECT COUNT(*) FROM pair' AND state LIKE 'Waiting for table%'";
     let proxy = Setup::sharing(server).start();
@@ -309,14 +310,14 @@ async fn changed_privileges_hold_at_once(server: u16) {
     create_user(&mut admin, "auditor", "").await;
     let mut auditor = proxy.login("auditor", "auditor").await.unwrap();
     assert_eq!(error(&mut auditor, READ).await, 1142);
-    // The error has kept the connection; this statement leaves it idle.
+    // The error has pinned the connection; this statement releases it.
     run(&mut auditor, &["SELECT 1"]).await;
     run(&mut admin, &["GRANT SELECT ON *.* TO auditor@'%'"]).await;
     assert_eq!(text(&mut auditor, READ).await, "1");
     run(&mut admin, &["REVOKE SELECT ON *.* FROM auditor@'%'"]).await;
     assert_eq!(error(&mut auditor, READ).await, 1142);
 
-    // A refused statement leaves the pool as it is.
+    // A refused statement does not change the pool.
     let before = own_id(&mut auditor).await;
     let refused = auditor.query_drop("GRANT SELECT ON *.* TO auditor@'%'");
     assert!(refused.await.is_err());

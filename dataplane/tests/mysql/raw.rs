@@ -25,10 +25,10 @@ pub(crate) const PLAIN: Capabilities = Capabilities(
         | Capabilities::TRANSACTIONS.0,
 );
 
-/// A client that sends what it is told to.
+/// A client that sends arbitrary packets.
 pub(crate) struct Raw {
     pub(crate) socket: TcpStream,
-    /// What has come, and is no whole packet yet.
+    /// Received bytes that are not yet a whole packet.
     pub(crate) bytes: Vec<u8>,
     sequence: u8,
 }
@@ -59,7 +59,7 @@ impl Raw {
         std::array::from_fn(|_| Self::log_in(port, PLAIN))
     }
 
-    /// As [`Self::log_in`], with this collation id in its handshake.
+    /// Like [`Self::log_in`], with this collation id in the handshake.
     pub(crate) fn log_in_with(port: u16, capabilities: Capabilities, charset: u8) -> Self {
         let (mut raw, greeting) = Self::connect(port);
         let proof = Proof::Clear(Zeroizing::new(b"demo".to_vec()));
@@ -107,7 +107,7 @@ impl Raw {
     pub(crate) fn last_command(&mut self, command: u8, body: &[u8]) -> Option<u16> {
         let (mut out, mut rest) = (Vec::new(), Vec::new());
         PacketWriter::new(&mut out, 0).payload(&[&[command], body].concat());
-        // The proxy closes before it has read all of it.
+        // The proxy closes before reading all bytes.
         let _ = self.socket.write_all(&out);
         let end = self.socket.read_to_end(&mut rest);
         assert!(
@@ -147,7 +147,7 @@ impl Raw {
         );
     }
 
-    /// The answer is an error; its number.
+    /// Reads an error, and returns the error's number.
     pub(crate) fn error(&mut self) -> u16 {
         ErrPacket::decode(&self.packet()).unwrap().code
     }
@@ -187,7 +187,7 @@ impl Raw {
         self.command(byte::STMT_SEND_LONG_DATA, &body.concat());
     }
 
-    /// The one row of a statement, as its packet has it.
+    /// The payload of a statement's only row.
     pub(crate) fn row(&mut self, sql: &str) -> String {
         self.query(sql);
         self.columns();
@@ -226,7 +226,7 @@ impl Raw {
         prepared
     }
 
-    /// Column count, definitions and EOF of a result; its status.
+    /// Reads the column count, the definitions and the EOF of a result, and returns the status.
     pub(crate) fn columns(&mut self) -> Status {
         let count = self.packet();
         assert_eq!(count.len(), 1, "{:?}", ErrPacket::decode(&count));

@@ -120,7 +120,7 @@ fn many_clients_on_two_workers_share_two_connections() {
             task.await.unwrap();
         }
     });
-    // Fewer connections than workers: it goes from one to the next.
+    // With fewer connections than workers, the connection passes from worker to worker.
     let mut setup = Setup {
         threads: 3,
         ..Setup::sharing(server.port)
@@ -141,7 +141,7 @@ fn many_clients_on_two_workers_share_two_connections() {
     assert_eq!(proxy.plane.stats().pool[0].ok, 1);
 }
 
-/// A client with a state of its own, which every statement checks.
+/// A client with private state, which every statement checks.
 async fn one_of_many(mut client: Conn, number: u32) {
     let (schema, autocommit) = (["demo", "other"][number as usize % 2], number % 3 % 2);
     let names = ["utf8mb4", "latin1"][number as usize / 2 % 2];
@@ -206,7 +206,7 @@ async fn everything(proxy: &Proxy) {
 async fn a_released_connection_is_nobody_elses(proxy: &Proxy) {
     for end in ["COMMIT RELEASE", "ROLLBACK WORK AND NO CHAIN RELEASE"] {
         let (mut a, mut b) = (proxy.client().await, proxy.client().await);
-        // To prepare it ends nothing.
+        // Preparing the statement ends nothing.
         a.prep("COMMIT RELEASE").await.unwrap();
         run(&mut a, &["BEGIN", "SELECT 1", end]).await;
         assert_eq!(text(&mut b, "SELECT 5").await, "5", "{end}");
@@ -215,8 +215,9 @@ async fn a_released_connection_is_nobody_elses(proxy: &Proxy) {
     }
 }
 
-/// Tells the server's id of the connection without keeping it.
-// By its state, because another connection may still show the text that it has just answered.
+/// Shows the server's id of the connection without pinning the session.
+// The view selects by state, because another connection may still show the text of a statement that
+// has just ended.
 const HERE: &str = "CREATE VIEW demo.here AS SELECT id FROM information_schema.processlist \
     WHERE state IN ('Filling schema table', 'executing') \
     AND (info LIKE 'SELECT%FROM%here' OR info LIKE '/*%FROM here')";
@@ -247,7 +248,7 @@ async fn tracked_state_follows_its_client(proxy: &Proxy) {
             "utf8mb4"
         );
     }
-    // With autocommit off, MySQL locks the view for A until its COMMIT.
+    // With autocommit off, MySQL locks the view until A commits.
     let of_a = server_connection(&mut a).await;
     run(&mut a, &["COMMIT"]).await;
     assert_eq!(of_a, server_connection(&mut b).await);
@@ -331,7 +332,7 @@ async fn a_schema_that_is_dropped_can_be_made_again(proxy: &Proxy) {
     b.disconnect().await.unwrap();
 }
 
-/// Whatever schema its connection has served before.
+/// A client without a schema gets none, whichever schema the connection has served before.
 async fn a_client_without_a_schema_has_none(proxy: &Proxy) {
     let mut homeless = Conn::new(proxy.login_options("demo", "demo").db_name(None::<String>))
         .await
@@ -342,7 +343,8 @@ async fn a_client_without_a_schema_has_none(proxy: &Proxy) {
         assert_eq!(text(&mut homeless, "SELECT DATABASE()").await, "NULL");
         assert_eq!(error(&mut homeless, "SELECT * FROM t").await, 1046);
     }
-    // What it has prepared before it had one can be prepared again, on a connection that has forgotten it.
+    // A statement that was prepared without a schema can be prepared again on a connection that has
+    // forgotten the statement.
     let early = homeless.prep("SELECT 7").await.unwrap();
     run(&mut homeless, &["USE demo"]).await;
     run(&mut other, &["SET @a = 1"]).await;
@@ -419,7 +421,7 @@ async fn a_reset_takes_state_off(proxy: &Proxy) {
     let mut a = proxy.client().await;
     run(&mut a, &["SET @a = 1", "SET autocommit = 0", "USE other"]).await;
     assert!(a.reset().await.unwrap(), "COM_RESET_CONNECTION");
-    // mysql_async selects its schema anew after a reset.
+    // mysql_async selects the schema anew after a reset.
     let mut b = proxy.client().await;
     assert_eq!(text(&mut b, "SELECT @a").await, "NULL");
     b.disconnect().await.unwrap();
@@ -463,7 +465,7 @@ async fn transactions_end_with_their_client(proxy: &Proxy) {
         &["INSERT INTO t (v) VALUES ('rolled back')", "ROLLBACK"],
     )
     .await;
-    // A failed statement inside a transaction does not end it.
+    // A failed statement does not end the transaction.
     run(&mut b, &["INSERT INTO t (v) VALUES ('two')"]).await;
     assert_eq!(error(&mut b, "SELECT nonsense").await, 1054);
     run(&mut b, &["COMMIT"]).await;
@@ -522,7 +524,7 @@ async fn prepared_statements_are_their_clients_own(proxy: &Proxy) {
         let row: (i64, String) = b.exec_first(&of_other, (number,)).await.unwrap().unwrap();
         assert_eq!(row.1, "other");
     }
-    // Another connection that has never seen the statement: the proxy prepares it there.
+    // The proxy prepares the statement on a connection that has never seen the statement.
     let mut pin = proxy.client().await;
     run(&mut pin, &["SET @x = 1"]).await;
     pin.disconnect().await.unwrap();

@@ -9,7 +9,7 @@ use quorumsql_wire::sql::optional_setting;
 use crate::isolation::{close, direct, outcome};
 use crate::support::{Proxy, Setup, run, text};
 
-/// What drivers send behind their login, and what shows it.
+/// The statements that drivers send after login, and a query that shows the effect.
 const OPENINGS: [(&[&str], &str); 3] = [
     // DBD::MariaDB.
     (
@@ -45,7 +45,7 @@ pub(crate) async fn all(server: u16) {
     sets_among_other_statements_are_followed(&proxy, server).await;
 }
 
-/// The other client would get no connection if a text pinned its session.
+/// The other client would get no connection if a text pinned the first session.
 async fn sets_among_other_statements_are_followed(proxy: &Proxy, server: u16) {
     const SHOWN: &str = "SELECT @@time_zone, @@sql_mode, @@max_sort_length, @@autocommit, \
         @@character_set_client, @@sql_safe_updates, DATABASE()";
@@ -103,7 +103,7 @@ async fn sets_among_other_statements_are_followed(proxy: &Proxy, server: u16) {
     close(admin).await;
 }
 
-/// The rows of all results of a text, up to its error.
+/// The rows of all results of a text, up to the first error.
 async fn all_results(client: &mut Conn, sql: &str) -> String {
     let mut all = String::new();
     let read = async {
@@ -134,9 +134,9 @@ async fn is_followed(proxy: &Proxy, server: u16, statements: &[&str], shown: &st
     }
 }
 
-/// Each gets its value by an expression, so the node reads it back and sets it again as a literal.
+/// Each variable is set by an expression, so the node reads the value back and replays a literal.
 async fn every_variable_is_followed(proxy: &Proxy, server: u16) {
-    /// These have no value that could be read back.
+    /// The values of these variables cannot be read back.
     const LITERAL_ONLY: [&str; 2] = ["timestamp", "sql_auto_is_null"];
     let (mut admin, mut client) = (direct(server).await, proxy.client().await);
     let variables: Vec<(String, Option<String>)> =

@@ -391,7 +391,7 @@ async fn without_positions_time_decides(source: &MariaDb, replica: &MariaDb) {
 }
 
 async fn positions_follow_a_switchover(proxy: &Proxy, source: &MariaDb, replica: &MariaDb) {
-    // As a reader the writer lacks nothing, until it is the writer no more.
+    // As a reader, the writer lacks no write, until another server becomes the writer.
     place(proxy, proxy.plane.config(), &[source, source]);
     source.switch_over_to(replica);
     let _stopped = source.root("STOP SLAVE SQL_THREAD");

@@ -5,8 +5,8 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::RuleRow;
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::wait::eventually;
 use quorumsql_wire::mysql::command::byte;
 
 use crate::fixtures::block_on;
@@ -158,7 +158,8 @@ fn rules_and_the_guard_decide_where_statements_go() {
             run(&mut client, &["SELECT next_no()"]).await;
             assert_eq!(error(&mut client, far).await, 9001, "{far}");
         }
-        // Nor does a reader that is kept for its warning get what would tie the session to it, or change the server.
+        // A reader that is kept for a warning gets no statement that would pin the session or
+        // change the server.
         for behind in [
             &[
                 "SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
@@ -234,7 +235,7 @@ fn rules_and_the_guard_decide_where_statements_go() {
         }
         client.disconnect().await.unwrap();
     });
-    // Schemas that only the servers of their own hostgroup have.
+    // Each schema exists only on the servers of one hostgroup.
     let _made = (
         writer.root("CREATE DATABASE near"),
         reader.root("CREATE DATABASE far"),
@@ -304,7 +305,7 @@ fn stored_password_forms_and_both_plugins() {
                 };
                 assert_eq!((refused.code, refused.state.as_str()), (1045, "28000"));
             }
-            // Without TLS, its password comes encrypted with the node's RSA key.
+            // Without TLS, the password comes encrypted with the node's RSA key.
             let mut client = proxy.login("hashed", "secret").await.unwrap();
             assert_eq!(text(&mut client, "SELECT CURRENT_USER()").await, "hashed@%");
             // The server's refusal of the account is passed on when a statement needs it.
@@ -327,10 +328,11 @@ fn a_server_that_goes_away_costs_one_statement_at_most() {
             let code = error(&mut busy, "SELECT SLEEP(60)").await;
             (busy, code)
         });
-        let plane = proxy.plane.clone();
-        wait_until("the statement runs", move || {
-            plane.stats().pool.iter().any(|row| row.used == 1)
-        })
+        eventually(
+            "the statement to run",
+            Duration::from_secs(30),
+            async || proxy.plane.stats().pool.iter().any(|row| row.used == 1),
+        )
         .await;
         server.process.kill();
         let (mut busy, code) = running.await.unwrap();
@@ -342,7 +344,8 @@ fn a_server_that_goes_away_costs_one_statement_at_most() {
         .await
         .map(|server| {
             tokio::spawn(async move {
-                // Both sessions lost no state and go on; the idle connection that died is replaced.
+                // Neither session has lost state, so both go on. The idle connection that died is
+                // replaced.
                 assert_eq!(text(&mut idle, "SELECT 2").await, "2");
                 assert_eq!(text(&mut busy, "SELECT 3").await, "3");
                 drop(server);
@@ -360,7 +363,8 @@ fn a_client_that_goes_away_stops_its_statement() {
     let proxy = Setup::pool(server.port, 3).start();
     block_on(async {
         let mut other = proxy.client().await;
-        // A runtime of its own: mysql_async would wait for the answer before it closes.
+        // A separate runtime can be dropped; mysql_async alone would wait for the answer before
+        // closing.
         let doomed = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -393,16 +397,7 @@ fn a_client_that_goes_away_stops_its_statement() {
     });
 }
 
-/// Waits for a condition of the data plane on a thread of its own, so that clients go on.
-async fn wait_until(what: &'static str, test: impl Fn() -> bool + Send + 'static) {
-    tokio::task::spawn_blocking(move || {
-        wait_for(what, Duration::from_secs(30), || test().then_some(()))
-    })
-    .await
-    .unwrap();
-}
-
-/// Counts of one digest text, summed over its rows.
+/// The counts of each digest text, summed over the rows.
 async fn counted(proxy: &crate::support::Proxy, take: bool) -> Vec<(String, u64, u64, u64)> {
     let rows = proxy.plane.digests(Protocol::Mysql, take).await;
     for row in &rows {
@@ -473,7 +468,7 @@ fn digests_are_exact_under_sixteen_clients() {
                 conn.disconnect().await.unwrap();
             }
         };
-        // What a reader sees on the way is never more than what has run.
+        // A count that is read during the traffic never exceeds the statements that have run.
         let watch = async {
             let mut last = 0;
             while last < 16 * 50 {

@@ -7,6 +7,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use quorumsql_config::Protocol;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::wait::{Polling, equal, eventually};
 use quorumsql_servers::sharing::SharingRow;
 
 use crate::fixtures::block_on;
@@ -348,14 +349,11 @@ async fn temporary_tables_cause_no_read(proxy: &Proxy, server: u16, ddl: &'stati
     ];
     run(&mut client, &statements).await;
     assert_eq!(reads_after_next_poll().await, reads);
-    // The same counters move for a real table.
+    // A real table moves the same counters.
     let mut until_verdict = async |sql: &[&str], verdict| {
         run(&mut admin, sql).await;
-        let limit = Instant::now() + PATIENCE;
-        while row(proxy).verdict != verdict {
-            assert!(Instant::now() < limit, "{:?}", row(proxy));
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let check = async || equal(row(proxy).verdict, verdict);
+        eventually("the verdict", Polling::every_ms(20, PATIENCE), check).await;
     };
     until_verdict(&["DROP TABLE t"], "shared").await;
     until_verdict(
@@ -367,7 +365,7 @@ async fn temporary_tables_cause_no_read(proxy: &Proxy, server: u16, ddl: &'stati
     close(admin).await;
 }
 
-/// The monitor does not see everything, so each user has its own catalog.
+/// The monitor does not see everything, so each user has a separate catalog.
 async fn users_share_four_catalog_connections(server: u16) {
     let mut admin = direct(server).await;
     run(&mut admin, &ANEW).await;

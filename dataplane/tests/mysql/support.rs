@@ -23,7 +23,7 @@ pub(crate) const WRITER: u32 = 10;
 /// Reader hostgroup.
 pub(crate) const READER: u32 = 20;
 
-/// What a test says of its proxy.
+/// The configuration of a test's proxy.
 pub(crate) struct Setup {
     /// Port of the writer.
     pub(crate) writer: u16,
@@ -35,7 +35,7 @@ pub(crate) struct Setup {
     pub(crate) threads: usize,
     /// Further rules, evaluated first.
     pub(crate) rules: Vec<RuleRow>,
-    /// Users and their stored passwords, beside `demo`.
+    /// Further users besides `demo`, with stored passwords.
     pub(crate) users: Vec<(String, String)>,
     /// Variables.
     pub(crate) variables: Variables,
@@ -44,17 +44,17 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// One server, one connection, so that all clients share it.
+    /// A single server with a single connection, which all clients share.
     pub(crate) fn sharing(writer: u16) -> Self {
         Self::pool(writer, 1)
     }
 
-    /// One server with at most so many connections.
+    /// A single server with at most `connections` connections.
     pub(crate) fn pool(writer: u16, connections: u32) -> Self {
         let variables = Variables {
             connect_timeout_server_max: Duration::from_secs(5),
             auto_increment_delay_multiplex: 0,
-            // A test looks at how its one connection changes hands.
+            // Tests watch how the only connection changes hands, so connections do not expire.
             connection_max_age: Duration::ZERO,
             ..Variables::default()
         };
@@ -70,7 +70,6 @@ impl Setup {
         }
     }
 
-    /// Starts it.
     pub(crate) fn start(self) -> Proxy {
         let options = DataPlaneOptions::of_environment(self.threads, 1);
         let plane = DataPlane::start(options, self.state()).expect("workers start");
@@ -169,7 +168,7 @@ impl Proxy {
         mysql_login(self.port, name, password).db_name(Some("demo"))
     }
 
-    /// How a user whose name is its password logs in, so that the driver sends no statement of its own.
+    /// Login options that keep the driver from sending statements. The password is the user's name.
     pub(crate) fn quiet_options(&self, name: &str) -> OptsBuilder {
         self.login_options(name, name)
             .max_allowed_packet(Some(1 << 24))
@@ -196,9 +195,10 @@ pub(crate) async fn text(client: &mut Conn, sql: &str) -> String {
     }
 }
 
-/// The server's id of the connection, without keeping it.
+/// The server's id of the connection, read without pinning the session.
 pub(crate) async fn own_id(client: &mut Conn) -> String {
-    // A server still shows a statement for a moment after its answer, so each has a text of its own.
+    // A server still shows a statement for a moment after the answer, so each query has a unique
+    // text.
     static ASKED: AtomicU64 = AtomicU64::new(0);
     let number = ASKED.fetch_add(1, Ordering::Relaxed);
     let sql = format!(
@@ -225,7 +225,7 @@ pub(crate) async fn run(client: &mut Conn, statements: &[&str]) {
     }
 }
 
-/// Kills the server's connections of `demo`, and waits until they are gone.
+/// Kills the server's connections of `demo`, and waits until all are gone.
 pub(crate) fn end_connections(server: &MariaDb) {
     let _printed = server.root("KILL USER demo");
     while server.root("SHOW PROCESSLIST").contains("demo") {}

@@ -8,7 +8,7 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::bytes::{NO_VALUES, Raw, run_prepared, run_unnamed};
-use crate::support::{Setup, WRITER, in_front_of_server, one, run, until};
+use crate::support::{Setup, WRITER, in_front_of_server, one, run};
 
 /// An INSERT of `value` in a batch without Sync, all of which is answered.
 async fn insert_and_flush(raw: &mut Raw, value: u8) {
@@ -58,8 +58,8 @@ async fn a_flushed_batch_is_one_transaction_until_its_sync() {
     );
 }
 
-/// A cursor of node-postgres leaves its batch open. PostgreSQL 15 commits it with the Query;
-/// 18 keeps its transaction open.
+/// A cursor of node-postgres leaves the batch open. PostgreSQL 15 commits the batch with the Query;
+/// 18 keeps the transaction open.
 #[tokio::test]
 async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
     let (server, plane) = in_front_of_server(2);
@@ -98,7 +98,7 @@ async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
     run(&other, "SET lock_timeout = '20s'; TRUNCATE flushed").await;
 }
 
-/// What a client leaves behind that has not sent the Sync of its last batch.
+/// A client leaves without the Sync of the last batch.
 #[tokio::test]
 async fn what_was_not_synced_is_undone_however_its_client_leaves() {
     let (_server, plane) = in_front_of_server(2);
@@ -130,7 +130,7 @@ async fn what_was_not_synced_is_undone_however_its_client_leaves() {
         .await;
     raw.socket.shutdown().await.unwrap();
     while raw.next().await.is_some() {}
-    // Its lock is free once each of the three is gone from the server.
+    // The lock is free once all three sessions are gone from the server.
     run(&other, "BEGIN; LOCK TABLE unsynced; COMMIT").await;
     assert_eq!(
         one(&other, "SELECT string_agg(i::text, ',') FROM unsynced").await,
@@ -153,7 +153,7 @@ async fn an_answer_of_the_node_is_for_its_own_statement() {
     let other = plane.client().await;
     run(&other, "CREATE TABLE flushed (i int)").await;
     let mut raw = Raw::login(&plane).await;
-    // However long its values are.
+    // The length of the values does not matter.
     let value = [&b"\0\0\0\x01\0\x03\0\0"[..], &vec![b'x'; 3 << 16], b"\0\0"].concat();
     raw.send(|out| {
         frontend::parse(out, b"", b"UPDATE harmless SET t = $1", b"");
@@ -224,7 +224,8 @@ async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wa
     );
 }
 
-/// What is never run ties nobody to a connection, and what is run does, whatever comes with it.
+/// A statement that never runs pins no session. A statement that runs does, whatever else the batch
+/// has.
 #[tokio::test]
 async fn only_what_has_run_ties_a_session_to_its_connection() {
     let (_server, plane) = in_front_of_server(1);
@@ -233,7 +234,7 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         ("DO $$BEGIN SET work_mem = '8MB'; END$$", true),
         ("SELECT setseed(0.5)", true),
         ("LOAD 'plpgsql'", true),
-        // Its value is read from the server, and follows the session from then on.
+        // The node reads the value from the server, and tracks the setting from then on.
         ("SET TIME ZONE -7", false),
         ("SELECT set_config('app' || '.x', 'y', false)", true),
         ("LISTEN news", true),
@@ -241,7 +242,7 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         ("SELECT 1", false),
     ] {
         // A DO block may be DDL, after which the connection waits for the catalog's verdict.
-        let is_released = || until(hidden, || plane.used() == 0);
+        let is_released = || plane.await_used(0, hidden);
         raw.send(|out| {
             run_unnamed(out, "SELECT 1/0");
             run_unnamed(out, hidden);
@@ -274,13 +275,13 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         })
         .await;
         assert!(raw.tags().await.ends_with("ZI"), "{hidden}");
-        // What the node asks the server behind that answer is answered before this is.
+        // The node's internal query after that answer ends before this query does.
         assert_eq!(raw.ask("SELECT 1").await, "TDCZI", "{hidden}");
         assert_eq!(plane.used(), u64::from(makes), "{hidden}: run");
         assert_eq!(raw.ask("DISCARD ALL").await, "CZI", "{hidden}");
         is_released().await;
     }
-    // What comes behind DISCARD ALL, and in a second batch that is sent before the first is answered.
+    // A statement after DISCARD ALL, and a second batch that is sent before the first is answered.
     raw.send(|out| {
         run_unnamed(out, "DISCARD ALL");
         run_unnamed(out, "LISTEN news");
@@ -307,7 +308,7 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
     );
 }
 
-/// What a batch does to statements behind its error has not happened.
+/// After an error, the rest of a batch has no effect on prepared statements.
 #[tokio::test]
 async fn statements_outlive_what_was_skipped() {
     let (server, plane) = in_front_of_server(1);

@@ -35,7 +35,7 @@ pub(crate) fn copy_done(out: &mut Vec<u8>) {
 pub(crate) struct Raw {
     pub(crate) socket: TcpStream,
     buffer: Vec<u8>,
-    /// Of its BackendKeyData.
+    /// The body of `BackendKeyData`.
     pub(crate) key: Vec<u8>,
 }
 
@@ -111,12 +111,12 @@ impl Raw {
         self.socket.write_all(&out).await.unwrap();
     }
 
-    /// Sends a Query without waiting for its answer.
+    /// Sends a Query without waiting for the answer.
     pub(crate) async fn query(&mut self, sql: &str) {
         self.send(|out| frontend::query(out, sql.as_bytes())).await;
     }
 
-    /// Sends a Query and returns the tags of its answer.
+    /// Sends a Query and returns the tags of the answer.
     pub(crate) async fn ask(&mut self, sql: &str) -> String {
         self.query(sql).await;
         self.tags().await
@@ -171,7 +171,7 @@ impl Raw {
         tags
     }
 
-    /// The error that comes last, and that the connection ends with it.
+    /// Reads the final error, and checks that the connection then ends.
     pub(crate) async fn last_words(&mut self) -> (String, String) {
         let mut last = None;
         while let Some((tag, body)) = self.next().await {

@@ -16,7 +16,7 @@ const SCHEMA: &str = "CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY (CACHE
     CREATE FUNCTION add_item() RETURNS int LANGUAGE sql AS 'INSERT INTO items VALUES (1) RETURNING 1';
     GRANT ALL ON ALL TABLES IN SCHEMA public TO demo; GRANT ALL ON t_id_seq TO demo";
 const INSERT: &str = "INSERT INTO t (v) VALUES (1) RETURNING id";
-/// An UPDATE that takes no number, and so leaves `lastval()` as it finds it.
+/// An UPDATE that takes no number, and so does not change `lastval()`.
 const UPDATE: &str = "UPDATE plain SET v = 1 RETURNING v";
 const LASTVAL: &str = "SELECT lastval()";
 
@@ -66,7 +66,8 @@ async fn last_values_are_own_or_missing(plane: &Plane, other: &Client) {
         run(&client, UPDATE).await;
         assert_eq!(sqlstate(&client, reader).await, "55000", "{reader}");
     }
-    // As PDO's `lastInsertId()` asks. A client that has asked once also gets the id that it returns.
+    // PDO's `lastInsertId()` asks in this way. A client that has asked once also gets the ids that
+    // its inserts return.
     let client = plane.client().await;
     for insert in ["INSERT INTO t (v) VALUES (1)", INSERT] {
         run(other, INSERT).await;

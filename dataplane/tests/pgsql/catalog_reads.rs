@@ -5,11 +5,12 @@ use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::eventually;
 use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 
 use crate::bytes::{Raw, run_unnamed};
-use crate::support::{Plane, READER, Setup, config_at, connect, directly, one, run, until};
+use crate::support::{POLLING, Plane, READER, Setup, config_at, connect, directly, one, run};
 
 const TABLES: &str = "CREATE TABLE docs (tenant text); CREATE TABLE visits (v int);
     CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -64,7 +65,7 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
         run(&author, sql).await;
     }
     run(&a, "SELECT 1").await;
-    until("temporary objects hold nothing", || plane.used() == 0).await;
+    plane.await_used(0, "temporary objects hold nothing").await;
 
     run(&author, TRIGGER).await;
     run(&a, "INSERT INTO docs VALUES ('a')").await;
@@ -75,7 +76,7 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
 
     // All three clients are idle when the verdict comes.
     drop(blocker);
-    until("only the writer is pinned", || {
+    eventually("only the writer is pinned", POLLING, async || {
         (plane.used(), pinned(&plane)) == (1, 1)
     })
     .await;
@@ -84,7 +85,7 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     drop(a);
 
     // A harmless verdict returns the connections to the pool, also that of a client that has left.
-    until("the pin ends", || plane.used() == 0).await;
+    plane.await_used(0, "the pin ends").await;
     let blocker = block_reads(&server, "demo").await;
     run(&b, "CREATE TABLE more (id serial)").await;
     run(&author, "SELECT 1").await;
@@ -92,7 +93,7 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     let opened = plane.opened();
     assert_eq!(plane.used(), 2);
     drop(blocker);
-    until("both are released", || plane.used() == 0).await;
+    plane.await_used(0, "both are released").await;
     let other = plane.client().await;
     for client in [&b, &other] {
         run(client, "BEGIN; SELECT 1").await;
@@ -102,16 +103,16 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
         run(client, "COMMIT").await;
     }
 
-    // The node has found a function missing, so its callers do not wait for the verdict on it.
+    // The node has found the function missing, so callers do not wait for a catalog check.
     let block = "DO $$ BEGIN PERFORM locks(1); END $$";
     assert!(b.simple_query(block).await.is_err());
     let (caller, mut raw) = (plane.client().await, Raw::login(&plane).await);
-    until("the block is cleared", || plane.used() == 0).await;
+    plane.await_used(0, "the block is cleared").await;
     let blocker = block_reads(&server, "demo").await;
     let create = "CREATE FUNCTION locks(n int) RETURNS void LANGUAGE sql
         AS 'SELECT pg_advisory_lock(n)'";
     run(&other, create).await;
-    // Beside the trigger, defining a function has pinned its author.
+    // Besides the trigger, the definition of a function has pinned the defining session.
     drop(other);
     run(&b, block).await;
     run(&caller, "SELECT locks(2)").await;
@@ -123,11 +124,11 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     .await;
     let _seen = raw.tags().await;
     drop(blocker);
-    until("the callers are pinned", || {
+    eventually("the callers are pinned", POLLING, async || {
         (plane.used(), pinned(&plane)) == (2, 2)
     })
     .await;
-    // The block's connection is closed with its lock.
+    // Closing the block's connection releases the lock.
     let direct = client_of(server.port, "demo").await;
     run(&direct, "SET lock_timeout = '1min'").await;
     run(&direct, "SELECT pg_advisory_lock(1)").await;
@@ -167,7 +168,7 @@ async fn a_small_pool_serves_all_clients_during_endless_ddl_and_a_hanging_read()
     }
 
     run(&author, "SELECT 1").await;
-    until("all is cleared", || plane.used() == 0).await;
+    plane.await_used(0, "all is cleared").await;
     let _blocker = block_reads(&server, "demo").await;
     run(&author, TRIGGER).await;
     for client in &clients[1..] {
@@ -205,8 +206,8 @@ async fn many_databases_share_four_catalog_connections() {
         run(&author, "CREATE TABLE more (a int)").await;
     }
 
-    // The first tenant has lost its turn, and is not polled while it has no statements. What its
-    // client leaves before the node can know of the trigger reaches nobody later.
+    // The first tenant has lost the catalog connection, and is not polled while idle. State that
+    // the tenant's client leaves before the node knows of the trigger must reach no later client.
     run(&client_of(server.port, tenant).await, TRIGGER).await;
     run(&a, "INSERT INTO docs VALUES ('a')").await;
     let row = || plane.plane.sharing(Protocol::Pgsql).remove(0);
@@ -214,5 +215,8 @@ async fn many_databases_share_four_catalog_connections() {
         run(&root, "SELECT pg_sleep(0.1)").await;
     }
     assert_eq!(one(&b, LAST).await, "NULL");
-    until("the trigger is seen", || !row().objects.is_empty()).await;
+    eventually("the trigger is seen", POLLING, async || {
+        !row().objects.is_empty()
+    })
+    .await;
 }

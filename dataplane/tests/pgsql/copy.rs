@@ -1,4 +1,5 @@
-//! COPY from the client, and whatever else it sends with it: each client reads the answers to its own messages, as many as a server gives directly.
+//! COPY from the client, mixed with other messages. Each client gets exactly the answers that a
+//! direct connection would give.
 
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
@@ -9,7 +10,7 @@ const OBJECTS: &str = "CREATE TABLE copied (i int); CREATE VIEW seen AS SELECT 1
     CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.1); RAISE 'refused'; END $$; \
     CREATE TRIGGER refuse BEFORE INSERT ON slow EXECUTE FUNCTION refuse()";
 
-/// What is sent at once, and the tags that are read up to each ReadyForQuery or the end.
+/// A name, the messages that are sent at once, and the tags up to each `ReadyForQuery` or the end.
 type Case = (&'static str, fn(&mut Vec<u8>), &'static [&'static str]);
 
 const CASES: &[Case] = &[
@@ -128,7 +129,7 @@ async fn answers_behind_a_copy_reach_who_has_asked() {
     }
 }
 
-/// What does not belong there ends the COPY, and has its own answer then.
+/// Any message but data ends the COPY, and is then answered separately.
 #[tokio::test]
 async fn anything_but_data_ends_a_copy() {
     let (server, plane) = in_front_of_server(1);

@@ -6,12 +6,13 @@ use std::time::Duration;
 use quorumsql_config::Variables;
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{Polling, equal, eventually};
 use quorumsql_wire::pgsql::frontend;
 use rustix::process::Signal;
 
 use crate::bytes::{Raw, copy_data, copy_done, run_unnamed};
 use crate::phases::{ABORTED, LOST, ROLLED_BACK, UNKNOWN, outcome, read};
-use crate::support::{Plane, SLEEPERS, Setup, directly, quick, until};
+use crate::support::{POLLING, Plane, SLEEPERS, Setup, directly, quick};
 
 const SETUP: &str = "CREATE TABLE crash (i int); CREATE TABLE slow (i int); \
     CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); RETURN NULL; END'; \
@@ -29,7 +30,7 @@ struct Phase {
     wait: &'static str,
     /// ReadyForQuery that are due.
     ready: usize,
-    /// Tags, repeated ones once.
+    /// The tags of the answer, with repeats collapsed.
     tags: &'static str,
     errors: &'static [&'static str],
     then: Then,
@@ -174,7 +175,7 @@ const PHASES: &[Phase] = &[
     },
 ];
 
-/// A server that logs what it runs, and a data plane that waits for it while it recovers.
+/// Starts a server that logs statements, and a data plane that waits while the server recovers.
 fn start(variables: Variables) -> (Postgres, Plane) {
     let server = Postgres::start(&["log_statement=all"]);
     let _made = server.root("demo", SETUP);
@@ -199,7 +200,7 @@ fn backends(server: &Postgres, phase: &Phase) -> Vec<u32> {
         .collect()
 }
 
-/// Brings a client into the phase; returns it with the backend that serves it.
+/// Brings a client into the phase. Returns the client and the pid of the serving backend.
 async fn reach(server: &Postgres, plane: &Plane, phase: &Phase, known: &[u32]) -> (Raw, u32) {
     let mut raw = Raw::login(plane).await;
     for sql in phase.before {
@@ -210,18 +211,13 @@ async fn reach(server: &Postgres, plane: &Plane, phase: &Phase, known: &[u32]) -
         );
     }
     raw.send(phase.reach).await;
-    let mut found = Vec::new();
-    let limit = tokio::time::Instant::now() + Duration::from_secs(20);
-    while found.is_empty() {
-        assert!(
-            tokio::time::Instant::now() < limit,
-            "{} is not reached",
-            phase.name
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await; // the pause between two looks at the condition
-        found = backends(server, phase);
+    let polling = Polling::every_ms(20, Duration::from_secs(20));
+    let found = eventually(phase.name, polling, async || {
+        let mut found = backends(server, phase);
         found.retain(|pid| !known.contains(pid));
-    }
+        (!found.is_empty()).then_some(found)
+    })
+    .await;
     assert_eq!(found.len(), 1, "{}", phase.name);
     (raw, found[0])
 }
@@ -261,7 +257,7 @@ fn collapse(tags: &str) -> String {
     collapsed
 }
 
-/// What the client reads after the loss, and how its session goes on.
+/// Checks the answer after the loss, and how the session goes on.
 async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]) {
     let (tags, told) = read(raw, phase.ready).await;
     assert_eq!(collapse(&tags), phase.tags, "{}", phase.name);
@@ -287,7 +283,7 @@ async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]
         Then::Idle => {}
     }
     if phase.name == "COPY IN" {
-        // Data that was on its way is ignored.
+        // Data that was already sent is ignored.
         raw.send(|out| {
             copy_data(out, b"11\n");
             copy_done(out);
@@ -352,7 +348,7 @@ async fn a_server_killed_between_statements() {
         assert_eq!(outcome(&mut busy, sql).await.0, "CZT");
     }
     server.kill_all();
-    until("the loss is noticed", || plane.used() == 0).await;
+    plane.await_used(0, "the loss is noticed").await;
     // The one waits for the server; the other has lost a transaction, which needs no server.
     idle.query("SELECT count(*) FROM crash").await;
     assert_eq!(
@@ -402,7 +398,10 @@ async fn a_backend_paused_in_every_phase() {
     for (_, _, backend) in &paused {
         signal_pid(*backend, Signal::CONT);
     }
-    until("they have ended", || directly(server, SLEEPERS) == "0").await;
+    eventually("they have ended", POLLING, async || {
+        equal(directly(server, SLEEPERS), "0")
+    })
+    .await;
     for (phase, ..) in &paused {
         let same = PHASES
             .iter()

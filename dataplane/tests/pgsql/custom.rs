@@ -1,5 +1,6 @@
-//! Parameters of an application's own (`app.user`), which a server remembers to its end: each client reads its own value, whichever connection serves
-//! it, and nobody another's. One that it has never named is unset.
+//! Custom parameters such as `app.user`, which a server connection never forgets. Each client reads
+//! its own value on any connection, and never another client's. A parameter that the client has
+//! never named is unset.
 
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
@@ -19,7 +20,8 @@ const OBJECTS: &str = "
     CREATE FUNCTION names_nothing() RETURNS int LANGUAGE sql AS $$SELECT 1$$;
 ";
 
-/// Statements, of which any may fail, and whether they name `app.x` in sight: otherwise what its maker sees of it may be lost.
+/// Statements that may fail, and whether the text visibly names `app.x`. If not, even the setting
+/// client may lose the value.
 const WAYS: &[(&[&str], bool)] = &[
     (&["SET app.x = 'v'"], true),
     (&["SET app.x = 'v'", "RESET app.x"], true),
@@ -112,7 +114,7 @@ async fn a_value_is_its_makers_alone() {
                 "{statements:?}: its maker"
             );
         }
-        // A session that has to keep its connection leaves it first.
+        // A pinned session must first give up the connection.
         let is_shared = plane.plane.stats().pool.iter().all(|row| row.used == 0);
         if is_shared {
             for _ in 0..2 {
@@ -170,7 +172,7 @@ async fn names_and_values_come_by_protocol_and_at_start_up() {
             ("mine".into(), "none".into())
         );
     }
-    // What is not run leaves nothing.
+    // A statement that is skipped leaves no state.
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
         run_unnamed(out, "SELECT 1/0");
@@ -182,7 +184,8 @@ async fn names_and_values_come_by_protocol_and_at_start_up() {
     assert_eq!(one(&other, LOOK).await, "none");
 }
 
-/// Sessions share their connections whatever they set, and so do those that call functions which set nothing.
+/// Sessions share connections whatever parameters are set, and also after calls of functions that
+/// set nothing.
 #[tokio::test]
 async fn connections_are_shared_all_the_same() {
     let server = Postgres::start(&[]);
@@ -215,7 +218,8 @@ async fn connections_are_shared_all_the_same() {
         );
         assert_eq!(one(&caller, "SELECT names_nothing()").await, "1");
     }
-    // Those that have named the settings share one, and the others another.
+    // The sessions that have named the settings share one connection, and the other sessions
+    // another.
     assert!(
         plane.opened() <= 4,
         "{} connections were opened",
@@ -223,7 +227,7 @@ async fn connections_are_shared_all_the_same() {
     );
 }
 
-/// A session that begins by setting its parameters needs no connection of its own.
+/// A session that begins by setting parameters needs no separate connection.
 #[tokio::test]
 async fn newcomers_that_name_the_same_share_their_connections() {
     let (_server, plane) = in_front_of_server(1);

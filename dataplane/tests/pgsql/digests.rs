@@ -1,4 +1,4 @@
-//! `stats_pgsql_query_digest`: what ran is counted, once, with its rows.
+//! `stats_pgsql_query_digest` counts each execution once, with the rows.
 
 use bytes::Bytes;
 use futures::SinkExt as _;

@@ -3,9 +3,10 @@
 use quorumsql_config::Protocol;
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::eventually;
 use tokio_postgres::Client;
 
-use crate::support::{Plane, Setup, config_at, connect, one, run, sqlstate, try_run, until};
+use crate::support::{POLLING, Plane, Setup, config_at, connect, one, run, sqlstate, try_run};
 
 const SCHEMA: &str = "CREATE ROLE other; CREATE ROLE app LOGIN PASSWORD 'app' IN ROLE other;
     CREATE FUNCTION run(q text) RETURNS int LANGUAGE plpgsql AS $$ BEGIN EXECUTE q; RETURN 1; END $$;
@@ -14,7 +15,7 @@ const SCHEMA: &str = "CREATE ROLE other; CREATE ROLE app LOGIN PASSWORD 'app' IN
     CREATE FUNCTION work() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN EXECUTE new.q; RETURN NULL; END $$;
     CREATE TRIGGER works BEFORE INSERT ON jobs FOR EACH ROW EXECUTE FUNCTION work()";
 
-/// All that a client can see of its session, locks aside.
+/// All session state that a client can see, except locks.
 const STATE: &str = "SELECT concat_ws(' ', session_user, current_user, current_setting('work_mem'),
     current_setting('geqo'), current_setting('application_name'), current_setting('app.own', true),
     to_regclass('scratch'), (SELECT string_agg(c, '') FROM pg_listening_channels() c),
@@ -78,7 +79,7 @@ async fn with_settings(port: u16) -> Client {
 }
 
 async fn until_pinned_by(plane: &Plane, reasons: &[&str]) {
-    until(&format!("the pins are {reasons:?}"), || {
+    eventually(&format!("the pins are {reasons:?}"), POLLING, async || {
         let rows = plane.plane.pins(Protocol::Pgsql);
         let pins = rows.iter().filter(|row| row.sessions > 0);
         pins.map(|row| row.reason).eq(reasons.iter().copied())
@@ -141,7 +142,7 @@ async fn what_dynamic_sql_leaves_stays_with_its_client() {
         }
     }
 
-    // A lock outlasts a rollback, and a pinned session keeps its custom settings.
+    // A lock outlasts a rollback, and a pinned session keeps custom settings.
     let client = log_in(plane.port).await;
     for sql in [
         "BEGIN",

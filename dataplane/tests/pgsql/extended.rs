@@ -61,7 +61,7 @@ async fn statements_are_prepared_again_on_another_connection() {
     let (_server, plane) = in_front_of_server(2);
     let (first, second) = (plane.client().await, plane.client().await);
     let statement = first.prepare("SELECT $1::int + 1").await.unwrap();
-    // The connection that holds it is taken away.
+    // The other client takes the connection that has the statement.
     run(&second, "BEGIN").await;
     assert_eq!(value::<i32>(&first, &statement, &[&1]).await, 2);
     run(&second, "ROLLBACK").await;
@@ -194,7 +194,7 @@ async fn nobody_gets_other_rows_than_he_was_told_of_on_another_connection() {
         .await
         .unwrap();
     run(&second, "ALTER TABLE s ADD b int").await;
-    // The connection that holds them is taken away.
+    // The other client takes the connection that has the statements.
     run(&second, "BEGIN").await;
     for _ in 0..2 {
         for changed in [&all, &insert] {

@@ -1,9 +1,10 @@
-//! A PostgreSQL server made of a script: what a statement's text asks for, it does, so that a test knows in which phase it is; it counts what it is
-//! told to run.
+//! A scripted PostgreSQL server. The text of a statement chooses the behaviour, so that a test
+//! knows the phase of the exchange. The server counts the statements.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
@@ -13,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::bytes::copy_data;
-use crate::support::until;
+use crate::support::POLLING;
 
 /// The server. Texts of statements: `begin`, `commit`, `rollback` do as they say; `… hang` is never answered; `select half` answers with one of two rows,
 /// `select torn` with half a row; `copy t from stdin` and `copy t to stdout` begin their COPY; `alien` answers with a message that was not due; `select bye` with FATAL;
@@ -30,12 +31,12 @@ struct Shared {
     cancels: AtomicUsize,
     /// Connections that are open.
     open: AtomicUsize,
-    /// Cancel requests have their effect.
+    /// Whether the server obeys cancel requests.
     obeys: AtomicBool,
     /// Counts kills: connections of an older life are closed.
     life: watch::Sender<u32>,
     cancelled: watch::Sender<usize>,
-    /// What becomes of logins: 0 = let in, 1 = no answer, 2 = closed, 3 = too many.
+    /// The fate of logins: 0 = accepted, 1 = no answer, 2 = closed, 3 = too many connections.
     login: AtomicUsize,
 }
 
@@ -84,18 +85,18 @@ impl Fake {
     /// Kills all connections, as the end of the process does.
     pub(crate) async fn kill(&self) {
         self.shared.life.send_modify(|life| *life += 1);
-        until("the connections are closed", || {
-            self.shared.open.load(Ordering::SeqCst) == 0
+        eventually("the connections are closed", POLLING, async || {
+            equal(self.shared.open.load(Ordering::SeqCst), 0)
         })
         .await;
     }
 
-    /// Whether cancel requests have their effect.
+    /// Sets whether the server obeys cancel requests.
     pub(crate) fn obey(&self, obeys: bool) {
         self.shared.obeys.store(obeys, Ordering::SeqCst);
     }
 
-    /// What becomes of logins from now on.
+    /// Sets the fate of later logins.
     pub(crate) fn logins(&self, what: usize) {
         self.shared.login.store(what, Ordering::SeqCst);
     }
@@ -113,12 +114,12 @@ impl Fake {
 
     /// Waits until `sql` is being run.
     pub(crate) async fn reached(&self, sql: &str) {
-        until(sql, || self.runs(sql) > 0).await;
+        eventually(sql, POLLING, async || self.runs(sql) > 0).await;
     }
 
     /// Waits for COPY data.
     pub(crate) async fn copied(&self) {
-        until("COPY data", || {
+        eventually("COPY data", POLLING, async || {
             self.shared.copied.load(Ordering::SeqCst) > 0
         })
         .await;
@@ -126,7 +127,7 @@ impl Fake {
 
     /// Waits until so many cancel requests have come.
     pub(crate) async fn cancelled(&self, count: usize) {
-        until("a cancel request", || {
+        eventually("a cancel request", POLLING, async || {
             self.shared.cancels.load(Ordering::SeqCst) >= count
         })
         .await;

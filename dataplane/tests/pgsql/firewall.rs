@@ -69,7 +69,7 @@ async fn no_message_runs_what_is_not_listed() {
             },
             "12CEZI",
         ),
-        // Last, because it pins the session.
+        // This case comes last, because the function pins the session.
         ("a listed function", |out| call(out, 177), "VZI"),
     ];
     for (what, messages, answer) in cases {

@@ -20,7 +20,7 @@ use crate::support::{in_front_of_script, quick};
 const ROW: &[u8] = b"D\0\0\0\x0b\0\x01\0\0\0\x01";
 const READY: &[u8] = b"Z\0\0\0\x05I";
 
-/// What a server sends in answer to the first `SELECT 1`.
+/// A server's answers to the first `SELECT 1`.
 const ANSWERS: &[(&str, &[&[u8]])] = &[
     (
         "an answer behind the answer",
@@ -66,7 +66,7 @@ const ANSWERS: &[(&str, &[&[u8]])] = &[
     ),
 ];
 
-/// What a server sends in answer to the start-up packet.
+/// A server's answers to the start-up packet.
 const LOGINS: &[(&str, &[&[u8]])] = &[
     (
         "nothing but an error without SQLSTATE",
@@ -171,7 +171,7 @@ fn serve(
     }
 }
 
-/// Tags that a client reads until it is ready, or closed (`.`).
+/// Reads tags until the session is ready, or closed (`.`).
 async fn answer(client: &mut Raw) -> String {
     let tags = client.ask("SELECT 1").await;
     if tags.ends_with("ZI") {
@@ -202,7 +202,7 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
     }
 }
 
-/// CVE-2026-6666: it ended the process of another proxy.
+/// CVE-2026-6666: such an error crashed another proxy.
 #[tokio::test]
 async fn an_error_without_sqlstate_is_an_error() {
     let server = Hostile::start(&[], &[b"E\0\0\0\x09Mno\0\0", READY]);

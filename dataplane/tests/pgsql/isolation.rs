@@ -110,7 +110,7 @@ async fn a_waiter_gets_the_connection_when_a_transaction_ends() {
     );
 }
 
-/// Functions that are called by their numbers, as libpq's PQfn does.
+/// Functions that are called by OID, as libpq's `PQfn` does.
 #[tokio::test]
 async fn what_a_function_call_leaves_is_seen_by_nobody_else() {
     let (_server, plane) = in_front_of_server(1);

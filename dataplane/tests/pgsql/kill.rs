@@ -1,12 +1,13 @@
 //! `pg_terminate_backend` and `pg_cancel_backend` of the ids that drivers show.
 
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::eventually;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend;
 
 use crate::bytes::{Raw, run_unnamed};
 use crate::support::{
-    Plane, SLEEPERS, Setup, config_at, connect, directly, one, run, sqlstate, until, value,
+    POLLING, Plane, SLEEPERS, Setup, config_at, connect, directly, one, run, sqlstate, value,
 };
 
 #[tokio::test]
@@ -35,7 +36,7 @@ async fn a_statement_is_cancelled_and_a_transaction_rolled_back(server: &Postgre
     let ((mut victim, id), killer) = (login(plane).await, plane.client().await);
     let sleeping = || directly(server, SLEEPERS) == "1";
     victim.query("SELECT pg_sleep(60)").await;
-    until("it runs", sleeping).await;
+    eventually("it runs", POLLING, async || sleeping()).await;
     assert_eq!(
         one(&killer, &format!("SELECT pg_cancel_backend({id})")).await,
         "t"
@@ -44,11 +45,11 @@ async fn a_statement_is_cancelled_and_a_transaction_rolled_back(server: &Postgre
 
     assert_eq!(victim.ask("BEGIN; INSERT INTO t VALUES (1)").await, "CCZT");
     victim.query("SELECT pg_sleep(60)").await;
-    until("it runs", sleeping).await;
+    eventually("it runs", POLLING, async || sleeping()).await;
     run(&killer, "BEGIN").await;
     assert!(value::<bool>(&killer, "SELECT pg_terminate_backend($1)", &[&id]).await);
     assert_eq!(victim.last_words().await.0, "57P01");
-    until("the server has stopped it", || !sleeping()).await;
+    eventually("the server has stopped it", POLLING, async || !sleeping()).await;
     assert_eq!(one(&killer, "SELECT count(*) FROM t").await, "0");
 }
 

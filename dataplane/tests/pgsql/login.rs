@@ -1,4 +1,4 @@
-//! Who is let in, and how it reads when one is not.
+//! Logins that succeed, and the errors of logins that fail.
 
 use quorumsql_config::RuntimeState;
 use quorumsql_harness::servers::Postgres;
@@ -24,7 +24,7 @@ async fn clear_scram_and_md5_passwords_log_in() {
         "demo@demo"
     );
 
-    // They let clients in, but neither is what the server stores, so the first statement fails.
+    // The stored secrets admit clients, but differ from the server's, so the first statement fails.
     for (name, stored) in [("scram", "a SCRAM verifier"), ("hashed", "an md5 hash")] {
         let mut config = plane.config();
         config.user(name).password("secret");

@@ -4,11 +4,14 @@ use quorumsql_config::ServerStatus;
 use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{equal, eventually};
 use rustix::process::Signal;
 use tokio_postgres::Client;
 
 use crate::bytes::Raw;
-use crate::support::{Plane, Setup, directly, in_front_of_server, one, run, sqlstate, told, until};
+use crate::support::{
+    POLLING, Plane, Setup, directly, in_front_of_server, one, run, sqlstate, told,
+};
 
 const KILL: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'demo' AND pid <> pg_backend_pid()";
 
@@ -62,12 +65,12 @@ async fn start_with_table() -> (Postgres, Plane, Client) {
     (server, plane, client)
 }
 
-/// Begins a transaction that writes, and has its server taken away.
+/// Begins a transaction that writes, and ends the transaction's server connection.
 async fn lose_a_transaction(server: &Postgres, plane: &Plane, client: &Client) {
     run(client, "BEGIN").await;
     run(client, "INSERT INTO lost VALUES (1)").await;
     let _killed = server.root("demo", KILL);
-    until("the loss is noticed", || plane.used() == 0).await;
+    plane.await_used(0, "the loss is noticed").await;
 }
 
 #[tokio::test]
@@ -147,7 +150,7 @@ async fn a_commit_behind_offline_hard_is_an_error() {
         run(&client, "INSERT INTO lost VALUES (1)").await;
         plane.set_status(ServerStatus::OfflineHard);
         if is_told {
-            until("the connection is cut", || plane.used() == 0).await;
+            plane.await_used(0, "the connection is cut").await;
         }
         assert_eq!(sqlstate(&client, "COMMIT").await, ROLLED_BACK);
         plane.set_status(ServerStatus::Online);
@@ -176,7 +179,8 @@ async fn a_pinned_session_ends_with_its_connection() {
     }
 }
 
-/// The rule is there for what a trigger or view leaves, such as a lock: its client must not go on as if it had it.
+/// Such a rule protects state that a trigger or view leaves, such as a lock. The client must not go
+/// on after that state is lost.
 #[tokio::test]
 async fn a_session_that_a_rule_pins_ends_with_its_connection() {
     let server = Postgres::start(&[]);
@@ -190,12 +194,12 @@ async fn a_session_that_a_rule_pins_ends_with_its_connection() {
     let mut raw = Raw::login(&plane).await;
     assert_eq!(raw.ask("SELECT 1").await, "TDCZI");
     let _killed = server.root("demo", KILL);
-    until("the loss is noticed", || plane.used() == 0).await;
+    plane.await_used(0, "the loss is noticed").await;
     raw.send(|out| out.extend_from_slice(b"X\0\0\0\x04")).await;
     assert_eq!(raw.last_words().await.0, "57P01");
 }
 
-/// JDBC names its ROLLBACK and uses it for the rest of the session.
+/// JDBC prepares a named ROLLBACK for the rest of the session.
 #[tokio::test]
 async fn a_rollback_that_is_prepared_in_a_lost_transaction_ends_later_ones() {
     let (server, plane, client) = start_with_table().await;
@@ -207,7 +211,8 @@ async fn a_rollback_that_is_prepared_in_a_lost_transaction_ends_later_ones() {
     assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
 }
 
-/// Rails restarts a transaction so. After a success its next writes would each commit on their own.
+/// Rails restarts a transaction in this way. After a false success, each of the next writes would
+/// commit separately.
 #[tokio::test]
 async fn a_rollback_and_chain_whose_server_is_lost_fails() {
     let (server, plane) = in_front_of_server(2);
@@ -221,7 +226,7 @@ async fn a_rollback_and_chain_whose_server_is_lost_fails() {
     .unwrap();
     signal_pid(backend, Signal::STOP);
     raw.query("ROLLBACK AND CHAIN").await;
-    until("it is sent", || plane.queries() == 2).await;
+    eventually("it is sent", POLLING, async || equal(plane.queries(), 2)).await;
     signal_pid(backend, Signal::KILL);
     assert_eq!(raw.tags().await, "EZE");
 }
@@ -239,7 +244,7 @@ async fn a_begin_whose_server_is_lost_runs_on_another_connection() {
     .unwrap();
     signal_pid(backend, Signal::STOP);
     raw.query("BEGIN").await;
-    until("it is sent", || plane.queries() == 2).await;
+    eventually("it is sent", POLLING, async || equal(plane.queries(), 2)).await;
     [Signal::TERM, Signal::CONT]
         .into_iter()
         .for_each(|signal| signal_pid(backend, signal));

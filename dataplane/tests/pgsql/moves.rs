@@ -5,10 +5,11 @@ use std::sync::Arc;
 use quorumsql_config::Protocol;
 use quorumsql_dataplane::worker::kill::{KillAuthority, KillOutcome, KillRequest};
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{equal, eventually};
 use tokio_postgres::{Client, NoTls};
 
 use crate::bytes::Raw;
-use crate::support::{Plane, SLEEPERS, Setup, directly, one, run, sqlstate, until, value};
+use crate::support::{POLLING, Plane, SLEEPERS, Setup, directly, one, run, sqlstate, value};
 
 #[tokio::test]
 async fn a_session_moves_with_all_that_is_its_own() {
@@ -16,9 +17,9 @@ async fn a_session_moves_with_all_that_is_its_own() {
     let plane = Setup::writer(&server, 10).start_on(2);
     plane.plane.rotate_sessions().await;
     settings_statements_and_the_cancel_key_go_along(&server, &plane).await;
-    until("it has gone", || sessions(&plane) == [0, 0]).await;
+    eventually("it has gone", POLLING, async || sessions(&plane) == [0, 0]).await;
     a_question_meets_a_moving_session_once(&plane).await;
-    until("it has gone", || sessions(&plane) == [0, 0]).await;
+    eventually("it has gone", POLLING, async || sessions(&plane) == [0, 0]).await;
     a_session_with_a_connection_stays(&plane).await;
 }
 
@@ -50,7 +51,10 @@ async fn settings_statements_and_the_cancel_key_go_along(server: &Postgres, plan
 
     let sleeper = Arc::clone(&client);
     let sleeping = tokio::spawn(async move { sqlstate(&sleeper, "SELECT pg_sleep(60)").await });
-    until("it runs", || directly(server, SLEEPERS) == "1").await;
+    eventually("it runs", POLLING, async || {
+        equal(directly(server, SLEEPERS), "1")
+    })
+    .await;
     let counts = plane.plane.stats();
     let counts = counts.sessions(Protocol::Pgsql);
     assert_eq!((counts.created, counts.connected), (1, 1));

@@ -85,7 +85,7 @@ async fn statements_of_the_protocol_are_forgotten_by_text() {
         Query("DEALLOCATE a"),
         Query("ROLLBACK"),
         Run("a"),
-        // As psycopg does in a pipeline.
+        // psycopg does this in a pipeline.
         Parse("e", "SELECT 'e'::text"),
         Parse("", "DEALLOCATE e"),
         Run("e"),
@@ -95,7 +95,7 @@ async fn statements_of_the_protocol_are_forgotten_by_text() {
         Run("e"),
         Query("DEALLOCATE ALL"),
         Run("e"),
-        // A Query ends the unnamed statement, wherever it runs.
+        // A Query ends the unnamed statement, on whichever connection the Query runs.
         Parse("", "SELECT 'unnamed'::text"),
         Run(""),
         Query("SELECT 1"),
@@ -103,7 +103,7 @@ async fn statements_of_the_protocol_are_forgotten_by_text() {
         Parse("", "SELECT 'unnamed'::text"),
         Query(""),
         Run(""),
-        // As text: from here on the session keeps its connection.
+        // PREPARE as text pins the session.
         Query("PREPARE t AS SELECT 'text'::text"),
         Run("t"),
         Query("EXECUTE t"),
@@ -122,7 +122,8 @@ async fn statements_of_the_protocol_are_forgotten_by_text() {
     compare(&server, &plane, &steps).await;
 }
 
-/// A statement that is parsed behind DISCARD ALL or DEALLOCATE ALL in the same batch outlives it, for its client and for others.
+/// A statement that is parsed after DISCARD ALL or DEALLOCATE ALL in the same batch survives, for
+/// the parsing client and for others.
 #[tokio::test]
 async fn what_is_parsed_behind_a_discard_stays() {
     let (server, plane) = in_front_of_server(1);

@@ -1,16 +1,18 @@
-//! The server is killed, or stands still, in every phase of an exchange. The script knows the phase: its server reports it. What the client reads,
-//! whether its session goes on, and that nothing that may have run is run again.
+//! The scripted server is killed, or stalls, in every phase of an exchange. The tests check the
+//! client's answer, whether the session goes on, and that no statement that may have run is
+//! retried.
 
 use std::time::Duration;
 
 use quorumsql_config::Variables;
+use quorumsql_harness::wait::eventually;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::bytes::{Raw, copy_data, copy_done, run_unnamed};
 use crate::fake::Fake;
-use crate::support::{in_front_of_script, quick, until};
+use crate::support::{POLLING, in_front_of_script, quick};
 
 pub(crate) const LOST: &str = "08006 Lost connection to PostgreSQL server during query";
 pub(crate) const ROLLED_BACK: &str =
@@ -44,7 +46,7 @@ pub(crate) async fn read(raw: &mut Raw, mut ready: usize) -> (String, Vec<String
     (tags, errors)
 }
 
-/// Sends a Query and reads its answer as [`read`] does.
+/// Sends a Query and reads the answer with [`read`].
 pub(crate) async fn outcome(raw: &mut Raw, sql: &str) -> (String, Vec<String>) {
     raw.query(sql).await;
     read(raw, 1).await
@@ -295,7 +297,7 @@ async fn a_server_killed_during_copy_in() {
     fake.copied().await;
     fake.kill().await;
     assert_eq!(read(&mut raw, 1).await, ("GEZI".into(), vec![LOST.into()]));
-    // Data that was on its way is ignored.
+    // Data that was already sent is ignored.
     raw.send(|out| {
         data(out);
         copy_done(out);
@@ -318,7 +320,7 @@ async fn a_server_killed_between_statements() {
     // Idle in a transaction: the next statement tells.
     assert_eq!(outcome(&mut raw, "begin").await.0, "CZT");
     fake.kill().await;
-    until("the loss is noticed", || plane.used() == 0).await;
+    plane.await_used(0, "the loss is noticed").await;
     assert_eq!(
         outcome(&mut raw, "insert lost").await,
         ("EZE".into(), vec![ROLLED_BACK.into()])
@@ -328,7 +330,7 @@ async fn a_server_killed_between_statements() {
         ("EZI".into(), vec![ROLLED_BACK.into()])
     );
     assert_eq!(fake.runs("insert lost"), 0);
-    // With its last words.
+    // The server sends a FATAL error before closing.
     assert_eq!(
         outcome(&mut raw, "select bye").await,
         ("EZI".into(), vec![LOST.into()]),
@@ -348,12 +350,12 @@ async fn what_stands_behind_a_rollback_in_its_batch_is_run() {
     let mut raw = Raw::login(&plane).await;
     for (statements, tags, runs) in [
         (["rollback", "insert behind"], "12C12CZI", 1),
-        // Which is not rolled back before it.
+        // The earlier insert has run before the rollback.
         (["insert before", "rollback"], "EZE", 0),
     ] {
         assert_eq!(outcome(&mut raw, "begin").await.0, "CZT");
         fake.kill().await;
-        until("the loss is noticed", || plane.used() == 0).await;
+        plane.await_used(0, "the loss is noticed").await;
         raw.send(|out| {
             statements.iter().for_each(|sql| run_unnamed(out, sql));
             frontend::sync(out);
@@ -404,7 +406,7 @@ async fn a_server_that_stands_still() {
         ("EZE".into(), vec![ROLLED_BACK.into()])
     );
     assert_eq!(outcome(&mut raw, "rollback").await.0, "CZI");
-    // One request for each of the five statements, and ignored ones are repeated.
+    // Each of the five statements causes one request, and ignored requests are repeated.
     fake.cancelled(6).await;
     for sql in [
         "insert hang",
@@ -432,7 +434,7 @@ async fn a_cancel_request_in_flight() {
     fake.reached("insert hang").await;
     raw.cancel(&plane).await;
     assert_eq!(read(&mut raw, 1).await, cancelled());
-    // The server dies before it obeys.
+    // The server dies before obeying the cancel.
     fake.obey(false);
     raw.query("update hang").await;
     fake.reached("update hang").await;
@@ -479,7 +481,7 @@ async fn a_server_that_dies_or_stands_still_at_login() {
         fake.logins(login);
         fake.kill().await;
         // On a busy machine the statement could overtake the end of that connection.
-        until("the node to see its end", || {
+        eventually("the node to see its end", POLLING, async || {
             plane.plane.stats().pool.iter().all(|row| row.free == 0)
         })
         .await;
@@ -529,7 +531,7 @@ async fn a_notification_among_our_own_answers_reaches_its_listener() {
     let plane = in_front_of_script(fake.port, 2, quick());
     let mut raw = Raw::login(&plane).await;
     assert_eq!(raw.ask("listen news").await, "CZI");
-    // Whether it listens to anything yet is asked of the server.
+    // The node asks the server whether the session still listens to any channel.
     assert_eq!(raw.ask("unlisten weather").await, "CZI");
     assert_eq!(
         raw.next().await,

@@ -5,9 +5,9 @@ use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
 use crate::bytes::{NO_VALUES, Raw, run_prepared, run_unnamed};
-use crate::support::{Plane, SLEEPERS, Setup, directly, in_front_of_server, one, run, until};
+use crate::support::{Plane, SLEEPERS, Setup, directly, in_front_of_server, one, run};
 
-/// What a stranger reads of `app.user`.
+/// The value of `app.user` that a new client reads.
 async fn strangers_user(plane: &Plane) -> String {
     one(
         &plane.client().await,
@@ -92,12 +92,12 @@ async fn a_rule_speaks_for_its_own_statement_of_a_batch() {
         .rule(rule(2, "triggers", Multiplex::Pin))
         .start();
     for (first, second) in [
-        // What the first one does not leave, the second one may.
+        // The second statement may leave state although the first does not.
         (
             "SELECT 1 AS harmless",
             "CREATE TEMPORARY TABLE secret (a int)",
         ),
-        // As pgjdbc begins a transaction.
+        // pgjdbc begins a transaction in this way.
         ("BEGIN", "SELECT 1 AS triggers"),
     ] {
         let mut raw = Raw::login(&plane).await;
@@ -111,7 +111,7 @@ async fn a_rule_speaks_for_its_own_statement_of_a_batch() {
         let _seen = (raw.tags().await, raw.tags().await);
         assert_eq!(plane.used(), 1, "{second} keeps the connection");
         drop(raw);
-        until("the client has left", || plane.used() == 0).await;
+        plane.await_used(0, "the client has left").await;
     }
 }
 
@@ -137,7 +137,7 @@ async fn cursors_that_were_closed_do_not_keep_the_connection() {
         ("CZT".into(), format!("{}ZT", "12DDs3".repeat(100)))
     );
     assert_eq!(raw.tags().await, "CZI");
-    until("the connection is free", || plane.used() == 0).await;
+    plane.await_used(0, "the connection is free").await;
 }
 
 /// A Flush behind a Parse ends nothing for the client: what is behind an error does not run.
@@ -193,7 +193,7 @@ async fn a_long_batch_is_passed_on_before_its_end_is_seen() {
             format!("SELECT {}", columns.join(", ")).as_bytes(),
             b"",
         );
-        // Its answer is longer than what a server keeps back.
+        // The description is longer than the server's output buffer.
         frontend::describe(out, Target::Statement, b"");
         out.extend_from_slice(b"P\0\0\x80\0 a part of the next one");
     })
@@ -258,7 +258,7 @@ async fn an_unnamed_statement_outlives_a_stranger_s_write_on_its_connection() {
     }
 }
 
-/// Nobody sends one, but it gets an answer.
+/// No driver sends such a call, but the call gets an answer.
 #[tokio::test]
 async fn a_function_call_behind_a_statement_that_a_rule_answers_is_answered() {
     let server = Postgres::start(&[]);
@@ -279,7 +279,8 @@ async fn a_function_call_behind_a_statement_that_a_rule_answers_is_answered() {
     assert_eq!(raw.tags().await, "1EZI");
 }
 
-/// Its context names the statement that ran: of so long an error only the start is looked at, and the rest is not left behind another one.
+/// The error's context names the statement that ran. The node inspects only the start of so long an
+/// error, and must pass the rest on without a gap.
 #[tokio::test]
 async fn a_very_long_error_of_a_cancelled_statement_is_whole() {
     let (server, plane) = in_front_of_server(1);

@@ -1,5 +1,5 @@
-//! What a prepared statement means is settled when its client has it parsed: clients that take turns on one server connection, or use several, get
-//! what a direct connection would give them.
+//! The meaning of a prepared statement is fixed at Parse. Clients that take turns on one server
+//! connection, or use several, get the results of a direct connection.
 
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
@@ -22,12 +22,12 @@ fn execute(out: &mut Vec<u8>, name: &str, values: &[&str]) {
     frontend::execute(out, b"", 0);
 }
 
-/// Prepares a statement in a batch of its own.
+/// Prepares a statement in a separate batch.
 async fn prepare(raw: &mut Raw, name: &str, sql: &str) {
     prepare_in(raw, name, sql, 'I').await;
 }
 
-/// The same where the server is in a transaction, or not.
+/// Like [`prepare`], and expects this transaction status.
 async fn prepare_in(raw: &mut Raw, name: &str, sql: &str, status: char) {
     raw.send(|out| {
         frontend::parse(out, name.as_bytes(), sql.as_bytes(), b"");
@@ -37,7 +37,7 @@ async fn prepare_in(raw: &mut Raw, name: &str, sql: &str, status: char) {
     assert_eq!(raw.tags().await, format!("1Z{status}"), "{sql}");
 }
 
-/// Executes it in another.
+/// Executes a prepared statement in a separate batch.
 async fn run_with(raw: &mut Raw, name: &str, values: &[&str]) -> String {
     raw.send(|out| {
         execute(out, name, values);
@@ -47,7 +47,7 @@ async fn run_with(raw: &mut Raw, name: &str, values: &[&str]) -> String {
     raw.tags().await
 }
 
-/// A client in a state of its own.
+/// A new client that has made one setting.
 async fn client(plane: &crate::support::Plane, setting: &str) -> Raw {
     let mut raw = Raw::login(plane).await;
     assert_eq!(raw.ask(setting).await, "CZI", "{setting}");
@@ -75,7 +75,8 @@ async fn parameters_have_the_types_of_their_clients_own_table() {
         one(&admin, "SELECT at::text FROM t2.ev").await,
         "2024-01-02 03:04:05"
     );
-    // Changed behind the proxy: who prepares it now gets it as it is now.
+    // The table changes without the proxy's knowledge. A client that prepares afterwards gets the
+    // new definition.
     let _changed = server.root("demo", "ALTER TABLE t1.ev ALTER at TYPE timestamp");
     let mut third = client(&plane, "SET search_path = t1").await;
     prepare(&mut third, "s", insert).await;
@@ -145,7 +146,7 @@ async fn a_literal_means_what_its_client_has_set() {
         );
         assert_eq!(one(&admin, &look).await, expected);
     }
-    // For its transaction alone.
+    // Settings that hold for one transaction only.
     for setting in [
         "SET LOCAL TimeZone = 'Asia/Tokyo'",
         "SELECT set_config('TimeZone', 'Asia/Tokyo', true)",
@@ -211,7 +212,7 @@ async fn a_statement_means_the_same_on_another_connection() {
     ] {
         assert_eq!(run_with(&mut raw, name, values).await, answer, "{name}");
     }
-    // In one batch, of which the server has a part when it turns out that it has to parse the next.
+    // The server already has a part of the batch when the next statement turns out to need a Parse.
     let mut late = client(&plane, "SET TimeZone = 'Asia/Tokyo'").await;
     run(&other, "ROLLBACK").await;
     prepare(&mut late, "a", "SELECT 'a'::text").await;
@@ -315,7 +316,8 @@ async fn a_statement_that_is_parsed_behind_discard_all_stays() {
 
 #[tokio::test]
 async fn an_unnamed_statement_outlives_what_the_proxy_runs_in_between() {
-    // asyncpg executes a text that is too long for its cache so, after it has asked for a type.
+    // asyncpg executes a text that is too long for the statement cache in this way, after a query
+    // for a type.
     let (_server, plane) = in_front_of_server(1);
     let mut other = Raw::login(&plane).await;
     assert_eq!(

@@ -19,9 +19,10 @@ use crate::support::Setup;
 fn default_seeds() -> std::ops::Range<u64> {
     400..depth(420, 460)
 }
-/// What ends each, as far as the client reads it.
+/// The sentinel that ends each dialogue, if the client reads that far.
 const MARK: &str = "the end";
-/// What another client sees when the dialogue is over: the data, and nothing of the session.
+/// A query for another client after the dialogue, which must show the data and no state of the
+/// session.
 const LOOK: &str = "SELECT concat_ws(' ', current_setting('work_mem'), nullif(current_setting('app.x', true), ''), to_regclass('t'),
     (SELECT count(*) FROM pg_cursors WHERE is_holdable), (SELECT count(*) FROM pg_prepared_statements WHERE from_sql),
     (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()), (SELECT count(*) FROM pg_listening_channels()),
@@ -81,12 +82,12 @@ const QUERIES: &[&str] = &[
 const NAMES: &[&str] = &["", "a", "a", "b"];
 const PORTALS: &[&str] = &["", "", "", "c"];
 
-/// One thing that a client does.
+/// An action of a client.
 #[derive(Clone, Debug)]
 enum Step {
-    /// It sends these bytes.
+    /// Sends these bytes.
     Send(String, Vec<u8>),
-    /// It reads what there is.
+    /// Reads the available answers.
     Read,
 }
 
@@ -97,7 +98,7 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
         0..5 => {
             let sql = dice.of(QUERIES);
             frontend::query(&mut out, sql.as_bytes());
-            // Only data come behind a COPY until it has ended.
+            // Only data follows a COPY until the COPY has ended.
             for _ in sql.matches("FROM STDIN") {
                 let data: &[u8] = if dice.below(4) == 0 { b"x\n" } else { b"8\n" };
                 copy_data(&mut out, data);
@@ -106,7 +107,7 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
             format!("Q {sql:?}")
         }
         5..9 => {
-            // A statement that names itself is refused with other words.
+            // A statement that names itself is refused with another message.
             let sql = Some(dice.of(QUERIES))
                 .filter(|sql| !sql.ends_with("E a") && !sql.contains("STDIN"))
                 .unwrap_or("SELECT 10");
@@ -179,7 +180,7 @@ fn dialogue(seed: u64) -> Vec<Step> {
     let mut is_open = false;
     for _ in 0..=dice.below(14) {
         let (text, bytes) = message(&mut dice);
-        // What the plane forgets itself is a unit of its own.
+        // A DEALLOCATE that the data plane handles locally is a separate request.
         if is_open && text.starts_with("Q \"DEALLOCATE") {
             let mut out = Vec::new();
             frontend::sync(&mut out);
@@ -204,7 +205,8 @@ fn dialogue(seed: u64) -> Vec<Step> {
     steps
 }
 
-/// What is read: rows and errors in full, of other messages the tag. Notices and parameters come when they like.
+/// Describes a message: rows and errors in full, other messages by the tag. Notices and parameters
+/// are left out, because their position varies.
 fn shown(tag: u8, body: &[u8]) -> Option<String> {
     match tag {
         b'S' | b'N' => None,
@@ -335,7 +337,7 @@ async fn a_client_reads_what_it_would_read_directly() {
             }
             rows.push(all);
         }
-        // Who says good-bye reads no further.
+        // A client that has sent Terminate reads no further.
         let shorter = seen.len().min(expected.len()).saturating_sub(1);
         let have_left = seen.ends_with(&[CLOSED.into()]) && expected.ends_with(&[CLOSED.into()]);
         let is_same = seen == expected || have_left && seen[..shorter] == expected[..shorter];

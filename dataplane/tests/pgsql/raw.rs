@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use quorumsql_config::Variables;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::{frame, startup};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bytes::{NO_VALUES, Raw, copy_data, copy_done, run_prepared, run_unnamed};
-use crate::support::{Setup, connect, directly, in_front_of_server, quick, run, told, until};
+use crate::support::{POLLING, Setup, connect, directly, in_front_of_server, quick, run, told};
 
 #[tokio::test]
 async fn noise_and_limits_before_login_are_handled() {
@@ -63,8 +64,8 @@ async fn noise_and_limits_before_login_are_handled() {
         (b'v', &b"\0\x03\0\x02\0\0\0\x01_pq_.x\0"[..])
     );
     drop(raw);
-    until("the place is free again", || {
-        plane.plane.stats().workers.iter().sum::<usize>() == 0
+    eventually("the place is free again", POLLING, async || {
+        equal(plane.plane.stats().workers.iter().sum::<usize>(), 0)
     })
     .await;
     let first = Raw::login(&plane).await;
@@ -170,7 +171,7 @@ async fn copy_data_that_is_sent_without_waiting() {
         (raw.tags().await, raw.tags().await),
         ("12GCZI".into(), "TDCZI".into())
     );
-    // What was sent before the good-bye is executed.
+    // Statements before the Terminate are executed.
     raw.send(|out| {
         frontend::query(out, b"INSERT INTO blind VALUES (3)");
         frontend::terminate(out);
@@ -340,7 +341,7 @@ async fn a_session_knows_its_own_notifications() {
     assert_ne!(body[..4], pid, "another's is another's");
 }
 
-/// No driver sends them: the session ends, and nothing of it is left.
+/// No driver sends these messages. The session ends and leaves no state.
 #[tokio::test]
 async fn messages_that_a_session_ends_with() {
     let (_server, plane) = in_front_of_server(1);
@@ -359,7 +360,7 @@ async fn messages_that_a_session_ends_with() {
         raw.socket.write_all(message).await.unwrap();
         assert_eq!(raw.last_words().await.0, "08P01", "{message:?}");
     }
-    // Whose end only the server sees: the error is in its words.
+    // Only the server sees that this message ends early, so the error is the server's.
     let mut raw = Raw::login(&plane).await;
     raw.socket
         .write_all(b"B\0\0\0\x06\0\0S\0\0\0\x04")
@@ -476,7 +477,7 @@ async fn a_notification_names_its_sender_and_never_another_client() {
     complete(&mut listener, "LISTEN news").await;
     complete(&mut first, "NOTIFY news").await;
     assert_eq!(listener.next().await.unwrap().1[..4], first.key[..4]);
-    // It arrives when its connection serves another client already.
+    // The notification arrives when the connection already serves another client.
     complete(&mut listener, "BEGIN").await;
     complete(&mut first, "NOTIFY news").await;
     complete(&mut second, "NOTIFY weather").await;
@@ -496,7 +497,10 @@ async fn a_session_whose_client_does_not_read_can_be_killed() {
     raw.query("SELECT repeat('x', 10000) FROM generate_series(1, 100000)")
         .await;
     let blocked = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ClientWrite'";
-    until("all buffers are full", || directly(&server, blocked) == "1").await;
+    eventually("all buffers are full", POLLING, async || {
+        equal(directly(&server, blocked), "1")
+    })
+    .await;
     plane.plane.kill_sessions().await;
-    until("its connection is closed", || plane.used() == 0).await;
+    plane.await_used(0, "its connection is closed").await;
 }

@@ -1,10 +1,12 @@
-//! A statement pins its session if, and only if, its names lead to code that leaves state.
+//! A statement pins the session if, and only if, a name in the text leads to code that leaves
+//! state.
 
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::eventually;
 use tokio_postgres::Client;
 
 use crate::stored_code::{pinned, row};
-use crate::support::{Plane, Setup, config_at, connect, one, run, until};
+use crate::support::{POLLING, Plane, Setup, config_at, connect, one, run};
 
 const SCHEMA: &str = r#"
     CREATE FUNCTION mark() RETURNS int LANGUAGE sql AS $$ SELECT length(set_config('app.mark', 'yes', false)) $$;
@@ -87,9 +89,11 @@ const SHARING: &[&str] = &[
 const MARK: &str = "SELECT current_setting('app.mark', true)";
 
 async fn until_pinned(plane: &Plane, sessions: u64, sql: &str) {
-    until(&format!("{sessions} are pinned after {sql}"), || {
-        (pinned(plane), plane.used()) == (sessions, sessions)
-    })
+    eventually(
+        &format!("{sessions} are pinned after {sql}"),
+        POLLING,
+        async || (pinned(plane), plane.used()) == (sessions, sessions),
+    )
     .await;
 }
 

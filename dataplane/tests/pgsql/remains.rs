@@ -1,10 +1,11 @@
-//! What a client leaves on a server connection that no reset ends, or that goes on working there: it meets no other client.
+//! State that no reset clears, and work that goes on in a server connection, never meet another
+//! client.
 
 use quorumsql_harness::servers::Postgres;
 
 use crate::support::{
     Plane, Setup, config_at, connect, directly, in_front_of_server, one, run, sqlstate, told,
-    try_run, until,
+    try_run,
 };
 
 #[tokio::test]
@@ -23,7 +24,8 @@ async fn a_sequence_is_read_where_it_was_used_last() {
     assert_eq!(plane.opened(), 2);
     assert_eq!(one(&client, "SELECT lastval()").await, "2");
     assert_eq!(one(&client, "SELECT currval('numbered_id_seq')").await, "2");
-    // The first has asked: from now on its connection stays with it behind a write.
+    // The first client has asked for `lastval()`, and from then on keeps the connection after a
+    // write.
     run(&client, "INSERT INTO numbered (t) VALUES ('kept')").await;
     run(&other, "INSERT INTO numbered (t) VALUES ('a stranger''s')").await;
     assert_eq!(one(&client, "SELECT lastval()").await, "3");
@@ -207,7 +209,7 @@ async fn a_dblink_connection_is_its_maker_s() {
         assert_eq!(server.root(database, "SELECT t FROM marks").trim(), mark);
     }
     drop((first, second));
-    until("both have left", || plane.used() == 0).await;
+    plane.await_used(0, "both have left").await;
     // Out of sight.
     let (maker, other) = (plane.client().await, plane.client().await);
     run(&maker, &format!("SELECT link({})", to("demo"))).await;
@@ -237,14 +239,14 @@ async fn a_process_id_is_that_of_one_client() {
     assert_ne!(one(&other, "SELECT pg_catalog.pg_backend_pid()").await, pid);
     assert_eq!(one(&client, "SELECT pg_backend_pid()").await, pid);
     drop(client);
-    until("it has left", || plane.used() == 1).await;
+    plane.await_used(1, "it has left").await;
     while directly(
         &server,
         &format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}"),
     ) != "0"
     {}
     drop(other);
-    until("it has left", || plane.used() == 0).await;
+    plane.await_used(0, "it has left").await;
     let third = plane.client().await;
     assert_eq!(
         one(

@@ -1,7 +1,9 @@
-//! What runs once more on another connection: a plain read whose connection is lost, a single write that was refused as read-only.
+//! Retries on another connection: of a plain read whose connection is lost, and of a single write
+//! that was refused as read-only.
 
 use quorumsql_harness::process::{Signal, signal_pid};
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -9,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::bytes::{NO_VALUES, Raw, run_unnamed};
 use crate::phases::{LOST, outcome, read};
 use crate::support::{
-    Setup, WRITER, config_at, connect, directly, in_front_of_server, one, run, until,
+    POLLING, Setup, WRITER, config_at, connect, directly, in_front_of_server, one, run,
 };
 
 /// Ways to send a statement. The last executes what the one before it has prepared.
@@ -36,7 +38,10 @@ fn execute_named(out: &mut Vec<u8>) {
 /// Ends the server process that waits for a lock, once there is one.
 async fn terminate_waiter(server: &Postgres) {
     let sql = "SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
-    until("a statement waits", || directly(server, sql) == "t").await;
+    eventually("a statement waits", POLLING, async || {
+        equal(directly(server, sql), "t")
+    })
+    .await;
 }
 
 /// A way to the server on which its last words are lost, as if the network had cut the connection.
@@ -140,11 +145,14 @@ async fn a_plain_read_outlives_the_crash_of_its_server() {
         .unwrap();
     let mut raw = Raw::login(&plane).await;
     raw.query("SELECT * FROM t").await;
-    until("the read waits", || {
-        directly(&server, "SELECT count(*) FROM pg_locks WHERE NOT granted") == "1"
+    eventually("the read waits", POLLING, async || {
+        equal(
+            directly(&server, "SELECT count(*) FROM pg_locks WHERE NOT granted"),
+            "1",
+        )
     })
     .await;
-    // The server ends its other processes with a warning, not with an error.
+    // The server ends the other backends with a warning, not with an error.
     signal_pid(holder, Signal::KILL);
     assert_eq!(read(&mut raw, 1).await, ("TCZI".into(), vec![]));
 }
@@ -177,7 +185,8 @@ async fn a_write_that_was_refused_as_read_only_runs_again() {
     assert_eq!(directly(&server, "SELECT sum(i) FROM t"), "4");
 }
 
-/// Before the first call of a function the proxy asks the server about it. This lock holds that question up, and the statement behind it.
+/// Before the first call of a function, the proxy looks the function up on the server. This lock
+/// blocks that lookup, and so the statement.
 const HOLD_QUESTION: &str = "CREATE TABLE t (i int); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; COMMIT; BEGIN; LOCK pg_language";
 
 #[tokio::test]
@@ -204,8 +213,11 @@ async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
     );
     run(&direct, HOLD_QUESTION).await;
     raw.query("INSERT INTO t VALUES (f())").await;
-    until("the question waits", || {
-        directly(&server, "SELECT count(*) FROM pg_locks WHERE NOT granted") == "1"
+    eventually("the question waits", POLLING, async || {
+        equal(
+            directly(&server, "SELECT count(*) FROM pg_locks WHERE NOT granted"),
+            "1",
+        )
     })
     .await;
     raw.cancel(&plane).await;

@@ -77,7 +77,7 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
     }
 }
 
-/// asyncpg asks for a statement's description with Flush, and sends Sync only when it runs it.
+/// asyncpg asks for a statement's description with Flush, and sends Sync only with the execution.
 #[tokio::test]
 async fn what_was_only_prepared_holds_no_read_on_the_writer() {
     let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));

@@ -1,5 +1,5 @@
-//! Row-level security: clients that each connect for one transaction and set their tenant in it.
-//! They share server connections, and get the answers of a new direct connection.
+//! Row-level security: each client connects for one transaction and sets a tenant there. The
+//! clients share server connections, and must get the answers of a new direct connection.
 
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -20,7 +20,7 @@ const OBJECTS: &str = "
 ";
 const CLIENTS: usize = 8;
 
-/// One round trip. `TENANT` in a text or value stands for the client's tenant.
+/// A round trip. `TENANT` in a text or value stands for the client's tenant.
 #[derive(Clone, Copy, Debug)]
 enum Request {
     Query(&'static str),
@@ -109,7 +109,7 @@ impl Request {
     }
 }
 
-/// A new client on `port` makes these requests; returns the messages that it gets.
+/// Makes the requests as a new client on `port`, and returns the received messages.
 async fn visit(
     port: u16,
     startup: &[(&str, &str)],

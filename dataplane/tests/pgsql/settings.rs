@@ -2,13 +2,14 @@
 
 use quorumsql_config::rules::RuleRow;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{equal, eventually};
 use tokio_postgres::Client;
 
 use crate::bytes::Raw;
 use crate::phases::outcome;
 use crate::routing::to_reader;
 use crate::support::{
-    Plane, Setup, connect, directly, in_front_of_server, one, run, sqlstate, told, until,
+    POLLING, Plane, Setup, connect, directly, in_front_of_server, one, run, sqlstate, told,
 };
 
 async fn client_with(plane: &Plane, options: &str) -> Client {
@@ -246,7 +247,7 @@ async fn no_parameter_of_start_up_is_read_as_sql() {
             let (_, errors) = outcome(&mut hostile, sql).await;
             assert_eq!(errors, Vec::<String>::new(), "{sql}");
         }
-        // It may have to keep its connection.
+        // The hostile client may be pinned.
         drop(hostile);
         assert_eq!(one(&plane.client().await, "SELECT 1").await, "1");
     }
@@ -259,7 +260,7 @@ async fn no_parameter_of_start_up_is_read_as_sql() {
     );
 }
 
-/// What the client before has set decides how the values behind it are read.
+/// The previous client's encoding must not decide how the next client's values are read.
 #[tokio::test]
 async fn a_value_is_read_in_its_clients_encoding() {
     let (server, plane) = in_front_of_server(1);
@@ -349,7 +350,7 @@ async fn what_savepoints_leave_of_settings_stays() {
             "{sql}"
         );
         drop(client);
-        until("the connection is given back", || plane.used() == 0).await;
+        plane.await_used(0, "the connection is given back").await;
         assert_eq!(one(&other, "SHOW work_mem").await, "4MB", "{sql}");
     }
 }
@@ -394,9 +395,11 @@ async fn what_a_function_sets_is_its_clients() {
                 run(&client, sql).await;
             }
             if keeps == 0 {
-                until("the server has said that nothing is there", || {
-                    plane.used() == 0
-                })
+                eventually(
+                    "the server has said that nothing is there",
+                    POLLING,
+                    async || equal(plane.used(), 0),
+                )
                 .await;
             }
             for _ in 0..2 {
@@ -408,7 +411,7 @@ async fn what_a_function_sets_is_its_clients() {
                 assert_eq!(plane.used(), keeps, "{sql}");
             }
             drop(client);
-            until("the connection is given up", || plane.used() == 0).await;
+            plane.await_used(0, "the connection is given up").await;
         }
     }
 }
@@ -437,7 +440,7 @@ async fn what_may_tie_a_session_runs_on_the_writer() {
     }
     let client = plane.client().await;
     let _first = one(&client, "SELECT harmless()").await;
-    until("it is known to be harmless", || plane.used() == 0).await;
+    plane.await_used(0, "it is known to be harmless").await;
     assert_eq!(
         one(&client, "SELECT harmless()").await,
         reader.port.to_string()
@@ -453,7 +456,7 @@ async fn what_may_tie_a_session_runs_on_the_writer() {
     }
 }
 
-/// Migrations replace functions in a transaction, while others call them.
+/// Migrations replace functions in a transaction, while other clients call the functions.
 #[tokio::test]
 async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
     let (_server, plane) = in_front_of_server(3);
@@ -468,7 +471,7 @@ async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
     run(&migration, &function("set_config('app.x', 'mine', false)")).await;
     assert_eq!(one(&client, "SELECT changing()").await, "harmless");
     run(&migration, "COMMIT").await;
-    until("nobody has a connection", || plane.used() == 0).await;
+    plane.await_used(0, "nobody has a connection").await;
     assert_eq!(
         (
             one(&client, "SELECT changing()").await.as_str(),
@@ -548,7 +551,7 @@ async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() 
 async fn set_local_lasts_though_a_statement_is_prepared_anew() {
     let (_server, plane) = in_front_of_server(2);
     let (client, other) = (plane.client().await, plane.client().await);
-    // So that the same connections fit both.
+    // The reset lets the same connections serve both clients.
     run(&other, "RESET app.x").await;
     for (parameter, values, is_used) in [
         ("app.x", ["1", "2", "3"], true),

@@ -103,7 +103,7 @@ async fn a_cancel_request_stops_the_statement_and_no_other() {
     assert_eq!(one(&client, "SELECT 1").await, "1");
 }
 
-/// The request and the end of its statement meet on the way.
+/// The cancel request races with the end of the statement.
 #[tokio::test]
 async fn a_cancel_request_that_comes_late_stops_nothing() {
     let (_server, plane) = in_front_of_server(1);

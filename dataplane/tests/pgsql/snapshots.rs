@@ -1,10 +1,12 @@
-//! A statement sees one configuration from its start to its end, and an idle session keeps none.
+//! A statement sees one configuration from start to end, and an idle session holds on to no
+//! configuration.
 
 use std::sync::Arc;
 
 use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Variables};
+use quorumsql_harness::wait::{equal, eventually};
 
-use crate::support::{Plane, in_front_of_server, one, quick, run, until};
+use crate::support::{POLLING, Plane, in_front_of_server, one, quick, run};
 
 /// Puts a configuration in force in which `pgsql-query_digests` is off.
 fn turn_digests_off(plane: &Plane) {
@@ -41,7 +43,10 @@ async fn a_statement_that_waits_for_a_connection_keeps_its_configuration() {
     run(&holder, "BEGIN").await;
     let planned = plane.queries() + 2;
     let change = async {
-        until("both are planned", || plane.queries() == planned).await;
+        eventually("both are planned", POLLING, async || {
+            plane.queries() == planned
+        })
+        .await;
         turn_digests_off(&plane);
         run(&holder, "COMMIT").await;
     };
@@ -71,8 +76,8 @@ async fn a_session_that_is_idle_in_a_transaction_keeps_no_old_configuration() {
     assert_eq!(one(&client, "SELECT 1").await, "1");
     let old = Arc::downgrade(&plane.plane.config());
     turn_digests_off(&plane);
-    until("the old configuration is dropped", || {
-        old.strong_count() == 0
+    eventually("the old configuration is dropped", POLLING, async || {
+        equal(old.strong_count(), 0)
     })
     .await;
     assert_eq!(plane.used(), 1, "the session still has its connection");

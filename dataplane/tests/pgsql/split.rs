@@ -12,7 +12,7 @@ use tokio_postgres::Client;
 use crate::bytes::{Raw, run_unnamed};
 use crate::routing::to_reader;
 use crate::support::{
-    Plane, READER, Setup, WRITER, config_at, connect, one, quick, run, told, until, user,
+    Plane, READER, Setup, WRITER, config_at, connect, one, quick, run, told, user,
 };
 
 const SCHEMA: &str = "CREATE TABLE t (a int); CREATE INDEX t_brin ON t USING brin (a);
@@ -316,7 +316,8 @@ async fn a_database_that_the_standby_lacks_is_read_on_the_primary(pair: &Pair, p
     pair.until_on_standby(&client).await;
 }
 
-/// Its 25006 is no sign of a failover: the write is not tried again on another connection.
+/// The role's error 25006 is no sign of a failover, so the write is not retried on another
+/// connection.
 async fn a_read_only_role_is_refused_by_its_server(plane: &Plane) {
     let viewer = login(plane, "viewer").await;
     let before = counters(plane).forwarded;
@@ -494,7 +495,7 @@ async fn an_early_answer_is_discarded_unless_the_standby_had_all_writes(
             if is_paused {
                 pair.resume();
             }
-            until("the discarded answer is read", || plane.used() == 0).await;
+            plane.await_used(0, "the discarded answer is read").await;
             let end = counters(plane);
             let usual = (quiet.forwarded - start.forwarded) / QUIET_READS;
             if end.forwarded - quiet.forwarded == usual + 1 && end.discarded == quiet.discarded {

@@ -1,17 +1,18 @@
-//! Every kind of state that a PostgreSQL session has, made by one of two clients that share one server connection, in both orders: the other never
-//! sees it, neither while its maker is there nor when it has left, and the maker sees it as on a connection of its own.
+//! Every kind of PostgreSQL session state, made by one of two clients that share a server
+//! connection, in both orders. The other client never sees the state, even after the owner has
+//! left. The owner sees the state as on a direct connection.
 
 use quorumsql_harness::servers::Postgres;
 use tokio_postgres::Client;
 
-use crate::support::{Plane, Setup, in_front_of_server, one, rows, run, told, until, value};
+use crate::support::{Plane, Setup, in_front_of_server, one, rows, run, told, value};
 
-/// What becomes of the connection while the state lives.
+/// The fate of the connection while the state exists.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Keeps {
-    /// It is shared: the state follows its maker.
+    /// The connection is shared, and the state follows the owner.
     Follows,
-    /// It is the maker's until it leaves.
+    /// The owner keeps the connection until leaving.
     Pinned,
 }
 
@@ -33,7 +34,8 @@ const OBJECTS: &str = "
     CREATE PROCEDURE hide_role() LANGUAGE plpgsql AS $$BEGIN SET ROLE other; END$$;
 ";
 
-/// Kind of state, how it is made, how it is seen, what its maker sees, what the other sees.
+/// The kind of state, the statements that make it, a query that shows it, the owner's result and
+/// the other client's result.
 type Kind = (Keeps, Make, &'static str, &'static str, &'static str);
 
 /// State that shows in `work_mem`: its maker sees `own`, and the other client the default.
@@ -42,7 +44,7 @@ const fn work_mem(keeps: Keeps, make: Make, own: &'static str) -> Kind {
 }
 
 const KINDS: &[Kind] = &[
-    // The schema of temporary objects, by its name.
+    // The schema of temporary objects, named explicitly.
     (
         Pinned,
         &["CREATE FUNCTION pg_temp.mine() RETURNS text LANGUAGE sql AS $$SELECT 'secret'$$"],
@@ -242,7 +244,7 @@ const KINDS: &[Kind] = &[
         "off",
         "off",
     ),
-    // What functions do.
+    // State that functions make.
     (
         Pinned,
         &["SELECT hide_zone()"],
@@ -292,7 +294,7 @@ const KINDS: &[Kind] = &[
         "other",
         "demo",
     ),
-    // What lives in the server process.
+    // State that lives in the server process.
     (
         Pinned,
         &["CREATE TEMP TABLE hidden (i int)"],
@@ -385,7 +387,7 @@ const KINDS: &[Kind] = &[
         "1",
         "ERROR 34000",
     ),
-    // What a function leaves behind unseen.
+    // State that a function leaves unseen.
     work_mem(Pinned, &["SELECT hide_set()"], "8MB"),
     (
         Pinned,
@@ -455,7 +457,7 @@ async fn check(plane: &Plane, maker: Client, other: &Client, kind: &Kind) {
         }
     }
     drop(maker);
-    until("the connection is given back", || plane.used() == 0).await;
+    plane.await_used(0, "the connection is given back").await;
     assert_eq!(
         see(other, look).await,
         others,
@@ -535,7 +537,7 @@ async fn statements_prepared_by_protocol_and_sets_by_protocol_follow() {
             ("4MB".into(), "\"$user\", public".into())
         );
     }
-    // As asyncpg reads types: the value comes with Bind.
+    // asyncpg does this when reading types: the value comes with Bind.
     let both = "SELECT current_setting('jit') AS cur, set_config('jit', 'off', false) AS new";
     assert_eq!(value::<String>(&first, both, &[]).await, "on");
     assert_eq!(
@@ -669,11 +671,11 @@ async fn pins_end_with_what_made_them() {
                 run(&client, "SELECT 1").await;
                 assert_eq!(plane.used(), 1, "{end} was rolled back");
             } else {
-                until(end, || plane.used() == 0).await;
+                plane.await_used(0, end).await;
             }
         }
         run(&client, end).await;
-        until(end, || plane.used() == 0).await;
+        plane.await_used(0, end).await;
     }
     run(&client, "SELECT nextval('numbers')").await;
     for left in (0..5).rev() {
@@ -735,7 +737,7 @@ async fn a_server_is_asked_whether_pins_are_over() {
         run(&client, "SELECT 1").await;
         assert_eq!(plane.used(), 1, "{make}: {keep} does not end it");
         run(&client, end).await;
-        until(end, || plane.used() == 0).await;
+        plane.await_used(0, end).await;
     }
     assert_eq!(plane.opened(), 1);
 }

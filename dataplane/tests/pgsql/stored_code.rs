@@ -3,12 +3,13 @@
 
 use quorumsql_config::{Protocol, User, UserSharing};
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::eventually;
 use quorumsql_policy::explain::ExplainQuery;
 use quorumsql_servers::sharing::SharingRow;
 use tokio_postgres::{Client, Config};
 
 use crate::support::{
-    Plane, READER, Setup, WRITER, config_at, connect, one, quick, rows, run, told, until, user,
+    POLLING, Plane, READER, Setup, WRITER, config_at, connect, one, quick, rows, run, told, user,
 };
 
 const ANEW: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT ALL ON SCHEMA public TO PUBLIC;
@@ -20,8 +21,8 @@ const REMEMBERS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plp
     CREATE TRIGGER remembers BEFORE INSERT ON docs FOR EACH ROW EXECUTE FUNCTION remember()";
 const LAST: &str = "SELECT current_setting('app.last', true)";
 
-/// The objects, the verdict, the steps of the clients A and B, and how many are pinned in the end.
-/// `P` before a statement prepares it once for its client.
+/// The objects, the expected `verdict`, the steps of the clients A and B, and how many sessions are
+/// pinned in the end. `P` before a statement prepares the statement once for that client.
 const CASES: &[(&str, &str, &[&str], u64)] = &[
     (
         "CREATE FUNCTION me() RETURNS text STABLE LANGUAGE plpgsql AS $$ BEGIN
@@ -177,16 +178,18 @@ async fn clients_see_what_they_see_directly() {
         let plane = Setup::writer(&server, 4).user("app", "app").start();
         let (seen, _clients) = play(plane.port, objects, steps).await;
         assert_eq!(seen, wanted);
-        until(verdict, || row(&plane).verdict == *verdict).await;
+        eventually(verdict, POLLING, async || row(&plane).verdict == *verdict).await;
         let row = row(&plane);
         assert_eq!(
             (row.verdict, row.objects.is_empty()),
             (*verdict, *verdict == "shared"),
             "{row:?}"
         );
-        until(&format!("{pins} are pinned behind {steps:?}"), || {
-            (pinned(&plane), plane.used()) == (*pins, *pins)
-        })
+        eventually(
+            &format!("{pins} are pinned behind {steps:?}"),
+            POLLING,
+            async || (pinned(&plane), plane.used()) == (*pins, *pins),
+        )
         .await;
     }
 }
@@ -214,10 +217,10 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
         connect(&login).await.unwrap(),
     );
     let insert = "INSERT INTO docs (tenant) VALUES ('a') RETURNING 1";
-    // Whatever is left before the node knows of the trigger goes with its connection.
+    // State that is left before the node knows of the trigger ends with the connection.
     let _made = server.root("demo", REMEMBERS);
     one(&a, insert).await;
-    until("the trigger is seen", || {
+    eventually("the trigger is seen", POLLING, async || {
         row(&plane).verdict == "kept after a write"
     })
     .await;
@@ -344,7 +347,7 @@ async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
     };
     server.set("timezone", "Asia/Tokyo");
     while one(&old, "SHOW timezone").await != "Asia/Tokyo" {}
-    until("a reload pins nobody", || plane.used() == 0).await;
+    plane.await_used(0, "a reload pins nobody").await;
 
     let _set = server.root(
         "demo",
@@ -365,7 +368,7 @@ async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
     new_client_has("SELECT 1", "28000").await;
 }
 
-/// PL/pgSQL's settings are placeholders until a connection has run some of it.
+/// PL/pgSQL's settings are placeholders until a connection has run some PL/pgSQL.
 #[tokio::test]
 async fn a_value_that_an_extension_refuses_later_is_dropped() {
     let server = start();
@@ -377,7 +380,7 @@ async fn a_value_that_an_extension_refuses_later_is_dropped() {
         "SET plpgsql.print_strict_params = on; DO $$ BEGIN END $$; RESET ALL",
     )
     .await;
-    until("the block's connection is free", || plane.used() == 0).await;
+    plane.await_used(0, "the block's connection is free").await;
     assert_eq!(one(&a, "SHOW plpgsql.print_strict_params").await, "off");
 
     // A text that begins with ROLLBACK ends a transaction that was lost with its connection.
@@ -385,7 +388,7 @@ async fn a_value_that_an_extension_refuses_later_is_dropped() {
         run(&a, sql).await;
     }
     let _ended = server.root("demo", "SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE state = 'idle in transaction'");
-    until("the loss is noticed", || plane.used() == 0).await;
+    plane.await_used(0, "the loss is noticed").await;
     assert_eq!(outcome(&a, "SELECT 1").await, "40001");
     assert_eq!(one(&a, "ROLLBACK; BEGIN; SHOW work_mem").await, "4MB");
 }

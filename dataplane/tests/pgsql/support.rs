@@ -11,6 +11,7 @@ use quorumsql_config::{
 };
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{Polling, equal, eventually};
 use tokio_postgres::types::{FromSqlOwned, ToSql};
 use tokio_postgres::{Client, Config, GenericClient, NoTls, SimpleQueryMessage, ToStatement};
 
@@ -24,7 +25,7 @@ pub(crate) const READER: HostgroupId = HostgroupId(20);
 pub(crate) const SLEEPERS: &str =
     "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
 
-/// What a test puts in front of its clients.
+/// The configuration of a test's data plane.
 #[derive(Default)]
 pub(crate) struct Setup {
     pub(crate) servers: Vec<(HostgroupId, u16, u32)>,
@@ -35,7 +36,7 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// One server for writes, with at most `connections` connections.
+    /// A single server for writes, with at most `connections` connections.
     pub(crate) fn writer(server: &Postgres, connections: u32) -> Self {
         Self {
             servers: vec![(WRITER, server.port, connections)],
@@ -95,12 +96,12 @@ impl Setup {
         first_state(Protocol::Pgsql, pgsql, servers)
     }
 
-    /// Starts it.
+    /// Starts the data plane with one worker.
     pub(crate) fn start(self) -> Plane {
         self.start_on(1)
     }
 
-    /// The same with so many workers.
+    /// Starts the data plane with `threads` workers.
     pub(crate) fn start_on(self, threads: usize) -> Plane {
         let plane = DataPlane::start(DataPlaneOptions::of_environment(threads, 3), self.state())
             .expect("workers start");
@@ -134,7 +135,7 @@ pub(crate) fn in_front_of_script(port: u16, connections: u32, variables: Variabl
 pub(crate) fn quick() -> Variables {
     Variables {
         connect_timeout_server_max: Duration::from_secs(5),
-        // Idle connections stay, so that tests can count them.
+        // Idle connections stay open, so that tests can count connections.
         free_connections_pct: 100,
         server_version: "15.0".into(),
         default_charset: "UTF8".into(),
@@ -147,7 +148,7 @@ pub(crate) fn user(name: &str, password: &str) -> User {
     plain_user(name, password, WRITER)
 }
 
-/// A running data plane; stops when it is dropped.
+/// A running data plane, which stops on drop.
 pub(crate) struct Plane {
     pub(crate) plane: DataPlane,
     pub(crate) port: u16,
@@ -189,6 +190,11 @@ impl Plane {
         self.plane.stats().pool.iter().map(|row| row.used).sum()
     }
 
+    /// Waits until sessions use exactly `count` server connections.
+    pub(crate) async fn await_used(&self, count: u64, what: &str) {
+        eventually(what, POLLING, async || equal(self.used(), count)).await;
+    }
+
     /// Connections that the pool has opened so far.
     pub(crate) fn opened(&self) -> u64 {
         self.plane.stats().pool.iter().map(|row| row.ok).sum()
@@ -211,13 +217,13 @@ pub(crate) fn config_at(port: u16) -> Config {
 pub(crate) async fn connect(config: &Config) -> Result<Client, tokio_postgres::Error> {
     let (client, connection) = config.connect(NoTls).await?;
     tokio::spawn(async move {
-        // Its error reaches the client's calls, too.
+        // The connection's error also reaches the client's calls.
         let _ = connection.await;
     });
     Ok(client)
 }
 
-/// Runs a simple query that must succeed, and returns its messages.
+/// Runs a simple query that must succeed, and returns the messages.
 pub(crate) async fn run(client: &Client, sql: &str) -> Vec<SimpleQueryMessage> {
     let outcome = client.simple_query(sql).await;
     outcome.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
@@ -274,11 +280,5 @@ pub(crate) fn told(error: &tokio_postgres::Error) -> (String, String) {
     (error.code().code().to_owned(), error.message().to_owned())
 }
 
-/// Waits until `condition` holds.
-pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
-    let limit = tokio::time::Instant::now() + Duration::from_secs(20);
-    while !condition() {
-        assert!(tokio::time::Instant::now() < limit, "waited for: {what}");
-        tokio::task::yield_now().await;
-    }
-}
+/// Most conditions are counters of this process, and some states are short, so a wait only yields.
+pub(crate) const POLLING: Polling = Polling::every_ms(0, Duration::from_secs(20));

@@ -1,14 +1,16 @@
-//! Applications keep tenants apart by settings: a statement runs under those that its client has made last, and no other client gets them.
+//! Applications keep tenants apart by settings. A statement runs under the client's latest
+//! settings, which no other client gets.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::{HostgroupAttributes, Server, Variables};
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_wire::pgsql::frontend;
 
 use crate::bytes::{NO_VALUES, Raw, run_prepared};
-use crate::support::{Setup, in_front_of_server, one, quick, run, try_run, until};
+use crate::support::{POLLING, Setup, in_front_of_server, one, quick, run, try_run};
 
 /// Sends statements as one batch, where `prepared` is the statement of that name; the last value that comes back.
 async fn batch(raw: &mut Raw, statements: &[&str]) -> String {
@@ -161,7 +163,10 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connecti
     let (mut raw, mut holder) = (Raw::login(&plane).await, Raw::login(&plane).await);
     batch(&mut holder, &["BEGIN"]).await;
     raw.query("BEGIN").await;
-    until("the BEGIN waits", || plane.queries() == 2).await;
+    eventually("the BEGIN waits", POLLING, async || {
+        equal(plane.queries(), 2)
+    })
+    .await;
     raw.cancel(&plane).await;
     assert_eq!(raw.tags().await, "E", "the session ends");
     batch(&mut holder, &["COMMIT"]).await;
@@ -215,7 +220,7 @@ async fn a_syntax_error_ends_the_unnamed_statement_of_its_own_client_only() {
     }
 }
 
-/// An application's pool hands the session to its next user behind DISCARD ALL.
+/// An application's pool hands the session to the next user after DISCARD ALL.
 #[tokio::test]
 async fn discard_all_reaches_connections_that_the_session_does_not_hold_now() {
     let server = Postgres::start(&[]);

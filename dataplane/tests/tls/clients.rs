@@ -1,4 +1,5 @@
-//! What clients verify, and what we refuse them.
+//! TLS towards clients: the certificates that clients verify, and the logins that the proxy
+//! refuses.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -156,7 +157,7 @@ fn mysql_clients_verify_our_certificate() {
 
 #[test]
 fn after_one_caching_sha2_login_over_tls_every_worker_takes_plain_ones() {
-    // All stay connected, so that they are spread over the workers.
+    // All clients stay connected, and so are spread over the workers.
     const LOGINS: &str = "
 import pymysql, sys
 login = lambda **tls: pymysql.connect(host='localhost', port=int(sys.argv[1]), user='demo', password='demo', **tls)

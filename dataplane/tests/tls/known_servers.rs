@@ -12,7 +12,7 @@ use super::servers::mysql_9;
 use super::support::{Plane, start, towards};
 use crate::fixtures::{block_on, mysql_login};
 
-/// What a client gets whose login at the server has to be a full one.
+/// The first answer of a client that needs a full authentication at the server.
 async fn first_answer(plane: &Plane) -> Result<Option<u32>, u16> {
     let options = mysql_login(plane.port, "demo", "demo")
         .max_allowed_packet(Some(1 << 24))
@@ -98,7 +98,8 @@ fn a_server_with_another_key_gets_no_password() {
             forget();
             assert_eq!(first_answer(&plane(tls)).await, Ok(Some(1)));
         }
-        // A server that is known by its key has its certificate recorded by a login from its cache.
+        // For a server that is known by its key, a login from the server's cache records the
+        // certificate.
         std::fs::write(&known, "").expect("it is ours");
         forget();
         for tls in [ServerTls::DISABLE, encrypted()] {

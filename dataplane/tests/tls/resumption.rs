@@ -1,4 +1,4 @@
-//! A client that comes back with its TLS session is spared the certificate.
+//! A client that resumes a TLS session needs no certificate exchange.
 
 use quorumsql_config::Protocol;
 use quorumsql_config::tls::ServerTls;

@@ -9,7 +9,7 @@ use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use tokio_postgres::{NoTls, SimpleQueryMessage};
+use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::support::{Plane, shown, start, towards};
@@ -24,6 +24,7 @@ enum Reached {
 }
 use Reached::{Encrypted, Never, Plain};
 use TlsMode::{Disable, Prefer, Require, VerifyCa, VerifyFull};
+use quorumsql_harness::client::pgsql_login;
 
 /// Against a server whose certificate is for `localhost`: mode, whether its authority is the trusted one, host.
 const WITH_TLS: [(TlsMode, bool, &str, Reached); 10] = [
@@ -72,8 +73,7 @@ async fn reached_pgsql(plane: &Plane) -> Reached {
         "host=127.0.0.1 port={} user=demo password=demo dbname=demo",
         plane.port
     );
-    let (client, connection) = tokio_postgres::connect(&settings, NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let client = pgsql_login(&settings).await.unwrap();
     match client
         .simple_query("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
         .await
@@ -137,7 +137,8 @@ async fn check_without(protocol: Protocol, port: u16) {
     }
 }
 
-/// Writes a certificate for `localhost` and its key. Returns their paths, and a CRL that revokes it.
+/// Writes a certificate for `localhost` and the key. Returns both paths, and a CRL that revokes the
+/// certificate.
 fn certify(authority: &Authority, files: &Files) -> ([String; 2], String) {
     let certified = authority.issue(&["localhost"], Validity::Long);
     let paths = [
@@ -148,7 +149,7 @@ fn certify(authority: &Authority, files: &Files) -> ([String; 2], String) {
     (paths, authority.revoke(&certified))
 }
 
-/// MySQL 9 with a certificate for `localhost`; `files` must be in its chroot.
+/// MySQL 9 with a certificate for `localhost`. `files` must be in MySQL's chroot.
 pub(crate) fn mysql_9(authority: &Authority, files: &Files) -> (Mysql9, String) {
     let (_, crl) = certify(authority, files);
     let cert = format!("--ssl-cert={}", files.inside("cert.pem"));
@@ -211,7 +212,7 @@ fn the_five_modes_towards_postgresql() {
     });
 }
 
-/// A pattern that no shift maps onto itself.
+/// A pattern that differs under every shift.
 fn pattern(length: usize) -> Vec<u8> {
     (0..length)
         .map(|index| (index ^ (index >> 8) ^ (index >> 16)) as u8)

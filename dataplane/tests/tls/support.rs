@@ -11,14 +11,14 @@ use quorumsql_config::{
 };
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::certificates::Certified;
-use quorumsql_harness::process::try_output_trimmed;
+use quorumsql_harness::process::{python_program, try_output_trimmed};
 use rustls::NoKeyLog;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 
 use crate::fixtures::{first_state, listen};
 
-/// A running data plane; stops when it is dropped.
+/// A running data plane, which stops on drop.
 pub(crate) struct Plane {
     pub(crate) plane: DataPlane,
     pub(crate) port: u16,
@@ -30,7 +30,7 @@ impl Drop for Plane {
     }
 }
 
-/// What clients are shown.
+/// The TLS configuration that presents this certificate to clients.
 pub(crate) fn shown(protocol: Protocol, certified: &Certified) -> Option<Arc<ClientTls>> {
     Some(Arc::new(
         ClientTls::new(protocol, &identity(certified), Arc::new(NoKeyLog)).unwrap(),
@@ -65,7 +65,7 @@ pub(crate) fn start(
     start_with(1, "demo", protocol, client_tls, server, tls)
 }
 
-/// The same with so many workers, and this stored password.
+/// Starts a data plane with `threads` workers and this stored password.
 pub(crate) fn start_with(
     threads: usize,
     password: &str,
@@ -109,13 +109,13 @@ pub(crate) fn start_with(
     Plane { plane, port }
 }
 
-/// Runs a program; what it printed, or on failure its complaint.
+/// Runs a program. Returns the output, or the error text if the program fails.
 pub(crate) fn program(argv: &[&str]) -> Result<String, String> {
     try_output_trimmed(Command::new(argv[0]).args(&argv[1..]))
 }
 
 /// Runs Python text with `argv` in the environment of `deploy/test`.
 pub(crate) fn python(text: &str, argv: &[&str]) -> Result<String, String> {
-    let python = std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into());
+    let python = python_program();
     program(&[&[&*python, "-c", text], argv].concat())
 }

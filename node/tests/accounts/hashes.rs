@@ -1,8 +1,9 @@
 //! Users of whom only the server's hash is stored.
 
 use quorumsql_harness::process::run;
+use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 
-use crate::lab::{HOME, Lab, eventually};
+use crate::lab::{HOME, Lab};
 use crate::{NODES, create, denied, raw, seen};
 
 async fn store(lab: &Lab, name: &str, password: &str) {
@@ -24,13 +25,13 @@ pub(crate) async fn verifiers_pass_through(lab: &Lab) {
     copy_role(lab, "hashed").await;
     lab.root("SET password_encryption = md5; CREATE ROLE old LOGIN PASSWORD 'secret'");
     copy_role(lab, "old").await;
-    // With this method a server asks each role for what it stores.
+    // With the method md5, a server asks each role for the kind of secret that is stored.
     lab.root(
         "DO $$ BEGIN EXECUTE format('COPY (VALUES (%L), (%L)) TO %L', 'local all all trust', \
          'host all all 127.0.0.0/8 md5', current_setting('hba_file')); END $$; SELECT pg_reload_conf()",
     );
-    eventually("the server to take md5", async || {
-        seen(lab, 1, ("old", "secret"), "demo").await == "old/demo"
+    eventually("the server to take md5", PATIENCE, async || {
+        equal(seen(lab, 1, ("old", "secret"), "demo").await, "old/demo")
     })
     .await;
     for node in NODES {
@@ -59,7 +60,7 @@ pub(crate) async fn verifiers_pass_through(lab: &Lab) {
         "hashed"
     );
 
-    // The same password with a new salt.
+    // Store the same password with a new salt.
     lab.root("ALTER ROLE hashed PASSWORD 'secret'");
     let mut client = lab
         .login(3, ("hashed", "secret"), "postgres")
@@ -117,7 +118,7 @@ pub(crate) async fn sha2_needs_no_tls(lab: &Lab) {
     }
 }
 
-/// Behind [`sha2_needs_no_tls`], whose user it takes.
+/// Runs after [`sha2_needs_no_tls`], and reuses that case's user.
 pub(crate) async fn the_key_can_be_the_servers(lab: &mut Lab) {
     let path = lab
         .demo
@@ -129,8 +130,8 @@ pub(crate) async fn the_key_can_be_the_servers(lab: &mut Lab) {
     lab.demo.kill(3);
     lab.demo.restart(3);
     let account = ("hashed", "a password of more than twenty bytes");
-    eventually("the node", async || {
-        seen(lab, 3, account, "demo").await == "hashed/demo"
+    eventually("the node", PATIENCE, async || {
+        equal(seen(lab, 3, account, "demo").await, "hashed/demo")
     })
     .await;
     let public = run(&["openssl", "rsa", "-in", &path, "-pubout"]);

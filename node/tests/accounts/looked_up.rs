@@ -1,16 +1,17 @@
-//! What holds for users that are not in the tables, in both protocols.
+//! Users that are not in the tables, in both protocols.
 
 use std::time::Instant;
 
 use futures::future::join_all;
+use quorumsql_harness::client::Form;
+use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 
-use crate::client::Form;
-use crate::lab::{HOME, Lab, eventually};
+use crate::lab::{HOME, Lab};
 use crate::{NODES, create, denied, raw, seen};
 
 const CAROL: (&str, &str) = ("carol", "hers");
 
-/// `switch` turns lookups on, and `asked` counts those that have reached the server.
+/// `switch` turns lookups on, and `asked` counts the lookups that have reached the server.
 pub(crate) async fn check(lab: &Lab, switch: (&str, &str), asked: impl Fn() -> u64) {
     for name in ["carol", "dave", "barred"] {
         create(lab, name, "hers");
@@ -118,7 +119,8 @@ async fn has_a_firewall(lab: &Lab) {
     lab.load("FIREWALL", &[modes]).await;
     assert!(runs("carol").await && !runs("dave").await);
 
-    // A stored user is not `*`, nor does its session become so when its row is deleted.
+    // A stored user does not get the row `*`, and neither does an open session when the user's row
+    // is deleted.
     create(lab, "hal", "his");
     let row = format!(
         "INSERT INTO {{p}}_users (username, password, default_hostgroup) VALUES ('hal', 'his', {HOME})"
@@ -187,7 +189,7 @@ async fn inherits_nothing_with_a_name(lab: &Lab) {
     create(lab, "gil", "second");
     lab.root("GRANT SELECT ON notes TO gil");
     let log_in = async || lab.login(1, ("gil", "second"), "demo").await;
-    eventually("the new account", async || log_in().await.is_ok()).await;
+    eventually("the new account", PATIENCE, async || log_in().await.is_ok()).await;
     let mut second = log_in().await.unwrap();
     assert_eq!(second.values(Form::Text, notes).await, "2");
     assert_ne!(second.values(Form::Text, connection).await, of_first);
@@ -197,8 +199,8 @@ async fn inherits_nothing_with_a_name(lab: &Lab) {
 async fn is_noticed_to_change(lab: &Lab) {
     let becomes = async |account, expected: &str| {
         let on = async |node| {
-            eventually(expected, async || {
-                seen(lab, node, account, "demo").await == expected
+            eventually(expected, PATIENCE, async || {
+                equal(seen(lab, node, account, "demo").await, expected)
             })
             .await
         };

@@ -6,9 +6,6 @@
 )]
 
 mod auth_query;
-#[expect(dead_code, reason = "the tests of rules use the rest")]
-#[path = "../rules/client.rs"]
-mod client;
 mod hashes;
 #[expect(dead_code, reason = "the tests of rules use the rest")]
 #[path = "../rules/lab.rs"]
@@ -20,13 +17,14 @@ mod raw;
 mod references;
 mod tokens;
 
-use client::Form;
-use lab::{Lab, Server};
-use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+use lab::Lab;
+use quorumsql_harness::client::Form;
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 
 const NODES: [usize; 3] = [1, 2, 3];
 
-/// As whom and where the server runs a login's statements, as `user/database`; or the error's code.
+/// The account and database in which the server runs a login's statements, as `user/database`; or
+/// the error's code.
 async fn seen(lab: &Lab, node: usize, account: (&str, &str), database: &str) -> String {
     let sql = lab.pick(
         "SELECT CONCAT(SUBSTRING_INDEX(CURRENT_USER(), '@', 1), '/', DATABASE())",
@@ -42,7 +40,7 @@ async fn seen(lab: &Lab, node: usize, account: (&str, &str), database: &str) -> 
     )
 }
 
-/// What [`seen`] says of a wrong password.
+/// The result of [`seen`] for a wrong password.
 fn denied(lab: &Lab) -> &'static str {
     lab.pick("login 1045", "login 28P01")
 }

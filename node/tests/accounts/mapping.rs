@@ -1,6 +1,7 @@
 //! Clients' names that stand for other accounts and databases.
 
-use crate::client::{Client, Form};
+use quorumsql_harness::client::{Client, Form};
+
 use crate::lab::{HOME, Lab, OTHER};
 use crate::{NODES, create, denied, seen};
 
@@ -76,7 +77,7 @@ pub(crate) async fn users(lab: &Lab) {
     assert_eq!(outcome, lab.pick("1095", "f"));
     assert_eq!(value(&mut bob, "SELECT 3").await, "3");
 
-    // Nor does a user get the results of its former account.
+    // A user does not get the cached results of the former account either.
     assert_eq!(set_backend(lab, "ann", "stock").await, Ok(String::new()));
     let mut again = lab.login(1, ("ann", "hers"), "demo").await.unwrap();
     assert_eq!(value(&mut again, price).await, "2");
@@ -98,7 +99,7 @@ pub(crate) async fn users(lab: &Lab) {
     set_backend(lab, "ann", "stock").await.unwrap();
 }
 
-/// Behind [`users`], whose accounts it takes.
+/// Runs after [`users`], and reuses that case's accounts.
 pub(crate) async fn databases(lab: &Lab) {
     let demo = ("demo", "demo");
     let rows = format!(
@@ -157,7 +158,7 @@ pub(crate) async fn databases(lab: &Lab) {
         .await
         .unwrap();
 
-    // A name that is pointed elsewhere does not keep its cached results.
+    // A name that is mapped to another database loses the cached results.
     lab.rules(&["match_digest = 'FROM price', cache_ttl = 600000, apply = 1"])
         .await;
     lab.root("GRANT SELECT ON price TO demo");

@@ -1,13 +1,14 @@
 //! MySQL checks the passwords of users that are not in the tables.
 
+use quorumsql_harness::client::{Client, Form};
 use quorumsql_harness::process::run;
+use quorumsql_harness::wait::{PATIENCE, eventually};
 
-use crate::client::{Client, Form};
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 use crate::{create, denied, looked_up, seen};
 
 pub(crate) async fn check(lab: &Lab) {
-    // Logins that were refused, and those that were followed by the question for their account.
+    // Counts refused logins, and logins that were followed by the query for the account.
     lab.root("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1");
     let asked = || {
         let count = "SELECT COUNT(*) FROM mysql.general_log \
@@ -68,7 +69,7 @@ pub(crate) async fn check(lab: &Lab) {
     looked_up::needs_a_server(lab).await;
 }
 
-/// A user can log in again although its account has all the connections that the server allows it.
+/// A user can log in again although the account has reached the server's limit of connections.
 async fn needs_no_spare_connection(lab: &Lab) {
     let ivy = ("ivy", "hers");
     lab.root("CREATE USER ivy IDENTIFIED BY 'hers' WITH MAX_USER_CONNECTIONS 1");
@@ -82,7 +83,7 @@ async fn needs_no_spare_connection(lab: &Lab) {
     };
     assert_eq!(log_in(ivy).await, Ok(()));
     let mut only = None;
-    eventually("the account's only connection", async || {
+    eventually("the account's only connection", PATIENCE, async || {
         only = Client::mysql(server, ivy, None).await.ok();
         only.is_some()
     })

@@ -1,4 +1,4 @@
-//! What a node tells a stranger in the middle of a login, which no driver shows.
+//! The messages that an unauthenticated client gets during a login, which no driver shows.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -6,12 +6,14 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Command;
 
 use futures::future::join_all;
+use quorumsql_harness::client::{Client, Form};
 use quorumsql_harness::cluster::{Demo, PATIENT};
+use quorumsql_harness::servers::Server;
+use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 use quorumsql_host::own_file;
 use tempfile::TempDir;
 
-use crate::client::{Client, Form};
-use crate::lab::{HOME, Lab, Server, eventually};
+use crate::lab::{HOME, Lab};
 use crate::{create, denied, seen};
 
 /// Every referenced password begins with this.
@@ -19,7 +21,7 @@ const MARK: &str = "hush7f3a";
 /// A statement that makes the node log in to the server.
 const ON_NEW_CONNECTION: &str = "SELECT /* create_new_connection=1 */ 1";
 
-/// One node, and the directory of its secrets and programs.
+/// A node, and the directory with the node's secrets and programs.
 pub(crate) struct Site {
     pub(crate) lab: Lab,
     dir: TempDir,
@@ -43,7 +45,7 @@ impl Site {
         };
         let address = format!("127.0.0.1:{}", server.port());
         let demo = Demo::start_with(1, &[flag, &address], &[&PATIENT[..], &own].concat());
-        let lab = Lab { demo, server };
+        let lab = Lab::new(demo, server);
         lab.rules(&[]).await;
         lab.set("connect_timeout_server", "60000").await;
         lab.set("connect_timeout_server_max", "120000").await;
@@ -75,8 +77,8 @@ impl Site {
     }
 
     async fn await_login(&self, user: &str, password: &str, expected: &str) {
-        eventually(expected, async || {
-            self.login(user, password).await == expected
+        eventually(expected, PATIENCE, async || {
+            equal(self.login(user, password).await, expected)
         })
         .await;
     }
@@ -84,7 +86,7 @@ impl Site {
     /// Waits until the problems of references have this cause, or until there is none.
     async fn await_problem(&self, cause: Option<&str>) {
         let sql = "SELECT cause FROM stats_problems WHERE kind = 'password_unreadable'";
-        eventually(cause.unwrap_or("no problem"), async || {
+        eventually(cause.unwrap_or("no problem"), PATIENCE, async || {
             let causes = self.lab.admin(1, sql).await.concat().concat();
             cause.map_or(causes.is_empty(), |cause| causes.contains(cause))
         })
@@ -114,7 +116,7 @@ pub(crate) async fn disconnect(lab: &Lab, name: &str) {
         format!("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{name}'"),
     ));
     let are_gone = async || sessions(lab, name).iter().all(|id| !ids.contains(id));
-    eventually("the end of the connections", are_gone).await;
+    eventually("the end of the connections", PATIENCE, are_gone).await;
 }
 
 fn sessions(lab: &Lab, name: &str) -> Vec<String> {
@@ -194,7 +196,10 @@ async fn a_rotation_fails_no_session(site: &Site) {
         let before = site.failed_logins().await;
         alter(lab, "shop", &second);
         let file_follows = async {
-            eventually("a refusal", async || site.failed_logins().await != before).await;
+            eventually("a refusal", PATIENCE, async || {
+                site.failed_logins().await != before
+            })
+            .await;
             site.write("shop", &second);
         };
         let (answer, ()) = tokio::join!(own.values(Form::Text, ON_NEW_CONNECTION), file_follows);
@@ -261,7 +266,7 @@ async fn a_program_serves_logins_to_servers(site: &Site) {
     let warning = site.add_user("iam", "program:issue").await;
     assert!(warning.contains("only logins to servers"), "{warning}");
     let run = format!("127.0.0.1 {} iam\n", lab.server.port());
-    eventually("a run before any client", async || runs() == run).await;
+    eventually("a run before any client", PATIENCE, async || runs() == run).await;
     let map =
         "UPDATE {p}_users SET attributes = '{\"backend_user\": \"iam\"}' WHERE username = 'ann'";
     lab.load("USERS", &[map]).await;
@@ -276,7 +281,10 @@ async fn a_program_serves_logins_to_servers(site: &Site) {
     site.write("token", &format!("{second}\n2"));
     alter(lab, "iam", &second);
     assert_eq!(ann.values(Form::Text, ON_NEW_CONNECTION).await, "1");
-    eventually("a run for the expiry", async || runs().lines().count() > 2).await;
+    eventually("a run for the expiry", PATIENCE, async || {
+        runs().lines().count() > 2
+    })
+    .await;
     site.write("token", "");
     site.await_problem(Some("it is empty")).await;
     site.write("token", &second);
@@ -304,7 +312,7 @@ async fn the_monitor_follows_its_file(site: &Site) {
         alter(lab, "monitor", &password);
         site.write("monitor", &password);
         disconnect(lab, "monitor").await;
-        eventually("the monitor's login", async || {
+        eventually("the monitor's login", PATIENCE, async || {
             !sessions(lab, "monitor").is_empty()
         })
         .await;

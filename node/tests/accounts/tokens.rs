@@ -4,13 +4,15 @@ use std::fs;
 use std::process::Command;
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, OptsBuilder, SslOpts};
+use mysql_async::{Conn, SslOpts};
 use quorumsql_config::MAX_PASSWORD_BYTES;
+use quorumsql_harness::client::mysql_login;
 use quorumsql_harness::process::try_output_trimmed;
 use quorumsql_harness::servers::Slapd;
+use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 use quorumsql_host::own_file;
 
-use crate::lab::{HOME, Lab, eventually};
+use crate::lab::{HOME, Lab};
 use crate::references::{alter, disconnect};
 use crate::{create, raw};
 
@@ -27,7 +29,7 @@ async fn pass_through(lab: &Lab) {
     lab.set("passthrough_auth_enabled", "true").await;
 }
 
-/// What psql prints for `commands` in one session, or its errors.
+/// The output or the errors of psql for `commands` in one session.
 fn psql(lab: &Lab, (user, password): (&str, &str), options: &str, commands: &[&str]) -> String {
     let host = lab.demo.host(1);
     let target = format!("host={host} port=6133 dbname=demo sslmode=require user={user} {options}");
@@ -59,8 +61,8 @@ pub(crate) async fn on_postgresql(lab: &Lab) {
     pass_through(lab).await;
     let who =
         |account: (&str, &str), options| psql(lab, account, options, &["SELECT current_user"]);
-    eventually("the role of LDAP", async || {
-        who(("lea", "of-ldap"), "") == "lea"
+    eventually("the role of LDAP", PATIENCE, async || {
+        equal(who(("lea", "of-ldap"), ""), "lea")
     })
     .await;
     assert_eq!(who(("una", "hers"), ""), "una");
@@ -86,7 +88,7 @@ pub(crate) async fn on_postgresql(lab: &Lab) {
         "no cleartext without TLS"
     );
 
-    // A new password shares no connection with the old one, and ends it.
+    // A new password shares no connection with the old password, and closes the old connection.
     let pid = |password| psql(lab, ("una", password), "", &["SELECT pg_backend_pid()"]);
     let first: u32 = pid("hers").parse().unwrap();
     alter(lab, "una", "new");
@@ -126,12 +128,7 @@ pub(crate) async fn on_postgresql(lab: &Lab) {
 pub(crate) async fn on_mariadb(lab: &Lab) {
     let log_in = async |password: &str| {
         let tls = SslOpts::default().with_danger_accept_invalid_certs(true);
-        let options = OptsBuilder::default()
-            .ip_or_hostname(lab.demo.host(1))
-            .tcp_port(6033)
-            .user(Some("bearer"))
-            .pass(Some(password))
-            .prefer_socket(false)
+        let options = mysql_login((&lab.demo.host(1), 6033), ("bearer", password))
             .ssl_opts(tls.with_danger_skip_domain_validation(true));
         Conn::new(options).await
     };

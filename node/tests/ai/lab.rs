@@ -10,16 +10,18 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, OptsBuilder};
+use mysql_async::Conn;
+use quorumsql_harness::client::quiet_mysql_login;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{connects, wait_for};
+use quorumsql_harness::process::connects;
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_harness::wait::{equal, wait_for};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -49,7 +51,7 @@ const CONFIGURATION: &str = "BEGIN; \
     LOAD MCP PROFILES TO RUNTIME; LOAD MCP USERS TO RUNTIME; COMMIT";
 
 pub(crate) struct Lab {
-    /// First, so that the nodes end before their servers.
+    /// Declared first, so that the nodes end before the servers.
     pub(crate) demo: Demo,
     pub(crate) mariadb: MariaDb,
     pub(crate) postgres: Postgres,
@@ -64,8 +66,16 @@ pub(crate) struct Lab {
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
-    /// The JSON-RPC message; the text if it is no JSON.
+    /// The JSON-RPC message, or the plain text if the body is not JSON.
     pub(crate) body: Value,
+}
+
+impl Deref for Lab {
+    type Target = Demo;
+
+    fn deref(&self) -> &Demo {
+        &self.demo
+    }
 }
 
 impl Lab {
@@ -101,7 +111,9 @@ impl Lab {
             "--pgsql",
             &postgres.address(),
         ];
-        let runtime = tokio::runtime::Builder::new_current_thread()
+        // The worker thread closes the connections that a test drops.
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
             .enable_all()
             .build();
         let mut lab = Self {
@@ -132,16 +144,11 @@ impl Lab {
         self.await_rows(node, sql, &[&["running", "2"]]);
     }
 
-    /// Waits until a statement of the admin port gives these rows.
+    /// Waits until a query on the admin port returns these rows.
     pub(crate) fn await_rows(&self, node: usize, sql: &str, expected: &[&[&str]]) {
-        let mut last = None;
-        wait_for(&format!("{expected:?} from {sql}"), PATIENCE, || {
+        wait_for(&format!("{sql} on node {node}"), PATIENCE, || {
             let found = self.try_admin(node, sql);
-            let is_there = found.as_ref().is_ok_and(|rows| rows == expected);
-            if last.replace(found.clone()) != Some(found) && !is_there {
-                println!("node {node} has {last:?}");
-            }
-            is_there.then_some(())
+            equal(found.map_err(|error| error.to_string())?, expected)
         });
     }
 
@@ -151,39 +158,7 @@ impl Lab {
         port: u16,
         user: &str,
     ) -> mysql_async::Result<Conn> {
-        let options = OptsBuilder::default()
-            .ip_or_hostname(self.demo.host(node))
-            .tcp_port(port)
-            .user(Some(user))
-            .pass(Some(user))
-            .prefer_socket(false);
-        Conn::new(
-            options
-                .max_allowed_packet(Some(1 << 24))
-                .wait_timeout(Some(28_800)),
-        )
-        .await
-    }
-
-    /// Runs statements, separated by `; `, on the admin port of a node. Returns the rows of the last,
-    /// with `NULL` for NULL. A LOAD needs `WAIT ALL` to be in force on the other nodes.
-    pub(crate) fn try_admin(&self, node: usize, sql: &str) -> Result<Vec<Vec<String>>, String> {
-        let run = async {
-            let (mut admin, mut found) = (self.connect(node, 6032, "admin").await?, Vec::new());
-            for statement in quorumsql_sql::lexer::statements(sql) {
-                found = rows(&mut admin, statement).await?;
-            }
-            admin.disconnect().await.map(|()| found)
-        };
-        self.runtime
-            .block_on(run)
-            .map_err(|error| error.to_string())
-    }
-
-    /// As [`Self::try_admin`], for statements that must succeed.
-    pub(crate) fn admin(&self, node: usize, sql: &str) -> Vec<Vec<String>> {
-        self.try_admin(node, sql)
-            .unwrap_or_else(|error| panic!("{sql}: {error}"))
+        Conn::new(quiet_mysql_login((&self.host(node), port), (user, user))).await
     }
 
     /// A new token, which all nodes know.
@@ -263,7 +238,7 @@ impl Lab {
         self.post(node, token, &request)
     }
 
-    /// As [`Self::send`], for any message.
+    /// Like [`Self::send`], for any message.
     pub(crate) fn post(
         &self,
         node: usize,
@@ -289,7 +264,7 @@ impl Lab {
         answer(self.send(node, token, method, params))
     }
 
-    /// Calls a tool. Returns its structured result, or `CODE: message`.
+    /// Calls a tool. Returns the structured result, or `CODE: message`.
     pub(crate) fn call(
         &self,
         node: usize,
@@ -322,23 +297,7 @@ impl Lab {
     }
 }
 
-/// All rows, every value as text.
-pub(crate) async fn rows(
-    connection: &mut Conn,
-    sql: &str,
-) -> mysql_async::Result<Vec<Vec<String>>> {
-    let text = |value| match value {
-        mysql_async::Value::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-        other => other.as_sql(true),
-    };
-    let rows: Vec<mysql_async::Row> = connection.query(sql).await?;
-    Ok(rows
-        .into_iter()
-        .map(|row| row.unwrap().into_iter().map(text).collect())
-        .collect())
-}
-
-/// Reads an answer to its end. Its status is 0 if the connection ends without one.
+/// Reads a whole answer. The status is 0 if the connection ends without an answer.
 pub(crate) fn answer(mut stream: StreamOwned<ClientConnection, TcpStream>) -> Answer {
     let mut bytes = Vec::new();
     // A server may close without TLS's last word.

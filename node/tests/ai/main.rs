@@ -1,7 +1,7 @@
 //! The MCP server and retrieval on three nodes, in front of real databases.
 //!
-//! Each test starts servers and nodes once, and runs its parts one after another. A part leaves
-//! rules, variables and nodes as it has found them. `QUORUMSQL_AI_PARTS=a,b` runs only these parts.
+//! Each test starts servers and nodes once, and then runs several parts in turn. A part restores
+//! the rules, variables and nodes that it changes. `QUORUMSQL_AI_PARTS=a,b` runs only these parts.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
@@ -20,7 +20,7 @@ use quorumsql_harness::cluster::PATIENT;
 
 type Part = (&'static str, fn(&mut Lab));
 
-/// These need no server but MariaDB and PostgreSQL, and without `--long` no SDK.
+/// The parts that need only MariaDB and PostgreSQL, and without `--long` no SDK.
 const BASIC_PARTS: &[Part] = &[
     ("targets", node::targets::check),
     ("tokens", node::tokens::check),
@@ -40,11 +40,11 @@ const FURTHER_PARTS: &[Part] = &[
     ("sdks", server::sdks::check),
     ("oauth_flow", oauth::flow::check),
     ("conformance", server::conformance::check),
-    // It restarts nodes, and switches MCP off.
+    // This part restarts nodes, and switches MCP off.
     ("worker", node::worker::check),
     // Not before "worker", which needs a node that was never killed.
     ("feeds", catalog::faults::check),
-    // Last: it leaves another cluster.
+    // This part must be last, because it leaves a different cluster.
     ("restore", catalog::faults::restore),
 ];
 

@@ -1,18 +1,19 @@
-//! What a port must survive: garbage, wrong lengths, wrong passwords, and clients in masses that never speak. Each gets its
-//! error or a close, others log in meanwhile, memory stays.
+//! Ports survive garbage, wrong lengths, wrong passwords, and masses of silent clients. Each bad
+//! client gets an error or a close, other clients log in meanwhile, and memory does not grow.
 
 use std::io::ErrorKind;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
+use quorumsql_harness::wait::{Polling, eventually};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::support::{
-    ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, PGSQL, admin, execute, mysql, one, pg_one, pgsql, run,
-    try_mysql, try_pgsql,
+    ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, PGSQL, admin, execute, mysql, one, pg_one, pgsql, try_mysql,
+    try_pgsql,
 };
 
 const GRPC: u16 = 6034;
@@ -23,70 +24,66 @@ const PORTS: [u16; 7] = [MYSQL, PGSQL, ADMIN_MYSQL, ADMIN_PGSQL, GRPC, PEER, HTT
 /// Longest wait for a close: `connect_timeout_client` (10 s) and what a loaded machine adds. A limit against hanging.
 const CLOSE_LIMIT: Duration = Duration::from_secs(60);
 
-#[test]
-fn garbage_on_every_port_ends_that_connection_only() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn garbage_on_every_port_ends_that_connection_only() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
-    run(async {
-        let beginnings = wrong_beginnings();
-        let all = PORTS
-            .iter()
-            .flat_map(|port| beginnings.iter().map(|bytes| throw(&host, *port, bytes)));
-        futures::future::join_all(all).await;
-        wrong_passwords(&host).await;
-        hostile_names(&host).await;
-        let logs = demo.logs(1);
-        let refused = logs
-            .lines()
-            .filter(|line| line.contains("client refused"))
-            .count();
-        assert!(
-            (1..=4 * 4).contains(&refused),
-            "four a minute for each SQL port: {refused}"
-        );
-        assert!(
-            !logs.lines().any(|line| line.starts_with("forged")),
-            "a name has made a line of its own"
-        );
-        works(&host).await;
-        assert_eq!(demo.http(1, "/livez").map(|(code, _)| code), Some(200));
-    });
+    let beginnings = wrong_beginnings();
+    let all = PORTS
+        .iter()
+        .flat_map(|port| beginnings.iter().map(|bytes| throw(&host, *port, bytes)));
+    futures::future::join_all(all).await;
+    wrong_passwords(&host).await;
+    hostile_names(&host).await;
+    let logs = demo.logs(1);
+    let refused = logs
+        .lines()
+        .filter(|line| line.contains("client refused"))
+        .count();
+    assert!(
+        (1..=4 * 4).contains(&refused),
+        "four a minute for each SQL port: {refused}"
+    );
+    assert!(
+        !logs.lines().any(|line| line.starts_with("forged")),
+        "a name has made a line of its own"
+    );
+    works(&host).await;
+    assert_eq!(demo.http(1, "/livez").map(|(code, _)| code), Some(200));
 }
 
-#[test]
-fn clients_in_masses_that_never_speak_keep_nobody_out() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_in_masses_that_never_speak_keep_nobody_out() {
     raise_descriptor_limit();
     let demo = Demo::start(1, &[]);
     let (host, pid) = (demo.host(1), demo.pid(1));
-    run(async {
-        execute(
-            &mut admin(&host).await,
-            &[
-                "SET mysql-connect_timeout_client=5000",
-                "SET pgsql-connect_timeout_client=5000",
-            ],
-        )
-        .await;
-        execute(
-            &mut admin(&host).await,
-            &[
-                "LOAD MYSQL VARIABLES TO RUNTIME",
-                "LOAD PGSQL VARIABLES TO RUNTIME",
-            ],
-        )
-        .await;
-        // What every process allocates at its first clients does not count.
-        silent(&host, 100).await;
-        let start = resident(pid);
-        silent(&host, 10_000).await;
-        let first = settled(&host, pid, start + 64 * 1024).await;
-        silent(&host, 10_000).await;
-        let second = settled(&host, pid, first + 8 * 1024).await;
-        println!(
-            "resident: {start} KiB, {first} KiB after the first round, {second} KiB after the second"
-        );
-        works(&host).await;
-    });
+    execute(
+        &mut admin(&host).await,
+        &[
+            "SET mysql-connect_timeout_client=5000",
+            "SET pgsql-connect_timeout_client=5000",
+        ],
+    )
+    .await;
+    execute(
+        &mut admin(&host).await,
+        &[
+            "LOAD MYSQL VARIABLES TO RUNTIME",
+            "LOAD PGSQL VARIABLES TO RUNTIME",
+        ],
+    )
+    .await;
+    // The allocations for the first clients of a process do not count.
+    silent(&host, 100).await;
+    let start = resident(pid);
+    silent(&host, 10_000).await;
+    let first = settled(&host, pid, start + 64 * 1024).await;
+    silent(&host, 10_000).await;
+    let second = settled(&host, pid, first + 8 * 1024).await;
+    println!(
+        "resident: {start} KiB, {first} KiB after the first round, {second} KiB after the second"
+    );
+    works(&host).await;
 }
 
 /// First packets that no client sends.
@@ -126,7 +123,7 @@ pub(super) async fn throw(host: &str, port: u16, bytes: &[u8]) {
     let mut socket = TcpStream::connect((host, port))
         .await
         .expect("the port takes connections");
-    // It may be closed before all was sent.
+    // The node may close the socket before all bytes are sent.
     let _ = socket.write_all(bytes).await;
     let _ = socket.shutdown().await;
     ends(
@@ -214,7 +211,7 @@ async fn silent(host: &str, many: usize) {
                 .await
                 .expect("the port takes connections");
             if number % 2 == 1 && [MYSQL, PGSQL, ADMIN_MYSQL, ADMIN_PGSQL].contains(&port) {
-                // It may have been closed for a later one.
+                // The node may have closed this socket to admit a later client.
                 let _ = socket.write_all(&[0]).await;
             }
             sockets.push(socket);
@@ -274,22 +271,19 @@ pub(super) fn raise_descriptor_limit() {
     }
 }
 
-/// Resident memory in KiB once it is below `limit`. The allocator gives pages back some seconds after they were freed, and only
-/// while it is in use.
+/// Waits until the resident memory is below `limit` KiB, and returns the value. The allocator
+/// returns freed pages after some seconds, and only while the process allocates.
 async fn settled(host: &str, pid: u32, limit: u64) -> u64 {
-    let hang = Instant::now() + CLOSE_LIMIT;
-    loop {
+    let what = format!("less than {limit} KiB");
+    eventually(&what, Polling::every_ms(200, CLOSE_LIMIT), async || {
         let now = resident(pid);
         if now < limit {
-            return now;
+            return Ok(now);
         }
-        assert!(
-            Instant::now() < hang,
-            "{now} KiB do not become less than {limit} KiB"
-        );
         works(host).await;
-        tokio::time::sleep(Duration::from_millis(200)).await; // the pause between two looks
-    }
+        Err(now)
+    })
+    .await
 }
 
 /// Resident memory in KiB.

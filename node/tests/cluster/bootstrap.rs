@@ -13,7 +13,8 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::certificates::{Authority, Files, Validity};
 use quorumsql_harness::cluster::{Demo, binary, gone, own_net};
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{Process, Signal, connects, wait_for};
+use quorumsql_harness::process::{Process, Signal, connects};
+use quorumsql_harness::wait::wait_for;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -169,8 +170,8 @@ fn a_restart_tells_an_abstract_notify_socket_and_the_clients() {
     demo.kill(1);
 }
 
-#[test]
-fn spans_reach_a_collector_over_https() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spans_reach_a_collector_over_https() {
     let (authority, files) = (Authority::new("collectors"), Files::default());
     let certified = authority.issue(&["127.0.0.1"], Validity::Long);
     let chain = CertificateDer::from_pem_slice(certified.certificate.as_bytes());
@@ -182,43 +183,41 @@ fn spans_reach_a_collector_over_https() {
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let acceptor = TlsAcceptor::from(Arc::new(tls));
     let trusted = files.write("ca.pem", &authority.pem).display().to_string();
-    run(async {
-        let collector = tokio::net::TcpListener::bind("127.0.0.1:0")
-            .await
-            .expect("a port");
-        let endpoint = format!("https://{}", collector.local_addr().expect("an address"));
-        let environment = [
-            ("QUORUMSQL_OTEL__ENDPOINT", &*endpoint),
-            ("SSL_CERT_FILE", &trusted),
-        ];
-        let demo = Demo::start_with(1, &[], &environment);
-        let mut operator = admin(&demo.host(1)).await;
-        eventually("a batch of spans", PATIENCE, async || {
-            execute(
-                &mut operator,
-                &["UPDATE mysql_servers SET weight = weight + 1"],
-            )
-            .await;
-            let (socket, _) = tokio::time::timeout(PATIENCE, collector.accept())
-                .await
-                .expect("the node connects")
-                .expect("a connection");
-            // The node gives up a connection that has waited too long, and opens another.
-            let Ok(mut stream) = acceptor.accept(socket).await else {
-                return false;
-            };
-            let mut received = Vec::new();
-            while stream
-                .read_buf(&mut received)
-                .await
-                .is_ok_and(|count| count > 0)
-            {
-                if received.windows(10).any(|name| name == b"raft.apply") {
-                    return true;
-                }
-            }
-            false
-        })
+    let collector = tokio::net::TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("a port");
+    let endpoint = format!("https://{}", collector.local_addr().expect("an address"));
+    let environment = [
+        ("QUORUMSQL_OTEL__ENDPOINT", &*endpoint),
+        ("SSL_CERT_FILE", &trusted),
+    ];
+    let demo = Demo::start_with(1, &[], &environment);
+    let mut operator = admin(&demo.host(1)).await;
+    eventually("a batch of spans", PATIENCE, async || {
+        execute(
+            &mut operator,
+            &["UPDATE mysql_servers SET weight = weight + 1"],
+        )
         .await;
-    });
+        let (socket, _) = tokio::time::timeout(PATIENCE, collector.accept())
+            .await
+            .expect("the node connects")
+            .expect("a connection");
+        // The node gives up a connection that has waited too long, and opens another.
+        let Ok(mut stream) = acceptor.accept(socket).await else {
+            return false;
+        };
+        let mut received = Vec::new();
+        while stream
+            .read_buf(&mut received)
+            .await
+            .is_ok_and(|count| count > 0)
+        {
+            if received.windows(10).any(|name| name == b"raft.apply") {
+                return true;
+            }
+        }
+        false
+    })
+    .await;
 }

@@ -1,35 +1,30 @@
 //! Transactions, rollback and audit on three nodes.
 
-use std::time::Duration;
-
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::wait::PATIENCE;
 use quorumsql_proto::admin::RemoveRequest;
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 
 use super::support::{
-    ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, admin, eventually, execute, leader, one, pg_one, run, text,
+    ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, admin, eventually, execute, leader, one, pg_one, text,
     try_mysql, try_pgsql,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
-
-#[test]
-fn transactions_rollback_and_audit_hold_on_all_nodes() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_rollback_and_audit_hold_on_all_nodes() {
     let mut demo = Demo::start(3, &[]);
-    run(async {
-        let patient = [
-            "SET admin-write_timeout_ms = 60000",
-            "LOAD ADMIN VARIABLES TO RUNTIME WAIT ALL 60000",
-        ];
-        execute(&mut admin(&demo.host(1)).await, &patient).await;
-        one_of_three_takes_the_lock(&demo).await;
-        an_error_aborts_a_postgresql_transaction(&demo).await;
-        a_rollback_is_a_new_revision_with_the_old_hash(&demo).await;
-        logins_are_audited(&demo).await;
-        a_large_transaction_is_whole_although_the_leader_dies(&mut demo).await;
-    });
+    let patient = [
+        "SET admin-write_timeout_ms = 60000",
+        "LOAD ADMIN VARIABLES TO RUNTIME WAIT ALL 60000",
+    ];
+    execute(&mut admin(&demo.host(1)).await, &patient).await;
+    one_of_three_takes_the_lock(&demo).await;
+    an_error_aborts_a_postgresql_transaction(&demo).await;
+    a_rollback_is_a_new_revision_with_the_old_hash(&demo).await;
+    logins_are_audited(&demo).await;
+    a_large_transaction_is_whole_although_the_leader_dies(&mut demo).await;
 }
 
 /// A connection to a node that has applied all that is committed.

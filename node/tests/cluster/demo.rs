@@ -6,6 +6,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
+use quorumsql_harness::wait::PATIENCE;
 
 use super::support::{
     ADMIN_PGSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, run, text, try_mysql,
@@ -86,7 +87,7 @@ fn the_managed_demo_promotes_as_its_advice_says() {
     let status = "SELECT protected || ' ' || json_array_length(ackers) || ' ' || phase || ' ' || \
                   (writers LIKE '%:6142%') FROM failover_state WHERE protocol = 'pgsql'";
     let wait = |wanted: &str| {
-        run(eventually(wanted, Duration::from_secs(60), async || {
+        run(eventually(wanted, PATIENCE, async || {
             one(&mut admin(&demo.host(1)).await, status).await == wanted
         }));
     };

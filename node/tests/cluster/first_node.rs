@@ -1,4 +1,4 @@
-//! A cluster as `init` makes it: its accounts and its files.
+//! The accounts and files of a cluster that `init` has made.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,7 +10,7 @@ use quorumsql_harness::own_file;
 use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::Process;
 
-use crate::support::{ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, execute, one, run, try_mysql};
+use crate::support::{ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, execute, one, try_mysql};
 
 /// A bootstrap file for one node at `host`.
 pub(crate) fn configure(directory: &Path, host: &str) -> String {
@@ -39,8 +39,8 @@ pub(crate) fn configure(directory: &Path, host: &str) -> String {
     file.display().to_string()
 }
 
-#[test]
-fn a_new_cluster_has_an_admin_password_of_its_own() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_has_an_admin_password_of_its_own() {
     let directory = tempfile::tempdir().expect("a directory");
     let host = format!("{}.1", own_net());
     let config = configure(directory.path(), &host);
@@ -74,7 +74,7 @@ fn a_new_cluster_has_an_admin_password_of_its_own() {
             & 0o777,
         0o600
     );
-    // Somebody opens the directory to others: the node closes it again.
+    // Somebody opens the directory to other users, and the node restricts the mode again.
     fs::set_permissions(
         directory.path().join("data"),
         fs::Permissions::from_mode(0o755),
@@ -125,38 +125,36 @@ fn a_new_cluster_has_an_admin_password_of_its_own() {
         String::from_utf8_lossy(&warned.stderr).contains("not below the data directory"),
         "{warned:?}"
     );
-    run(async {
-        assert!(
-            try_mysql(&host, ADMIN_MYSQL, "admin", "admin", None)
-                .await
-                .is_err()
-        );
-        let mut conn = try_mysql(&host, ADMIN_MYSQL, "admin", &password, None)
+    assert!(
+        try_mysql(&host, ADMIN_MYSQL, "admin", "admin", None)
             .await
-            .expect("a login with the kept password");
-        let settings =
-            format!("host={host} port={ADMIN_PGSQL} user=admin password={password} dbname=admin");
-        assert!(
-            tokio_postgres::connect(&settings, tokio_postgres::NoTls)
-                .await
-                .is_ok(),
-            "the same over PostgreSQL"
-        );
+            .is_err()
+    );
+    let mut conn = try_mysql(&host, ADMIN_MYSQL, "admin", &password, None)
+        .await
+        .expect("a login with the kept password");
+    let settings =
+        format!("host={host} port={ADMIN_PGSQL} user=admin password={password} dbname=admin");
+    assert!(
+        tokio_postgres::connect(&settings, tokio_postgres::NoTls)
+            .await
+            .is_ok(),
+        "the same over PostgreSQL"
+    );
 
-        // Who never logs in to a server needs no password in clear.
-        execute(&mut conn, &["INSERT INTO mysql_users (username, password, backend) VALUES ('ann', 'secret', 0), ('bob', 'secret', 1)"])
-            .await;
-        let stored = "SELECT group_concat(substr(password, 1, 7)) FROM (SELECT password FROM mysql_users ORDER BY username)";
-        assert_eq!(one(&mut conn, stored).await, "*14E655,secret");
-        execute(&mut conn, &["LOAD MYSQL USERS TO RUNTIME"]).await;
-        // There is no server behind the node: whoever got in reads something else than "access denied".
-        for (password, denied) in [("secret", false), ("other", true)] {
-            let answer = try_mysql(&host, MYSQL, "ann", password, None).await;
-            assert_eq!(
-                matches!(answer, Err(mysql_async::Error::Server(error)) if error.code == 1045),
-                denied,
-                "{password}"
-            );
-        }
-    });
+    // A user that never logs in to a server needs no password in clear.
+    execute(&mut conn, &["INSERT INTO mysql_users (username, password, backend) VALUES ('ann', 'secret', 0), ('bob', 'secret', 1)"])
+        .await;
+    let stored = "SELECT group_concat(substr(password, 1, 7)) FROM (SELECT password FROM mysql_users ORDER BY username)";
+    assert_eq!(one(&mut conn, stored).await, "*14E655,secret");
+    execute(&mut conn, &["LOAD MYSQL USERS TO RUNTIME"]).await;
+    // There is no server behind the node: whoever got in reads something else than "access denied".
+    for (password, denied) in [("secret", false), ("other", true)] {
+        let answer = try_mysql(&host, MYSQL, "ann", password, None).await;
+        assert_eq!(
+            matches!(answer, Err(mysql_async::Error::Server(error)) if error.code == 1045),
+            denied,
+            "{password}"
+        );
+    }
 }

@@ -9,7 +9,7 @@ use quorumsql_wire::mysql::handshake::Greeting;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use super::support::{MYSQL, admin, eventually, execute, mysql, one, python, run, text};
+use super::support::{MYSQL, admin, eventually, execute, mysql, one, python, text};
 
 /// Version, collation, and whether extended metadata are offered.
 async fn greeting(address: &str) -> (String, u8, bool) {
@@ -37,84 +37,82 @@ fn a_driver_escapes_as_the_servers_read(host: &str) {
     python(&script, &[]);
 }
 
-#[test]
-fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
     let (mariadb, mysql9) = (
         MariaDb::start(1, &["--sql-mode=NO_BACKSLASH_ESCAPES"]),
         Mysql9::start(2, &[]),
     );
     let demo = Demo::start(1, &["--mysql", &mariadb.address()]);
-    run(async {
-        let (node, mut operator) = (
-            format!("{}:{MYSQL}", demo.host(1)),
-            admin(&demo.host(1)).await,
+    let (node, mut operator) = (
+        format!("{}:{MYSQL}", demo.host(1)),
+        admin(&demo.host(1)).await,
+    );
+    let (version, collation, _) = greeting(&mariadb.address()).await;
+    assert_eq!(greeting(&node).await, (version.clone(), collation, true));
+    a_driver_escapes_as_the_servers_read(&demo.host(1));
+    let mut client = mysql(&demo.host(1)).await;
+    for sql in [
+        "SELECT VERSION()",
+        "select @@version",
+        "SELECT /* x */ version( ) AS v",
+        "SELECT @@GLOBAL.version LIMIT 1",
+    ] {
+        assert_eq!(
+            format!("5.5.5-{}", one(&mut client, sql).await),
+            version,
+            "{sql}"
         );
-        let (version, collation, _) = greeting(&mariadb.address()).await;
-        assert_eq!(greeting(&node).await, (version.clone(), collation, true));
-        a_driver_escapes_as_the_servers_read(&demo.host(1));
-        let mut client = mysql(&demo.host(1)).await;
-        for sql in [
-            "SELECT VERSION()",
-            "select @@version",
-            "SELECT /* x */ version( ) AS v",
-            "SELECT @@GLOBAL.version LIMIT 1",
-        ] {
-            assert_eq!(
-                format!("5.5.5-{}", one(&mut client, sql).await),
-                version,
-                "{sql}"
-            );
-        }
+    }
 
-        let insert = format!(
-            "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (30, '127.0.0.1', {})",
-            mysql9.port
-        );
-        execute(&mut operator, &[&insert, "LOAD MYSQL SERVERS TO RUNTIME"]).await;
-        let without_metadata = (version.clone(), collation, false);
-        eventually(
-            "MySQL to be found behind the rules",
-            Duration::from_secs(30),
-            async || greeting(&node).await == without_metadata,
-        )
-        .await;
+    let insert = format!(
+        "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (30, '127.0.0.1', {})",
+        mysql9.port
+    );
+    execute(&mut operator, &[&insert, "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+    let without_metadata = (version.clone(), collation, false);
+    eventually(
+        "MySQL to be found behind the rules",
+        Duration::from_secs(30),
+        async || greeting(&node).await == without_metadata,
+    )
+    .await;
 
-        let insert = "INSERT INTO mysql_users (username, password, default_hostgroup) VALUES ('other', 'other', 30)";
-        execute(&mut operator, &[insert, "LOAD MYSQL USERS TO RUNTIME"]).await;
-        let warnings = text(&mut operator, "SHOW WARNINGS").await.concat().concat();
-        assert!(
-            warnings.contains(&format!(
-                "both MariaDB ({}) and MySQL ({})",
-                mariadb.address(),
-                mysql9.address()
-            )),
-            "{warnings}"
-        );
-        assert_eq!(greeting(&node).await, greeting(&mysql9.address()).await);
+    let insert = "INSERT INTO mysql_users (username, password, default_hostgroup) VALUES ('other', 'other', 30)";
+    execute(&mut operator, &[insert, "LOAD MYSQL USERS TO RUNTIME"]).await;
+    let warnings = text(&mut operator, "SHOW WARNINGS").await.concat().concat();
+    assert!(
+        warnings.contains(&format!(
+            "both MariaDB ({}) and MySQL ({})",
+            mariadb.address(),
+            mysql9.address()
+        )),
+        "{warnings}"
+    );
+    assert_eq!(greeting(&node).await, greeting(&mysql9.address()).await);
 
-        execute(
-            &mut operator,
-            &[
-                "SET mysql-server_version = '8.4.0'",
-                "LOAD MYSQL VARIABLES TO RUNTIME",
-            ],
-        )
-        .await;
-        assert!(
-            !text(&mut operator, "SHOW WARNINGS")
-                .await
-                .concat()
-                .concat()
-                .contains("MariaDB")
-        );
-        assert_eq!(greeting(&node).await, ("8.4.0".into(), 33, false));
-        let by_interface =
-            format!(r#"SET mysql-server_version_by_interface = '{{"{node}": "{version}"}}'"#);
-        execute(
-            &mut operator,
-            &[&by_interface, "LOAD MYSQL VARIABLES TO RUNTIME"],
-        )
-        .await;
-        assert_eq!(greeting(&node).await, (version, 33, true));
-    });
+    execute(
+        &mut operator,
+        &[
+            "SET mysql-server_version = '8.4.0'",
+            "LOAD MYSQL VARIABLES TO RUNTIME",
+        ],
+    )
+    .await;
+    assert!(
+        !text(&mut operator, "SHOW WARNINGS")
+            .await
+            .concat()
+            .concat()
+            .contains("MariaDB")
+    );
+    assert_eq!(greeting(&node).await, ("8.4.0".into(), 33, false));
+    let by_interface =
+        format!(r#"SET mysql-server_version_by_interface = '{{"{node}": "{version}"}}'"#);
+    execute(
+        &mut operator,
+        &[&by_interface, "LOAD MYSQL VARIABLES TO RUNTIME"],
+    )
+    .await;
+    assert_eq!(greeting(&node).await, (version, 33, true));
 }

@@ -2,11 +2,11 @@
 //! nothing else back.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::wait::PATIENCE;
 use quorumsql_host::config::{LogStore, NodeConfig};
 use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 use quorumsql_store::command::{
@@ -19,7 +19,6 @@ use super::support::{
     try_pgsql,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const PROTOCOLS: [&str; 2] = ["mysql", "pgsql"];
 
 fn look_around(protocol: &str, rule_id: u32) -> String {
@@ -37,51 +36,49 @@ async fn assert_refused(conn: &mut Conn, sql: &str, parts: &[&str]) {
     );
 }
 
-#[test]
-fn a_rule_and_an_engine_that_forbids_it_are_refused_on_every_path() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rule_and_an_engine_that_forbids_it_are_refused_on_every_path() {
     let demo = Demo::start(1, &[]);
-    run(async {
-        let conn = &mut admin(&demo.host(1)).await;
-        for name in PROTOCOLS {
-            let variable = format!("{name}-query_processor_regex");
-            let conflict = [&*format!("{name}_query_rules rule_id 801"), &*variable];
-            let load_rules = &*format!("LOAD {name} QUERY RULES TO RUNTIME");
-            let load_variables = &*format!("LOAD {name} VARIABLES TO RUNTIME");
-            let set = |value| format!("SET {variable} = {value}");
-            let set_node = |value| format!("SET NODE 1 {variable} = {value}");
+    let conn = &mut admin(&demo.host(1)).await;
+    for name in PROTOCOLS {
+        let variable = format!("{name}-query_processor_regex");
+        let conflict = [&*format!("{name}_query_rules rule_id 801"), &*variable];
+        let load_rules = &*format!("LOAD {name} QUERY RULES TO RUNTIME");
+        let load_variables = &*format!("LOAD {name} VARIABLES TO RUNTIME");
+        let set = |value| format!("SET {variable} = {value}");
+        let set_node = |value| format!("SET NODE 1 {variable} = {value}");
 
-            execute(conn, &[&set(2), &look_around(name, 801)]).await;
-            assert_refused(conn, "LOAD ALL TO RUNTIME", &conflict).await;
-            execute(conn, &[load_variables]).await;
-            assert_refused(conn, &format!("{load_rules} FORCE"), &conflict).await;
-            let strict = one(conn, "SHOW CONFIG HISTORY LIMIT 1").await;
+        execute(conn, &[&set(2), &look_around(name, 801)]).await;
+        assert_refused(conn, "LOAD ALL TO RUNTIME", &conflict).await;
+        execute(conn, &[load_variables]).await;
+        assert_refused(conn, &format!("{load_rules} FORCE"), &conflict).await;
+        let strict = one(conn, "SHOW CONFIG HISTORY LIMIT 1").await;
 
-            execute(conn, &[&set(1), load_variables, &set_node("2")]).await;
-            assert_refused(conn, load_rules, &["rule_id 801", "on node 1"]).await;
+        execute(conn, &[&set(1), load_variables, &set_node("2")]).await;
+        assert_refused(conn, load_rules, &["rule_id 801", "on node 1"]).await;
 
-            // The rules fit at their LOAD, but no longer at the COMMIT.
-            let other = &mut admin(&demo.host(1)).await;
-            execute(conn, &[&set_node("DEFAULT"), "BEGIN", load_rules]).await;
-            execute(other, &[&set_node("2")]).await;
-            assert_refused(conn, "COMMIT", &conflict).await;
+        // The rules are valid at the LOAD, but no longer at the COMMIT.
+        let other = &mut admin(&demo.host(1)).await;
+        execute(conn, &[&set_node("DEFAULT"), "BEGIN", load_rules]).await;
+        execute(other, &[&set_node("2")]).await;
+        assert_refused(conn, "COMMIT", &conflict).await;
 
-            execute(conn, &[&set_node("DEFAULT"), load_rules, &set(2)]).await;
-            assert_refused(conn, load_variables, &conflict).await;
-            assert_refused(conn, &set_node("2"), &conflict).await;
-            let rollback = format!("ROLLBACK CONFIG TO {strict} FOR {name} VARIABLES");
-            assert_refused(conn, &rollback, &conflict).await;
+        execute(conn, &[&set_node("DEFAULT"), load_rules, &set(2)]).await;
+        assert_refused(conn, load_variables, &conflict).await;
+        assert_refused(conn, &set_node("2"), &conflict).await;
+        let rollback = format!("ROLLBACK CONFIG TO {strict} FOR {name} VARIABLES");
+        assert_refused(conn, &rollback, &conflict).await;
 
-            let delete = format!("DELETE FROM {name}_query_rules WHERE rule_id = 801");
-            execute(conn, &[&delete, "LOAD ALL TO RUNTIME"]).await;
-            for (variable, value) in [
-                ("init_connect", "CREATE TEMPORARY TABLE t (a INT)"),
-                ("proxy_protocol_networks", "nowhere"),
-            ] {
-                let sql = format!("SET NODE 1 {name}-{variable} = '{value}'");
-                assert_refused(conn, &sql, &[variable]).await;
-            }
+        let delete = format!("DELETE FROM {name}_query_rules WHERE rule_id = 801");
+        execute(conn, &[&delete, "LOAD ALL TO RUNTIME"]).await;
+        for (variable, value) in [
+            ("init_connect", "CREATE TEMPORARY TABLE t (a INT)"),
+            ("proxy_protocol_networks", "nowhere"),
+        ] {
+            let sql = format!("SET NODE 1 {name}-{variable} = '{value}'");
+            assert_refused(conn, &sql, &[variable]).await;
         }
-    });
+    }
 }
 
 /// Commits `statements` and a LOAD of all modules to the log of a stopped node, unchecked.

@@ -1,16 +1,14 @@
 //! Sessions with named locks, and the ids by which servers know them. Parts of the test of KILL.
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_harness::wait::PATIENCE;
 
 use super::kill::code;
 use super::support::{MYSQL, admin, eventually, execute, mysql, one, text, try_mysql};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const OWN_ID: &str = "select /* gh-ost */ connection_id()";
 
 async fn kill(killer: &mut Conn, id: impl std::fmt::Display) -> Result<(), u16> {

@@ -1,6 +1,7 @@
 //! The straight line, shown on real processes: node clusters in front of real databases, real clients, faults by signal.
 //!
-//! One binary, so that it links once. Each test has its own servers and its own net 127.A.B; none waits by sleeping.
+//! All modules form one program, to save link time. Each test has separate servers and a separate
+//! net 127.A.B.
 
 mod bad_input;
 mod bootstrap;

@@ -1,15 +1,13 @@
 //! `SET LOCAL OVERRIDE`: an operator repairs one node that has no quorum.
 
-use std::time::Duration;
-
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
+use quorumsql_harness::wait::PATIENCE;
 
-use super::support::{MYSQL, admin, eventually, execute, mysql, one, run, text, try_mysql};
+use super::support::{MYSQL, admin, eventually, execute, mysql, one, text, try_mysql};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const WRITER: &str = "SELECT @@server_id FOR UPDATE";
 const COUNT: &str = "SELECT count(*) FROM local_overrides";
 
@@ -21,8 +19,8 @@ async fn refusal(conn: &mut Conn, sql: &str) -> String {
         .unwrap_or_default()
 }
 
-#[test]
-fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
     let mut demo = Demo::start(3, &[]);
     let backends: serde_json::Value = serde_json::from_slice(
         &own_file::read(demo.node_dir(1).with_file_name("backends.json")).expect("a file"),
@@ -30,88 +28,86 @@ fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
     .expect("JSON");
     let server = |id: usize| backends["mysql"][id - 1].as_str().expect("an address");
     let host = demo.host(3);
-    run(async {
-        let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
-        let fence = "INSERT INTO failover_domains (protocol, writer_hostgroup, minority_policy) VALUES ('mysql', 10, 'fence_writes')";
-        execute(&mut operator, &[fence, "LOAD FAILOVER TO RUNTIME"]).await;
-        let writer = format!("SET LOCAL OVERRIDE WRITER OF HOSTGROUP 10 '{}'", server(2));
-        assert!(
-            refusal(&mut operator, &writer)
-                .await
-                .contains("has a quorum")
-        );
-        demo.kill(1);
-        demo.kill(2);
-        eventually("the fence", PATIENCE, async || {
-            refusal(&mut client, WRITER).await.contains("fenced")
-        })
-        .await;
-        eventually(
-            "the loss of the quorum to be noticed",
-            PATIENCE,
-            async || operator.query_drop(&writer).await.is_ok(),
-        )
-        .await;
-        assert!(text(&mut operator, "SHOW WARNINGS").await[0][2].contains("on this node only"));
-        eventually("the named writer", PATIENCE, async || {
-            client.query_first(WRITER).await.ok().flatten() == Some(2)
-        })
-        .await;
-        let status = text(&mut operator, "SHOW FAILOVER STATUS HOSTGROUP 10")
+    let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
+    let fence = "INSERT INTO failover_domains (protocol, writer_hostgroup, minority_policy) VALUES ('mysql', 10, 'fence_writes')";
+    execute(&mut operator, &[fence, "LOAD FAILOVER TO RUNTIME"]).await;
+    let writer = format!("SET LOCAL OVERRIDE WRITER OF HOSTGROUP 10 '{}'", server(2));
+    assert!(
+        refusal(&mut operator, &writer)
             .await
-            .concat()
-            .join(" ");
-        assert!(
-            status.contains(&format!(
-                "this node writes to {}, by a local override",
-                server(2)
-            )),
-            "{status}"
-        );
-        execute(
-            &mut operator,
-            &[&format!(
-                "set local override server '{}' status offline_hard for 600",
-                server(3)
-            )],
-        )
-        .await;
-        for _ in 0..20 {
-            assert_eq!(one(&mut client, "SELECT @@server_id").await, "2");
-        }
-        variables(&mut operator, &host).await;
-        mistakes(&mut operator, server(2)).await;
+            .contains("has a quorum")
+    );
+    demo.kill(1);
+    demo.kill(2);
+    eventually("the fence", PATIENCE, async || {
+        refusal(&mut client, WRITER).await.contains("fenced")
+    })
+    .await;
+    eventually(
+        "the loss of the quorum to be noticed",
+        PATIENCE,
+        async || operator.query_drop(&writer).await.is_ok(),
+    )
+    .await;
+    assert!(text(&mut operator, "SHOW WARNINGS").await[0][2].contains("on this node only"));
+    eventually("the named writer", PATIENCE, async || {
+        client.query_first(WRITER).await.ok().flatten() == Some(2)
+    })
+    .await;
+    let status = text(&mut operator, "SHOW FAILOVER STATUS HOSTGROUP 10")
+        .await
+        .concat()
+        .join(" ");
+    assert!(
+        status.contains(&format!(
+            "this node writes to {}, by a local override",
+            server(2)
+        )),
+        "{status}"
+    );
+    execute(
+        &mut operator,
+        &[&format!(
+            "set local override server '{}' status offline_hard for 600",
+            server(3)
+        )],
+    )
+    .await;
+    for _ in 0..20 {
+        assert_eq!(one(&mut client, "SELECT @@server_id").await, "2");
+    }
+    variables(&mut operator, &host).await;
+    mistakes(&mut operator, server(2)).await;
 
-        demo.kill(3);
-        demo.restart(3);
-        let degraded = Some((200, "degraded: local overrides are in force\n".into()));
-        eventually("the node", PATIENCE, async || {
-            demo.http(3, "/readyz") == degraded
-        })
-        .await;
-        let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
-        assert_eq!(one(&mut client, WRITER).await, "2");
-        assert!(
-            demo.http(3, "/metrics")
-                .expect("metrics")
-                .1
-                .contains("quorumsql_config_local_overrides 2")
-        );
-        execute(&mut operator, &["RESET LOCAL OVERRIDES"]).await;
-        assert_eq!(one(&mut operator, COUNT).await, "0");
-        eventually("another override", PATIENCE, async || {
-            operator.query_drop(&writer).await.is_ok()
-        })
-        .await;
+    demo.kill(3);
+    demo.restart(3);
+    let degraded = Some((200, "degraded: local overrides are in force\n".into()));
+    eventually("the node", PATIENCE, async || {
+        demo.http(3, "/readyz") == degraded
+    })
+    .await;
+    let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
+    assert_eq!(one(&mut client, WRITER).await, "2");
+    assert!(
+        demo.http(3, "/metrics")
+            .expect("metrics")
+            .1
+            .contains("quorumsql_config_local_overrides 2")
+    );
+    execute(&mut operator, &["RESET LOCAL OVERRIDES"]).await;
+    assert_eq!(one(&mut operator, COUNT).await, "0");
+    eventually("another override", PATIENCE, async || {
+        operator.query_drop(&writer).await.is_ok()
+    })
+    .await;
 
-        demo.restart(1);
-        eventually("the cluster's writer", PATIENCE, async || {
-            client.query_first(WRITER).await.ok().flatten() == Some(1)
-        })
-        .await;
-        assert_eq!(one(&mut operator, COUNT).await, "0");
-        assert!(demo.logs(3).contains("is dropped: the quorum is back"));
-    });
+    demo.restart(1);
+    eventually("the cluster's writer", PATIENCE, async || {
+        client.query_first(WRITER).await.ok().flatten() == Some(1)
+    })
+    .await;
+    assert_eq!(one(&mut operator, COUNT).await, "0");
+    assert!(demo.logs(3).contains("is dropped: the quorum is back"));
 }
 
 async fn variables(operator: &mut Conn, host: &str) {

@@ -6,45 +6,44 @@ use std::time::Duration;
 use mysql_async::Conn;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_harness::wait::equal;
 
-use super::support::{MYSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, run, text};
+use super::support::{MYSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, text};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-#[test]
-fn drivers_keep_no_connection_and_one_command_empties_all_pools() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drivers_keep_no_connection_and_one_command_empties_all_pools() {
     let ([writer, reader], postgres) = (MariaDb::replicated(), Postgres::start(&[]));
     let servers = format!("{},{}", writer.address(), reader.address());
     let mut demo = Demo::start(3, &["--mysql", &servers, "--pgsql", &postgres.address()]);
-    run(async {
+    for node in 1..=3 {
+        opening_statements_leave_no_pin(&demo.host(node)).await;
+        pg_one(&pgsql(&demo.host(node)).await, "SELECT 1").await;
+    }
+    let mut operator = admin(&demo.host(2)).await;
+    for (protocol, other) in [("MYSQL", Some("PGSQL")), ("PGSQL", None)] {
+        execute(&mut operator, &[&format!("PROXYSQL FLUSH {protocol} POOL")]).await;
+        assert_eq!(operator.get_warnings(), 0);
         for node in 1..=3 {
-            opening_statements_leave_no_pin(&demo.host(node)).await;
-            pg_one(&pgsql(&demo.host(node)).await, "SELECT 1").await;
-        }
-        let mut operator = admin(&demo.host(2)).await;
-        for (protocol, other) in [("MYSQL", Some("PGSQL")), ("PGSQL", None)] {
-            execute(&mut operator, &[&format!("PROXYSQL FLUSH {protocol} POOL")]).await;
-            assert_eq!(operator.get_warnings(), 0);
-            for node in 1..=3 {
-                let mut there = admin(&demo.host(node)).await;
-                assert_eq!(
-                    idle(&mut there, protocol).await,
-                    "0",
-                    "{protocol} of {node}"
-                );
-                if let Some(other) = other {
-                    assert_ne!(idle(&mut there, other).await, "0", "{other} of {node}");
-                }
+            let mut there = admin(&demo.host(node)).await;
+            assert_eq!(
+                idle(&mut there, protocol).await,
+                "0",
+                "{protocol} of {node}"
+            );
+            if let Some(other) = other {
+                assert_ne!(idle(&mut there, other).await, "0", "{other} of {node}");
             }
         }
-        demo.kill(3);
-        execute(&mut operator, &["PROXYSQL FLUSH POOL"]).await;
-        let warnings = format!("{:?}", text(&mut operator, "SHOW WARNINGS").await);
-        assert!(
-            warnings.contains("may keep its server connections"),
-            "{warnings}"
-        );
-    });
+    }
+    demo.kill(3);
+    execute(&mut operator, &["PROXYSQL FLUSH POOL"]).await;
+    let warnings = format!("{:?}", text(&mut operator, "SHOW WARNINGS").await);
+    assert!(
+        warnings.contains("may keep its server connections"),
+        "{warnings}"
+    );
 }
 
 async fn idle(operator: &mut Conn, protocol: &str) -> String {
@@ -59,10 +58,10 @@ async fn opening_statements_leave_no_pin(host: &str) {
         print join " ", $db->selectrow_array('SELECT @@server_id, @@collation_server');"#;
     let mut client = mysql(host).await;
     eventually("reads on the reader", PATIENCE, async || {
-        one(&mut client, "SELECT @@server_id").await == "2"
+        equal(one(&mut client, "SELECT @@server_id").await, "2")
     })
     .await;
-    // What Sequelize sends over mysql2.
+    // Sequelize sends these statements over mysql2.
     execute(
         &mut client,
         &["SET time_zone = '+00:00'", "SELECT VERSION() as `version`"],

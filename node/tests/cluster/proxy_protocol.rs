@@ -1,4 +1,4 @@
-//! Clients behind a real HAProxy are themselves, if the node trusts it.
+//! Clients behind a real HAProxy keep their addresses, if the node trusts HAProxy.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -10,10 +10,10 @@ use quorumsql_harness::servers::HaProxy;
 
 use super::support::{MYSQL, PGSQL, admin, execute, run};
 
-/// Where HAProxy's connections come from; its clients are at 127.0.0.1.
+/// The source address of HAProxy's connections. The clients are at 127.0.0.1.
 const BALANCER: &str = "127.0.0.99";
 
-/// What the command-line clients of both protocols print, over TLS.
+/// The output of the command-line clients of both protocols, over TLS.
 fn answers(host: &str, [mysql, pgsql]: [u16; 2], password: &str) -> [String; 2] {
     let mariadb = format!("mariadb --ssl -h {host} -P {mysql} -udemo -p{password} -e 'SELECT 777'");
     let psql = format!(

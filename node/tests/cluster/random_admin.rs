@@ -6,8 +6,9 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::depth;
+use quorumsql_harness::wait::PATIENCE;
 
-use super::support::{SeededRandom, admin, eventually, fingerprint, run, seed, text};
+use super::support::{SeededRandom, admin, eventually, fingerprint, seed, text};
 
 fn statement(random: &mut SeededRandom) -> String {
     let (n, m) = (random.below(6), random.below(6));
@@ -52,7 +53,7 @@ fn statement(random: &mut SeededRandom) -> String {
     }
 }
 
-/// Both begin without the rows that name the demo's own servers.
+/// The cluster and the single node both begin without the rows that name the demo's servers.
 const EMPTY: [&str; 6] = [
     "DELETE FROM mysql_servers",
     "DELETE FROM pgsql_servers",
@@ -63,7 +64,7 @@ const EMPTY: [&str; 6] = [
 ];
 const EMPTY_DISK: [&str; 2] = ["SAVE MYSQL SERVERS TO DISK", "SAVE PGSQL SERVERS TO DISK"];
 
-/// Runs one statement until it is decided; a refusal decides, too. Without a leader it is asked again.
+/// Repeats one statement while there is no leader, until the statement is accepted or refused.
 async fn decide(demo: &Demo, node: usize, sql: &str) -> Result<(), String> {
     let mut answer = Ok(());
     eventually(
@@ -85,67 +86,65 @@ async fn decide(demo: &Demo, node: usize, sql: &str) -> Result<(), String> {
     answer
 }
 
-#[test]
-fn random_statements_through_random_nodes_leave_equal_tables() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_statements_through_random_nodes_leave_equal_tables() {
     let (seed, count) = (seed(), depth(40, 120));
     let mut cluster = Demo::start(3, &[]);
     let single = Demo::start(1, &[]);
-    run(async {
-        let mut dice = SeededRandom(seed);
-        let mut nodes = vec![1, 2, 3];
-        let (mut down, mut accepted) = (None, 0);
-        let statements = EMPTY.into_iter().chain(EMPTY_DISK).map(str::to_owned);
-        let statements: Vec<String> = statements
-            .chain((0..count).map(|_| statement(&mut dice)))
-            .collect();
-        for (position, sql) in statements.iter().enumerate() {
-            if position == count / 3 {
-                let node = nodes.remove(dice.below(3));
-                cluster.kill(node);
-                down = Some(node);
-            }
-            if position == 2 * count / 3
-                && let Some(node) = down
-            {
-                cluster.restart(node);
-                let ready = async || {
-                    cluster
-                        .http(node, "/readyz")
-                        .is_some_and(|(code, _)| code == 200)
-                };
-                eventually("the killed node to be back", Duration::from_secs(60), ready).await;
-                nodes.push(node);
-            }
-            let together = decide(&cluster, nodes[dice.below(nodes.len())], sql).await;
-            let alone = decide(&single, 1, sql).await;
-            assert_eq!(
-                together.is_ok(),
-                alone.is_ok(),
-                "seed {seed}: {sql}: {together:?}, {alone:?}"
-            );
-            accepted += usize::from(together.is_ok());
+    let mut dice = SeededRandom(seed);
+    let mut nodes = vec![1, 2, 3];
+    let (mut down, mut accepted) = (None, 0);
+    let statements = EMPTY.into_iter().chain(EMPTY_DISK).map(str::to_owned);
+    let statements: Vec<String> = statements
+        .chain((0..count).map(|_| statement(&mut dice)))
+        .collect();
+    for (position, sql) in statements.iter().enumerate() {
+        if position == count / 3 {
+            let node = nodes.remove(dice.below(3));
+            cluster.kill(node);
+            down = Some(node);
         }
-        assert!(
-            accepted > count / 2,
-            "seed {seed}: only {accepted} statements were accepted"
+        if position == 2 * count / 3
+            && let Some(node) = down
+        {
+            cluster.restart(node);
+            let ready = async || {
+                cluster
+                    .http(node, "/readyz")
+                    .is_some_and(|(code, _)| code == 200)
+            };
+            eventually("the killed node to be back", PATIENCE, ready).await;
+            nodes.push(node);
+        }
+        let together = decide(&cluster, nodes[dice.below(nodes.len())], sql).await;
+        let alone = decide(&single, 1, sql).await;
+        assert_eq!(
+            together.is_ok(),
+            alone.is_ok(),
+            "seed {seed}: {sql}: {together:?}, {alone:?}"
         );
-        assert_equal_tables(&cluster).await;
-        let (together, alone) = (
-            fingerprint(&cluster.host(1)).await,
-            fingerprint(&single.host(1)).await,
-        );
-        // The members are the one thing in which the two differ.
-        let [together, alone] = [together, alone].map(|rows| {
-            rows.into_iter()
-                .filter(|row| row[0] != "proxysql_servers")
-                .collect::<Vec<_>>()
-        });
-        let differing: Vec<_> = together.iter().filter(|row| !alone.contains(row)).collect();
-        assert!(
-            differing.is_empty() && together.len() == alone.len(),
-            "seed {seed}: a single node lacks {differing:#?}"
-        );
+        accepted += usize::from(together.is_ok());
+    }
+    assert!(
+        accepted > count / 2,
+        "seed {seed}: only {accepted} statements were accepted"
+    );
+    assert_equal_tables(&cluster).await;
+    let (together, alone) = (
+        fingerprint(&cluster.host(1)).await,
+        fingerprint(&single.host(1)).await,
+    );
+    // The members are the one thing in which the two differ.
+    let [together, alone] = [together, alone].map(|rows| {
+        rows.into_iter()
+            .filter(|row| row[0] != "proxysql_servers")
+            .collect::<Vec<_>>()
     });
+    let differing: Vec<_> = together.iter().filter(|row| !alone.contains(row)).collect();
+    assert!(
+        differing.is_empty() && together.len() == alone.len(),
+        "seed {seed}: a single node lacks {differing:#?}"
+    );
 }
 
 /// All three nodes hold the same tables, hashes and revisions.

@@ -1,4 +1,4 @@
-//! A node hands its sockets to a new process; it pauses and resumes.
+//! A node hands the sockets to a new process, and pauses and resumes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,12 +13,10 @@ use quorumsql_harness::cluster::{Demo, binary, gone};
 use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::{Process, Signal, connects};
 
-use super::support::{
-    admin, eventually, execute, leader, mysql, one, pg_one, pgsql, refusal_of, run,
-};
+use super::support::{admin, eventually, execute, leader, mysql, one, pg_one, pgsql, refusal_of};
 
 const PATIENCE: Duration = Duration::from_secs(90);
-/// The old process keeps its sessions to the end of the test.
+/// The old process keeps sessions open until the test ends.
 const SLOW_DRAIN: (&str, &str) = ("QUORUMSQL_DRAIN__INITIAL_WAIT", "600s");
 const WRITER: &str = "SELECT @@server_id FOR UPDATE";
 
@@ -36,70 +34,68 @@ async fn writes_to(conn: &mut Conn, server: u32) {
     .await;
 }
 
-#[test]
-fn a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
     let mut demo = Demo::start_with(3, &[], &[SLOW_DRAIN]);
-    run(async {
-        let node = leader(&demo, &[1]).await.expect("a leader");
-        let (host, old, mut other) = (
-            demo.host(node),
-            demo.pid(node),
-            admin(&demo.host(node % 3 + 1)).await,
-        );
-        let fence = "INSERT INTO failover_domains (protocol, writer_hostgroup, minority_policy) VALUES ('mysql', 10, 'fence_writes')";
-        execute(&mut other, &[fence, "LOAD FAILOVER TO RUNTIME"]).await;
-        let mut staying = mysql(&host).await;
-        let (rounds, done) = (AtomicUsize::new(0), AtomicBool::new(false));
-        let newcomers = async {
-            while !done.load(Relaxed) {
-                assert_eq!(one(&mut mysql(&host).await, "SELECT 1").await, "1");
-                assert_eq!(pg_one(&pgsql(&host).await, "SELECT 1").await, "1");
-                assert_eq!(demo.http(node, "/readyz").map(|(code, _)| code), Some(200));
-                assert!(
-                    [6032, 6132, 6034]
-                        .iter()
-                        .all(|port| connects(&format!("{host}:{port}")))
-                );
-                rounds.fetch_add(1, Relaxed);
-            }
-        };
-        let restart = async {
-            demo.signal(node, Signal::USR2);
-            logged(&demo, node, "node drains", 1).await;
-            let before = rounds.load(Relaxed);
-            eventually("clients of the new process", PATIENCE, async || {
-                rounds.load(Relaxed) > before + 3
-            })
-            .await;
-            done.store(true, Relaxed);
-        };
-        tokio::join!(newcomers, restart);
-        assert_ne!(demo.pid(node), old);
-        let refusal = admin(&host)
-            .await
-            .query_drop("PROXYSQL RESTART")
-            .await
-            .expect_err("one at a time")
-            .to_string();
-        assert!(refusal.contains("still drains"), "{refusal}");
+    let node = leader(&demo, &[1]).await.expect("a leader");
+    let (host, old, mut other) = (
+        demo.host(node),
+        demo.pid(node),
+        admin(&demo.host(node % 3 + 1)).await,
+    );
+    let fence = "INSERT INTO failover_domains (protocol, writer_hostgroup, minority_policy) VALUES ('mysql', 10, 'fence_writes')";
+    execute(&mut other, &[fence, "LOAD FAILOVER TO RUNTIME"]).await;
+    let mut staying = mysql(&host).await;
+    let (rounds, done) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let newcomers = async {
+        while !done.load(Relaxed) {
+            assert_eq!(one(&mut mysql(&host).await, "SELECT 1").await, "1");
+            assert_eq!(pg_one(&pgsql(&host).await, "SELECT 1").await, "1");
+            assert_eq!(demo.http(node, "/readyz").map(|(code, _)| code), Some(200));
+            assert!(
+                [6032, 6132, 6034]
+                    .iter()
+                    .all(|port| connects(&format!("{host}:{port}")))
+            );
+            rounds.fetch_add(1, Relaxed);
+        }
+    };
+    let restart = async {
+        demo.signal(node, Signal::USR2);
+        logged(&demo, node, "node drains", 1).await;
+        let before = rounds.load(Relaxed);
+        eventually("clients of the new process", PATIENCE, async || {
+            rounds.load(Relaxed) > before + 3
+        })
+        .await;
+        done.store(true, Relaxed);
+    };
+    tokio::join!(newcomers, restart);
+    assert_ne!(demo.pid(node), old);
+    let refusal = admin(&host)
+        .await
+        .query_drop("PROXYSQL RESTART")
+        .await
+        .expect_err("one at a time")
+        .to_string();
+    assert!(refusal.contains("still drains"), "{refusal}");
 
-        let rule = "INSERT INTO mysql_query_rules (rule_id, active, match_pattern, error_msg, apply) VALUES (0, 1, '777', 'not this', 1)";
-        execute(&mut other, &[rule, "LOAD MYSQL QUERY RULES TO RUNTIME"]).await;
-        let obeyed = async || {
-            staying
-                .query_drop("SELECT 777")
-                .await
-                .is_err_and(|error| error.to_string().contains("not this"))
-        };
-        eventually("a new rule in the old process", PATIENCE, obeyed).await;
-        writes_to(&mut staying, 1).await;
-        let _ended = mysql(&host).await.query_drop("SHUTDOWN").await;
-        writes_to(&mut staying, 2).await;
+    let rule = "INSERT INTO mysql_query_rules (rule_id, active, match_pattern, error_msg, apply) VALUES (0, 1, '777', 'not this', 1)";
+    execute(&mut other, &[rule, "LOAD MYSQL QUERY RULES TO RUNTIME"]).await;
+    let obeyed = async || {
+        staying
+            .query_drop("SELECT 777")
+            .await
+            .is_err_and(|error| error.to_string().contains("not this"))
+    };
+    eventually("a new rule in the old process", PATIENCE, obeyed).await;
+    writes_to(&mut staying, 1).await;
+    let _ended = mysql(&host).await.query_drop("SHUTDOWN").await;
+    writes_to(&mut staying, 2).await;
 
-        // Without the new process, the old one would miss the next change.
-        (1..=3).for_each(|node| demo.kill(node));
-        eventually("the old process to end", PATIENCE, async || gone(old)).await;
-    });
+    // Without the new process, the old one would miss the next change.
+    (1..=3).for_each(|node| demo.kill(node));
+    eventually("the old process to end", PATIENCE, async || gone(old)).await;
 }
 
 fn install(program: &Path, script: &str) {
@@ -107,8 +103,8 @@ fn install(program: &Path, script: &str) {
     fs::set_permissions(program, fs::Permissions::from_mode(0o755)).expect("the file is ours");
 }
 
-#[test]
-fn a_new_binary_that_fails_costs_no_session() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_binary_that_fails_costs_no_session() {
     let mut demo = Demo::start(1, &[]);
     demo.kill(1);
     let directory = demo.node_dir(1);
@@ -131,88 +127,84 @@ fn a_new_binary_that_fails_costs_no_session() {
     old.wait_ready(PATIENCE, || {
         demo.http(1, "/readyz").is_some_and(|(code, _)| code == 200)
     });
-    run(async {
-        let host = demo.host(1);
-        let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
-        execute(
-            &mut client,
-            &[
-                "CREATE TABLE kept (id INT)",
-                "BEGIN",
-                "INSERT INTO kept VALUES (1)",
-            ],
-        )
-        .await;
-        for (script, why) in [
-            ("exit 1", "it has ended"),
-            (
-                r#"echo '{"build":"old","level":2}' >&0"#,
-                "knows feature level 2",
-            ),
-        ] {
-            install(&program, script);
-            let refusal = refusal_of(&mut operator, "PROXYSQL RESTART").await;
-            assert!(refusal.contains(why), "{refusal}");
-        }
-        install(&program, r#"echo '{"build":"broken","level":99}' >&0"#);
-        demo.signal(1, Signal::USR2);
-        logged(&demo, 1, "the present build is started in its place", 1).await;
-        logged(&demo, 1, "node drains", 1).await;
-        assert_eq!(main_pid_told(&systemd), demo.pid(1));
+    let host = demo.host(1);
+    let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
+    execute(
+        &mut client,
+        &[
+            "CREATE TABLE kept (id INT)",
+            "BEGIN",
+            "INSERT INTO kept VALUES (1)",
+        ],
+    )
+    .await;
+    for (script, why) in [
+        ("exit 1", "it has ended"),
+        (
+            r#"echo '{"build":"old","level":2}' >&0"#,
+            "knows feature level 2",
+        ),
+    ] {
+        install(&program, script);
+        let refusal = refusal_of(&mut operator, "PROXYSQL RESTART").await;
+        assert!(refusal.contains(why), "{refusal}");
+    }
+    install(&program, r#"echo '{"build":"broken","level":99}' >&0"#);
+    demo.signal(1, Signal::USR2);
+    logged(&demo, 1, "the present build is started in its place", 1).await;
+    logged(&demo, 1, "node drains", 1).await;
+    assert_eq!(main_pid_told(&systemd), demo.pid(1));
 
-        execute(&mut client, &["COMMIT"]).await;
-        assert_eq!(old.wait_exit(PATIENCE), Some(0));
-        assert_eq!(
-            one(&mut mysql(&host).await, "SELECT count(*) FROM kept").await,
-            "1"
-        );
-        execute(
-            &mut admin(&host).await,
-            &["UPDATE mysql_servers SET comment = 'goes on'"],
-        )
-        .await;
-    });
+    execute(&mut client, &["COMMIT"]).await;
+    assert_eq!(old.wait_exit(PATIENCE), Some(0));
+    assert_eq!(
+        one(&mut mysql(&host).await, "SELECT count(*) FROM kept").await,
+        "1"
+    );
+    execute(
+        &mut admin(&host).await,
+        &["UPDATE mysql_servers SET comment = 'goes on'"],
+    )
+    .await;
 }
 
-#[test]
-fn a_paused_node_keeps_its_sessions_and_takes_no_others() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_paused_node_keeps_its_sessions_and_takes_no_others() {
     let demo = Demo::start(1, &[]);
-    run(async {
-        let host = demo.host(1);
-        let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
-        execute(&mut operator, &["proxysql  pause;"]).await;
-        assert!(!connects(&format!("{host}:6033")) && !connects(&format!("{host}:6133")));
-        assert_eq!(demo.http(1, "/readyz"), Some((503, "paused\n".into())));
-        assert_eq!(one(&mut client, "SELECT 1").await, "1");
-        assert!(
-            operator
-                .query_drop("PROXYSQL PAUSE")
-                .await
-                .is_err_and(|error| error.to_string().contains("already paused"))
-        );
-        execute(&mut operator, &["PROXYSQL RESUME"]).await;
-        assert!(
-            operator
-                .query_drop("PROXYSQL RESUME")
-                .await
-                .is_err_and(|error| error.to_string().contains("not paused"))
-        );
-        assert_eq!(pg_one(&pgsql(&host).await, "SELECT 1").await, "1");
+    let host = demo.host(1);
+    let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
+    execute(&mut operator, &["proxysql  pause;"]).await;
+    assert!(!connects(&format!("{host}:6033")) && !connects(&format!("{host}:6133")));
+    assert_eq!(demo.http(1, "/readyz"), Some((503, "paused\n".into())));
+    assert_eq!(one(&mut client, "SELECT 1").await, "1");
+    assert!(
+        operator
+            .query_drop("PROXYSQL PAUSE")
+            .await
+            .is_err_and(|error| error.to_string().contains("already paused"))
+    );
+    execute(&mut operator, &["PROXYSQL RESUME"]).await;
+    assert!(
+        operator
+            .query_drop("PROXYSQL RESUME")
+            .await
+            .is_err_and(|error| error.to_string().contains("not paused"))
+    );
+    assert_eq!(pg_one(&pgsql(&host).await, "SELECT 1").await, "1");
 
-        execute(&mut operator, &["PROXYSQL STOP"]).await;
-        eventually("the session to end", PATIENCE, async || {
-            client.ping().await.is_err()
-        })
-        .await;
-        execute(&mut operator, &["PROXYSQL START"]).await;
-        assert!(
-            operator
-                .query_drop("PROXYSQL START")
-                .await
-                .is_err_and(|error| error.to_string().contains("already started"))
-        );
-        assert_eq!(one(&mut mysql(&host).await, "SELECT 1").await, "1");
-    });
+    execute(&mut operator, &["PROXYSQL STOP"]).await;
+    eventually("the session to end", PATIENCE, async || {
+        client.ping().await.is_err()
+    })
+    .await;
+    execute(&mut operator, &["PROXYSQL START"]).await;
+    assert!(
+        operator
+            .query_drop("PROXYSQL START")
+            .await
+            .is_err_and(|error| error.to_string().contains("already started"))
+    );
+    assert_eq!(one(&mut mysql(&host).await, "SELECT 1").await, "1");
 }
 
 /// The next process id that a supervisor is told.

@@ -1,4 +1,4 @@
-//! A machine of its own for one test: its own loopback, mounts and processes.
+//! A sandbox for one test, with a separate loopback, mounts and processes.
 
 use std::process::Command;
 
@@ -8,7 +8,8 @@ pub(super) fn is_sandboxed() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Starts the calling test again in new namespaces, and runs `body` there. Whatever it starts ends with it.
+/// Starts the calling test again in new namespaces, and runs `body` there. All processes in the
+/// sandbox end with the test.
 pub(super) fn sandboxed(body: impl FnOnce()) {
     if is_sandboxed() {
         return body();

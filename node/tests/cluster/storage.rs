@@ -1,5 +1,5 @@
-//! The leader's disk hangs, then the next leader's disk is full: both end their part in consensus and say so, all nodes go on
-//! serving, and what was acknowledged is there after their restart.
+//! The leader's disk hangs, and then the next leader's disk is full. Both nodes leave consensus and
+//! report that, all nodes go on serving, and acknowledged changes survive the restarts.
 
 use std::fs;
 use std::io::Write;
@@ -12,7 +12,7 @@ use quorumsql_harness::own_file;
 
 use super::support::{
     ADMIN_MYSQL, admin, eventually, fingerprint, leader, mysql, one, pg_one, pgsql, refusal_of,
-    run, text, try_mysql,
+    text, try_mysql,
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -21,70 +21,69 @@ const MEBIBYTES: u32 = 64;
 /// Debug builds look for injected faults when this is set.
 const FAULTS: (&str, &str) = ("QUORUMSQL_STORAGE_FAULTS", "1");
 
-#[test]
-fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
     let mut demo = Demo::start_with(3, &[], &[FAULTS]);
-    run(async {
-        let mut acknowledged = vec![add(&demo, 1, "before", 0).await];
+    let mut acknowledged = vec![add(&demo, 1, "before", 0).await];
 
-        let slow = leader(&demo, &[1, 2, 3]).await.expect("a leader");
-        let fault = demo.node_dir(slow).join("data/raft/fault");
-        fs::write(&fault, "delay 600000").expect("the fault is set");
-        acknowledged.push(add(&demo, slow % 3 + 1, "slow", 0).await);
-        says_that_it_stopped(
-            &demo,
-            slow,
-            "raft log: a durable point takes longer than 5000 ms",
-        )
-        .await;
-        acknowledged.push(add(&demo, slow % 3 + 1, "while one is stopped", 0).await);
-        fs::remove_file(&fault).expect("the fault is removed");
-        repaired(&mut demo, slow).await;
+    let slow = leader(&demo, &[1, 2, 3]).await.expect("a leader");
+    let fault = demo.node_dir(slow).join("data/raft/fault");
+    fs::write(&fault, "delay 600000").expect("the fault is set");
+    acknowledged.push(add(&demo, slow % 3 + 1, "slow", 0).await);
+    says_that_it_stopped(
+        &demo,
+        slow,
+        "raft log: a durable point takes longer than 5000 ms",
+    )
+    .await;
+    acknowledged.push(add(&demo, slow % 3 + 1, "while one is stopped", 0).await);
+    fs::remove_file(&fault).expect("the fault is removed");
+    repaired(&mut demo, slow).await;
 
-        for node in 1..=3 {
-            demo.kill(node);
-            demo.move_to_small_disk(node, MEBIBYTES);
-            started(&mut demo, node).await;
-        }
-        let full = leader(&demo, &[1, 2, 3]).await.expect("a leader");
-        let filler = demo.node_dir(full).join("data/filler");
-        fill(&filler);
-        // Large enough for the log, or for state.db, to ask for more space.
-        acknowledged.push(add(&demo, full % 3 + 1, "full", 300_000).await);
-        says_that_it_stopped(&demo, full, "").await;
-        acknowledged.push(add(&demo, full % 3 + 1, "while one is full", 0).await);
-        demo.kill(full);
-        fill(&filler);
-        demo.launch(full, &[], &[]);
-        assert_eq!(demo.exit_code(full, LIMIT), Some(74));
-        let said = demo.logs(full);
+    for node in 1..=3 {
+        demo.kill(node);
+        demo.move_to_small_disk(node, MEBIBYTES);
+        started(&mut demo, node).await;
+    }
+    let full = leader(&demo, &[1, 2, 3]).await.expect("a leader");
+    let filler = demo.node_dir(full).join("data/filler");
+    fill(&filler);
+    // Large enough for the log, or for state.db, to ask for more space.
+    acknowledged.push(add(&demo, full % 3 + 1, "full", 300_000).await);
+    says_that_it_stopped(&demo, full, "").await;
+    acknowledged.push(add(&demo, full % 3 + 1, "while one is full", 0).await);
+    demo.kill(full);
+    fill(&filler);
+    demo.launch(full, &[], &[]);
+    assert_eq!(demo.exit_code(full, LIMIT), Some(74));
+    let said = demo.logs(full);
+    assert!(
+        said.contains("Make room and start the node again"),
+        "{said}"
+    );
+    fs::remove_file(&filler).expect("the disk has space again");
+    started(&mut demo, full).await;
+
+    let mut all = Vec::new();
+    for node in 1..=3 {
+        let mut conn = admin(&demo.host(node)).await;
+        let hosts = text(&mut conn, "SELECT hostname FROM mysql_servers")
+            .await
+            .concat();
         assert!(
-            said.contains("Make room and start the node again"),
-            "{said}"
+            acknowledged.iter().all(|host| hosts.contains(host)),
+            "node {node}: {acknowledged:?} of {hosts:?}"
         );
-        fs::remove_file(&filler).expect("the disk has space again");
-        started(&mut demo, full).await;
-
-        let mut all = Vec::new();
-        for node in 1..=3 {
-            let mut conn = admin(&demo.host(node)).await;
-            let hosts = text(&mut conn, "SELECT hostname FROM mysql_servers")
-                .await
-                .concat();
-            assert!(
-                acknowledged.iter().all(|host| hosts.contains(host)),
-                "node {node}: {acknowledged:?} of {hosts:?}"
-            );
-            all.push(fingerprint(&demo.host(node)).await);
-        }
-        assert!(
-            all.windows(2).all(|pair| pair[0] == pair[1]),
-            "the nodes differ"
-        );
-    });
+        all.push(fingerprint(&demo.host(node)).await);
+    }
+    assert!(
+        all.windows(2).all(|pair| pair[0] == pair[1]),
+        "the nodes differ"
+    );
 }
 
-/// Adds a row through `node` until that is acknowledged: while leadership changes it may be refused, or its outcome be unknown.
+/// Adds a row through `node`, with retries: while the leader changes, the write may be refused or
+/// have an unknown outcome.
 async fn add(demo: &Demo, node: usize, name: &str, comment: usize) -> String {
     let (mut attempt, mut added) = (0, String::new());
     eventually(&format!("a change to be accepted: {name}"), LIMIT, async || {
@@ -158,7 +157,7 @@ async fn says_that_it_stopped(demo: &Demo, node: usize, reason: &str) {
     );
 }
 
-/// Ends the node and starts it again, as an operator does, and waits until it takes part.
+/// Restarts the node as an operator would, and waits until the node takes part in consensus.
 async fn repaired(demo: &mut Demo, node: usize) {
     demo.kill(node);
     started(demo, node).await;

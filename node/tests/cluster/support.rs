@@ -1,20 +1,25 @@
-//! Connections to nodes as clients have them, and waiting for conditions.
+//! Connections to nodes through the plain drivers, and queries that many tests share.
 
 use std::future::Future;
-use std::time::Duration;
 
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, OptsBuilder};
+pub(crate) use quorumsql_harness::admin::admin;
+use quorumsql_harness::admin::connect;
+use quorumsql_harness::client::{Rows, mysql_login, pgsql_login, rows};
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::{self, Deadline};
+use quorumsql_harness::process;
+use quorumsql_harness::process::python_program;
 pub(crate) use quorumsql_harness::random::SeededRandom;
+pub(crate) use quorumsql_harness::wait::eventually;
+use quorumsql_harness::wait::{PATIENCE, equal};
 
 pub(crate) const MYSQL: u16 = 6033;
 pub(crate) const PGSQL: u16 = 6133;
 pub(crate) const ADMIN_MYSQL: u16 = 6032;
 pub(crate) const ADMIN_PGSQL: u16 = 6132;
 
-/// Runs one test on a runtime of its own.
+/// Runs an async step of a blocking test, on a runtime of its own.
 pub(crate) fn run<F: Future>(test: F) -> F::Output {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -24,14 +29,6 @@ pub(crate) fn run<F: Future>(test: F) -> F::Output {
         .block_on(test)
 }
 
-/// Polls `test` until it holds.
-pub(crate) async fn eventually(what: &str, limit: Duration, mut test: impl AsyncFnMut() -> bool) {
-    let deadline = Deadline::after(limit);
-    while !test().await {
-        tokio::time::sleep(deadline.next_pause(what)).await;
-    }
-}
-
 pub(crate) async fn try_mysql(
     host: &str,
     port: u16,
@@ -39,13 +36,7 @@ pub(crate) async fn try_mysql(
     password: &str,
     database: Option<&str>,
 ) -> mysql_async::Result<Conn> {
-    let opts = OptsBuilder::default()
-        .ip_or_hostname(host)
-        .tcp_port(port)
-        .user(Some(user))
-        .pass(Some(password))
-        .db_name(database);
-    Conn::new(opts.prefer_socket(false)).await
+    Conn::new(mysql_login((host, port), (user, password)).db_name(database)).await
 }
 
 /// A client on a node's MySQL port.
@@ -53,13 +44,6 @@ pub(crate) async fn mysql(host: &str) -> Conn {
     try_mysql(host, MYSQL, "demo", "demo", Some("demo"))
         .await
         .expect("a login on the MySQL port")
-}
-
-/// An admin connection over the MySQL protocol.
-pub(crate) async fn admin(host: &str) -> Conn {
-    try_mysql(host, ADMIN_MYSQL, "admin", "admin", None)
-        .await
-        .expect("a login on the admin port")
 }
 
 pub(crate) async fn try_pgsql(
@@ -71,9 +55,7 @@ pub(crate) async fn try_pgsql(
     let settings = format!(
         "host={host} port={port} user={user} password={user} dbname={database} connect_timeout=10"
     );
-    let (client, connection) = tokio_postgres::connect(&settings, tokio_postgres::NoTls).await?;
-    tokio::spawn(connection);
-    Ok(client)
+    pgsql_login(&settings).await
 }
 
 /// A client on a node's PostgreSQL port.
@@ -93,25 +75,22 @@ pub(crate) async fn one(conn: &mut Conn, sql: &str) -> String {
         .unwrap_or_default()
 }
 
-/// All rows, every value as text.
-pub(crate) async fn text(conn: &mut Conn, sql: &str) -> Vec<Vec<String>> {
-    let rows: Vec<mysql_async::Row> = conn
-        .query(sql)
-        .await
-        .unwrap_or_else(|error| panic!("{sql}: {error}"));
-    rows.into_iter()
-        .map(|row| row.unwrap().into_iter().map(display).collect())
-        .collect()
+/// Waits until [`one`] returns `expected` for `sql`.
+pub(crate) async fn shows(conn: &mut Conn, sql: &str, expected: &str) {
+    eventually(sql, PATIENCE, async || {
+        equal(one(conn, sql).await, expected)
+    })
+    .await;
 }
 
-pub(crate) fn display(value: mysql_async::Value) -> String {
-    match value {
-        mysql_async::Value::NULL => "NULL".into(),
-        mysql_async::Value::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-        mysql_async::Value::Int(number) => number.to_string(),
-        mysql_async::Value::UInt(number) => number.to_string(),
-        other => other.as_sql(true),
-    }
+/// The rows of a query that must succeed.
+pub(crate) async fn text(conn: &mut Conn, sql: &str) -> Rows {
+    rows(conn, sql).await.expect(sql)
+}
+
+/// Rows on one line: blanks separate values, and `; ` rows.
+pub(crate) fn joined(rows: &Rows) -> String {
+    Vec::from_iter(rows.iter().map(|row| row.join(" "))).join("; ")
 }
 
 pub(crate) async fn execute(conn: &mut Conn, statements: &[&str]) {
@@ -129,7 +108,7 @@ pub(crate) async fn refusal_of(conn: &mut Conn, sql: &str) -> String {
 
 /// Runs a script in the Python of `deploy/test`, which has the client libraries; returns its output.
 pub(crate) fn python(script: &str, arguments: &[&str]) -> String {
-    let python = std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into());
+    let python = python_program();
     process::run(&[&[&*python, "-c", script], arguments].concat())
 }
 
@@ -146,11 +125,10 @@ pub(crate) async fn pg_one(client: &tokio_postgres::Client, sql: &str) -> String
     row.unwrap_or_default()
 }
 
-/// The slot of the leader as any of `nodes` sees it.
+/// The slot of the leader, according to the first of `nodes` that knows a leader.
 pub(crate) async fn leader(demo: &Demo, nodes: &[usize]) -> Option<usize> {
     for &node in nodes {
-        let Ok(mut conn) = try_mysql(&demo.host(node), ADMIN_MYSQL, "admin", "admin", None).await
-        else {
+        let Ok(mut conn) = connect(&demo.host(node)).await else {
             continue;
         };
         if let Ok(Some(slot)) = conn
@@ -163,8 +141,9 @@ pub(crate) async fn leader(demo: &Demo, nodes: &[usize]) -> Option<usize> {
     None
 }
 
-/// What must be equal on all nodes at equal applied index: hashes of every table, revision and rows of the admin tables.
-pub(crate) async fn fingerprint(host: &str) -> Vec<Vec<String>> {
+/// The state that must be equal on all nodes at the same applied index: hashes of every table, the
+/// revision, and the rows of the admin tables.
+pub(crate) async fn fingerprint(host: &str) -> Rows {
     let mut conn = admin(host).await;
     let own = "SELECT module, layer, revision, hash FROM stats_cluster_config \
         WHERE node_id = (SELECT node_id FROM stats_cluster_nodes WHERE contact_ms IS NULL) ORDER BY module, layer";

@@ -1,5 +1,6 @@
-//! TLS as operators meet it: clients verify the certificate of every port, it is exchanged while the node runs, switched off
-//! and on by variable, and a server that cannot do it is an error with its cause.
+//! TLS from an operator's view. Clients verify the certificate of every port. The certificate is
+//! replaced while the node runs. Variables switch TLS off and on. A server without TLS causes an
+//! error that names the cause.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,10 +8,12 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::certificates::{Authority, Files, Validity};
+use quorumsql_harness::client::{mysql_login, quiet_mysql_login};
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{free_port, try_output_trimmed};
+use quorumsql_harness::process::{free_port, python_program, try_output_trimmed};
 use quorumsql_harness::servers::Mysql9;
+use quorumsql_harness::wait::PATIENCE;
 use rustix::process::Signal;
 
 use super::support::{
@@ -34,12 +37,12 @@ import psycopg, sys
 print(psycopg.connect(sys.argv[1]).execute('SELECT 42').fetchone()[0])
 ";
 
-/// What a client that asks for 42 prints, or its error.
+/// The output of a client that asks for 42, or the error.
 fn ask(argv: &[&str]) -> Result<String, String> {
     try_output_trimmed(Command::new(argv[0]).args(&argv[1..]).env("PGPASSWORD", ""))
 }
 
-/// A port with an account for it.
+/// A port, and an account that may log in there.
 struct Port<'a> {
     host: &'a str,
     port: u16,
@@ -78,7 +81,7 @@ fn mysql_clients(
     } else {
         "--ssl-mode=VERIFY_CA"
     };
-    let python = python();
+    let python = python_program();
     let how = if look == Look::Name { "full" } else { "ca" };
     let mut told = vec![
         (
@@ -126,16 +129,14 @@ fn pgsql_clients(
     );
     vec![
         ("psql", ask(&["psql", "-XAt", &where_to, "-c", "SELECT 42"])),
-        ("psycopg", ask(&[&python(), "-c", PSYCOPG, &where_to])),
+        (
+            "psycopg",
+            ask(&[&python_program(), "-c", PSYCOPG, &where_to]),
+        ),
     ]
 }
 
-fn python() -> String {
-    std::env::var("QUORUMSQL_PYTHON")
-        .expect("QUORUMSQL_PYTHON names a Python with the client libraries; deploy/test sets it")
-}
-
-/// Files where both this machine and the chroot can read them.
+/// Files that both this machine and the chroot can read.
 struct Authorities {
     here: Files,
     inside: Files,
@@ -216,7 +217,7 @@ fn clients_verify_the_certificate_of_a_new_cluster() {
     }
     clients_agree(&demo, &authorities, "members.pem", Look::Chain, false);
 
-    // As after the removal of a voter, which knows the authority's key.
+    // An operator does this after removing a voter, because a voter knows the authority's key.
     let config = demo
         .node_dir(1)
         .join("quorumsql.toml")
@@ -272,7 +273,7 @@ fn a_certificate_is_exchanged_while_the_node_runs() {
     );
     authorities.write("first.pem", &first.pem);
     authorities.write("second.pem", &second.pem);
-    // The name is another's: only those who look at names mind.
+    // The certificate has another host's name, so only clients that verify names refuse it.
     shown.put(&first, &["elsewhere"]);
     let grpc = format!("0.0.0.0:{}", free_port());
     let (cert, key) = (shown.path("cert.pem"), shown.path("key.pem"));
@@ -281,7 +282,7 @@ fn a_certificate_is_exchanged_while_the_node_runs() {
         ("QUORUMSQL_TLS__SERVER_KEY", &key),
         ("QUORUMSQL_LISTEN__GRPC", &grpc),
     ];
-    // The demo itself looks for gRPC on loopback.
+    // The demo's parent process needs gRPC on loopback.
     let mut demo = Demo::start(1, &[]);
     demo.kill(1);
     demo.restart_with(1, &environment);
@@ -298,12 +299,8 @@ fn a_certificate_is_exchanged_while_the_node_runs() {
         let tls = mysql_async::SslOpts::default()
             .with_danger_accept_invalid_certs(true)
             .with_danger_skip_domain_validation(true);
-        let opts = mysql_async::OptsBuilder::default()
-            .ip_or_hostname(&*host)
-            .tcp_port(MYSQL)
-            .prefer_socket(false)
-            .ssl_opts(Some(tls));
-        let mut before = mysql_async::Conn::new(opts.user(Some("demo")).pass(Some("demo")))
+        let opts = mysql_login((&host, MYSQL), ("demo", "demo")).ssl_opts(Some(tls));
+        let mut before = mysql_async::Conn::new(opts)
             .await
             .expect("a login over TLS");
         shown.put(&second, &["elsewhere", &host, "localhost"]);
@@ -379,8 +376,8 @@ fn grpc_trusts(listen: &str, authorities: &Authorities, ca: &str, trusted: bool)
     assert!(plain.is_err(), "{plain:?}");
 }
 
-#[test]
-fn variables_switch_tls_off_and_write_its_secrets() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn variables_switch_tls_off_and_write_its_secrets() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
     // Through MySQL 9's client in this mode, and psql in that.
@@ -414,196 +411,177 @@ fn variables_switch_tls_off_and_write_its_secrets() {
         };
         ports.map(ask_both)
     };
-    run(async {
-        let mut admin = admin(&host).await;
-        let mut switch = async |value: &str| {
-            let (mysql, pgsql) = (
-                format!("SET mysql-have_ssl='{value}'"),
-                format!("SET pgsql-have_ssl='{value}'"),
-            );
-            execute(
-                &mut admin,
-                &[
-                    &mysql,
-                    &pgsql,
-                    "LOAD MYSQL VARIABLES TO RUNTIME",
-                    "LOAD PGSQL VARIABLES TO RUNTIME",
-                ],
-            )
-            .await;
-        };
-        switch("false").await;
-        for told in told("--ssl-mode=REQUIRED", "require").into_iter().flatten() {
-            let error = told.expect_err("TLS is not offered");
-            assert!(
-                error.contains("2026") || error.contains("server does not support SSL"),
-                "{error}"
-            );
-        }
-        assert_eq!(
-            told("--ssl-mode=PREFERRED", "prefer").concat(),
-            vec![Ok("42".to_owned()); 4]
+    let mut admin = admin(&host).await;
+    let mut switch = async |value: &str| {
+        let (mysql, pgsql) = (
+            format!("SET mysql-have_ssl='{value}'"),
+            format!("SET pgsql-have_ssl='{value}'"),
         );
-        switch("true").await;
-        assert_eq!(
-            told("--ssl-mode=REQUIRED", "require").concat(),
-            vec![Ok("42".to_owned()); 4]
+        execute(
+            &mut admin,
+            &[
+                &mysql,
+                &pgsql,
+                "LOAD MYSQL VARIABLES TO RUNTIME",
+                "LOAD PGSQL VARIABLES TO RUNTIME",
+            ],
+        )
+        .await;
+    };
+    switch("false").await;
+    for told in told("--ssl-mode=REQUIRED", "require").into_iter().flatten() {
+        let error = told.expect_err("TLS is not offered");
+        assert!(
+            error.contains("2026") || error.contains("server does not support SSL"),
+            "{error}"
         );
+    }
+    assert_eq!(
+        told("--ssl-mode=PREFERRED", "prefer").concat(),
+        vec![Ok("42".to_owned()); 4]
+    );
+    switch("true").await;
+    assert_eq!(
+        told("--ssl-mode=REQUIRED", "require").concat(),
+        vec![Ok("42".to_owned()); 4]
+    );
 
-        let keys = demo.node_dir(1).join("data/keys");
-        assert!(!keys.exists());
-        execute(
-            &mut admin,
-            &[
-                "SET admin-ssl_keylog_file='keys'",
-                "LOAD ADMIN VARIABLES TO RUNTIME",
-            ],
-        )
-        .await;
-        assert_eq!(
-            told("--ssl-mode=REQUIRED", "require").concat(),
-            vec![Ok("42".to_owned()); 4]
-        );
-        let sessions = |path: &Path| {
-            own_file::read_to_string(path)
-                .expect("the key log")
-                .matches("SERVER_TRAFFIC_SECRET_0 ")
-                .count()
-        };
-        assert_eq!(sessions(&keys), 4);
-        let moved = keys.with_extension("1");
-        std::fs::rename(&keys, &moved).expect("rotated");
-        execute(&mut admin, &["PROXYSQL FLUSH LOGS"]).await;
-        let _told = told("--ssl-mode=REQUIRED", "require");
-        assert_eq!((sessions(&moved), sessions(&keys)), (4, 4));
-        execute(
-            &mut admin,
-            &[
-                "SET admin-ssl_keylog_file=''",
-                "LOAD ADMIN VARIABLES TO RUNTIME",
-            ],
-        )
-        .await;
-        let _told = told("--ssl-mode=REQUIRED", "require");
-        assert_eq!(sessions(&keys), 4);
-    });
+    let keys = demo.node_dir(1).join("data/keys");
+    assert!(!keys.exists());
+    execute(
+        &mut admin,
+        &[
+            "SET admin-ssl_keylog_file='keys'",
+            "LOAD ADMIN VARIABLES TO RUNTIME",
+        ],
+    )
+    .await;
+    assert_eq!(
+        told("--ssl-mode=REQUIRED", "require").concat(),
+        vec![Ok("42".to_owned()); 4]
+    );
+    let sessions = |path: &Path| {
+        own_file::read_to_string(path)
+            .expect("the key log")
+            .matches("SERVER_TRAFFIC_SECRET_0 ")
+            .count()
+    };
+    assert_eq!(sessions(&keys), 4);
+    let moved = keys.with_extension("1");
+    std::fs::rename(&keys, &moved).expect("rotated");
+    execute(&mut admin, &["PROXYSQL FLUSH LOGS"]).await;
+    let _told = told("--ssl-mode=REQUIRED", "require");
+    assert_eq!((sessions(&moved), sessions(&keys)), (4, 4));
+    execute(
+        &mut admin,
+        &[
+            "SET admin-ssl_keylog_file=''",
+            "LOAD ADMIN VARIABLES TO RUNTIME",
+        ],
+    )
+    .await;
+    let _told = told("--ssl-mode=REQUIRED", "require");
+    assert_eq!(sessions(&keys), 4);
 }
 
 /// The servers of the demo speak no TLS: with `use_ssl=1` nothing goes on in plain text, and everybody is told why.
-#[test]
-fn a_server_without_tls_is_an_error_with_its_cause() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_without_tls_is_an_error_with_its_cause() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
-    run(async {
-        let mut admin = admin(&host).await;
-        for protocol in ["mysql", "pgsql"] {
-            let (limit, row) = (
-                format!("SET {protocol}-connect_timeout_server_max=2000"),
-                format!("UPDATE {protocol}_servers SET use_ssl=1"),
-            );
-            let (variables, servers) = (
-                format!("LOAD {protocol} VARIABLES TO RUNTIME"),
-                format!("LOAD {protocol} SERVERS TO RUNTIME"),
-            );
-            execute(&mut admin, &[&limit, &variables, &row, &servers]).await;
-        }
-        let cause = "the server does not offer it";
-        let spoken = |error: &str| error.contains(cause) || error.to_lowercase().contains("tls");
-        // With these two given, the client library asks nothing at login.
-        let opts = mysql_async::OptsBuilder::default()
-            .ip_or_hostname(&*host)
-            .tcp_port(MYSQL)
-            .prefer_socket(false);
-        let opts = opts
-            .max_allowed_packet(Some(1 << 20))
-            .wait_timeout(Some(600))
-            .user(Some("demo"))
-            .pass(Some("demo"));
-        let mut client = mysql_async::Conn::new(opts)
-            .await
-            .expect("a login needs no server");
+    let mut admin = admin(&host).await;
+    for protocol in ["mysql", "pgsql"] {
+        let (limit, row) = (
+            format!("SET {protocol}-connect_timeout_server_max=2000"),
+            format!("UPDATE {protocol}_servers SET use_ssl=1"),
+        );
+        let (variables, servers) = (
+            format!("LOAD {protocol} VARIABLES TO RUNTIME"),
+            format!("LOAD {protocol} SERVERS TO RUNTIME"),
+        );
+        execute(&mut admin, &[&limit, &variables, &row, &servers]).await;
+    }
+    let cause = "the server does not offer it";
+    let spoken = |error: &str| error.contains(cause) || error.to_lowercase().contains("tls");
+    let opts = quiet_mysql_login((&host, MYSQL), ("demo", "demo"));
+    let mut client = mysql_async::Conn::new(opts)
+        .await
+        .expect("a login needs no server");
+    eventually(
+        "a statement to fail over TLS",
+        Duration::from_secs(30),
+        async || {
+            client
+                .query_drop("SELECT 42")
+                .await
+                .is_err_and(|error| spoken(&error.to_string()))
+        },
+    )
+    .await;
+    for (port, sql) in [
+        (
+            "mysql",
+            "SELECT ping_error FROM monitor.mysql_server_ping_log",
+        ),
+        (
+            "pgsql",
+            "SELECT ping_error FROM monitor.pgsql_server_ping_log",
+        ),
+    ] {
         eventually(
-            "a statement to fail over TLS",
+            "the monitor to say it",
             Duration::from_secs(30),
             async || {
-                client
-                    .query_drop("SELECT 42")
-                    .await
-                    .is_err_and(|error| spoken(&error.to_string()))
-            },
-        )
-        .await;
-        for (port, sql) in [
-            (
-                "mysql",
-                "SELECT ping_error FROM monitor.mysql_server_ping_log",
-            ),
-            (
-                "pgsql",
-                "SELECT ping_error FROM monitor.pgsql_server_ping_log",
-            ),
-        ] {
-            eventually(
-                "the monitor to say it",
-                Duration::from_secs(30),
-                async || {
-                    text(&mut admin, sql)
-                        .await
-                        .iter()
-                        .flatten()
-                        .any(|error| spoken(error))
-                },
-            )
-            .await;
-            assert!(
-                demo.logs(1).to_lowercase().contains("tls"),
-                "{port}: the log names TLS"
-            );
-        }
-        // When the monitor has given the servers up, a waiting statement still tells the cause.
-        eventually(
-            "all servers to be given up",
-            Duration::from_secs(60),
-            async || {
-                text(&mut admin, "SELECT status FROM runtime_mysql_servers")
+                text(&mut admin, sql)
                     .await
                     .iter()
                     .flatten()
-                    .all(|status| status == "SHUNNED")
+                    .any(|error| spoken(error))
             },
         )
         .await;
-        let error = refusal_of(&mut client, "SELECT 42").await;
         assert!(
-            error.contains("9001")
-                && error.contains("no server of the hostgroup is ONLINE")
-                && spoken(&error),
-            "{error}"
+            demo.logs(1).to_lowercase().contains("tls"),
+            "{port}: the log names TLS"
         );
-        // Without TLS all is as before.
-        execute(
-            &mut admin,
-            &[
-                "UPDATE mysql_servers SET use_ssl=0",
-                "UPDATE pgsql_servers SET use_ssl=0",
-            ],
-        )
-        .await;
-        execute(
-            &mut admin,
-            &[
-                "LOAD MYSQL SERVERS TO RUNTIME",
-                "LOAD PGSQL SERVERS TO RUNTIME",
-            ],
-        )
-        .await;
-        eventually(
-            "the servers to be back",
-            Duration::from_secs(60),
-            async || client.query_drop("SELECT 42").await.is_ok(),
-        )
-        .await;
-        drop(mysql(&host).await);
-        drop(pgsql(&host).await);
-    });
+    }
+    // When the monitor has given the servers up, a waiting statement still tells the cause.
+    eventually("all servers to be given up", PATIENCE, async || {
+        text(&mut admin, "SELECT status FROM runtime_mysql_servers")
+            .await
+            .iter()
+            .flatten()
+            .all(|status| status == "SHUNNED")
+    })
+    .await;
+    let error = refusal_of(&mut client, "SELECT 42").await;
+    assert!(
+        error.contains("9001")
+            && error.contains("no server of the hostgroup is ONLINE")
+            && spoken(&error),
+        "{error}"
+    );
+    // Without TLS all is as before.
+    execute(
+        &mut admin,
+        &[
+            "UPDATE mysql_servers SET use_ssl=0",
+            "UPDATE pgsql_servers SET use_ssl=0",
+        ],
+    )
+    .await;
+    execute(
+        &mut admin,
+        &[
+            "LOAD MYSQL SERVERS TO RUNTIME",
+            "LOAD PGSQL SERVERS TO RUNTIME",
+        ],
+    )
+    .await;
+    eventually("the servers to be back", PATIENCE, async || {
+        client.query_drop("SELECT 42").await.is_ok()
+    })
+    .await;
+    drop(mysql(&host).await);
+    drop(pgsql(&host).await);
 }

@@ -1,9 +1,11 @@
-//! What somebody may take of the gRPC, HTTP and peer ports without showing who he is: places, calls, bytes and lines of the log.
+//! Limits for unauthenticated clients of the gRPC, HTTP and peer ports: connections, calls, bytes
+//! and lines of the log.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
+use quorumsql_harness::wait::{Polling, eventually};
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -11,103 +13,99 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::bad_input::{ends, raise_descriptor_limit, throw, works};
-use super::support::run;
 
 const GRPC: u16 = 6034;
 const PEER: u16 = 6035;
 const HTTP: u16 = 6070;
 
-/// Limits of a port that speaks HTTP/2, as it tells them itself.
+/// The limits that an HTTP/2 port announces.
 #[derive(PartialEq, Eq, Debug)]
 struct Offer {
     /// Calls at once on a connection.
     streams: u32,
-    /// Bytes of a call's body that it holds unread.
+    /// The bytes of a call's body that the port buffers unread.
     window: u32,
     /// Bytes of the headers of a call.
     headers: u32,
 }
 
-#[test]
-fn strangers_have_few_places_and_little_to_say() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn strangers_have_few_places_and_little_to_say() {
     raise_descriptor_limit();
     let demo = Demo::start(1, &[]);
-    run(async {
-        let host = demo.host(1);
-        for (port, places) in [(HTTP, 512), (GRPC, 512), (PEER, 128)] {
-            let mut silent = Vec::new();
-            for _ in 0..places + 20 {
-                silent.push(begin(&demo, port).await);
-            }
-            let hang = Instant::now() + Duration::from_secs(60);
-            while silent.iter().filter(|socket| is_open(socket)).count() > places {
-                assert!(
-                    Instant::now() < hang,
-                    "port {port}: more than {places} places are taken"
-                );
-                tokio::time::sleep(Duration::from_millis(20)).await; // the pause between two looks
-            }
-            works(&host).await;
-            // Those of the peer port have a minute, in which a node can join.
-            if port != PEER {
-                for socket in &mut silent {
-                    ends(socket, &format!("silent after a byte on port {port}")).await;
-                }
-            }
+    let host = demo.host(1);
+    for (port, places) in [(HTTP, 512), (GRPC, 512), (PEER, 128)] {
+        let mut silent = Vec::new();
+        for _ in 0..places + 20 {
+            silent.push(begin(&demo, port).await);
         }
-        let grpc = offer(
-            TcpStream::connect((&*host, GRPC))
-                .await
-                .expect("a connection"),
+        let what = format!("at most {places} connections on port {port}");
+        eventually(
+            &what,
+            Polling::every_ms(20, Duration::from_secs(60)),
+            async || silent.iter().filter(|socket| is_open(socket)).count() <= places,
         )
         .await;
-        assert_eq!(
-            grpc,
-            Offer {
-                streams: 64,
-                window: 65_535,
-                headers: 16 << 10
+        works(&host).await;
+        // Connections to the peer port get a minute, in which a node can join.
+        if port != PEER {
+            for socket in &mut silent {
+                ends(socket, &format!("silent after a byte on port {port}")).await;
             }
-        );
-        assert_eq!(
-            offer(shake_hands(&demo).await).await,
-            Offer {
-                streams: 256,
-                window: 1 << 20,
-                headers: 16 << 10
-            }
-        );
-
-        // A request without an end.
-        let mut socket = TcpStream::connect((&*host, HTTP))
-            .await
-            .expect("a connection");
-        let sent = async {
-            let mut sent = 0;
-            while socket.write_all(&[b'x'; 1024]).await.is_ok() {
-                sent += 1;
-                assert!(sent < 16 * 1024, "16 MiB are read as one request");
-                tokio::task::yield_now().await;
-            }
-        };
-        sent.await;
-
-        let lines = || {
-            demo.logs(1)
-                .lines()
-                .filter(|line| line.contains("refused") || line.contains("too many"))
-                .count()
-        };
-        let before = lines();
-        for byte in 0..200 {
-            throw(&host, PEER, &[byte; 64]).await;
         }
-        assert!(
-            lines() < before + 20,
-            "{} lines of 200 strangers",
-            lines() - before
-        );
-    });
+    }
+    let grpc = offer(
+        TcpStream::connect((&*host, GRPC))
+            .await
+            .expect("a connection"),
+    )
+    .await;
+    assert_eq!(
+        grpc,
+        Offer {
+            streams: 64,
+            window: 65_535,
+            headers: 16 << 10
+        }
+    );
+    assert_eq!(
+        offer(shake_hands(&demo).await).await,
+        Offer {
+            streams: 256,
+            window: 1 << 20,
+            headers: 16 << 10
+        }
+    );
+
+    // A request without an end.
+    let mut socket = TcpStream::connect((&*host, HTTP))
+        .await
+        .expect("a connection");
+    let sent = async {
+        let mut sent = 0;
+        while socket.write_all(&[b'x'; 1024]).await.is_ok() {
+            sent += 1;
+            assert!(sent < 16 * 1024, "16 MiB are read as one request");
+            tokio::task::yield_now().await;
+        }
+    };
+    sent.await;
+
+    let lines = || {
+        demo.logs(1)
+            .lines()
+            .filter(|line| line.contains("refused") || line.contains("too many"))
+            .count()
+    };
+    let before = lines();
+    for byte in 0..200 {
+        throw(&host, PEER, &[byte; 64]).await;
+    }
+    assert!(
+        lines() < before + 20,
+        "{} lines of 200 strangers",
+        lines() - before
+    );
 }
 
 /// A client that stops in the middle: after a byte, or after a handshake without a certificate.
@@ -162,7 +160,7 @@ fn is_open(socket: &TcpStream) -> bool {
     }
 }
 
-/// What the server's settings say (RFC 9113, 6.5.2).
+/// Reads the server's settings (RFC 9113, 6.5.2).
 async fn offer(mut socket: impl AsyncRead + AsyncWrite + Unpin) -> Offer {
     socket
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")

@@ -1,4 +1,4 @@
-//! What the program prints for other programs: JSON, completions and manual pages.
+//! Output for other programs: JSON, completions and manual pages.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"

@@ -1,4 +1,4 @@
-//! The cases of a dialect, and which of them a driver runs.
+//! The cases of a dialect, and the choice of cases for a driver.
 
 use std::collections::BTreeMap;
 
@@ -10,33 +10,32 @@ use serde_json::Value;
 /// The drivers that run large cases without `--long`: the one that sees every byte, and JDBC.
 const LARGE_CASE_DRIVERS: [&str; 3] = ["bytes", "Connector/J", "pgjdbc"];
 
-/// One case: steps that a client runs in order.
+/// Steps that a client runs in order.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Case {
-    /// A sentence that names it in reports.
+    /// A sentence that names the case in reports.
     pub(crate) name: String,
-    /// Whether it keeps the server connection, so that the client must disconnect after it.
+    /// Whether the case pins the session, so that the client must disconnect afterwards.
     #[serde(default)]
     pub(crate) pins: bool,
     /// The only server it is for (`mariadb`, `mysql9`); empty = all of the dialect.
     #[serde(default, skip_serializing)]
     only: String,
-    /// Drivers that cannot run it, with the reason.
+    /// Drivers that cannot run the case, with the reason.
     #[serde(default, skip_serializing)]
     not: BTreeMap<String, String>,
-    /// Whether its results have megabytes, which take long to print and compare.
+    /// Whether the results have megabytes, which take long to print and compare.
     #[serde(default, skip_serializing)]
     large: bool,
-    /// What is done.
     pub(crate) steps: Vec<Step>,
 }
 
-/// One step, as drivers read it.
+/// A step, in the form that drivers read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, from = "Written")]
 pub(crate) struct Step {
-    /// Kind, as `drivers/README.md` lists them.
+    /// The kind of step; `drivers/README.md` lists the kinds.
     #[serde(rename = "do")]
     pub(crate) kind: String,
     /// The statement.
@@ -51,7 +50,8 @@ pub(crate) struct Step {
     pub(crate) data: String,
     /// Statements of `pipeline`, each with one set of parameters.
     pub(crate) pipeline: Vec<(String, Vec<Parameter>)>,
-    /// Whether it must fail: a driver that fails everywhere would agree with itself.
+    /// Whether the step must fail. Without this check, a driver that fails everywhere would pass
+    /// the comparison.
     pub(crate) fails: bool,
 }
 

@@ -1,4 +1,5 @@
-//! What differs between a direct run and one through the node, and the list of what must.
+//! The differences between a direct run and a run through the node, and the list of expected
+//! differences.
 
 use serde_json::Value;
 

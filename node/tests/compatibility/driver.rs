@@ -1,4 +1,4 @@
-//! Runs one driver directly and through the node, and compares what it prints.
+//! Runs one driver directly and through the node, and compares the outputs.
 
 use std::io::Write as _;
 use std::process::Command;
@@ -16,19 +16,18 @@ use crate::node::Target;
 /// A driver that takes longer hangs.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// A driver and how to run it.
+/// A driver under test.
 pub(crate) struct Driver {
-    /// Its name in cases and reports.
+    /// The name in cases and reports.
     pub(crate) name: &'static str,
-    /// Kinds of step that it knows.
+    /// The kinds of step that the driver supports.
     pub(crate) kinds: &'static [&'static str],
-    /// How it is run.
     pub(crate) program: Program,
 }
 
 /// How a driver is run.
 pub(crate) enum Program {
-    /// A program as `drivers/README.md` says, with its first arguments.
+    /// A program that follows `drivers/README.md`, with the first arguments.
     Process(Vec<String>),
     /// Rust, in this process.
     Here(InProcess),
@@ -122,7 +121,7 @@ impl Driver {
     }
 }
 
-/// Runs a driver on a thread, which is left behind if it hangs.
+/// Runs a driver on a thread, which is abandoned in case of a hang.
 fn run_here(driver: InProcess, target: &Target, cases: &[Case]) -> Result<Vec<Value>, String> {
     let ((sender, result), target, cases) = (mpsc::sync_channel(1), target.clone(), cases.to_vec());
     thread::spawn(move || {
@@ -133,7 +132,7 @@ fn run_here(driver: InProcess, target: &Target, cases: &[Case]) -> Result<Vec<Va
         .map_err(|error| format!("did not finish: {error}"))?
 }
 
-/// Runs a program to its end, or ends it if it hangs.
+/// Runs a program to completion, and kills a program that hangs.
 fn run(argv: &[String], target: &Target, cases: &[Case]) -> Result<String, String> {
     let mut file = NamedTempFile::new().expect("a temporary file");
     file.write_all(&serde_json::to_vec(cases).expect("cases are plain data"))
@@ -171,8 +170,8 @@ fn run(argv: &[String], target: &Target, cases: &[Case]) -> Result<String, Strin
     ))
 }
 
-/// Steps that failed on the server although they should not, or the other way round: a driver that fails everywhere would
-/// agree with itself.
+/// Steps that have failed or succeeded on the server against expectation. Without this check, a
+/// driver that fails everywhere would pass the comparison.
 fn unexpected(lines: &[Value], cases: &[Case]) -> Vec<String> {
     let mut wrong = Vec::new();
     for line in lines {

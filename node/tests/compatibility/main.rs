@@ -1,12 +1,13 @@
 //! A corpus of statements, run by real drivers directly on a server and through a node, must give the same answers.
 //!
-//! `cases/*.json` are the statements, `drivers/` and `rust/` the programs that run them; two of those in Rust are plain clients that
-//! show every byte. Two clients of one driver take turns: A runs a
-//! case, then B runs it, on a node that has one connection to the server. So a case that leaves state behind would show
-//! it to the other client, and a case that keeps the connection would stop the other one; such a case says `pins` and ends
-//! with a disconnect. Each driver prints one line per case and client; the two outputs are compared line by line.
+//! `cases/*.json` has the statements. `drivers/` and `rust/` have the programs, among them two
+//! plain clients in Rust that show every byte. Two clients of one driver run each case in turn, on
+//! a node that has one connection to the server. So state that a case leaves would show to the
+//! other client. A case that keeps the connection would block the other client, and so says `pins`
+//! and ends with a disconnect. Each driver prints one line per case and client, and the two outputs
+//! are compared line by line.
 //!
-//! What may differ is in [`differences`], by name and with its reason; there is no other exception.
+//! [`differences`] lists every allowed difference, by name and with the reason.
 //!
 //! [`own_tests`] does the same with the tests that Go drivers bring along. [`applications`] runs whole programs.
 

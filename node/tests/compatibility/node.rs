@@ -1,7 +1,5 @@
 //! A node in front of one server, and where a driver is sent.
 
-use mysql_async::OptsBuilder;
-use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
 
 /// Where a driver connects to, as `demo`/`demo`, database `demo`.
@@ -47,20 +45,21 @@ impl Node {
             protocol,
             port,
         };
-        node.administer(&[
-            format!("DELETE FROM {protocol}_query_rules"),
-            format!("LOAD {protocol} QUERY RULES TO RUNTIME FORCE"),
-        ]);
+        let script = format!(
+            "DELETE FROM {protocol}_query_rules; LOAD {protocol} QUERY RULES TO RUNTIME FORCE"
+        );
+        node.demo.admin(1, &script);
         node
     }
 
-    /// Its clients share one connection to the server; a case that keeps it unannounced fails soon.
+    /// Makes all clients share one server connection. A case that pins the session without saying
+    /// `pins` then fails soon.
     pub(crate) fn with_one_connection(self) -> Self {
         let protocol = self.protocol;
-        self.administer(&[
-            format!("UPDATE {protocol}_servers SET max_connections = 1"),
-            format!("LOAD {protocol} SERVERS TO RUNTIME"),
-        ]);
+        let script = format!(
+            "UPDATE {protocol}_servers SET max_connections = 1; LOAD {protocol} SERVERS TO RUNTIME"
+        );
+        self.demo.admin(1, &script);
         self.set(&[
             ("auto_increment_delay_multiplex", "0"),
             ("connect_timeout_server_max", "4000"),
@@ -76,38 +75,15 @@ impl Node {
             )
         };
         let load = format!("LOAD {protocol} VARIABLES TO RUNTIME");
-        self.administer(&variables.iter().map(set).chain([load]).collect::<Vec<_>>());
+        let statements: Vec<_> = variables.iter().map(set).chain([load]).collect();
+        self.demo.admin(1, &statements.join("; "));
     }
 
-    /// Where its clients connect to.
+    /// The address for clients of the node.
     pub(crate) fn target(&self) -> Target {
         Target {
             host: self.demo.host(1),
             port: self.port,
         }
-    }
-
-    fn administer(&self, statements: &[String]) {
-        let options = OptsBuilder::default()
-            .ip_or_hostname(self.demo.host(1))
-            .tcp_port(6032)
-            .user(Some("admin"))
-            .pass(Some("admin"));
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .expect("a runtime");
-        runtime.block_on(async {
-            let mut admin = mysql_async::Conn::new(options.prefer_socket(false))
-                .await
-                .expect("a login on the admin port");
-            for statement in statements {
-                admin
-                    .query_drop(statement)
-                    .await
-                    .unwrap_or_else(|error| panic!("{statement}: {error}"));
-            }
-            admin.disconnect().await.expect("a goodbye");
-        });
     }
 }

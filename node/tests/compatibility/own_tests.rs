@@ -1,6 +1,7 @@
 //! The tests that Go drivers bring along, run directly on a server and through a node: what passes there must pass here.
 //!
-//! `own_tests.txt` names those that do not, each with its reason. The list may only shrink: a test that passes must leave it.
+//! `own_tests.txt` names the exceptions, each with a reason. The list may only shrink: a test that
+//! passes must be removed.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -14,9 +15,9 @@ use crate::programs::go_tests;
 
 /// A Go package with tests on a server.
 struct Suite {
-    /// Last part of its import path.
+    /// The last part of the import path.
     package: &'static str,
-    /// The environment that sends it to a server, into a database.
+    /// The environment that points the suite at a server and a database.
     environment: fn(&Target, &str) -> Vec<(&'static str, String)>,
 }
 
@@ -115,7 +116,7 @@ fn pgx_environment(target: &Target, database: &str) -> Vec<(&'static str, String
         .into()
 }
 
-/// Runs the tests on both ends, each in a database of its own.
+/// Runs the tests directly and through the node, in separate databases.
 fn same(suites: &[Suite], port: u16, node: &Node) {
     let wrong: Vec<String> = suites
         .iter()
@@ -151,7 +152,8 @@ impl Suite {
                     "{} {name} passes: take it off the list",
                     self.package
                 )),
-                // They count on times, and others run beside them: what fails is run once more, alone.
+                // The suites depend on timing and run beside other tests, so a failed test is run
+                // once more, alone.
                 false if *passes && !passes_through() => {
                     let again = self.run(node, "demo", Some(name));
                     if again.passed.get(name) != Some(&true) {
@@ -167,7 +169,7 @@ impl Suite {
         wrong
     }
 
-    /// Runs all tests but those that the list skips, or `only` one.
+    /// Runs all tests that the list does not skip, or `only` one test.
     fn run(&self, target: &Target, database: &str, only: Option<&str>) -> Run {
         let skipped = listed()
             .filter(|test| test.package == self.package && !test.is_run)
@@ -198,9 +200,9 @@ impl Suite {
     }
 }
 
-/// What a run has printed.
+/// The results of a run.
 struct Run {
-    /// Each test that came to its end, and whether it passed; one that was skipped did not.
+    /// Whether each finished test has passed. A skipped test counts as not passed.
     passed: BTreeMap<String, bool>,
     output: String,
 }

@@ -17,7 +17,7 @@ pub(crate) fn script(file: &str) -> [String; 2] {
     ]
 }
 
-/// A command-line client, which `drivers/python` feeds; `root` is where it is installed.
+/// A command-line client, installed under `root` and fed by `drivers/python`.
 pub(crate) fn command_line(client: &str, root: &Path) -> Program {
     let arguments = [client.into(), root.display().to_string()];
     Program::Process([script("command_line.py"), arguments].concat())
@@ -48,7 +48,7 @@ pub(crate) fn java(scheme: &str) -> Program {
     Program::Process(argv.map(str::to_owned).to_vec())
 }
 
-/// A driver of `drivers/node`; `NODE_PATH` has its packages.
+/// A driver of `drivers/node`, with packages from `NODE_PATH`.
 pub(crate) fn node_js(file: &str) -> Program {
     let packages = variable("QUORUMSQL_NODE_MODULES");
     let script = directory("node").join(file).display().to_string();
@@ -60,7 +60,7 @@ pub(crate) fn node_js(file: &str) -> Program {
     ])
 }
 
-/// What `deploy/install.sh` exports about what it installed.
+/// An environment variable by which `deploy/install.sh` names an installed program.
 pub(crate) fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; deploy/test sets it"))
 }

@@ -4,7 +4,8 @@ use std::io::{self, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 
-use mysql_async::{ChangeUserOpts, Conn, OptsBuilder};
+use mysql_async::{ChangeUserOpts, Conn};
+use quorumsql_harness::client::mysql_login;
 
 use crate::lab::{Lab, Login};
 
@@ -59,7 +60,7 @@ pub(crate) fn check_host_cache(lab: &Lab) {
     let rows = |end: &str| {
         let table = format!("stats_{{p}}_client_host_cache{end}");
         let recent = "last_updated > strftime('%s') - 3600";
-        lab.admin(
+        lab.ask(
             lab.node,
             &format!("SELECT client_address, error_count FROM {table} WHERE {recent}"),
         )
@@ -79,8 +80,8 @@ pub(crate) fn check_host_cache(lab: &Lab) {
     lab.admits(&other);
     let refused = "SELECT variable_value FROM stats_{p}_global \
                    WHERE variable_name = 'client_host_error_killed_connections'";
-    assert_eq!(lab.admin(lab.node, refused), "1");
-    lab.admin(1, "PROXYSQL FLUSH {p} CLIENT HOSTS");
+    assert_eq!(lab.ask(lab.node, refused), "1");
+    lab.ask(1, "PROXYSQL FLUSH {p} CLIENT HOSTS");
     lab.admits(&one);
 
     lab.denies(&wrong(&other));
@@ -161,11 +162,7 @@ fn wrong(login: &Login) -> Login {
 #[tokio::main(flavor = "current_thread")]
 async fn changes_to_demo(login: &Login) -> bool {
     let (host, port) = login.address.clone();
-    let options = OptsBuilder::default().ip_or_hostname(host).tcp_port(port);
-    let options = options
-        .prefer_socket(false)
-        .user(Some("other"))
-        .pass(Some("other"));
+    let options = mysql_login((&host, port), ("other", "other"));
     let mut client = Conn::new(options).await.unwrap();
     let demo = || Some("demo".to_owned());
     let change = ChangeUserOpts::default()
@@ -174,7 +171,7 @@ async fn changes_to_demo(login: &Login) -> bool {
     client.change_user(change).await.is_ok()
 }
 
-/// The same login through a balancer whose PROXY header says that the client is at `from`.
+/// Routes a login through a balancer whose PROXY header says that the client is at `from`.
 fn balanced(login: &Login, from: &'static str) -> Login {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = ("127.0.0.1".into(), listener.local_addr().unwrap().port());

@@ -80,7 +80,7 @@ pub(crate) fn check(lab: &Lab, pki: &Pki) {
 
     // A list that cannot be read lets nobody in by certificate, and others as before.
     pki.shell(&format!("echo damaged >{list}"));
-    lab.admin(lab.node, "PROXYSQL RELOAD TLS");
+    lab.ask(lab.node, "PROXYSQL RELOAD TLS");
     lab.awaits_log("users with a spiffe_id cannot log in");
     lab.awaits(
         &with("billing", &service),

@@ -1,11 +1,12 @@
-//! `*-use_tcp_keepalive` and `*-tcp_keepalive_time`, as the kernel shows them.
+//! The effect of `*-use_tcp_keepalive` and `*-tcp_keepalive_time` on the kernel's sockets.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Stdio;
 
 use quorumsql_harness::process::run;
+use quorumsql_harness::wait::{PATIENCE, contains, wait_for};
 
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 
 pub(crate) fn check(lab: &Lab) {
     assert_eq!(lab.set(&[("tcp_keepalive_time", "3000")]), "");
@@ -19,7 +20,7 @@ pub(crate) fn check(lab: &Lab) {
 
 /// Looks at the node's two sockets of a new session with a new server connection.
 fn awaits_timers(lab: &Lab, expected: &str) {
-    lab.admin(1, "PROXYSQL FLUSH POOL");
+    lab.ask(1, "PROXYSQL FLUSH POOL");
     let login = lab.login("demo", "demo");
     let mut command = lab.client(&login);
     let mut client = command
@@ -48,13 +49,10 @@ fn awaits_timers(lab: &Lab, expected: &str) {
             lab.server_port
         ),
     ] {
-        eventually(expected, || {
+        wait_for(expected, PATIENCE, || {
             let socket = run(&["ss", "-Htno", "state", "established", &filter]);
-            if socket.is_empty() || socket.contains("timer:") {
-                socket
-            } else {
-                "none".into()
-            }
+            let has_no_timer = !socket.is_empty() && !socket.contains("timer:");
+            contains(if has_no_timer { "none".into() } else { socket }, expected)
         });
     }
     drop(client.stdin.take());

@@ -1,20 +1,15 @@
-//! One server behind some nodes. In admin statements, `{p}` stands for `mysql` or `pgsql`.
+//! A server behind some nodes. In admin statements, `{p}` stands for `mysql` or `pgsql`.
 
 use std::process::Command;
-use std::time::Duration;
 
-use quorumsql_harness::cluster::{Demo, PATIENT};
-use quorumsql_harness::process::{try_output_trimmed, wait_for};
-use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+use quorumsql_harness::client::Error;
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::try_output_trimmed;
+use quorumsql_harness::servers::Server;
+use quorumsql_harness::wait::{PATIENCE, contains, wait_for};
 
-/// What a client printed, or its error.
+/// The output of a client, or the error.
 pub(crate) type Answer = Result<String, String>;
-
-pub(crate) enum Server {
-    MariaDb(MariaDb),
-    Mysql9(Mysql9),
-    Postgres(Postgres),
-}
 
 pub(crate) struct Lab {
     demo: Demo,
@@ -30,20 +25,14 @@ pub(crate) struct Login {
     pub(crate) address: (String, u16),
     pub(crate) user: &'static str,
     pub(crate) password: &'static str,
-    /// The path of a certificate and its key, without `.pem` and `.key`.
+    /// The path of a certificate and key, without `.pem` and `.key`.
     pub(crate) certificate: Option<String>,
     pub(crate) uses_tls: bool,
 }
 
 impl Lab {
     pub(crate) fn start(server: Server, nodes: usize) -> Self {
-        let (flag, server_port) = match &server {
-            Server::MariaDb(server) => ("--mysql", server.port),
-            Server::Mysql9(server) => ("--mysql", server.port),
-            Server::Postgres(server) => ("--pgsql", server.port),
-        };
-        let address = format!("127.0.0.1:{server_port}");
-        let demo = Demo::start_with(nodes, &[flag, &address], &PATIENT);
+        let (demo, server_port) = (server.start_demo(nodes), server.port());
         let lab = Self {
             demo,
             node: nodes,
@@ -59,23 +48,14 @@ impl Lab {
         lab
     }
 
-    /// The one of two that belongs to the lab's protocol.
+    /// Chooses the value for the lab's protocol.
     pub(crate) fn pick<T>(&self, mysql: T, pgsql: T) -> T {
-        if matches!(self.server, Server::Postgres(_)) {
-            pgsql
-        } else {
-            mysql
-        }
+        self.server.protocol().pick(mysql, pgsql)
     }
 
-    /// Runs statements on the server itself.
+    /// Runs statements directly on the server.
     pub(crate) fn root(&self, sql: &str) -> String {
-        let output = match &self.server {
-            Server::MariaDb(server) => server.root(sql),
-            Server::Mysql9(server) => server.root(sql),
-            Server::Postgres(server) => server.root("demo", sql),
-        };
-        output.trim().to_owned()
+        self.server.root(sql)
     }
 
     pub(crate) fn login(&self, user: &'static str, password: &'static str) -> Login {
@@ -103,7 +83,7 @@ impl Lab {
         assert_eq!(self.query(login, "SELECT 6 * 7"), Ok("42".into()));
     }
 
-    /// Asserts the answer that a wrong password gets, and returns it.
+    /// Asserts that the login is refused like a wrong password, and returns the error.
     #[track_caller]
     pub(crate) fn denies(&self, login: &Login) -> String {
         let error = self.query(login, "SELECT 6 * 7").unwrap_err();
@@ -114,35 +94,36 @@ impl Lab {
 
     /// Waits until a statement gives `expected`.
     pub(crate) fn awaits(&self, login: &Login, sql: &str, expected: &str) {
-        eventually(expected, || {
-            self.query(login, sql).unwrap_or_else(|error| error)
+        wait_for(expected, PATIENCE, || {
+            contains(
+                self.query(login, sql).unwrap_or_else(|error| error),
+                expected,
+            )
         });
     }
 
-    pub(crate) fn try_admin(&self, node: usize, sql: &str) -> Answer {
-        let login = Login {
-            address: (self.demo.host(node), 6032),
-            ..self.login("admin", "admin")
-        };
-        let sql = sql.replace("{p}", self.pick("mysql", "pgsql"));
-        try_output_trimmed(mariadb(&login).args(["-e", &sql]))
+    /// Runs an admin script, and returns its last result set with tabs between the values.
+    pub(crate) fn try_ask(&self, node: usize, script: &str) -> Result<String, Error> {
+        let script = self.server.protocol().expand(script);
+        let rows = self.demo.try_admin(node, &script)?;
+        Ok(Vec::from_iter(rows.iter().map(|row| row.join("\t"))).join("\n"))
     }
 
-    pub(crate) fn admin(&self, node: usize, sql: &str) -> String {
-        self.try_admin(node, sql).expect(sql)
+    pub(crate) fn ask(&self, node: usize, script: &str) -> String {
+        self.try_ask(node, script).expect(script)
     }
 
     /// Runs `changes`, puts `module` in force on all nodes, and returns the warnings.
-    pub(crate) fn try_load(&self, module: &str, changes: &str) -> Answer {
+    pub(crate) fn try_load(&self, module: &str, changes: &str) -> Result<String, Error> {
         let load = format!("LOAD {{p}} {module} TO RUNTIME FORCE WAIT ALL 60000");
-        self.try_admin(1, &format!("{changes}; {load}; SHOW WARNINGS"))
+        self.try_ask(1, &format!("{changes}; {load}; SHOW WARNINGS"))
     }
 
     pub(crate) fn load(&self, module: &str, changes: &str) -> String {
         self.try_load(module, changes).expect(changes)
     }
 
-    /// Sets variables, named without their protocol.
+    /// Sets variables, named without the protocol prefix.
     pub(crate) fn set(&self, values: &[(&str, &str)]) -> String {
         let set = |(name, value): &(&str, &str)| format!("SET {{p}}-{name} = '{value}'");
         let changes: Vec<_> = values.iter().map(set).collect();
@@ -150,7 +131,12 @@ impl Lab {
     }
 
     /// Adds or replaces a user of the nodes.
-    pub(crate) fn try_user(&self, name: &str, password: &str, attributes: &str) -> Answer {
+    pub(crate) fn try_user(
+        &self,
+        name: &str,
+        password: &str,
+        attributes: &str,
+    ) -> Result<String, Error> {
         let replace = format!(
             "REPLACE INTO {{p}}_users (username, password, default_hostgroup, attributes) \
              VALUES ('{name}', '{password}', 10, '{attributes}')"
@@ -166,31 +152,14 @@ impl Lab {
     pub(crate) fn awaits_ping(&self, expected: &str) {
         let last = "SELECT ifnull(ping_error, 'good') FROM monitor.{p}_server_ping_log \
                     ORDER BY time_start_us DESC LIMIT 1";
-        eventually(expected, || self.admin(1, last));
+        wait_for(expected, PATIENCE, || contains(self.ask(1, last), expected));
     }
 
     pub(crate) fn awaits_log(&self, expected: &str) {
-        eventually(expected, || self.demo.logs(self.node));
+        wait_for(expected, PATIENCE, || {
+            contains(self.demo.logs(self.node), expected)
+        });
     }
-}
-
-/// Waits until the text that `look` gives contains `expected`.
-pub(crate) fn eventually(expected: &str, mut look: impl FnMut() -> String) {
-    let mut last = String::new();
-    wait_for(expected, Duration::from_secs(60), || {
-        let text = look();
-        if text.contains(expected) {
-            return Some(());
-        }
-        if text != last {
-            println!(
-                "waiting for {expected:?}: {}",
-                text.lines().last().unwrap_or_default()
-            );
-        }
-        last = text;
-        None
-    });
 }
 
 fn mariadb(login: &Login) -> Command {

@@ -1,5 +1,5 @@
-//! Whom a node trusts and how it proves itself: plugins and TLS towards servers, and the
-//! certificates and addresses of clients. The clients are the programs `mariadb` and `psql`.
+//! The security of connections: login plugins and TLS towards servers, and the certificates and
+//! addresses of clients. The clients are the programs `mariadb` and `psql`.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
@@ -13,10 +13,10 @@ mod openssl;
 mod plugins;
 mod server_tls;
 
-use lab::{Lab, Server};
+use lab::Lab;
 use openssl::Pki;
 use quorumsql_harness::depth;
-use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_harness::servers::{MariaDb, Postgres, Server};
 
 fn check_all(server: Server, nodes: usize, pki: &Pki) {
     let lab = &Lab::start(server, nodes);

@@ -1,4 +1,4 @@
-//! Certificates as the servers' manuals make them.
+//! Certificates made by the recipes in the servers' manuals.
 
 use quorumsql_harness::certificates::Files;
 use quorumsql_harness::process::run;
@@ -32,7 +32,7 @@ impl Pki {
         self.0.path().join(name).display().to_string()
     }
 
-    /// Makes `NAME.pem` and `NAME.key`. Without alternative names, it is of version 1.
+    /// Makes `NAME.pem` and `NAME.key`. Without alternative names, the certificate has version 1.
     pub(crate) fn issue(&self, name: &str, authority: &str, alternative_names: &str) {
         self.issue_with(NEW_KEY, name, authority, alternative_names);
     }
@@ -51,7 +51,7 @@ impl Pki {
         ));
     }
 
-    /// Writes a list of `ca` that revokes one certificate, and returns its path.
+    /// Writes a CRL of `ca` that revokes one certificate, and returns the path.
     pub(crate) fn revoke(&self, name: &str) -> String {
         let ca = "openssl ca -config ca.cnf -cert ca.pem -keyfile ca.key";
         self.shell(&format!(

@@ -1,8 +1,8 @@
 //! Accounts on servers with plugins that clients of a node need not have.
 
-use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Server};
 
-use crate::lab::{Lab, Server};
+use crate::lab::Lab;
 
 /// `PASSWORD('secret')`.
 const HASH: &str = "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
@@ -65,7 +65,8 @@ fn sha256_password_is_spoken_with_mysql_by_rsa_tls_and_socket() {
     lab.user("blank", "", "");
     lab.admits(&lab.login("blank", ""));
 
-    // The node knows this address by its RSA key; under another name it gets to know the certificate.
+    // The node knows this address by the RSA key. Under another name, the node records the
+    // certificate.
     let old = lab.login("old", password);
     lab.root("ALTER USER old REQUIRE SSL");
     lab.load(

@@ -1,11 +1,12 @@
 //! Servers with a version 1 certificate, and `*_servers_ssl_params`.
 
 use quorumsql_harness::own_file;
+use quorumsql_harness::wait::{PATIENCE, equal, wait_for};
 
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 use crate::openssl::Pki;
 
-/// The statement for the TLS version of its own server connection.
+/// A query for the TLS version of the server connection that runs the query.
 fn version(lab: &Lab) -> &'static str {
     lab.pick(
         "SELECT variable_value FROM information_schema.session_status \
@@ -101,7 +102,7 @@ pub(crate) fn check_params(lab: &Lab, pki: &Pki) {
         ))
     };
     let _timed_out = lab.query(&own, lab.pick("SELECT sleep(600)", "SELECT pg_sleep(600)"));
-    eventually("1", stops);
+    wait_for("the stop on the server", PATIENCE, || equal(stops(), "1"));
 
     let warning = lab.load("SERVERS", "UPDATE {p}_servers SET use_ssl = 0");
     assert!(warning.contains("has no effect: no row of"), "{warning}");
@@ -114,7 +115,10 @@ pub(crate) fn prepend_hba(lab: &Lab, line: &str) {
     std::fs::write(file, format!("{line}\n{text}")).unwrap();
     let before = lab.root("SELECT pg_conf_load_time()");
     lab.root("SELECT pg_reload_conf()");
-    eventually("t", || {
-        lab.root(&format!("SELECT pg_conf_load_time() > '{before}'"))
+    wait_for("the reload", PATIENCE, || {
+        equal(
+            lab.root(&format!("SELECT pg_conf_load_time() > '{before}'")),
+            "t",
+        )
     });
 }

@@ -4,10 +4,11 @@
 use std::fs;
 
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::client::pgsql_login;
 use quorumsql_harness::process::free_port;
 use quorumsql_harness::servers::{MariaDb, Postgres, Relay};
 use tokio::time::timeout;
-use tokio_postgres::{NoTls, SimpleQueryMessage};
+use tokio_postgres::SimpleQueryMessage;
 
 use crate::clients::{MYSQL, PGSQL, run};
 use crate::support::{Cluster, LIMIT, eventually};
@@ -88,9 +89,7 @@ impl Client {
             return Self::Mysql(mysql_async::Conn::from_url(url).await.expect("a login"));
         }
         let url = format!("postgres://demo:demo@{address}/demo");
-        let (client, connection) = tokio_postgres::connect(&url, NoTls).await.expect("a login");
-        tokio::spawn(connection);
-        Self::Pgsql(client)
+        Self::Pgsql(pgsql_login(&url).await.expect("a login"))
     }
 
     async fn of(cluster: &Cluster) -> Self {
@@ -134,7 +133,7 @@ impl Client {
     }
 }
 
-/// One node in front of a primary and two replicas, with a load balancer at each address.
+/// A node in front of a primary and two replicas, with a load balancer at each address.
 struct Lab {
     cluster: Cluster,
     primary: Database,
@@ -180,7 +179,8 @@ impl Lab {
         self.cluster.execute(&[&flush]).await;
     }
 
-    /// Writes, and returns a read that gives its server's port, or 0 if it misses the write.
+    /// Writes, and returns a query for the answering server's port, or for 0 if that server lacks
+    /// the write.
     async fn write(&self, client: &mut Client) -> String {
         let before = client.ask("SELECT n FROM counter FOR UPDATE").await;
         client.ask("UPDATE counter SET n = n + 1").await;
@@ -267,7 +267,7 @@ impl Lab {
         );
     }
 
-    /// The former primary goes on answering, and its replica has all that it has.
+    /// The former primary goes on answering, and has a replica that is up to date.
     async fn the_position_of_the_writer_follows_its_address(&self) {
         self.reader.point_to(&[&self.second.address()]);
         self.reader.close_connections();

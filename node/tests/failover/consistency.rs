@@ -8,8 +8,8 @@ const RULE: &str = "INSERT INTO mysql_query_rules (rule_id, active, match_digest
     VALUES (0, 1, 'AS strong', 20, 1, '{\"read_consistency\": \"strong\"}')";
 const LOAD: &str = "LOAD MYSQL QUERY RULES TO RUNTIME";
 
-/// A session sees its writes, and a strong read through another node sees them too. Both return to
-/// the readers, which a strong read does only by positions.
+/// A session sees its writes, and so does a strong read through another node. Both kinds of read
+/// return to the readers; a strong read can do so only by comparing positions.
 pub(crate) async fn reads_see_writes(cluster: &Cluster, writer: u16) {
     cluster.execute(&[RULE, LOAD]).await;
     let rules = "SELECT COUNT(*) FROM runtime_mysql_query_rules WHERE rule_id = 0";

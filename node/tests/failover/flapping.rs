@@ -2,32 +2,30 @@
 
 use quorumsql_harness::cluster::Demo;
 
-use crate::support::{Cluster, execute, run, try_mysql};
+use crate::support::{Cluster, execute, try_mysql};
 
 const BUDGET: &str =
     "SELECT openings_in_window, blocked FROM failover_state WHERE protocol = 'mysql'";
 
-#[test]
-fn bursts_spread_a_change_and_the_budget_stops_flapping() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bursts_spread_a_change_and_the_budget_stops_flapping() {
     let cluster = Cluster {
         demo: Demo::start(3, &[]),
         protocol: "mysql",
         nodes: vec![1, 2, 3],
     };
-    run(async {
-        let ports = cluster
-            .ask("SELECT port FROM mysql_servers ORDER BY comment")
-            .await;
-        let ports: Vec<u16> = ports
-            .split("; ")
-            .map(|port| port.parse().expect("a port"))
-            .collect();
-        cluster.wait_writer(ports[0]).await;
-        orderly_switchovers_are_outside_the_budget(&cluster, &ports).await;
-        nodes_that_never_probe_by_themselves_see_the_change(&cluster, &ports).await;
-        the_opening_beyond_the_budget_waits_for_an_operator(&cluster, &ports).await;
-        state_tables_are_shown_and_cannot_be_written(&cluster).await;
-    });
+    let ports = cluster
+        .ask("SELECT port FROM mysql_servers ORDER BY comment")
+        .await;
+    let ports: Vec<u16> = ports
+        .split("; ")
+        .map(|port| port.parse().expect("a port"))
+        .collect();
+    cluster.wait_writer(ports[0]).await;
+    orderly_switchovers_are_outside_the_budget(&cluster, &ports).await;
+    nodes_that_never_probe_by_themselves_see_the_change(&cluster, &ports).await;
+    the_opening_beyond_the_budget_waits_for_an_operator(&cluster, &ports).await;
+    state_tables_are_shown_and_cannot_be_written(&cluster).await;
 }
 
 async fn switch_over(from: u16, to: u16) {

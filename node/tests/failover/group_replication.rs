@@ -16,31 +16,29 @@ struct Setup {
     group: GroupReplication,
 }
 
-#[test]
-fn the_writer_is_the_primary_that_the_group_elects() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_writer_is_the_primary_that_the_group_elects() {
     let group = GroupReplication::start();
     let _created = group.servers[0].root(&format!("USE demo; {CREATE_LEDGER}"));
-    run(async {
-        let mut setup = Setup {
-            cluster: Cluster::without_servers(3, "mysql").await,
-            group,
-        };
-        let [a, b, c] = setup.ports();
-        setup
-            .cluster
-            .assert_setup_finds([b, a, c], "group_replication", a);
-        the_primary_is_the_writer_and_the_others_read(&setup).await;
-        reads_see_writes(&setup.cluster, setup.ports()[0]).await;
-        the_writer_follows_set_as_primary(&setup).await;
-        a_member_in_offline_mode_is_not_used(&setup).await;
-        long_applier_queues_leave_the_writer(&setup).await;
-        a_killed_primary_is_replaced_once(&mut setup).await;
-        setup.cluster.set_policy(FENCING).await;
-        a_writable_server_outside_the_group_gets_nothing(&mut setup).await;
-        a_primary_that_wakes_up_with_an_old_view_gets_nothing(&setup).await;
-        a_primary_without_a_majority_is_closed(&mut setup).await;
-        assert_one_history(&setup.cluster).await;
-    });
+    let mut setup = Setup {
+        cluster: Cluster::without_servers(3, "mysql").await,
+        group,
+    };
+    let [a, b, c] = setup.ports();
+    setup
+        .cluster
+        .assert_setup_finds([b, a, c], "group_replication", a);
+    the_primary_is_the_writer_and_the_others_read(&setup).await;
+    reads_see_writes(&setup.cluster, setup.ports()[0]).await;
+    the_writer_follows_set_as_primary(&setup).await;
+    a_member_in_offline_mode_is_not_used(&setup).await;
+    long_applier_queues_leave_the_writer(&setup).await;
+    a_killed_primary_is_replaced_once(&mut setup).await;
+    setup.cluster.set_policy(FENCING).await;
+    a_writable_server_outside_the_group_gets_nothing(&mut setup).await;
+    a_primary_that_wakes_up_with_an_old_view_gets_nothing(&setup).await;
+    a_primary_without_a_majority_is_closed(&mut setup).await;
+    assert_one_history(&setup.cluster).await;
 }
 
 impl Setup {
@@ -55,7 +53,7 @@ impl Setup {
         ));
     }
 
-    /// Starts a client on each node, and waits until all of them write.
+    /// Starts a client on each node, and waits until all clients write.
     async fn write(&self) -> Ledger {
         let ledger = Ledger::start(&self.cluster);
         ledger.wait_acknowledged(&self.cluster.nodes).await;
@@ -72,7 +70,7 @@ impl Setup {
         )
     }
 
-    /// Sends reads through every node; only `members` may answer them.
+    /// Sends reads through every node. Only `members` may answer.
     async fn assert_reads_on(&self, members: &[usize]) {
         for &node in &self.cluster.nodes {
             let mut client = mysql(&self.cluster.demo.host(node)).await;
@@ -192,7 +190,8 @@ async fn a_killed_primary_is_replaced_once(setup: &mut Setup) {
     let ledger = setup.write().await;
     setup.group.servers[1].process.kill();
     assert_eq!(setup.finish_on(2, ledger).await, [b, c]);
-    // It was not closed while the group elected: one decision leads from it to the new primary.
+    // The old primary was not closed during the election: a single decision leads to the new
+    // primary.
     let changes = format!(
         "FROM failover_decisions WHERE writers_before LIKE '%:{b}%' AND writers_after <> writers_before AND result = 'committed'"
     );

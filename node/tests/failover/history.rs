@@ -1,9 +1,10 @@
-//! What must hold after every fault: no two nodes had different writers at the same index.
+//! The invariant after every fault: no two nodes had different writers at the same index.
 
 use crate::support::Cluster;
 
-/// All nodes have the same decisions, as each of them applied them. Each begins with the version and the writers that the one before
-/// left, unless the domain is new; it leaves one writer at most; tokens never fall.
+/// Asserts that all nodes have applied the same decisions. Each decision begins with the version
+/// and the writers of the previous decision, unless the domain is new, and leaves at most one
+/// writer. Tokens never fall.
 pub(crate) async fn assert_one_history(cluster: &Cluster) {
     let (protocol, last) = (
         cluster.protocol,

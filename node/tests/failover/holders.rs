@@ -12,18 +12,16 @@ use quorumsql_harness::process::Signal;
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};
 use crate::mariadb::Pair;
-use crate::support::{Cluster, LIMIT, SeededRandom, eventually, full_length, minutes, run, seed};
+use crate::support::{Cluster, LIMIT, SeededRandom, eventually, full_length, minutes, seed};
 
-#[test]
-fn a_decision_is_made_once_whatever_happens_to_the_leader() {
-    run(async {
-        let mut pair = Pair::start(3).await;
-        new_leaders_change_no_role(&pair).await;
-        for signal in [Signal::KILL, Signal::STOP] {
-            the_leader_is_lost_at_a_promotion(&mut pair, signal).await;
-        }
-        assert_one_history(&pair.cluster).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_decision_is_made_once_whatever_happens_to_the_leader() {
+    let mut pair = Pair::start(3).await;
+    new_leaders_change_no_role(&pair).await;
+    for signal in [Signal::KILL, Signal::STOP] {
+        the_leader_is_lost_at_a_promotion(&mut pair, signal).await;
+    }
+    assert_one_history(&pair.cluster).await;
 }
 
 async fn new_leaders_change_no_role(Pair { cluster, .. }: &Pair) {
@@ -95,68 +93,66 @@ enum DatabaseFault {
     Failover,
 }
 
-/// `QUORUMSQL_MINUTES=30` makes it a soak test.
-#[test]
-fn random_faults_never_give_two_writers() {
-    run(async {
-        let length = minutes("QUORUMSQL_MINUTES").unwrap_or(Duration::from_secs(depth(30, 120)));
-        let (mut dice, end) = (SeededRandom(seed()), Instant::now() + length);
-        let mut pair = Pair::start(3).await;
-        let network = Network::of(&mut pair.cluster.demo, 3);
-        (1..=3).for_each(|node| restart_with_own_clock(&mut pair.cluster, node));
-        pair.cluster.leader().await;
-        pair.cluster
-            .set_policy("minority_policy = 'fence_writes'")
-            .await;
-        // On a slow machine the start takes all the time.
-        for _ in (0..).take_while(|round| *round < 2 || Instant::now() < end) {
-            let node = 1 + dice.below(3);
-            let fault = [
-                NodeFault::Killed,
-                NodeFault::Paused,
-                NodeFault::Isolated,
-                NodeFault::ClockStepped,
-            ][dice.below(4)];
-            let database = [
-                DatabaseFault::Switchover,
-                DatabaseFault::WriterRestarted,
-                DatabaseFault::Failover,
-            ][dice.below(3)];
-            println!("node {node} {fault:?}, {database:?}");
-            let (ledger, mut expected) = (Ledger::start(&pair.cluster), vec![pair.writer.port]);
-            ledger.wait_acknowledged(&[1, 2, 3]).await;
+/// For a soak test, set `QUORUMSQL_MINUTES=30`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_faults_never_give_two_writers() {
+    let length = minutes("QUORUMSQL_MINUTES").unwrap_or(Duration::from_secs(depth(30, 120)));
+    let (mut dice, end) = (SeededRandom(seed()), Instant::now() + length);
+    let mut pair = Pair::start(3).await;
+    let network = Network::of(&mut pair.cluster.demo, 3);
+    (1..=3).for_each(|node| restart_with_own_clock(&mut pair.cluster, node));
+    pair.cluster.leader().await;
+    pair.cluster
+        .set_policy("minority_policy = 'fence_writes'")
+        .await;
+    // On a slow machine the start takes all the time.
+    for _ in (0..).take_while(|round| *round < 2 || Instant::now() < end) {
+        let node = 1 + dice.below(3);
+        let fault = [
+            NodeFault::Killed,
+            NodeFault::Paused,
+            NodeFault::Isolated,
+            NodeFault::ClockStepped,
+        ][dice.below(4)];
+        let database = [
+            DatabaseFault::Switchover,
+            DatabaseFault::WriterRestarted,
+            DatabaseFault::Failover,
+        ][dice.below(3)];
+        println!("node {node} {fault:?}, {database:?}");
+        let (ledger, mut expected) = (Ledger::start(&pair.cluster), vec![pair.writer.port]);
+        ledger.wait_acknowledged(&[1, 2, 3]).await;
 
-            pair.cluster.nodes.retain(|&other| other != node);
-            match fault {
-                NodeFault::Killed => pair.cluster.demo.kill(node),
-                NodeFault::Paused => pair.cluster.demo.signal(node, Signal::STOP),
-                NodeFault::Isolated => network.isolate(&[node]),
-                NodeFault::ClockStepped => {
-                    set_clock(&pair.cluster, node, ["-1h", "+1h"][dice.below(2)])
-                }
+        pair.cluster.nodes.retain(|&other| other != node);
+        match fault {
+            NodeFault::Killed => pair.cluster.demo.kill(node),
+            NodeFault::Paused => pair.cluster.demo.signal(node, Signal::STOP),
+            NodeFault::Isolated => network.isolate(&[node]),
+            NodeFault::ClockStepped => {
+                set_clock(&pair.cluster, node, ["-1h", "+1h"][dice.below(2)])
             }
-            database.strike(&mut pair).await;
-            ledger.wait_acknowledged(&pair.cluster.nodes).await;
-            match fault {
-                NodeFault::Killed => restart_with_own_clock(&mut pair.cluster, node),
-                NodeFault::Paused => pair.cluster.demo.signal(node, Signal::CONT),
-                NodeFault::Isolated => network.heal(),
-                NodeFault::ClockStepped => set_clock(&pair.cluster, node, "+0"),
-            }
-            pair.cluster.nodes.push(node);
-            ledger.wait_acknowledged(&[1, 2, 3]).await;
-
-            expected.push(pair.writer.port);
-            expected.dedup();
-            assert_eq!(
-                writers_in_turn(&ledger.finish().await, &pair.rows()),
-                expected
-            );
-            rebuild_replica(&pair);
-            pair.wait_settled().await;
         }
-        assert_one_history(&pair.cluster).await;
-    });
+        database.strike(&mut pair).await;
+        ledger.wait_acknowledged(&pair.cluster.nodes).await;
+        match fault {
+            NodeFault::Killed => restart_with_own_clock(&mut pair.cluster, node),
+            NodeFault::Paused => pair.cluster.demo.signal(node, Signal::CONT),
+            NodeFault::Isolated => network.heal(),
+            NodeFault::ClockStepped => set_clock(&pair.cluster, node, "+0"),
+        }
+        pair.cluster.nodes.push(node);
+        ledger.wait_acknowledged(&[1, 2, 3]).await;
+
+        expected.push(pair.writer.port);
+        expected.dedup();
+        assert_eq!(
+            writers_in_turn(&ledger.finish().await, &pair.rows()),
+            expected
+        );
+        rebuild_replica(&pair);
+        pair.wait_settled().await;
+    }
+    assert_one_history(&pair.cluster).await;
 }
 
 impl DatabaseFault {

@@ -14,14 +14,14 @@ use crate::support::{Cluster, LIMIT, MYSQL, PGSQL, eventually, try_mysql, try_pg
 /// Must exist in the database `demo`. `port` is that of the server which took the row from a client.
 pub(crate) const CREATE_LEDGER: &str = "CREATE TABLE ledger (id BIGINT PRIMARY KEY, port INT)";
 
-/// One INSERT outside a transaction.
+/// A single INSERT outside a transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Write {
     pub(crate) id: u64,
     pub(crate) node: usize,
     pub(crate) sent: Instant,
     pub(crate) answered: Instant,
-    /// `None` = it was acknowledged.
+    /// `None` for an acknowledged write.
     pub(crate) error: Option<String>,
 }
 
@@ -101,7 +101,7 @@ impl Ledger {
         }
     }
 
-    /// Stops the clients once their last write is answered.
+    /// Stops the clients once the last writes are answered.
     pub(crate) async fn finish(self) -> Vec<Write> {
         self.stop.store(true, Ordering::Relaxed);
         tokio::time::timeout(LIMIT, self.clients.join_all())
@@ -151,7 +151,8 @@ pub(crate) fn writers_in_turn(writes: &[Write], rows: &str) -> Vec<u16> {
     writes.sort_by_key(|(write, _)| write.answered);
     let mut turns: Vec<(u16, Instant)> = Vec::new();
     for (write, port) in writes {
-        // A write that was under way when the turn began may have been done before it, however late its answer comes.
+        // A write that was under way when the writer changed may have run before the change,
+        // however late the answer comes.
         if turns
             .last()
             .is_none_or(|&(writer, since)| writer != port && write.sent > since)

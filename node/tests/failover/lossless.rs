@@ -8,19 +8,17 @@ use crate::holders::rebuild_replica;
 use crate::ledger::{Ledger, writers_in_turn};
 use crate::mariadb::Pair;
 use crate::names;
-use crate::support::{LIMIT, eventually, execute, mysql, run};
+use crate::support::{LIMIT, eventually, execute, mysql};
 
-#[test]
-fn only_evidence_of_loss_stops_writes() {
-    run(async {
-        let mut pair = Pair::start(3).await;
-        a_promotion_that_clears_gtid_slave_pos_is_followed(&mut pair).await;
-        commits_that_wait_for_the_replica_are_not_missed(&mut pair).await;
-        the_quorum_returns_to_two_writable_servers(&mut pair).await;
-        assert_one_history(&pair.cluster).await;
-        names::all(&mut pair).await;
-        assert_eq!(pair.cluster.commands().await, "0");
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_evidence_of_loss_stops_writes() {
+    let mut pair = Pair::start(3).await;
+    a_promotion_that_clears_gtid_slave_pos_is_followed(&mut pair).await;
+    commits_that_wait_for_the_replica_are_not_missed(&mut pair).await;
+    the_quorum_returns_to_two_writable_servers(&mut pair).await;
+    assert_one_history(&pair.cluster).await;
+    names::all(&mut pair).await;
+    assert_eq!(pair.cluster.commands().await, "0");
 }
 
 /// Once with the transactions in the replica's binary log, and once with no trace of them.

@@ -6,9 +6,10 @@ use quorumsql_harness::servers::MariaDb;
 use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, assert_no_errors, writers_in_turn};
 use crate::mistakes;
-use crate::support::{Cluster, FENCING, mysql, one, run};
+use crate::support::{Cluster, FENCING, mysql, one};
 
-/// Two servers behind a cluster. Each case finds `writer` writing and `replica` following it, and leaves them so.
+/// Two servers behind a cluster. Each case starts and ends with `writer` writing and `replica`
+/// following.
 pub(crate) struct Pair {
     pub(crate) cluster: Cluster,
     pub(crate) writer: MariaDb,
@@ -83,7 +84,8 @@ impl Pair {
         cluster.wait_writer(self.writer.port).await;
     }
 
-    /// Waits until all nodes use both servers for what they are. A former writer reads again only after it has replicated something.
+    /// Waits until all nodes use both servers in the right roles. A former writer serves reads only
+    /// after replicating something.
     pub(crate) async fn wait_settled(&self) {
         self.cluster.wait_writer(self.writer.port).await;
         let role = format!(
@@ -161,36 +163,32 @@ impl Pair {
 
 pub(crate) const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME";
 
-#[test]
-fn switchovers_are_followed() {
-    run(async {
-        let mut pair = Pair::start(3).await;
-        a_switchover_opens_one_writer_and_no_client_notices(&mut pair).await;
-        the_audit_row_has_the_evidence(&pair).await;
-        load_and_save_move_no_writer(&pair).await;
-        a_newcomer_waits_until_the_writer_is_read_only(&mut pair).await;
-        the_writer_reads_only_if_the_variable_says_so(&pair).await;
-        an_offline_server_is_not_opened(&mut pair).await;
-        unknown_lag_removes_no_writer(&pair).await;
-        assert_one_history(&pair.cluster).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchovers_are_followed() {
+    let mut pair = Pair::start(3).await;
+    a_switchover_opens_one_writer_and_no_client_notices(&mut pair).await;
+    the_audit_row_has_the_evidence(&pair).await;
+    load_and_save_move_no_writer(&pair).await;
+    a_newcomer_waits_until_the_writer_is_read_only(&mut pair).await;
+    the_writer_reads_only_if_the_variable_says_so(&pair).await;
+    an_offline_server_is_not_opened(&mut pair).await;
+    unknown_lag_removes_no_writer(&pair).await;
+    assert_one_history(&pair.cluster).await;
 }
 
-#[test]
-fn writers_die_and_come_back() {
-    run(async {
-        let mut pair = Pair::start(3).await;
-        a_writer_that_comes_back_costs_no_decision(&mut pair).await;
-        pair.cluster.set_policy(FENCING).await;
-        an_old_primary_that_returns_writable_gets_nothing(&mut pair).await;
-        a_latched_server_is_not_promoted(&mut pair).await;
-        an_old_primary_reads_again_when_it_replicates(&pair).await;
-        mistakes::all(&mut pair).await;
-        assert_one_history(&pair.cluster).await;
-        many_writers_if_the_operator_wants_them(&pair).await;
-        the_first_writer_is_chosen_among_two_writable_servers(&pair).await;
-        mistakes::new_names_for_two_writable_servers_open_neither(&pair).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writers_die_and_come_back() {
+    let mut pair = Pair::start(3).await;
+    a_writer_that_comes_back_costs_no_decision(&mut pair).await;
+    pair.cluster.set_policy(FENCING).await;
+    an_old_primary_that_returns_writable_gets_nothing(&mut pair).await;
+    a_latched_server_is_not_promoted(&mut pair).await;
+    an_old_primary_reads_again_when_it_replicates(&pair).await;
+    mistakes::all(&mut pair).await;
+    assert_one_history(&pair.cluster).await;
+    many_writers_if_the_operator_wants_them(&pair).await;
+    the_first_writer_is_chosen_among_two_writable_servers(&pair).await;
+    mistakes::new_names_for_two_writable_servers_open_neither(&pair).await;
 }
 
 async fn a_switchover_opens_one_writer_and_no_client_notices(pair: &mut Pair) {
@@ -244,7 +242,8 @@ async fn load_and_save_move_no_writer(pair: &Pair) {
 }
 
 async fn a_newcomer_waits_until_the_writer_is_read_only(pair: &mut Pair) {
-    // Three rounds latch a quarantine: they must outlast the test's next steps.
+    // A quarantine becomes permanent after three rounds, so the rounds must outlast the test's next
+    // steps.
     pair.cluster
         .set(&["monitor_read_only_interval = 3000"])
         .await;
@@ -347,7 +346,7 @@ async fn unknown_lag_removes_no_writer(
 }
 
 async fn a_writer_that_comes_back_costs_no_decision(pair: &mut Pair) {
-    // No ping comes in time to find it.
+    // No ping comes in time to find the fault.
     pair.cluster.set(&["monitor_ping_interval = 600000"]).await;
     let (version, port) = (pair.cluster.role_version().await, pair.writer.port);
     pair.writer.process.signal(Signal::STOP);

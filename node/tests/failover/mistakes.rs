@@ -1,4 +1,4 @@
-//! What operators and failover managers get wrong in a MariaDB pair. The domain fences.
+//! Mistakes of operators and failover managers in a MariaDB pair. The domain fences writes.
 
 use quorumsql_harness::process::Signal;
 
@@ -13,7 +13,7 @@ pub(crate) async fn all(pair: &mut Pair) {
     an_old_primary_that_cannot_replicate_serves_no_reads(pair).await;
 }
 
-/// Ends the writes: the writer has taken all of them, without an error.
+/// Ends the writes, and asserts that the writer has taken every write without an error.
 async fn assert_undisturbed(pair: &Pair, ledger: Ledger) {
     ledger.wait_acknowledged(&pair.cluster.nodes).await;
     let writes = ledger.finish().await;
@@ -88,7 +88,8 @@ async fn a_replica_that_lacks_transactions_waits_for_force(pair: &mut Pair) {
     } = &*pair;
     cluster.wait_alert("stale_data").await;
 
-    // Neither a write of its own with a higher number nor the end of the old writer's role makes up for what it lacks.
+    // Neither a local write with a higher number nor the end of the old writer's role makes up for
+    // the missing transactions.
     let _direct = new.root("SET gtid_seq_no = 80000000; INSERT INTO demo.beats VALUES (38)");
     cluster
         .execute(&[&format!("FAILOVER QUARANTINE '{}'", old.address())])
@@ -125,7 +126,8 @@ async fn an_old_primary_that_cannot_replicate_serves_no_reads(pair: &Pair) {
         writer,
         replica,
     } = pair;
-    // Deleting its row forgets the operator's quarantine; as a new row it is found writable.
+    // Deleting the row forgets the operator's quarantine, and the monitor finds the new row
+    // writable.
     cluster
         .execute(&[
             &format!("DELETE FROM mysql_servers WHERE port = {}", replica.port),
@@ -164,7 +166,8 @@ async fn an_old_primary_that_cannot_replicate_serves_no_reads(pair: &Pair) {
     pair.wait_settled().await;
 }
 
-/// Both are writable and neither replicates; one of them is quarantined under its old name.
+/// The two servers are writable and neither replicates. One server is quarantined under the old
+/// name.
 pub(crate) async fn new_names_for_two_writable_servers_open_neither(
     Pair {
         cluster,

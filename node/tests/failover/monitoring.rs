@@ -1,4 +1,4 @@
-//! What the monitor finds and shows, on real servers.
+//! The monitor's findings and tables, on real servers.
 
 use std::time::{Duration, Instant};
 
@@ -6,31 +6,30 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Toxiproxy};
 
+use crate::support::shows;
 use crate::support::*;
 
-#[test]
-fn the_monitor_reports_health_and_lag_of_a_mariadb_pair() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_monitor_reports_health_and_lag_of_a_mariadb_pair() {
     let [writer, mut replica] = MariaDb::replicated();
     let cluster = Cluster::start(3, "mysql", &[writer.port, replica.port]);
-    run(async {
-        cluster.wait_writer(writer.port).await;
-        cluster.wait_role(replica.port, "reader").await;
-        values_out_of_range_are_refused(&cluster).await;
-        the_log_has_a_row_for_each_check_and_forgets_old_ones(&cluster, &writer, &replica).await;
-        limit_lag(&cluster).await;
-        a_stopped_sql_thread_counts_as_lag(&cluster, &writer, &replica).await;
-        a_monitor_without_privileges_raises_an_alert_and_changes_nothing(&cluster, &replica).await;
-        lag_is_read_from_a_heartbeat_table(&cluster, &writer, &replica).await;
-        lag_that_flaps_makes_no_log_entry(&cluster, &writer, &replica).await;
-        all_rows_of_a_server_agree_on_its_lag(&cluster, &writer, &replica).await;
-        lag_falls_back_to_the_chosen_channels(&cluster, &replica).await;
-        a_server_slower_than_the_timeout_is_down(&cluster, &writer).await;
-        an_idle_server_returns_without_traffic(&cluster, &mut replica).await;
-    });
+    cluster.wait_writer(writer.port).await;
+    cluster.wait_role(replica.port, "reader").await;
+    values_out_of_range_are_refused(&cluster).await;
+    the_log_has_a_row_for_each_check_and_forgets_old_ones(&cluster, &writer, &replica).await;
+    limit_lag(&cluster).await;
+    a_stopped_sql_thread_counts_as_lag(&cluster, &writer, &replica).await;
+    a_monitor_without_privileges_raises_an_alert_and_changes_nothing(&cluster, &replica).await;
+    lag_is_read_from_a_heartbeat_table(&cluster, &writer, &replica).await;
+    lag_that_flaps_makes_no_log_entry(&cluster, &writer, &replica).await;
+    all_rows_of_a_server_agree_on_its_lag(&cluster, &writer, &replica).await;
+    lag_falls_back_to_the_chosen_channels(&cluster, &replica).await;
+    a_server_slower_than_the_timeout_is_down(&cluster, &writer).await;
+    an_idle_server_returns_without_traffic(&cluster, &mut replica).await;
 }
 
-#[test]
-fn the_monitor_reports_lag_and_hung_commits_of_a_mysql_9_pair() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_monitor_reports_lag_and_hung_commits_of_a_mysql_9_pair() {
     let plugins = [
         &Mysql9::plugin_dir(),
         "--plugin-load-add=semisync_source.so;semisync_replica.so",
@@ -43,13 +42,11 @@ fn the_monitor_reports_lag_and_hung_commits_of_a_mysql_9_pair() {
         writer.port
     ));
     let cluster = Cluster::start(1, "mysql", &[writer.port, replica.port]);
-    run(async {
-        cluster.wait_writer(writer.port).await;
-        limit_lag(&cluster).await;
-        lag_is_read_with_show_replica_status(&cluster, &replica).await;
-        a_writer_whose_commits_hang_has_one_monitor_connection(&cluster, &writer, &replica).await;
-        a_writer_in_offline_mode_is_replaced(&cluster, &writer, &replica).await;
-    });
+    cluster.wait_writer(writer.port).await;
+    limit_lag(&cluster).await;
+    lag_is_read_with_show_replica_status(&cluster, &replica).await;
+    a_writer_whose_commits_hang_has_one_monitor_connection(&cluster, &writer, &replica).await;
+    a_writer_in_offline_mode_is_replaced(&cluster, &writer, &replica).await;
 }
 
 async fn limit_lag(cluster: &Cluster) {
@@ -75,7 +72,7 @@ async fn wait_status(cluster: &Cluster, port: u16, status: &str) {
     cluster.wait(&format!("SELECT status FROM stats_mysql_connection_pool WHERE hostgroup = 20 AND srv_port = {port}"), status).await;
 }
 
-/// SET changes MEMORY only; values are checked when they are loaded.
+/// SET changes MEMORY only; LOAD checks the values.
 async fn values_out_of_range_are_refused(cluster: &Cluster) {
     for (name, values) in [
         ("history", ["999", "604800001"]),
@@ -432,12 +429,9 @@ async fn a_writer_whose_commits_hang_has_one_monitor_connection(
     let end = Instant::now() + length;
     while Instant::now() < end {
         cluster.wait_rounds("read_only", writer.port, 4).await;
-        // The server lists a connection until it has noticed that it was closed.
+        // The server lists a closed connection until the server notices the close.
         let count = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'monitor'";
-        eventually("one monitor connection", LIMIT, async || {
-            one(&mut observer, count).await == "1"
-        })
-        .await;
+        shows(&mut observer, count, "1").await;
     }
     // Now the server does not end the wait by itself. The one statement that hangs is not joined by others.
     cluster

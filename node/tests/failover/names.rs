@@ -1,7 +1,7 @@
 //! Host names that move between the servers of a MariaDB pair.
 //!
-//! Each node has a hosts file of its own. Each server is reached at an address of its own, on the
-//! ports of both rows, so that a row is still known by its port.
+//! Each node has a separate hosts file. Each server has a separate address and is reached on the
+//! ports of both rows, so that the port still identifies a row.
 
 use std::fs;
 
@@ -73,7 +73,7 @@ fn point(pair: &Pair, node: usize, rw: &MariaDb, ro: &MariaDb) {
     fs::write(hosts, format!("{rw} rw.test\n{ro} ro.test\n")).expect("the directory is ours");
 }
 
-/// As a managed service does it: the promotion comes first, and the names follow.
+/// The promotion comes first and the names follow, as in a managed service.
 async fn names_that_swap_are_followed(pair: &mut Pair, rows: Rows) {
     let ledger = Ledger::start(&pair.cluster);
     ledger.wait_acknowledged(&pair.cluster.nodes).await;

@@ -1,16 +1,20 @@
 //! A cluster in front of one failover domain (writer hostgroup 10, reader hostgroup 20), and what its tables say.
 //!
-//! Servers are named by their ports on 127.0.0.1, nodes by their numbers from 1.
+//! Servers are named by port on 127.0.0.1, and nodes by number from 1.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::admin::connect;
+use quorumsql_harness::client::rows;
 use quorumsql_harness::cluster::{Demo, binary};
+use quorumsql_harness::wait::{Polling, try_eventually};
 
 pub(crate) use crate::clients::*;
 
-/// Nothing takes longer unless it hangs.
+/// A time limit that only a hang exceeds.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// The policy for faults of servers under a fence. The lease is long, so that a busy machine fences no node.
@@ -39,7 +43,7 @@ pub(crate) struct Cluster {
     pub(crate) demo: Demo,
     /// `mysql` or `pgsql`.
     pub(crate) protocol: &'static str,
-    /// The nodes that are asked; a test takes out those that it kills or cuts off.
+    /// The nodes that are asked. A test removes the nodes that are killed or cut off.
     pub(crate) nodes: Vec<usize>,
 }
 
@@ -147,27 +151,16 @@ impl Cluster {
         .await;
     }
 
-    /// The answer of a node's admin port: values parted by blanks, rows by `; `.
+    /// The answer of a node's admin port, or its error. Blanks separate values, and `; ` rows.
     pub(crate) async fn ask_node(&self, node: usize, sql: &str) -> String {
-        let answer = async {
-            let mut conn =
-                try_mysql(&self.demo.host(node), ADMIN_MYSQL, "admin", "admin", None).await?;
-            conn.query::<mysql_async::Row, _>(sql).await
+        let answer = match connect(&self.demo.host(node)).await {
+            Ok(mut conn) => rows(&mut conn, sql).await,
+            Err(error) => return error.to_string(),
         };
-        let line = |row: mysql_async::Row| {
-            row.unwrap()
-                .into_iter()
-                .map(display)
-                .collect::<Vec<_>>()
-                .join(" ")
-        };
-        answer.await.map_or_else(
-            |error| error.to_string(),
-            |rows| rows.into_iter().map(line).collect::<Vec<_>>().join("; "),
-        )
+        answer.map_or_else(|error| error.to_string(), |rows| joined(&rows))
     }
 
-    /// As [`Self::ask_node`], of the first node.
+    /// Like [`Self::ask_node`], on the first node.
     pub(crate) async fn ask(&self, sql: &str) -> String {
         self.ask_node(self.nodes[0], sql).await
     }
@@ -180,18 +173,14 @@ impl Cluster {
         expected: &str,
         test: impl Fn(&str) -> bool,
     ) {
-        let end = Instant::now() + LIMIT;
-        loop {
+        let what = format!("{expected:?} from node {node}: {sql}");
+        let answered = try_eventually(&what, Polling::every_ms(100, LIMIT), async || {
             let answer = self.ask_node(node, sql).await;
-            if test(&answer) {
-                return;
-            }
-            assert!(
-                Instant::now() < end,
-                "node {node}: {sql}\nexpected: {expected}\nanswer: {answer}\n{}",
-                self.report().await
-            );
-            tokio::time::sleep(Duration::from_millis(100)).await; // the pause between two looks at the condition
+            ensure!(test(&answer), "the answer is {answer:?}");
+            Ok(())
+        });
+        if let Err(failure) = answered.await {
+            panic!("{failure:#}\n{}", self.report().await);
         }
     }
 
@@ -282,15 +271,12 @@ impl Cluster {
         self.wait(&format!("SELECT COUNT(*) >= {rounds} FROM {log} WHERE port = {port} AND time_start_us > {now}"), "1").await;
     }
 
-    /// The leader, once there is one.
+    /// Waits for a leader, and returns the node's number.
     pub(crate) async fn leader(&self) -> usize {
-        let mut found = None;
         eventually("a leader", LIMIT, async || {
-            found = leader(&self.demo, &self.nodes).await;
-            found.is_some()
+            leader(&self.demo, &self.nodes).await
         })
-        .await;
-        found.expect("it was waited for")
+        .await
     }
 
     pub(crate) async fn role_version(&self) -> u64 {
@@ -305,7 +291,7 @@ impl Cluster {
             .unwrap_or_else(|_| panic!("no role version: {answer}"))
     }
 
-    /// What an operator would look at.
+    /// The domain's status, roles and history, for a failure message.
     pub(crate) async fn report(&self) -> String {
         let mut report = String::new();
         for sql in [

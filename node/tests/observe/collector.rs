@@ -1,12 +1,13 @@
-//! A collector made of OpenTelemetry's protocol packages for Python. It demands mutual TLS.
+//! A collector made of OpenTelemetry's protocol packages for Python, which demands mutual TLS.
 
 use std::time::Duration;
 
 use quorumsql_harness::certificates::{Authority, Files, Validity};
 use quorumsql_harness::process::{Process, connects, free_port};
+use quorumsql_harness::wait::eventually;
 use serde_json::Value;
 
-use crate::lab::{Environment, until};
+use crate::lab::{Environment, POLLING};
 
 pub(crate) struct Collector {
     pub(crate) process: Process,
@@ -14,7 +15,7 @@ pub(crate) struct Collector {
     port: u16,
 }
 
-/// The span of a statement, and its children in the order of their starts.
+/// The span of a statement, and the child spans in starting order.
 #[derive(Debug)]
 pub(crate) struct Traced {
     pub(crate) span: Value,
@@ -47,7 +48,7 @@ impl Collector {
         }
     }
 
-    /// With which a node exports to it, and samples nothing by chance.
+    /// The environment that makes a node export to this collector, without random sampling.
     pub(crate) fn environment(&self) -> Environment {
         let file = |name| self.files.path().join(name).display().to_string();
         let endpoint = format!("https://127.0.0.1:{}", self.port);
@@ -64,7 +65,7 @@ impl Collector {
         ]
     }
 
-    /// All that it has got.
+    /// All spans that the collector has received.
     pub(crate) fn spans(&self) -> Vec<Value> {
         let output = self.process.output();
         let lines = output.lines().map(serde_json::from_str);
@@ -73,14 +74,13 @@ impl Collector {
 
     /// Waits for the first statement that `is_it`. A node sends the children first.
     pub(crate) async fn statement(&self, what: &str, is_it: impl Fn(&Value) -> bool) -> Traced {
-        until(async || {
+        eventually(&format!("a span of {what}"), POLLING, async || {
             let mut spans = self.spans();
             let is_statement = |span: &&Value| span["kind"] == "SPAN_KIND_SERVER" && is_it(span);
-            let span = spans.iter().find(is_statement).cloned();
-            let span = span.ok_or_else(|| format!("a span of {what}"))?;
+            let span = spans.iter().find(is_statement).cloned()?;
             spans.retain(|child| child["parent"] == span["id"] && child["trace"] == span["trace"]);
             spans.sort_by_key(|child| child["start"].as_u64());
-            Ok(Traced {
+            Some(Traced {
                 span,
                 children: spans,
             })

@@ -1,5 +1,5 @@
-//! One node of three decays, is cut off from a server, and fills its disk. The list of another node
-//! warns in time, and blames only that node.
+//! Slow faults: one node of three runs short of resources, is cut off from a server, and fills the
+//! disk. Another node's list of problems warns in time, and blames only the faulty node.
 
 use std::fs;
 use std::io::Write as _;
@@ -7,14 +7,15 @@ use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use quorumsql_harness::cluster::binary;
+use quorumsql_harness::admin::admin;
+use quorumsql_harness::client::Client;
 use quorumsql_harness::network::Network;
 use quorumsql_harness::process::{free_port, run};
 use quorumsql_harness::servers::Relay;
+use quorumsql_harness::wait::{equal, eventually};
 use serde_json::Value;
 
-use crate::client::Client;
-use crate::lab::{Lab, PATIENT, eventually, until};
+use crate::lab::{Lab, PATIENT, POLLING};
 use crate::prometheus::list;
 
 const DISK_MIB: u32 = 200;
@@ -34,9 +35,9 @@ async fn the_troubles_of_one_node_are_listed_in_time_and_as_its_own() {
     restart_on_own_machine(&mut lab);
     // A user's hostgroup outside the domains, whose only server has a name.
     let writer = "SELECT hostname || ':' || port FROM mysql_servers WHERE hostgroup_id = 10";
-    let (writer, port) = (lab.admin(writer).await[0].concat(), free_port());
+    let (writer, port) = (lab.sql(writer).await[0].concat(), free_port());
     let _relay = Relay::start("127.0.0.1", port, &writer);
-    lab.admin(&format!(
+    lab.sql(&format!(
         "SET mysql-monitor_ping_interval = 500; LOAD MYSQL VARIABLES TO RUNTIME; \
          INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (1, 'localhost', {port}); \
          INSERT INTO mysql_users (username, password, default_hostgroup) VALUES ('plain', 'x', 1); \
@@ -44,8 +45,8 @@ async fn the_troubles_of_one_node_are_listed_in_time_and_as_its_own() {
     ))
     .await;
     let series = format!("quorumsql_server_up{{protocol='mysql',endpoint='localhost:{port}'}}");
-    eventually("the name in node 3's cache", async || {
-        lab.metric_of(3, &series) == 1.0
+    eventually("the name in node 3's cache", POLLING, async || {
+        equal(lab.metric_of(3, &series), 1.0)
     })
     .await;
 
@@ -97,17 +98,12 @@ async fn set_certificate(lab: &Lab, days: &str) {
     let mut command = Vec::from_iter(request.split(' '));
     command.extend(["-days", days, "-out", &certificate, "-keyout", &key]);
     let _quiet = run(&command);
-    let mut admin = Client::admin(&lab.demo.host(3)).await;
+    let mut admin = Client::Mysql(admin(&lab.demo.host(3)).await);
     admin.query("PROXYSQL RELOAD TLS").await.unwrap();
 }
 
 fn ctl(lab: &Lab, node: usize, args: &[&str]) -> String {
-    let mut ctl = Command::new(binary());
-    ctl.args([
-        "ctl",
-        "--endpoint",
-        &format!("{}:6034", lab.demo.host(node)),
-    ]);
+    let mut ctl = lab.demo.ctl(node);
     ctl.env("QUORUMSQL_ADMIN_PASSWORD", "admin");
     String::from_utf8(ctl.args(args).output().unwrap().stdout).unwrap()
 }
@@ -116,7 +112,7 @@ fn json(lab: &Lab, node: usize, verb: &str) -> Value {
     serde_json::from_str(&ctl(lab, node, &[verb, "-o", "json"])).unwrap_or_default()
 }
 
-/// Waits until a node lists just these problems, each with its nodes and its consequences.
+/// Waits until a node lists exactly these problems, each with the nodes and the consequences.
 async fn expect(lab: &Lab, node: usize, expected: &[&str]) {
     let words = |values: Vec<&Value>| {
         let mut words = Vec::from_iter(values.into_iter().filter_map(Value::as_str));
@@ -134,7 +130,7 @@ async fn expect(lab: &Lab, node: usize, expected: &[&str]) {
         let text = format!("{} {nodes}: {beneath}", problem["kind"].as_str().unwrap());
         text.trim_end_matches([':', ' ']).to_owned()
     };
-    until(async || {
+    eventually("the problems", POLLING, async || {
         let status = json(lab, node, "status");
         let problems = status["problems"].as_array().ok_or("a status")?;
         let mut found = Vec::from_iter(problems.iter().map(describe));
@@ -148,7 +144,7 @@ async fn expect(lab: &Lab, node: usize, expected: &[&str]) {
 
 async fn decay(lab: &Lab) {
     let pid = lab.demo.pid(3).to_string();
-    // Only a process of the node's own group may change its limits.
+    // Only a process of the node's own group may change the node's limits.
     let group = fs::metadata(format!("/proc/{pid}")).unwrap().gid();
     let set_limit = |limit: f64| {
         let mut prlimit = Command::new("prlimit");
@@ -174,14 +170,14 @@ async fn decay(lab: &Lab) {
         text.starts_with("problem 1  warning ") && !text.contains('`'),
         "{text}"
     );
-    until(async || {
+    eventually("the findings of doctor", POLLING, async || {
         let findings = json(lab, 2, "doctor")["findings"].to_string();
         let has_all = ["expires in", "ahead of", "descriptors", "disk space", "DNS"]
             .map(|it| findings.contains(it));
         (has_all == [true; 5]).then_some(()).ok_or(findings)
     })
     .await;
-    eventually("the figures", async || {
+    eventually("the figures", POLLING, async || {
         lab.metric_of(3, "quorumsql_dns_failing_names") == 1.0
             && lab.metric_of(3, "quorumsql_needed_fds") > 1024.0
             && lab.metric_of(3, "quorumsql_disk_free_bytes") < 20e6
@@ -200,19 +196,19 @@ async fn decay(lab: &Lab) {
 async fn full_disk(lab: &Lab) {
     let mut filler = fs::File::create(path(lab, "data/filler")).unwrap();
     while filler.write_all(&vec![0; 1 << 20]).is_ok() {}
-    let (mut admin, mut number) = (Client::admin(&lab.demo.host(1)).await, 0);
-    eventually("node 3 to leave consensus", async || {
+    let (mut admin, mut number) = (Client::Mysql(admin(&lab.demo.host(1)).await), 0);
+    eventually("node 3 to leave consensus", POLLING, async || {
         number += 1;
         let comment = "x".repeat(60_000);
         let sql = format!(
             "INSERT INTO mysql_users (username, comment) VALUES ('u{number}', '{comment}')"
         );
         let _fails_if_node_3_leads = admin.query(&sql).await;
-        lab.metric_of(3, "quorumsql_raft_stopped") == 1.0
+        equal(lab.metric_of(3, "quorumsql_raft_stopped"), 1.0)
     })
     .await;
     // A lost quorum would have been listed by the time that the node's trouble has this age.
-    eventually("node 3 to miss its leader", async || {
+    eventually("node 3 to miss its leader", POLLING, async || {
         let status = json(lab, 3, "status");
         let age = |since: &Value| Some(now_ms() - since.as_f64()?);
         status["leader_id"] == 0 && age(&status["problems"][0]["since_ms"]) > Some(7000.0)

@@ -1,12 +1,14 @@
 //! A demo, and clients of both protocols.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use quorumsql_harness::admin;
+use quorumsql_harness::client::{Client, Protocol, Rows};
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::nodes::Nodes;
+use quorumsql_harness::wait::{Polling, eventually};
 
-use crate::client::{Client, Rows};
-
-/// A busy machine is not to cost the cluster its leader.
+/// Timings with which a busy machine causes no election.
 pub(crate) const PATIENT: [(&str, &str); 4] = [
     ("QUORUMSQL_RAFT__HEARTBEAT", "500ms"),
     ("QUORUMSQL_RAFT__ELECTION_MIN", "1s"),
@@ -14,24 +16,7 @@ pub(crate) const PATIENT: [(&str, &str); 4] = [
     ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
 ];
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Protocol {
-    Mysql,
-    Pgsql,
-}
-
-impl Protocol {
-    pub(crate) const BOTH: [Self; 2] = [Self::Mysql, Self::Pgsql];
-
-    pub(crate) fn pick<T>(self, mysql: T, pgsql: T) -> T {
-        if self == Self::Mysql { mysql } else { pgsql }
-    }
-
-    /// Puts its name in the place of `{p}`.
-    pub(crate) fn expand(self, text: &str) -> String {
-        text.replace("{p}", self.pick("mysql", "pgsql"))
-    }
-}
+pub(crate) const POLLING: Polling = Polling::every_ms(100, Duration::from_secs(90));
 
 pub(crate) type Environment = Vec<(&'static str, String)>;
 
@@ -50,38 +35,29 @@ impl Lab {
         Self { demo }
     }
 
-    /// Starts a node that was killed, and waits until it takes clients.
+    /// Starts a killed node, and waits until the node takes clients.
     pub(crate) async fn restart(&mut self, node: usize, environment: &Environment) {
         self.demo.restart_with(node, &patient(environment));
         let address = (&*self.demo.host(node), 6033);
-        eventually("the node", async || {
+        eventually("the node", POLLING, async || {
             Client::mysql(address, ("demo", "demo"), None).await.is_ok()
         })
         .await;
     }
 
     pub(crate) async fn client(&self, node: usize, protocol: Protocol) -> Client {
-        let (host, account) = (self.demo.host(node), ("demo", "demo"));
-        match protocol {
-            Protocol::Mysql => Client::mysql((&host, 6033), account, Some("demo")).await,
-            Protocol::Pgsql => Client::pgsql((&host, 6133), account, "demo").await,
-        }
-        .unwrap()
+        Nodes::of(&self.demo, protocol).client(node).await
     }
 
-    /// Runs statements that are separated by `; ` on node 1, and returns the rows of the last.
-    pub(crate) async fn admin(&self, statements: &str) -> Rows {
-        let (mut admin, mut rows) = (Client::admin(&self.demo.host(1)).await, Rows::new());
-        for sql in statements.split("; ") {
-            rows = admin.query(sql).await.expect(sql);
-        }
-        rows
+    /// Runs an admin script on node 1.
+    pub(crate) async fn sql(&self, script: &str) -> Rows {
+        admin::run(&self.demo.host(1), script).await.expect(script)
     }
 
-    /// Sets a variable, named without its protocol.
+    /// Sets a variable, named without the protocol prefix.
     pub(crate) async fn set(&self, protocol: Protocol, name: &str, value: &str) {
         let sql = format!("SET {{p}}-{name} = '{value}'; LOAD {{p}} VARIABLES TO RUNTIME");
-        self.admin(&protocol.expand(&sql)).await;
+        self.sql(&protocol.expand(&sql)).await;
     }
 
     /// The value of a series on node 1, written with `'` for `"`; 0 if it is absent.
@@ -94,23 +70,5 @@ impl Lab {
         let start = series.replace('\'', "\"") + " ";
         let value = page.lines().find_map(|line| line.strip_prefix(&start));
         value.map_or(0.0, |value| value.parse().unwrap())
-    }
-}
-
-/// Polls `test` until it holds.
-pub(crate) async fn eventually(what: &str, mut test: impl AsyncFnMut() -> bool) {
-    until(async || test().await.then_some(()).ok_or_else(|| what.to_owned())).await;
-}
-
-/// Polls `test` until it has an answer. Its error says what is missing.
-pub(crate) async fn until<T>(mut test: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let end = Instant::now() + Duration::from_secs(90);
-    loop {
-        match test().await {
-            Ok(answer) => return answer,
-            Err(missing) => assert!(Instant::now() < end, "waited in vain: {missing}"),
-        }
-        // The pause between two looks at the condition.
-        tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -1,13 +1,11 @@
-//! What a real Prometheus and an OTLP collector get from nodes, and the variables of the statistics.
+//! Metrics and traces in a real Prometheus and an OTLP collector, and the variables of the
+//! statistics.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
 )]
 
 mod alerts;
-#[allow(dead_code, reason = "the tests of rules use the rest")]
-#[path = "../rules/client.rs"]
-mod client;
 mod collector;
 mod decay;
 mod lab;
@@ -20,7 +18,8 @@ mod variables;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 
 use collector::Collector;
-use lab::{Lab, Protocol};
+use lab::Lab;
+use quorumsql_harness::client::Protocol;
 
 #[tokio::test]
 async fn statements_are_traced_and_counted_as_configured() {

@@ -5,16 +5,18 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use quorumsql_harness::certificates::{Authority, Files, Validity};
+use quorumsql_harness::client::{Client, Protocol};
 use quorumsql_harness::process::{free_port, run};
+use quorumsql_harness::wait::eventually;
 use serde_json::{Value, json};
 
-use crate::client::Client;
-use crate::lab::{Lab, Protocol, eventually, until};
+use crate::lab::{Lab, POLLING};
 use crate::prometheus::{Prometheus, curl, list, read, shipped, text};
 
 const PASSWORD: &str = "scraper's secret";
 
-/// An address of this machine that nodes do not take for loopback. Connections to it come from it.
+/// An address of this machine that nodes do not take for loopback. Local connections to the address
+/// also have that source.
 struct OuterAddress(String);
 
 impl OuterAddress {
@@ -76,7 +78,7 @@ async fn prometheus_evaluates_every_rule_and_dashboard() {
 
 async fn configure(lab: &Lab) {
     let password = PASSWORD.replace('\'', "''");
-    lab.admin(&format!(
+    lab.sql(&format!(
         "SET admin-stats_credentials = 'stats:stats;prometheus:{password}'; \
          SET admin-admin_credentials = 'admin:admin;operator:secret'; \
          LOAD ADMIN VARIABLES TO RUNTIME; SAVE ADMIN VARIABLES TO DISK; \
@@ -90,16 +92,16 @@ async fn configure(lab: &Lab) {
 
 /// Waits until these alerts are active; with none named, until no alert about a fault is.
 async fn expect_alerts(prometheus: &Prometheus, expected: &[&str]) {
-    // These look back for minutes, and a busy machine may have caused them.
+    // These two alerts look back for minutes, and may have been caused by a busy machine.
     let is_lasting = |name: &String| matches!(&**name, "FrequentElections" | "WriterChanged");
-    until(async || {
+    eventually(&format!("the alerts {expected:?}"), POLLING, async || {
         let mut active = prometheus.alerts();
         active.retain(|name| !is_lasting(name));
         let has_all = expected.iter().all(|it| active.contains(&(*it).into()));
         if has_all && active.is_empty() == expected.is_empty() {
             Ok(())
         } else {
-            Err(format!("the alerts {expected:?}, but there are {active:?}"))
+            Err(format!("{active:?}"))
         }
     })
     .await;
@@ -136,7 +138,7 @@ async fn make_trouble(lab: &Lab) -> Files {
     let expired = Authority::new("ca").issue(&["node"], Validity::Expired);
     let certificate = files.write("cert.pem", &expired.certificate);
     let key = files.write("key.pem", &expired.key);
-    lab.admin(&format!(
+    lab.sql(&format!(
         "SET mysql-ssl_p2s_cert = '{}'; SET mysql-ssl_p2s_key = '{}'; \
          LOAD MYSQL VARIABLES TO RUNTIME; \
          INSERT INTO mysql_servers (hostgroup_id, hostname, port, use_ssl) \
@@ -156,8 +158,8 @@ async fn all_expressions_have_results(lab: &Lab, prometheus: &Prometheus) {
     for (node, protocol) in (1..=3).flat_map(|node| Protocol::BOTH.map(|it| (node, it))) {
         clients.push(lab.client(node, protocol).await);
     }
-    eventually("a call of MCP", async || call_mcp(lab)).await;
-    until(async || {
+    eventually("a call of MCP", POLLING, async || call_mcp(lab)).await;
+    eventually("results of all queries", POLLING, async || {
         for client in &mut clients {
             load(client).await;
         }
@@ -166,7 +168,7 @@ async fn all_expressions_have_results(lab: &Lab, prometheus: &Prometheus) {
             !prometheus.query(&it.expression).iter().any(has_labels)
         });
         let all = missing.is_empty().then_some(());
-        all.ok_or_else(|| format!("results of {missing:#?}"))
+        all.ok_or_else(|| format!("no results of {missing:#?}"))
     })
     .await;
 }
@@ -198,7 +200,7 @@ fn call_mcp(lab: &Lab) -> bool {
     status == 200
 }
 
-/// Each rule without its threshold, which shows that its operands have matching labels. Each must
+/// Each rule without the threshold, to show that the operands have matching labels. Each rule must
 /// also be in the manual.
 fn of_rules(prometheus: &Prometheus) -> impl Iterator<Item = Expectation> {
     let mut manual = read(&shipped("docs/operate/alerts.md"));

@@ -3,13 +3,14 @@
 
 use std::process::Command;
 
+use quorumsql_harness::client::{Client, FORMS, Protocol};
 use quorumsql_harness::cluster::binary;
 use quorumsql_harness::process::{Signal, try_output};
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_harness::wait::{equal, eventually};
 use serde_json::Value;
 
-use crate::client::{Client, FORMS};
-use crate::lab::{Lab, Protocol, eventually, until};
+use crate::lab::{Lab, POLLING};
 use crate::prometheus::{curl, list};
 
 struct Servers {
@@ -54,10 +55,13 @@ async fn what_harms_clients_is_listed_until_it_ends() {
 /// Runs admin statements for each protocol, and waits until the clients' node follows them.
 async fn both(lab: &Lab, statements: &str) {
     for protocol in Protocol::BOTH {
-        lab.admin(&protocol.expand(statements)).await;
+        lab.sql(&protocol.expand(statements)).await;
     }
     let revision = |node| lab.metric_of(node, "quorumsql_revision");
-    eventually("the change on node 2", async || revision(2) >= revision(1)).await;
+    eventually("the change on node 2", POLLING, async || {
+        revision(2) >= revision(1)
+    })
+    .await;
 }
 
 /// Severity, kind and protocol of each problem, and kind and protocol of each consequence behind the
@@ -95,19 +99,19 @@ async fn expect_only(lab: &Lab, expected: &[&str]) {
 async fn wait_for_list(lab: &Lab, expected: &[&str], is_all: bool) {
     let expand = |text: &&str| Protocol::BOTH.map(|protocol| protocol.expand(text));
     let expected: Vec<_> = expected.iter().flat_map(expand).collect();
-    until(async || {
+    eventually(&format!("the problems {expected:?}"), POLLING, async || {
         let found = problems(lab);
         let has_others = found.iter().any(|it| !expected.contains(it));
         let is_met = expected.iter().all(|it| found.contains(it)) && !(is_all && has_others);
-        (is_met.then_some(())).ok_or_else(|| format!("{expected:?}, but the list has {found:?}"))
+        (is_met.then_some(())).ok_or_else(|| format!("{found:?}"))
     })
     .await;
 }
 
-/// One column of all problems of a kind.
+/// Returns one column of all problems of a kind.
 async fn column(lab: &Lab, kind: &str, column: &str) -> Vec<String> {
     let sql = format!("SELECT {column} FROM stats_problems WHERE kind = '{kind}'");
-    lab.admin(&sql).await.concat()
+    lab.sql(&sql).await.concat()
 }
 
 fn rest(lab: &Lab, path: &str) -> Value {
@@ -185,7 +189,7 @@ async fn replicas(lab: &Lab, servers: &Servers) {
         servers.postgres.each_ref().map(Postgres::address),
     ];
     for [primary, replica] in &pairs {
-        eventually("a replica without lag", async || {
+        eventually("a replica without lag", POLLING, async || {
             list(&rest(lab, "stats/servers")["rows"]).iter().any(|row| {
                 let follows = row["sources"][0] == **primary && row["replication"] == "running";
                 row["server"] == **replica && follows && row["lag_ms"] == 0
@@ -203,7 +207,10 @@ async fn replicas(lab: &Lab, servers: &Servers) {
     for (protocol, [_, replica]) in Protocol::BOTH.into_iter().zip(&pairs) {
         let name = "quorumsql_server_replication_lag_seconds";
         let series = format!("{name}{{protocol='{{p}}',endpoint='{replica}'}}");
-        eventually(&series, async || metric(lab, protocol, &series) > 10.0).await;
+        eventually(&series, POLLING, async || {
+            metric(lab, protocol, &series) > 10.0
+        })
+        .await;
     }
 
     let _done = mariadb.root("STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 0");
@@ -229,7 +236,7 @@ async fn full_pools(lab: &Lab) {
         let mut waiter = lab.client(2, protocol).await;
         let time = "quorumsql_command_seconds_sum{protocol='{p}',command='INSERT'}";
         for form in FORMS {
-            // MySQL's prepare is no statement, so it has no time.
+            // MySQL's prepare is no statement, and so is not timed.
             let is_timed = protocol == Protocol::Pgsql || form == FORMS[0];
             let before = metric(lab, protocol, time);
             waiter
@@ -256,10 +263,10 @@ async fn full_pools(lab: &Lab) {
     let look = async {
         expect(lab, &["critical pool_full {p}"]).await;
         assert_eq!(column(lab, "pool_full", "nodes").await, ["node2", "node2"]);
-        eventually("the queues", async || {
+        eventually("the queues", POLLING, async || {
             let rows = rest(lab, "stats/servers");
             let is_full = |row: &&Value| row["waiting"] == 1 && row["max_connections"] == 1;
-            list(&rows["rows"]).iter().filter(is_full).count() == 2
+            equal(list(&rows["rows"]).iter().filter(is_full).count(), 2)
         })
         .await;
         for holder in &mut holders {
@@ -345,10 +352,10 @@ async fn dead_primaries(lab: &Lab, servers: &mut Servers) {
          LOAD PGSQL USERS TO RUNTIME",
         servers.postgres[0].port
     );
-    lab.admin(&plain).await;
+    lab.sql(&plain).await;
     servers.mariadb[0].process.signal(Signal::STOP);
     servers.postgres[0].kill_all();
-    eventually("three hostgroups without a writer", async || {
+    eventually("three hostgroups without a writer", POLLING, async || {
         let is_closed = Protocol::BOTH.map(open) == [0.0; 2];
         is_closed && column(lab, "no_writer", "subject").await.len() == 3
     })
@@ -394,7 +401,7 @@ async fn dead_primaries(lab: &Lab, servers: &mut Servers) {
         (&"node1".into(), &"critical".into())
     );
 
-    lab.admin(
+    lab.sql(
         "DELETE FROM pgsql_servers WHERE hostgroup_id = 1; LOAD PGSQL SERVERS TO RUNTIME FORCE",
     )
     .await;

@@ -91,7 +91,7 @@ impl Prometheus {
         groups.flat_map(|it| list(&it["rules"])).cloned().collect()
     }
 
-    /// The names of the alerts whose condition holds, without their prefix.
+    /// The names of the alerts whose condition holds, without the prefix.
     pub(crate) fn alerts(&self) -> Vec<String> {
         let active = self.rules().into_iter();
         let active = active.filter(|rule| rule["state"] != "inactive");

@@ -5,16 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use quorumsql_harness::certificates::Authority;
+use quorumsql_harness::client::{Client, FORMS, Form, Protocol};
 use quorumsql_harness::cluster::binary;
 use quorumsql_harness::process::Signal;
+use quorumsql_harness::wait::{equal, eventually};
 
-use crate::client::{Client, FORMS, Form};
 use crate::collector::{Collector, Traced, duration};
-use crate::lab::{Lab, Protocol, eventually};
+use crate::lab::{Lab, POLLING};
 
 const CALLER_SPAN: &str = "00f067aa0ba902b7";
 
-/// An application with a trace of its own.
+/// An application that has started a trace.
 struct Caller {
     trace: String,
 }
@@ -26,7 +27,7 @@ impl Caller {
         Self { trace }
     }
 
-    /// `sql` as sqlcommenter sends it.
+    /// Adds the trace to `sql`, as sqlcommenter does.
     fn tag(&self, sql: &str) -> String {
         let trace = &self.trace;
         format!("{sql} /*route='hunter2',traceparent='00-{trace}-{CALLER_SPAN}-01'*/")
@@ -111,7 +112,7 @@ async fn an_error_shows_its_code(
     protocol: Protocol,
     form: Form,
 ) {
-    // Both servers quote the value in their message.
+    // Each server quotes the value in the error message.
     let (caller, sql) = (Caller::new(), "SELECT 1 1 'hunter2'");
     let sql = caller.tag(protocol.pick(sql, "SELECT 'hunter2'::int"));
     let error = client.run(form, &sql).await.unwrap_err();
@@ -129,15 +130,15 @@ async fn a_wait_for_the_pool_is_queue(lab: &Lab, collector: &Collector, protocol
     let limit = async |count: u32| {
         let update = format!("UPDATE {{p}}_servers SET max_connections = {count}");
         let sql = update + "; LOAD {p} SERVERS TO RUNTIME";
-        lab.admin(&protocol.expand(&sql)).await;
+        lab.sql(&protocol.expand(&sql)).await;
     };
     let series = |name: &str| lab.metric(&protocol.expand(name));
     lab.set(protocol, "connect_timeout_server_max", "100000")
         .await;
     limit(1).await;
-    eventually("a pool of one connection", async || {
+    eventually("a pool of one connection", POLLING, async || {
         let sql = "SELECT max(ConnUsed + ConnFree) <= 1 FROM stats_{p}_connection_pool";
-        lab.admin(&protocol.expand(sql)).await == [["1"]]
+        lab.sql(&protocol.expand(sql)).await == [["1"]]
     })
     .await;
     let (mut holder, mut waiter) = (lab.client(1, protocol).await, lab.client(1, protocol).await);
@@ -148,7 +149,10 @@ async fn a_wait_for_the_pool_is_queue(lab: &Lab, collector: &Collector, protocol
     let sql = caller.tag("/* hostgroup=10 */ SELECT 2");
     let release = async {
         let waiting = "proxysql_client_connections_waiting{protocol='{p}'}";
-        eventually("a client that waits", async || series(waiting) == 1.0).await;
+        eventually("a client that waits", POLLING, async || {
+            equal(series(waiting), 1.0)
+        })
+        .await;
         let seen = Instant::now();
         assert_eq!(series(waiting), 1.0);
         let waited = seen.elapsed();
@@ -187,7 +191,7 @@ pub(crate) async fn slow_collector(lab: &Lab, collector: &Collector) {
     assert!(spans("exported") > 0.0 && spans("queue_full") == 0.0);
     collector.process.signal(Signal::STOP);
     let sql = Caller::new().tag("SELECT 1");
-    eventually("a full queue", async || {
+    eventually("a full queue", POLLING, async || {
         for _ in 0..200 {
             assert_eq!(client.values(Form::Text, &sql).await, "1");
         }
@@ -196,7 +200,7 @@ pub(crate) async fn slow_collector(lab: &Lab, collector: &Collector) {
     .await;
     collector.process.signal(Signal::CONT);
     let caller = Caller::new();
-    eventually("spans again", async || {
+    eventually("spans again", POLLING, async || {
         client.query(&caller.tag("SELECT 1")).await.unwrap();
         collector.process.output().contains(&caller.trace)
     })
@@ -224,7 +228,7 @@ pub(crate) async fn other_settings(lab: &mut Lab, collector: &Collector) {
     let mut client = restart(lab, &everything).await;
     let sql = "SELECT 'shown'";
     let over = "quorumsql_trace_statements_total{protocol='mysql',result='over_rate'}";
-    eventually("statements beyond the rate", async || {
+    eventually("statements beyond the rate", POLLING, async || {
         for _ in 0..10 {
             client.query(sql).await.unwrap();
         }
@@ -234,8 +238,8 @@ pub(crate) async fn other_settings(lab: &mut Lab, collector: &Collector) {
     let is_it = |span: &serde_json::Value| span["attributes"]["db.query.text"] == sql;
     let traced = collector.statement(sql, is_it).await;
     assert_eq!(traced.span["resource"]["service.name"], "proxy");
-    lab.admin("LOAD MYSQL SERVERS TO RUNTIME").await;
-    eventually("a span of the control plane", async || {
+    lab.sql("LOAD MYSQL SERVERS TO RUNTIME").await;
+    eventually("a span of the control plane", POLLING, async || {
         collector.process.output().contains("admin.load")
     })
     .await;
@@ -246,7 +250,7 @@ pub(crate) async fn other_settings(lab: &mut Lab, collector: &Collector) {
     let distrust = [("OTEL_EXPORTER_OTLP_CERTIFICATE", other.to_str().unwrap())];
     let (mut client, caller) = (restart(lab, &distrust).await, Caller::new());
     client.query(&caller.tag("SELECT 1")).await.unwrap();
-    eventually("the reason in the log", async || {
+    eventually("the reason in the log", POLLING, async || {
         let log = lab.demo.logs(1);
         let says = |line: &str| line.contains("cannot be exported") && line.contains("certificate");
         log.lines().any(says)

@@ -1,7 +1,9 @@
 //! The variables that say what statistics count and show.
 
-use crate::client::Client;
-use crate::lab::{Lab, Protocol, eventually};
+use quorumsql_harness::client::{Client, Protocol};
+use quorumsql_harness::wait::eventually;
+
+use crate::lab::{Lab, POLLING};
 
 pub(crate) async fn check(lab: &Lab, protocol: Protocol) {
     let client = &mut lab.client(1, protocol).await;
@@ -11,7 +13,7 @@ pub(crate) async fn check(lab: &Lab, protocol: Protocol) {
 
 async fn counters(lab: &Lab, client: &mut Client, protocol: Protocol) {
     let sql = protocol.pick("SELECT SLEEP(0.01)", "SELECT pg_sleep(0.01)");
-    // Each with its default, and the least that one statement adds.
+    // Each variable, with the default, the series, and the least increase by one statement.
     for (variable, default, series, least) in [
         (
             "commands_stats",
@@ -39,7 +41,7 @@ async fn counters(lab: &Lab, client: &mut Client, protocol: Protocol) {
             let before = read();
             client.query(sql).await.unwrap();
             if is_on {
-                eventually(series, async || read() - before >= least).await;
+                eventually(series, POLLING, async || read() - before >= least).await;
             } else {
                 assert_eq!(read(), before, "{series}");
             }
@@ -53,17 +55,20 @@ async fn process_list(lab: &Lab, client: &mut Client, protocol: Protocol) {
         let list = "SELECT info, extended_info, SessionID FROM stats_{p}_processlist \
                     WHERE srv_host IS NOT NULL AND info LIKE 'SEL%'";
         let list = protocol.expand(list);
-        eventually("the statement", async || !lab.admin(&list).await.is_empty()).await;
-        let row = lab.admin(&list).await.concat();
+        eventually("the statement", POLLING, async || {
+            !lab.sql(&list).await.is_empty()
+        })
+        .await;
+        let row = lab.sql(&list).await.concat();
         assert_eq!(row[0], sql.replace("300", "?"));
         assert!(row[1].starts_with("{\""), "{row:?}");
 
         lab.set(protocol, "processlist_max_query_length", "4").await;
         lab.set(protocol, "show_processlist_extended", "2").await;
-        let row = lab.admin(&list).await.concat();
+        let row = lab.sql(&list).await.concat();
         assert_eq!(row[0], "SELE");
         assert!(row[1].starts_with("{\n  \""), "{row:?}");
-        lab.admin(&format!("KILL CONNECTION {}", row[2])).await;
+        lab.sql(&format!("KILL CONNECTION {}", row[2])).await;
     };
     let (killed, ()) = tokio::join!(client.query(sql), look);
     killed.unwrap_err();

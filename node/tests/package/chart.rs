@@ -1,11 +1,12 @@
-//! The Helm chart, as `helm` renders it. Its pods are run with their files, users and probes.
+//! The Helm chart as rendered by `helm`. The pods run with the chart's files, users and probes.
 
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
 use base64::Engine as _;
-use quorumsql_harness::process::{Process, Signal, run, wait_for};
+use quorumsql_harness::process::{Process, Signal, python_program, run};
+use quorumsql_harness::wait::wait_for;
 use serde_json::Value;
 
 use crate::LIMIT;
@@ -16,7 +17,7 @@ use crate::pages::repository;
 const YAML_TO_JSON: &str =
     "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(sys.argv[1]))))";
 
-/// What helm prints, or its error.
+/// The output of helm, or the error.
 fn helm(verb: &str, values: &str) -> Result<String, String> {
     let output = Command::new("helm")
         .args(verb.split(' '))
@@ -39,7 +40,7 @@ impl Release {
         let values = format!("image.repository=quorumsql,{values}");
         helm("lint --strict", &values).expect("helm lint");
         let yaml = helm("template db", &values).expect("helm template");
-        let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets it");
+        let python = python_program();
         Self(serde_json::from_str(&run(&[&python, "-c", YAML_TO_JSON, &yaml])).expect("JSON"))
     }
 
@@ -90,7 +91,7 @@ impl Release {
         directory
     }
 
-    /// Starts a pod at 10.0.0.`number`, and points its name there.
+    /// Starts a pod at 10.0.0.`number`, and points the pod's name there.
     fn start(&self, workspace: &Workspace, image: &Image, ordinal: u8, number: u8) -> Pod {
         let name = format!("db-quorumsql-{ordinal}");
         let service = &self.set()["serviceName"];
@@ -171,7 +172,7 @@ impl Release {
         for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
             wait_for(probe, LIMIT, || {
                 assert!(pod.process.running(), "{}", pod.process.output());
-                self.passes(pod, probe).then_some(())
+                self.passes(pod, probe)
             });
         }
         let probe = words(&self.pod()["containers"][1]["startupProbe"]["exec"]["command"]);
@@ -192,7 +193,7 @@ struct Pod {
 }
 
 impl Pod {
-    /// Repeats `ctl` as the chart's notes call it, until the pipeline succeeds.
+    /// Repeats `ctl` in the form of the chart's notes, until the pipeline succeeds.
     fn await_ctl(&self, workspace: &Workspace, before: &str, after: &str) {
         let script = format!(
             "until {before} quorumsql ctl --config /etc/quorumsql/quorumsql.toml {after}; do sleep 0.2; done"

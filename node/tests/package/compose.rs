@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumsql_harness::process::{Process, run, wait_for};
+use quorumsql_harness::process::{Process, run};
+use quorumsql_harness::wait::wait_for;
 use serde_json::Value;
 
 use crate::LIMIT;
@@ -36,7 +37,7 @@ impl Lab<'_> {
         }
         for volume in items(&service["volumes"]) {
             let mut source = text(&volume["source"]).to_owned();
-            // A new volume has the owner that its directory has in the image.
+            // A new volume gets the owner that the mount point has in the image.
             if volume["type"] == "volume" {
                 source = format!("{VOLUMES}/{source}");
                 let owner = &container.user;
@@ -66,7 +67,7 @@ impl Lab<'_> {
         numbered.find(|(other, _)| *other == name).expect(name).1
     }
 
-    /// Starts a service after those on which it depends.
+    /// Starts a service after the services that it depends on.
     fn up(&mut self, name: &str) {
         if self.running.contains_key(name) {
             return;

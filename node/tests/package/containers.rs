@@ -1,12 +1,13 @@
 //! Runs the commands of containers as processes, each with its own user, name, address and mounts.
 //!
-//! The programs are those of this machine, not those of the images.
+//! The programs come from this machine, not from the images.
 
 use std::fs;
 
 use quorumsql_harness::cluster::SLOW_TIMINGS;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{Process, wait_for};
+use quorumsql_harness::process::Process;
+use quorumsql_harness::wait::wait_for;
 use serde_json::Value;
 
 use crate::LIMIT;
@@ -18,11 +19,11 @@ pub(crate) const VOLUMES: &str = "/run/volumes";
 
 const PATH: &str = "/usr/local/bin:/usr/bin:/usr/sbin:/usr/lib/postgresql/15/bin";
 
-/// What the last stage of the container file says.
+/// The instructions of the container file's last stage.
 pub(crate) struct Image(String);
 
 impl Image {
-    /// Makes this machine like the image, and gives it a network for containers.
+    /// Makes this machine like the image, and adds a network for containers.
     pub(crate) fn build(workspace: &Workspace) -> Self {
         let file = repository().join("deploy/container/Containerfile");
         let text = own_file::read_to_string(file).expect("the container file");
@@ -109,7 +110,7 @@ pub(crate) struct Container {
 pub(crate) enum Network {
     /// At 10.0.0.N.
     Own(u8),
-    /// That of this process.
+    /// Shares the network of the process with this id.
     Shared(u32),
 }
 
@@ -148,7 +149,7 @@ impl Container {
             let (is_running, output) = (process.running(), process.output());
             let has_started = output.contains("+ exec chroot");
             assert!(is_running || has_started, "{output}");
-            has_started.then_some(())
+            has_started
         });
         process
     }

@@ -1,4 +1,4 @@
-//! The package before its judges.
+//! The Debian package under the checkers, such as lintian.
 
 use crate::machine::{PACKAGE, install, on_own_machine, script};
 use crate::pages::repository;

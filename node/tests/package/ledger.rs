@@ -7,7 +7,7 @@ use std::thread::Scope;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 
 use crate::LIMIT;
 
@@ -55,7 +55,7 @@ impl Ledger {
     pub(crate) fn await_writes(&self) {
         let enough = self.acknowledged.lock().len() + 6;
         wait_for(&format!("writes of {}", self.name), LIMIT, || {
-            (self.acknowledged.lock().len() >= enough).then_some(())
+            self.acknowledged.lock().len() >= enough
         });
     }
 

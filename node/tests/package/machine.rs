@@ -16,7 +16,7 @@ use crate::sandbox::sandboxed;
 /// Matches the package on a machine of [`on_own_machine`].
 pub(crate) const PACKAGE: &str = "/var/cache/packages/quorumsql_*.deb";
 
-/// `await COMMAND…` repeats the command until it succeeds.
+/// `await COMMAND…` repeats the command until success.
 const AWAIT: &str = r#"await() { set +x; until "$@"; do sleep 0.1; done; set -x; }"#;
 
 /// A working directory that every user can write to.
@@ -46,7 +46,7 @@ impl Workspace {
         Process::start("a shell", None, &[enter, &shell].concat(), &log)
     }
 
-    /// Runs `script` to its end. The error is what it has printed.
+    /// Runs `script` to completion. The error has the output.
     pub(crate) fn run(&self, enter: &[String], script: &str) -> Result<(), String> {
         let mut shell = self.start(enter, script);
         match shell.wait_exit(LIMIT) {
@@ -55,7 +55,7 @@ impl Workspace {
         }
     }
 
-    /// As [`Self::run`], here, for a script that must succeed.
+    /// Runs a script that must succeed, on this host.
     pub(crate) fn shell(&self, script: &str) {
         if let Err(output) = self.run(&[], script) {
             panic!("{output}");

@@ -1,4 +1,5 @@
-//! What is installed: the packages and their runbooks, the Compose lab and the Helm chart, and the clusters that their nodes form.
+//! Installation: the packages and runbooks, the Compose lab, the Helm chart, and the clusters that
+//! the installed nodes form.
 
 mod chart;
 mod cluster;

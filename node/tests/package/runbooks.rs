@@ -24,8 +24,8 @@ fn blocks(name: &str, part: Part) -> Vec<String> {
     blocks.into_iter().map(text).collect()
 }
 
-/// `node1` follows the install page first, and is configured before it gets its peers. Each block
-/// runs in a new shell, so it can depend on no variable or function.
+/// `node1` follows the install page first, and is configured before the peers join. Each block runs
+/// in a new shell, and so can depend on no variable or function.
 #[test]
 fn ten_commands_lead_to_three_nodes_on_which_the_runbooks_work() {
     on_own_machine(|workspace| {

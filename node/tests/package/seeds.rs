@@ -6,7 +6,8 @@ use std::process::Command;
 
 use quorumsql_harness::cluster::{binary, own_net};
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{Process, Signal, run, wait_for};
+use quorumsql_harness::process::{Process, Signal, run};
+use quorumsql_harness::wait::wait_for;
 
 use crate::LIMIT;
 use crate::machine::Workspace;
@@ -35,7 +36,7 @@ impl Nodes {
         self.workspace.path().join(format!("node{node}.{end}"))
     }
 
-    /// Each node lists the seeds in an order of its own.
+    /// Each node lists the seeds in a different order.
     fn configure(&self, node: usize, seeds: usize, secret: &str) {
         let (net, root) = (&self.net, self.workspace.path().display());
         let seeds = (0..seeds).map(|at| format!("{net}.{}:6035", (at + node) % seeds + 1));
@@ -74,7 +75,7 @@ impl Nodes {
         let process = self.process(node);
         wait_for(&reason, LIMIT, || {
             assert!(process.running(), "{}", process.output());
-            process.output().contains(&reason).then_some(())
+            process.output().contains(&reason)
         });
         assert!(!self.path(node, "data/identity").exists());
     }
@@ -86,7 +87,7 @@ impl Nodes {
         value.expect(key).trim_start_matches(" = ").into()
     }
 
-    /// Waits until these nodes are all members and voters, and returns their cluster.
+    /// Waits until `count` nodes are members and voters, and returns the cluster's id.
     fn await_cluster(&mut self, count: usize) -> String {
         let voters = format!("{count} of {count} voters reachable");
         for node in 1..=count {
@@ -98,7 +99,7 @@ impl Nodes {
                 assert!(process.running(), "{}", process.output());
                 let status = String::from_utf8(ctl.output().expect("ctl").stdout).expect("text");
                 let rows = status.lines().filter(|line| line.contains(":6035"));
-                (status.contains(&voters) && rows.count() == count).then_some(())
+                status.contains(&voters) && rows.count() == count
             });
         }
         let cluster = self.identity(1, "cluster_id");
@@ -144,7 +145,7 @@ fn a_first_start_needs_every_seed_with_the_same_secret_and_list() {
     nodes.waits(1, "NET.3:6035 has other seeds");
     nodes.process(3).kill();
 
-    // What a crash in the middle of a join leaves.
+    // Imitate the leftovers of a crash in the middle of a join.
     fs::create_dir(nodes.path(3, "data")).expect("a directory");
     for file in ["data/forming", "data/state.db"] {
         fs::write(nodes.path(3, file), "half").expect("a file");
@@ -185,7 +186,7 @@ fn lost_disks_never_make_a_second_cluster() {
     nodes.process(3).signal(Signal::CONT);
     nodes.waits(1, "NET.3:6035 is a member, but its cluster has no quorum");
 
-    // It is admitted, cannot start, and loses that disk too.
+    // The node is admitted, cannot start, and loses that disk too.
     let file = nodes.path(1, "toml");
     let good = own_file::read_to_string(&file).expect("a bootstrap file");
     nodes.process(1).kill();

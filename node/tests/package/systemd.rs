@@ -4,13 +4,14 @@ use std::fs;
 use std::process::Command;
 
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{Process, run, wait_for};
+use quorumsql_harness::process::{Process, run};
+use quorumsql_harness::wait::wait_for;
 
 use crate::LIMIT;
 use crate::machine::{Workspace, install, on_own_machine, quote, script};
 
 pub(crate) struct Systemd {
-    /// The parent of systemd, which ends with it.
+    /// The parent of systemd. systemd ends with this process.
     unshare: Process,
     cgroup: String,
 }
@@ -66,7 +67,7 @@ impl Drop for Systemd {
             let _busy = Command::new("find")
                 .args([&self.cgroup, "-type", "d", "-delete"])
                 .output();
-            (!fs::exists(&self.cgroup).unwrap_or(false)).then_some(())
+            !fs::exists(&self.cgroup).unwrap_or(false)
         });
     }
 }

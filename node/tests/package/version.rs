@@ -1,4 +1,4 @@
-//! The version tells the feature level, and the chart's image follows it.
+//! The version shows the feature level, and the chart's image has the same version.
 
 use quorumsql_harness::cluster::binary;
 use quorumsql_harness::process::run;

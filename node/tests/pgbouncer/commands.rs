@@ -1,6 +1,7 @@
 //! PAUSE, RESUME, RECONNECT, WAIT_CLOSE, and what is refused.
 
-use quorumsql_harness::process::{Signal, signal_pid, wait_for};
+use quorumsql_harness::process::{Signal, signal_pid};
+use quorumsql_harness::wait::wait_for;
 
 use crate::lab::{Answer, LIMIT, Lab, pid, value};
 
@@ -173,7 +174,7 @@ pub(crate) async fn a_node_that_was_down_joins_the_pause(lab: &mut Lab) {
 
     lab.demo.restart(down);
     wait_for("all to confirm", LIMIT, || {
-        lab.try_console(1, "PAUSE").is_ok.then_some(())
+        lab.try_console(1, "PAUSE").is_ok
     });
     wait_for("the node to be ready", LIMIT, || {
         lab.demo

@@ -1,9 +1,11 @@
-//! The same clients against a real PgBouncer and against the import of its files.
+//! Runs the same clients against a real PgBouncer, and against nodes that have imported PgBouncer's
+//! files.
 
 use std::fs;
 
-use quorumsql_harness::process::{run, wait_for};
+use quorumsql_harness::process::run;
 use quorumsql_harness::servers::PgBouncer;
+use quorumsql_harness::wait::wait_for;
 use tokio_postgres::{Client, NoTls};
 
 use crate::lab::{LIMIT, Lab, pid, value};
@@ -198,7 +200,7 @@ impl Pooler {
             LIMIT,
             || {
                 let clients = run(&["psql", "-XAt", "-c", "SHOW CLIENTS", &login]);
-                (clients.matches("|waiting|").count() == count).then_some(())
+                clients.matches("|waiting|").count() == count
             },
         );
     }

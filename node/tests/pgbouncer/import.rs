@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 
 use crate::lab::{Answer, LIMIT, Lab, value};
 

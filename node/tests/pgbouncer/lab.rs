@@ -1,12 +1,12 @@
-//! One PostgreSQL server behind three nodes.
+//! A PostgreSQL server behind three nodes.
 
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use quorumsql_harness::cluster::{Demo, PATIENT};
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::wait_for;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ pub(crate) struct Lab {
 pub(crate) struct Answer {
     pub(crate) is_ok: bool,
     pub(crate) rows: Vec<Row>,
-    /// Its warnings and errors.
+    /// The warnings and errors of psql.
     pub(crate) messages: String,
 }
 
@@ -96,7 +96,7 @@ impl Lab {
         answer.rows
     }
 
-    /// Waits until a list has a row with these values, and returns it.
+    /// Waits until a list has a row with these values, and returns the row.
     pub(crate) fn await_row(&self, node: usize, sql: &str, values: &[(&str, &str)]) -> Row {
         let has_all = |row: &Row| values.iter().all(|(name, value)| row[*name] == *value);
         wait_for(&format!("{values:?} in {sql}"), LIMIT, || {
@@ -145,7 +145,7 @@ pub(crate) async fn value(client: &Client, sql: &str) -> String {
 }
 
 pub(crate) async fn pid(client: &Client) -> String {
-    // Selecting the function itself would pin the session.
+    // Selecting `pg_backend_pid()` directly would pin the session.
     value(
         client,
         "SELECT pid FROM pg_stat_activity WHERE pid = pg_backend_pid()",

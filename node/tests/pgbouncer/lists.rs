@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorumsql_harness::process::{Process, connects, free_port, run, wait_for};
+use quorumsql_harness::process::{Process, connects, free_port, run};
 use quorumsql_harness::servers::PgBouncer;
+use quorumsql_harness::wait::wait_for;
 
 use crate::lab::{Answer, LIMIT, Lab, Row, pid, value};
 
@@ -166,13 +167,11 @@ pub(crate) async fn prepared_statements_are_counted(lab: &Lab) {
     lab.await_row(1, "SHOW SERVERS", &one);
     let id = &lab.await_row(1, "SHOW CLIENTS", &one)["id"];
     lab.console(3, &format!("KILL_CLIENT {id}"));
-    wait_for("the client's end", LIMIT, || {
-        client.is_closed().then_some(())
-    });
+    wait_for("the client's end", LIMIT, || client.is_closed());
 }
 
-/// What the exporter of prometheus-community (0.12) demands: an answer to each of its queries, a
-/// number in each column that becomes a metric, and no metric twice.
+/// The exporter of prometheus-community (0.12) demands an answer to each query, a number in each
+/// column that becomes a metric, and no metric twice.
 pub(crate) fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &Lab) {
     let show = |list: &str| {
         let answer = Answer::of(lab.psql(3, "stats", "pgbouncer", &format!("SHOW {list};")));

@@ -1,5 +1,5 @@
-//! What PgBouncer's users expect, through three nodes in front of PostgreSQL: its console with
-//! psql and Debian's exporter, its pool sizes, and its files.
+//! Compatibility with PgBouncer, through three nodes in front of PostgreSQL: the console with psql
+//! and Debian's exporter, pool sizes, and configuration files.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"

@@ -55,7 +55,7 @@ async fn pause_waits_for(lab: &Lab, role: &str) {
     let late = lab.client(1, "quiet").await;
     let mut pause = lab.psql(1, "admin", "pgbouncer", "PAUSE quiet");
     lab.await_row(1, "SHOW DATABASES", &[("name", "quiet"), ("paused", "1")]);
-    // A node keeps its catalog reader for as long as it has a pooled connection.
+    // A node keeps the catalog connection for as long as the pool has a connection.
     lab.server
         .wait_true(&format!("SELECT ({CONNECTIONS}) <= 2"));
     let late = tokio::spawn(async move { value(&late, "SELECT outlast('nobody')").await });

@@ -26,7 +26,7 @@ pub(crate) async fn minimum_and_reserve_hold_after_reload(lab: &Lab) {
             ("reserve_pool", "3"),
         ],
     );
-    // It is filled again without any statement.
+    // The pool is filled again without any statement.
     lab.console(1, "RECONNECT demo");
     lab.await_row(3, "SHOW POOLS", &[("database", "demo"), ("sv_idle", "2")]);
 

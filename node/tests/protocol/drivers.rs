@@ -1,7 +1,8 @@
 //! Drivers with compression, local files and batches.
 
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Compression, Conn, OptsBuilder, WhiteListFsHandler};
+use mysql_async::{Compression, Conn, WhiteListFsHandler};
+use quorumsql_harness::client::mysql_login;
 use quorumsql_harness::depth;
 use quorumsql_harness::process::run;
 
@@ -37,12 +38,7 @@ pub(crate) fn rust(lab: &Lab) {
 }
 
 async fn rust_dialogue(target: &Target, file: &str) -> mysql_async::Result<String> {
-    let options = OptsBuilder::default()
-        .ip_or_hostname(&target.host)
-        .tcp_port(target.port)
-        .prefer_socket(false)
-        .user(Some(target.user))
-        .pass(Some(target.password))
+    let options = mysql_login((&target.host, target.port), (target.user, target.password))
         .db_name(Some("demo"))
         .compression(Compression::fast())
         .local_infile_handler(Some(WhiteListFsHandler::new([file.to_owned()])));

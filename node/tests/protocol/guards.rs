@@ -1,13 +1,11 @@
-//! What a node refuses, in front of MariaDB.
+//! The requests that a node refuses, in front of MariaDB.
 
-use std::time::Duration;
-
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::{PATIENCE, equal, wait_for};
 
 use crate::lab::{Lab, PHP, ROWS, Target, load_data};
 
 pub(crate) fn check(lab: &Lab) {
-    for target in [lab.node(), lab.admin()] {
+    for target in [lab.node(), lab.admin_port()] {
         assert_eq!(packets(&target, "lies"), "1157 closed\n".repeat(4));
     }
     a_file_that_is_cut_off_loads_nothing(lab);
@@ -34,10 +32,10 @@ fn a_file_that_is_cut_off_loads_nothing(lab: &Lab) {
     for case in ["cut", "command-in-file"] {
         lab.root("TRUNCATE loaded");
         assert_eq!(packets(&lab.node(), case), "asked for rows\nclosed\n");
-        wait_for("the end of the load", Duration::from_secs(60), || {
+        wait_for("the end of the load", PATIENCE, || {
             let loads =
                 "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'LOAD%'";
-            (lab.root(loads) == "0").then_some(())
+            equal(lab.root(loads), "0")
         });
         assert_eq!(lab.root("SELECT COUNT(*) FROM loaded"), "0");
     }
@@ -67,7 +65,7 @@ fn only_the_named_file_is_asked_for(lab: &Lab) {
 
 fn bulk_executions_are_checked(lab: &Lab) {
     lab.root("TRUNCATE loaded");
-    // With types, without them, with half a row; then COM_REFRESH with REFRESH_MASTER.
+    // Sends rows with types, without types, and half a row; then COM_REFRESH with REFRESH_MASTER.
     assert_eq!(packets(&lab.node(), "bulk"), "2 rows\n1 rows\n1210\n1235\n");
     assert_eq!(lab.root("SELECT * FROM loaded"), "1\ta\n2\tNULL\n3\tc");
 }

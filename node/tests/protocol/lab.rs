@@ -1,22 +1,17 @@
-//! One server behind three nodes, and a file to load.
+//! A server behind three nodes, and a file to load.
 
 use std::cell::Cell;
 use std::process::Command;
 
-use quorumsql_harness::cluster::{Demo, PATIENT};
-use quorumsql_harness::process::{run, try_output};
-use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::{python_program, run, try_output};
+use quorumsql_harness::servers::{Mysql9, Server};
 use tempfile::NamedTempFile;
 
 /// Rows of [`Lab::file`]. PHP sends them in more than 256 packets, so that the ids wrap.
 pub(crate) const ROWS: usize = 5000;
 pub(crate) const PASSWORD: &str = "secret";
 pub(crate) const PHP: &[&str] = &["php", "-d", "mysqli.allow_local_infile=1"];
-
-pub(crate) enum Server {
-    MariaDb(MariaDb),
-    Mysql9(Mysql9),
-}
 
 /// Where a program connects, and as whom.
 pub(crate) struct Target {
@@ -29,7 +24,7 @@ pub(crate) struct Target {
 pub(crate) struct Lab {
     demo: Demo,
     server: Server,
-    /// MySQL's programs can read it, too, if they run in a root directory of their own.
+    /// The file to load, which MySQL's programs can also read from a chroot.
     file: NamedTempFile,
     user: &'static str,
     last_node: Cell<usize>,
@@ -37,15 +32,11 @@ pub(crate) struct Lab {
 
 impl Lab {
     pub(crate) fn start(server: Server) -> Self {
-        let address = match &server {
-            Server::MariaDb(server) => server.address(),
-            Server::Mysql9(server) => server.address(),
-        };
         let file = NamedTempFile::with_prefix_in("it's ", Mysql9::chroot().join("tmp")).unwrap();
         let row = |id| format!("{id}\t{}\n", format!("{id:05}").repeat(44));
         std::fs::write(&file, (1..=ROWS).map(row).collect::<String>()).unwrap();
         let lab = Self {
-            demo: Demo::start_with(3, &["--mysql", &address], &PATIENT),
+            demo: server.start_demo(3),
             server,
             file,
             user: "",
@@ -88,14 +79,9 @@ impl Lab {
         self.file.path().to_str().unwrap()
     }
 
-    /// Runs statements on the server itself, in the database `demo`.
+    /// Runs statements directly on the server, in the database `demo`.
     pub(crate) fn root(&self, sql: &str) -> String {
-        let sql = format!("USE demo; {sql}");
-        let output = match &self.server {
-            Server::MariaDb(server) => server.root(&sql),
-            Server::Mysql9(server) => server.root(&sql),
-        };
-        output.trim().to_owned()
+        self.server.root(sql)
     }
 
     fn target(&self, host: String, port: u16) -> Target {
@@ -109,11 +95,7 @@ impl Lab {
     }
 
     pub(crate) fn direct(&self) -> Target {
-        let port = match &self.server {
-            Server::MariaDb(server) => server.port,
-            Server::Mysql9(server) => server.port,
-        };
-        self.target("127.0.0.1".into(), port)
+        self.target("127.0.0.1".into(), self.server.port())
     }
 
     /// The nodes take turns.
@@ -122,7 +104,7 @@ impl Lab {
         self.target(self.demo.host(self.last_node.get()), 6033)
     }
 
-    pub(crate) fn admin(&self) -> Target {
+    pub(crate) fn admin_port(&self) -> Target {
         Target {
             user: "admin",
             password: "admin",
@@ -133,10 +115,11 @@ impl Lab {
     /// Makes a change, and puts `module` in force on all nodes.
     pub(crate) fn load(&self, module: &str, change: &str) {
         let sql = format!("{change}; LOAD MYSQL {module} TO RUNTIME FORCE WAIT ALL 60000");
-        self.admin().run(&["mariadb"], &["-e", &sql]).unwrap();
+        self.demo.admin(1, &sql);
     }
 
-    /// What a program gives directly, which must be what it gives through a node.
+    /// Asserts that a program has the same output directly and through a node, and returns the
+    /// output.
     pub(crate) fn same(&self, what: &str, program: impl Fn(&Target) -> String) -> String {
         let direct = program(&self.direct());
         let through = program(&self.node());
@@ -170,7 +153,7 @@ impl Target {
     }
 
     pub(crate) fn python(&self, name: &str, arguments: &[&str]) -> String {
-        let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets it");
+        let python = python_program();
         self.script(&[&python], name, arguments)
     }
 

@@ -10,10 +10,10 @@ mod guards;
 mod lab;
 mod tools;
 
-use lab::{Lab, Server};
+use lab::Lab;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::process::run;
-use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 
 const OPTIONS: [&str; 3] = [
     "--local-infile=1",
@@ -21,7 +21,7 @@ const OPTIONS: [&str; 3] = [
     "--max-allowed-packet=64M",
 ];
 
-/// First over plain server connections, then over compressed ones.
+/// Runs over plain and then over compressed server connections.
 fn check_programs(lab: &mut Lab) {
     for compresses in [false, true] {
         lab.compress_servers(compresses);

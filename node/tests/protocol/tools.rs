@@ -16,7 +16,7 @@ pub(crate) fn command_lines(lab: &Lab) {
         target.mariadb(&["--compress", "-e", &outside]).unwrap()
     });
     assert!(expected.starts_with(&format!("{ROWS}\n")));
-    // MariaDB itself has no zstd. Its clients get it from a node all the same.
+    // MariaDB has no zstd, but a node in front of MariaDB still offers zstd.
     let inside = sql(&lab.file()[lab.file().rfind("/tmp/").unwrap()..]);
     let options = [ZSTD, "--local-infile", "-N", "demo", "-e", &inside];
     let mysql = Mysql9::program("mysql");
@@ -57,7 +57,10 @@ pub(crate) fn flush_logs(lab: &Lab) {
 }
 
 pub(crate) fn admin_port(lab: &Lab) {
-    let (admin, sql) = (lab.admin(), "SELECT * FROM global_variables ORDER BY 1");
+    let (admin, sql) = (
+        lab.admin_port(),
+        "SELECT * FROM global_variables ORDER BY 1",
+    );
     let expected = admin.run(&["mariadb"], &["-Ne", sql]).unwrap();
     assert!(expected.contains("mysql-enable_load_data_local_infile\ttrue"));
     for (program, option) in [

@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::wait::{equal, wait_for};
 use quorumsql_wire::mysql::client_auth::ClientAuth;
 use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse};
 use quorumsql_wire::mysql::server_auth::Proof;
@@ -20,7 +20,7 @@ fn reader((host, port): &Address, options: &[&str]) -> Program {
 }
 
 pub(crate) fn follow(address: &Address) -> Program {
-    // Each reader needs an id of its own, or the server ends the one before it.
+    // Each reader needs a unique id, or the server ends the previous reader.
     let id = format!(
         "--stop-never-slave-server-id=10{}",
         &address.0[address.0.len() - 1..]
@@ -38,7 +38,8 @@ pub(crate) fn follow(address: &Address) -> Program {
     )
 }
 
-/// The same bytes on every way, with an event of several packets; and the server's own errors.
+/// A reader gets the same bytes on every way, also for an event of several packets, and gets the
+/// server's own errors.
 pub(crate) async fn check_reader(lab: &Lab, server: &MariaDb) {
     let _done = server.root(
         "USE demo; CREATE TABLE events (id INT PRIMARY KEY, a LONGBLOB, b LONGBLOB); \
@@ -63,7 +64,7 @@ pub(crate) async fn check_reader(lab: &Lab, server: &MariaDb) {
 /// A semi-synchronous replica of node 1, whose acknowledgements reach the server.
 pub(crate) fn start_replica(lab: &Lab, source: &MariaDb) -> MariaDb {
     let options = ["--rpl-semi-sync-slave-enabled=1", "--relay-log=relay"];
-    let (replica, (host, port)) = (MariaDb::start(7, &options), lab.node(1));
+    let (replica, (host, port)) = (MariaDb::start(7, &options), lab.address(1));
     let _done = source
         .root("SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = 1");
     let _done = replica.root(&format!(
@@ -80,7 +81,7 @@ pub(crate) fn start_replica(lab: &Lab, source: &MariaDb) -> MariaDb {
     replica
 }
 
-/// It has reconnected by itself.
+/// The replica has reconnected without help.
 pub(crate) fn check_replica_follows(replica: MariaDb, writer: &MariaDb) {
     let _done = writer.root("INSERT INTO demo.events (id) VALUES (4)");
     replica.catch_up(writer);
@@ -89,7 +90,7 @@ pub(crate) fn check_replica_follows(replica: MariaDb, writer: &MariaDb) {
 }
 
 pub(crate) fn check_mysql_replica(lab: &Lab, source: &Mysql9, replica: &Mysql9, rows: u32) {
-    let (host, port) = lab.node(2);
+    let (host, port) = lab.address(2);
     let known = source.root("SELECT @@gtid_executed");
     let _done = replica.root(&format!(
         "RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '{}'; \
@@ -102,7 +103,7 @@ pub(crate) fn check_mysql_replica(lab: &Lab, source: &Mysql9, replica: &Mysql9, 
     let all = source.root("SELECT @@gtid_executed");
     let has_all = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 1)", all.trim());
     wait_for("the replica to catch up", PATIENCE, || {
-        (replica.root(&has_all).trim() == "0").then_some(())
+        equal(replica.root(&has_all).trim(), "0")
     });
     let copied = replica.root("STOP REPLICA; SELECT COUNT(*) FROM demo.t");
     assert_eq!(copied.trim(), rows.to_string());

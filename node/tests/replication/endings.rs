@@ -1,12 +1,14 @@
-//! What ends a reader and a `fast_forward` session, and what each is told.
+//! The events that end a binlog or WAL reader and a `fast_forward` session, and the message of
+//! each.
 
+use quorumsql_harness::client::{Client, Form};
 use quorumsql_harness::cluster::gone;
 use quorumsql_harness::process::Signal;
+use quorumsql_harness::wait::eventually;
 
-use crate::client::{Client, Form};
-use crate::lab::{Follow, Lab, eventually};
+use crate::lab::{Follow, Lab, PATIENCE};
 
-/// A `fast_forward` session that has its server connection.
+/// A `fast_forward` session that already has a server connection.
 async fn dedicated(lab: &Lab, node: usize) -> Client {
     let mut client = lab.client(node).await;
     assert_eq!(client.values(Form::Text, "SELECT 1").await, "1");
@@ -18,19 +20,20 @@ async fn has_ended(lab: &Lab, node: usize, mut client: Client, reason: &str) {
     let is_told =
         |line: &str| line.contains("Fast forward connection ends") && line.contains(reason);
     let look = async || lab.demo.logs(node).lines().any(is_told).then_some(());
-    eventually(reason, look).await;
+    eventually(reason, PATIENCE, look).await;
     assert!(client.query("SELECT 1").await.is_err());
 }
 
 pub(crate) async fn check_kill_and_firewall(lab: &Lab, follow: Follow) {
     let (reader, (id, _)) = lab.begin_stream(2, follow).await;
-    // It has the server's only connection.
+    // The session holds the server's only connection.
     let limit = "UPDATE {p}_servers SET max_connections = 1";
-    lab.load("SERVERS", limit).await;
+    lab.load("SERVERS", &[limit]).await;
     lab.set("connect_timeout_server_max", "300").await;
-    follow(&lab.node(2)).ends_with("Max connect timeout");
+    follow(&lab.address(2)).ends_with("Max connect timeout");
     lab.set("connect_timeout_server_max", "10000").await;
-    lab.load("SERVERS", &limit.replace("= 1", "= 1000")).await;
+    lab.load("SERVERS", &[&limit.replace("= 1", "= 1000")])
+        .await;
     lab.admin(2, &format!("KILL CONNECTION {id}")).await;
     reader.ends_with("the session was killed");
 
@@ -44,9 +47,9 @@ pub(crate) async fn check_kill_and_firewall(lab: &Lab, follow: Follow) {
     let blocked = lab.client(3).await.query("SELECT 1").await.unwrap_err();
     assert_eq!(blocked.message, "Firewall blocked this query");
     if lab.pick(false, true) {
-        follow(&lab.node(2)).ends_with(PROTECTED);
+        follow(&lab.address(2)).ends_with(PROTECTED);
     } else {
-        crate::binlog::check_refusal(&lab.node(2), PROTECTED);
+        crate::binlog::check_refusal(&lab.address(2), PROTECTED);
     }
     lab.set("firewall_whitelist_enabled", "false").await;
 }
@@ -73,7 +76,7 @@ pub(crate) async fn check_drain_and_fence(lab: &mut Lab, follow: Follow) {
     lab.demo.signal(3, Signal::TERM);
     drained.ends_with("this node shuts down or restarts");
     busy.query("COMMIT").await.unwrap();
-    eventually("the drain to end", async || gone(pid).then_some(())).await;
+    eventually("the drain to end", PATIENCE, async || gone(pid)).await;
 
     let set = "SET failover-default_minority_policy = 'fence_writes'";
     lab.admin(1, set).await;
@@ -81,5 +84,5 @@ pub(crate) async fn check_drain_and_fence(lab: &mut Lab, follow: Follow) {
     lab.demo.kill(2);
     fenced.ends_with("fenced on this node");
     has_ended(lab, 1, idle, "fenced on this node").await;
-    follow(&lab.node(1)).ends_with("fenced on this node");
+    follow(&lab.address(1)).ends_with("fenced on this node");
 }

@@ -4,22 +4,22 @@ use std::process::{Command, Stdio};
 
 use mysql_async::ChangeUserOpts;
 use mysql_async::prelude::Queryable as _;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::client::{Client, FORMS, Form};
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_harness::wait::{eventually, wait_for};
 use tokio_postgres::NoTls;
 
-use crate::client::{Client, FORMS, Form};
-use crate::lab::{Lab, PATIENCE, eventually};
+use crate::lab::{Lab, PATIENCE};
 
 const COMMAND: &str = "Fast forward";
 
-/// What holds in both protocols. It leaves the user with `fast_forward`.
+/// The cases for both protocols. The user keeps `fast_forward` afterwards.
 pub(crate) async fn check(lab: &Lab) {
     let server_id = lab.pick("SELECT @@pseudo_thread_id", "SELECT pg_backend_pid()");
     let mut seen = vec![lab.client(1).await.values(Form::Text, server_id).await];
     lab.set_user("fast_forward = 1").await;
     let refuse = "INSERT INTO {p}_query_rules (active, error_msg) VALUES (1, 'ruled')";
-    lab.load("QUERY RULES", refuse).await;
+    lab.load("QUERY RULES", &[refuse]).await;
     for node in [1, 1, 2, 3] {
         let mut client = lab.client(node).await;
         let id = client.values(Form::Text, server_id).await;
@@ -34,7 +34,8 @@ pub(crate) async fn check(lab: &Lab) {
         .admin(1, "EXPLAIN {p} RULES 'SELECT 1' USER 'demo'")
         .await;
     assert!(steps[0].concat().contains("has fast_forward"), "{steps:?}");
-    lab.load("QUERY RULES", "DELETE FROM {p}_query_rules").await;
+    lab.load("QUERY RULES", &["DELETE FROM {p}_query_rules"])
+        .await;
 
     let mut client = lab.client(1).await;
     let others = format!(
@@ -46,7 +47,7 @@ pub(crate) async fn check(lab: &Lab) {
         seen[1..].join(",")
     );
     let are_closed = async || (client.values(Form::Text, &others).await == "0").then_some(());
-    eventually("their server connections to close", are_closed).await;
+    eventually("their server connections to close", PATIENCE, are_closed).await;
     check_digests(lab).await;
 }
 
@@ -58,7 +59,7 @@ async fn check_digests(lab: &Lab) {
             client.values(form, "SELECT 1 AS observed").await;
             client.values(form, &long).await;
         }
-        // It is planned when those before it have been counted.
+        // This statement is planned only after the earlier statements have been counted.
         client.values(Form::Text, "SELECT 1").await;
         let sql = "SELECT digest_text, count_star, sum_rows_sent FROM stats_{p}_query_digest_reset \
                    WHERE digest_text LIKE '%observed%'";
@@ -80,7 +81,7 @@ pub(crate) async fn check_mysql(lab: &Lab, server: &MariaDb) {
         let sleeps =
             "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'";
         let look = async || (server.root(sleeps).trim() == "1").then_some(());
-        eventually("the statement to run", look).await;
+        eventually("the statement to run", PATIENCE, look).await;
         killer.query(&kill).await.unwrap();
     });
     assert!(slept.unwrap_err().to_string().contains("interrupted"));
@@ -110,7 +111,7 @@ pub(crate) async fn check_pgsql(lab: &Lab, server: &Postgres) {
     let cancelled = async |sql: &str, wait_event: &str| {
         let (outcome, ()) = tokio::join!(client.simple_query(sql), async {
             let look = async || waits(server, wait_event).then_some(());
-            eventually(wait_event, look).await;
+            eventually(wait_event, PATIENCE, look).await;
             client.cancel_token().cancel_query(NoTls).await.unwrap();
         });
         outcome.unwrap_err().code().unwrap().code().to_owned()
@@ -123,7 +124,7 @@ pub(crate) async fn check_pgsql(lab: &Lab, server: &Postgres) {
     assert_eq!(cancelled(insert, "SyncRep").await, "08007");
     server.set("synchronous_standby_names", "");
 
-    let (host, port) = lab.node(3);
+    let (host, port) = lab.address(3);
     let login = format!("host={host} port={port} user=demo password=demo");
     let endless = "COPY (SELECT generate_series(1, 1e9::int), repeat('x', 99999)) TO STDOUT";
     let mut psql = Command::new(Postgres::client_program("psql"));
@@ -133,7 +134,7 @@ pub(crate) async fn check_pgsql(lab: &Lab, server: &Postgres) {
         "SELECT SUM(Bytes_data_recv) FROM stats_{p}_connection_pool",
         0,
     );
-    let bytes = eventually("the server to be stopped", async || {
+    let bytes = eventually("the server to be stopped", PATIENCE, async || {
         let is_waiting = waits(server, "ClientWrite");
         let bytes: u64 = lab.admin(3, received).await[0][0].parse().unwrap();
         (std::mem::replace(&mut before, bytes) == bytes && is_waiting).then_some(bytes)
@@ -142,7 +143,7 @@ pub(crate) async fn check_pgsql(lab: &Lab, server: &Postgres) {
     psql.kill().unwrap();
     psql.wait().unwrap();
     wait_for("the COPY to end", PATIENCE, || {
-        (!waits(server, "ClientWrite")).then_some(())
+        !waits(server, "ClientWrite")
     });
     lab.set_user("fast_forward = 0").await;
 }

@@ -1,14 +1,16 @@
 //! Three nodes, and the programs that are run against them. In admin statements, `{p}` stands for
 //! `mysql` or `pgsql`.
 
+use std::ops::Deref;
 use std::time::Duration;
 
+use quorumsql_harness::client::Protocol;
 use quorumsql_harness::cluster::{Demo, PATIENT};
+use quorumsql_harness::nodes::Nodes;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{Deadline, Process};
+use quorumsql_harness::process::Process;
+use quorumsql_harness::wait::eventually;
 use tempfile::TempDir;
-
-use crate::client::{Client, Error, Rows};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -26,76 +28,38 @@ pub(crate) type Follow = fn(&Address) -> Program;
 
 pub(crate) struct Lab {
     pub(crate) demo: Demo,
-    protocol: &'static str,
+    nodes: Nodes,
+}
+
+impl Deref for Lab {
+    type Target = Nodes;
+
+    fn deref(&self) -> &Nodes {
+        &self.nodes
+    }
 }
 
 impl Lab {
     /// The first server is the writer.
-    pub(crate) async fn start(protocol: &'static str, ports: &[u16]) -> Self {
+    pub(crate) async fn start(protocol: Protocol, ports: &[u16]) -> Self {
         let servers: Vec<_> = ports.iter().map(|it| format!("127.0.0.1:{it}")).collect();
-        let (flag, servers) = (format!("--{protocol}"), servers.join(","));
-        let demo = Demo::start_with(
-            3,
-            &[&flag, &servers],
-            &[&PATIENT[..], &QUICK_DRAIN].concat(),
-        );
-        let lab = Self { demo, protocol };
-        lab.load("QUERY RULES", "DELETE FROM {p}_query_rules").await;
+        let (flag, servers) = (protocol.pick("--mysql", "--pgsql"), servers.join(","));
+        let demo = Demo::start_with(3, &[flag, &servers], &[&PATIENT[..], &QUICK_DRAIN].concat());
+        let nodes = Nodes::of(&demo, protocol);
+        let lab = Self { demo, nodes };
+        lab.rules(&[]).await;
         lab
-    }
-
-    /// The one of two that belongs to the lab's protocol.
-    pub(crate) fn pick<T>(&self, mysql: T, pgsql: T) -> T {
-        if self.protocol == "mysql" {
-            mysql
-        } else {
-            pgsql
-        }
-    }
-
-    pub(crate) fn node(&self, node: usize) -> Address {
-        (self.demo.host(node), self.pick(6033, 6133))
     }
 
     /// The server at `port`, and then each node.
     pub(crate) fn ways_to(&self, port: u16) -> [Address; 4] {
         let direct = ("127.0.0.1".into(), port);
-        [direct, self.node(1), self.node(2), self.node(3)]
-    }
-
-    pub(crate) async fn login(&self, node: usize, database: &str) -> Result<Client, Error> {
-        let (host, port) = self.node(node);
-        if self.protocol == "mysql" {
-            Client::mysql((&host, port), ("demo", "demo"), Some(database)).await
-        } else {
-            Client::pgsql((&host, port), ("demo", "demo"), database).await
-        }
-    }
-
-    pub(crate) async fn client(&self, node: usize) -> Client {
-        self.login(node, "demo").await.unwrap()
-    }
-
-    pub(crate) async fn admin(&self, node: usize, sql: &str) -> Rows {
-        let (host, sql) = (self.demo.host(node), sql.replace("{p}", self.protocol));
-        Client::admin(&host).await.query(&sql).await.expect(&sql)
-    }
-
-    /// Makes a change, and puts its module in force on all nodes.
-    pub(crate) async fn load(&self, module: &str, change: &str) {
-        self.admin(1, change).await;
-        let load = format!("LOAD {{p}} {module} TO RUNTIME FORCE WAIT ALL 60000");
-        self.admin(1, &load).await;
-    }
-
-    pub(crate) async fn set(&self, name: &str, value: &str) {
-        let set = format!("SET {{p}}-{name} = '{value}'");
-        self.load("VARIABLES", &set).await;
+        [direct, self.address(1), self.address(2), self.address(3)]
     }
 
     pub(crate) async fn set_user(&self, assignments: &str) {
         let update = format!("UPDATE {{p}}_users SET {assignments}");
-        self.load("USERS", &update).await;
+        self.load("USERS", &[&update]).await;
     }
 
     /// Id and server port of a node's session whose command is like `pattern`.
@@ -108,7 +72,8 @@ impl Lab {
         Some((row[0].clone(), row[1].parse().unwrap()))
     }
 
-    /// Starts a reader, and returns it with its session once that is in the process list.
+    /// Starts a reader, and waits until the process list has the session. Returns the reader and
+    /// the session.
     pub(crate) async fn begin_stream(
         &self,
         node: usize,
@@ -116,16 +81,19 @@ impl Lab {
     ) -> (Program, (String, u16)) {
         let pattern = self.pick("Binlog Dump", "% replication");
         let look = async || self.session(node, pattern).await;
-        eventually("earlier readers to go", async || {
-            look().await.is_none().then_some(())
+        eventually("earlier readers to go", PATIENCE, async || {
+            look().await.is_none()
         })
         .await;
-        let program = follow(&self.node(node));
-        (program, eventually("a reader's session", look).await)
+        let program = follow(&self.address(node));
+        (
+            program,
+            eventually("a reader's session", PATIENCE, look).await,
+        )
     }
 }
 
-/// A client program with a directory of its own, which `{dir}` stands for in its arguments.
+/// A client program with a temporary directory, which `{dir}` stands for in the arguments.
 pub(crate) struct Program {
     process: Process,
     pub(crate) dir: TempDir,
@@ -140,7 +108,7 @@ impl Program {
         Self { process, dir }
     }
 
-    /// Waits for its end. Returns whether it has succeeded, and all that it has printed.
+    /// Waits for the end. Returns whether the program has succeeded, and the output.
     pub(crate) fn finish(&mut self) -> (bool, String) {
         let code = self.process.wait_exit(PATIENCE);
         let output = own_file::read(self.dir.path().join("log")).unwrap();
@@ -158,16 +126,5 @@ impl Program {
     pub(crate) fn ends_with(mut self, reason: &str) {
         let (_, output) = self.finish();
         assert!(output.contains(reason), "{reason:?} is not in: {output}");
-    }
-}
-
-/// Polls `look` until it finds something.
-pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Deadline::after(PATIENCE);
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        tokio::time::sleep(deadline.next_pause(what)).await;
     }
 }

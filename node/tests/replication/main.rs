@@ -6,9 +6,6 @@
 )]
 
 mod binlog;
-#[path = "../rules/client.rs"]
-#[allow(dead_code, reason = "the tests of rules use all of it")]
-mod client;
 mod endings;
 mod fast_forward;
 mod lab;
@@ -16,13 +13,14 @@ mod options;
 mod wal;
 
 use lab::Lab;
+use quorumsql_harness::client::Protocol::{Mysql, Pgsql};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
 #[tokio::test]
 async fn replication_clients_of_mariadb() {
     let [first, second] = MariaDb::replicated();
-    let mut lab = Lab::start("mysql", &[first.port, second.port]).await;
+    let mut lab = Lab::start(Mysql, &[first.port, second.port]).await;
     lab.set("fast_forward_grace_close_ms", "60000").await;
     fast_forward::check(&lab).await;
     fast_forward::check_mysql(&lab, &first).await;
@@ -42,7 +40,7 @@ async fn replication_clients_of_mariadb() {
 async fn replication_clients_of_postgresql() {
     let first = Postgres::start(&["wal_level=logical"]);
     let second = first.standby();
-    let mut lab = Lab::start("pgsql", &[first.port, second.port]).await;
+    let mut lab = Lab::start(Pgsql, &[first.port, second.port]).await;
     fast_forward::check(&lab).await;
     fast_forward::check_pgsql(&lab, &first).await;
     options::check_isolation(&lab).await;
@@ -69,6 +67,6 @@ async fn a_replica_of_mysql_9_follows_through_a_node() {
         "--enforce-gtid-consistency=ON",
     ];
     let [source, replica] = [1, 2].map(|id| Mysql9::start(id, &options));
-    let lab = Lab::start("mysql", &[source.port]).await;
+    let lab = Lab::start(Mysql, &[source.port]).await;
     binlog::check_mysql_replica(&lab, &source, &replica, depth(3, 300));
 }

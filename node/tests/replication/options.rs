@@ -1,8 +1,8 @@
 //! `default-transaction_isolation`, `schema_locked` and `select_version_forwarding`.
 
+use quorumsql_harness::client::{Client, Form};
 use quorumsql_harness::servers::MariaDb;
 
-use crate::client::{Client, Form};
 use crate::lab::{Lab, Program};
 
 pub(crate) async fn check_isolation(lab: &Lab) {
@@ -35,16 +35,20 @@ pub(crate) async fn check_isolation(lab: &Lab) {
 pub(crate) async fn check_schema_lock(lab: &Lab) {
     lab.set_user("schema_locked = 1, default_schema = 'demo'")
         .await;
-    let refused = lab.login(2, "sbtest").await.err().unwrap();
+    let refused = lab
+        .login(2, ("demo", "demo"), "sbtest")
+        .await
+        .err()
+        .unwrap();
     assert_eq!(refused.code, "1044");
     let mut client = lab.client(2).await;
     client.query("USE demo").await.unwrap();
     assert_eq!(client.query("USE sbtest").await.unwrap_err(), refused);
     assert_eq!(client.values(Form::Text, "SELECT DATABASE()").await, "demo");
-    // No statement runs behind a text that has hidden its USE.
+    // No statement runs after a text that has hidden a USE.
     client.query("DO 1; USE sbtest").await.unwrap();
     assert!(client.query("SELECT DATABASE()").await.is_err());
-    // This client sends COM_INIT_DB.
+    // The command-line client sends COM_INIT_DB.
     let login = [
         "--no-defaults",
         "-h",

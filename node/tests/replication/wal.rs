@@ -45,13 +45,13 @@ pub(crate) async fn check_base_backup(lab: &Lab, server: &Postgres) {
 
     let add = "INSERT INTO pgsql_users (username, password, default_hostgroup) \
                VALUES ('monitor', 'monitor', 10)";
-    lab.load("USERS", add).await;
+    lab.load("USERS", &[add]).await;
     for way in &ways {
         program("pg_basebackup", way, "monitor", &options).ends_with("to start walsender");
     }
 }
 
-/// The same changes on every way, and the reader's confirmation reaches the slot.
+/// A reader gets the same changes on every way, and the reader's confirmation reaches the slot.
 pub(crate) fn check_logical(lab: &Lab, server: &Postgres) {
     let ways = lab.ways_to(server.port);
     let run = |at: usize, options: &[&str]| {

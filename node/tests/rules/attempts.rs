@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use quorumsql_harness::client::{Client, FORMS, Form};
+use quorumsql_harness::wait::{PATIENCE, eventually};
 use tokio::net::TcpListener;
 
-use crate::client::{Client, FORMS, Form};
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 use crate::relay;
 
 /// The hostgroup behind the [`Cutter`].
@@ -146,7 +147,7 @@ async fn a_delayed_statement_has_not_run_and_can_be_cancelled(lab: &Lab) {
                 Form::Prepared => client.execute(&statement, &[]).await,
             }
         });
-        eventually("the cancel to meet the statement", async || {
+        eventually("the cancel to meet the statement", PATIENCE, async || {
             match &token {
                 Some(token) => token.cancel_query(tokio_postgres::NoTls).await.unwrap(),
                 None => drop(other.query(&format!("KILL QUERY {id}")).await),

@@ -1,9 +1,11 @@
 //! The query cache. `dataplane/tests/isolation` has random users, settings and a replica that lags.
 
+use quorumsql_harness::client::{Client, Error, FORMS, Form, Rows};
+use quorumsql_harness::servers::Server;
+use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 use tokio::task::JoinHandle;
 
-use crate::client::{Client, Error, FORMS, Form, Rows};
-use crate::lab::{Lab, Server, eventually};
+use crate::lab::Lab;
 
 /// A hostgroup with room for one connection.
 const SINGLE: u32 = 51;
@@ -36,7 +38,7 @@ async fn direct(lab: &Lab) -> Client {
     client.unwrap()
 }
 
-/// Changes the row past the nodes, and returns its value.
+/// Changes the row directly on the server, and returns the new value.
 async fn change(lab: &Lab) -> String {
     let mut client = direct(lab).await;
     client
@@ -152,10 +154,14 @@ async fn what_is_not_a_plain_read_is_not_cached(lab: &Lab) {
     );
     client.query("DROP FUNCTION take").await.unwrap();
     let lookups = figure(lab, "count_GET").await;
-    eventually("the cache, which rests until the new verdict", async || {
-        lab.client(1).await.values(Form::Text, READ).await;
-        figure(lab, "count_GET").await > lookups
-    })
+    eventually(
+        "the cache, which rests until the new verdict",
+        PATIENCE,
+        async || {
+            lab.client(1).await.values(Form::Text, READ).await;
+            figure(lab, "count_GET").await > lookups
+        },
+    )
     .await;
 }
 
@@ -179,7 +185,7 @@ async fn equal_statements_run_once(lab: &Lab) {
     let kill = format!("KILL CONNECTION {}", lab.admin(1, first).await[0][0]);
     lab.admin(1, &kill).await;
     assert!(readers.remove(0).await.unwrap().is_err());
-    eventually("a successor", async || {
+    eventually("a successor", PATIENCE, async || {
         figure(lab, "count_GET_missed").await == misses + 2
     })
     .await;
@@ -190,7 +196,7 @@ async fn equal_statements_run_once(lab: &Lab) {
     );
     let mut observer = direct(lab).await;
     for (is_direct, runs) in [(false, 3), (true, 4)] {
-        eventually("one statement on the server", async || {
+        eventually("one statement on the server", PATIENCE, async || {
             lab.admin(1, first).await.len() == 1
                 && observer.query(on_server).await.unwrap().len() == 1
         })
@@ -217,7 +223,7 @@ async fn equal_statements_run_once(lab: &Lab) {
             lab.pick("1317", "57014")
         );
         readers = others;
-        eventually("one successor", async || {
+        eventually("one successor", PATIENCE, async || {
             figure(lab, "count_GET_missed").await == misses + runs
         })
         .await;
@@ -236,7 +242,7 @@ async fn equal_statements_run_once(lab: &Lab) {
 async fn look_up(lab: &Lab, mut client: Client) -> JoinHandle<Result<Rows, Error>> {
     let lookups = figure(lab, "count_GET").await;
     let reader = tokio::spawn(async move { client.query(READ).await });
-    eventually("its lookup", async || {
+    eventually("its lookup", PATIENCE, async || {
         figure(lab, "count_GET").await > lookups
     })
     .await;
@@ -312,7 +318,10 @@ async fn results_are_bounded_in_size_and_time(lab: &Lab) {
         .await;
     client.values(Form::Text, READ).await;
     assert_eq!(figure(lab, "count_SET").await, stored + 1);
-    eventually("its end", async || figure(lab, "Memory_bytes").await == 0).await;
+    eventually("its end", PATIENCE, async || {
+        equal(figure(lab, "Memory_bytes").await, 0)
+    })
+    .await;
     let newest = change(lab).await;
     assert_eq!(client.values(Form::Text, READ).await, newest);
 }

@@ -1,8 +1,8 @@
 //! The firewall: learning from all nodes, the three modes, and the ways that might lead around it.
 
+use quorumsql_harness::client::{Client, FORMS, Form};
 use quorumsql_harness::depth;
 
-use crate::client::{Client, FORMS, Form};
 use crate::lab::Lab;
 
 const READ: &str = "SELECT a FROM walled WHERE a = 1";

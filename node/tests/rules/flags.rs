@@ -1,6 +1,7 @@
 //! `next_query_flagIN`, `flagOUTs`, `query_processor_iterations`, fast routing and `sticky_conn`.
 
-use crate::client::{FORMS, Form};
+use quorumsql_harness::client::{FORMS, Form};
+
 use crate::lab::{HOME, Lab, OTHER};
 
 pub(crate) async fn check(lab: &Lab) {

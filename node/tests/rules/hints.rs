@@ -1,7 +1,10 @@
-//! Comment hints that act on one server. `dataplane/tests/*/split.rs` have those about replicas.
+//! Comment hints that act on one server. `dataplane/tests/*/split.rs` test the hints about
+//! replicas.
 
-use crate::client::{FORMS, Form};
-use crate::lab::{Lab, Server};
+use quorumsql_harness::client::{FORMS, Form};
+use quorumsql_harness::servers::Server;
+
+use crate::lab::Lab;
 
 pub(crate) async fn check(lab: &Lab) {
     a_hint_sets_what_a_rule_sets(lab).await;
@@ -70,7 +73,7 @@ async fn a_new_connection_is_opened(lab: &Lab) {
         client.execute(&statement, &[]).await.unwrap();
     }
     assert!(opened().await - before >= 6);
-    // A transaction keeps its connection.
+    // A transaction stays on one connection.
     for sql in [
         "BEGIN",
         "SAVEPOINT mine",

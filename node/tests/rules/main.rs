@@ -1,7 +1,7 @@
-//! What query rules do, through three nodes in front of MariaDB, MySQL 9 and PostgreSQL.
+//! The effects of query rules, through three nodes in front of MariaDB, MySQL 9 and PostgreSQL.
 //!
-//! Each test starts one [`Lab`], on which every feature's module runs its cases. A module loads the
-//! rules that it needs, and sets back the variables and users that it changes.
+//! Each test starts one [`Lab`], on which every feature's module runs. A module loads the necessary
+//! rules, and restores changed variables and users.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
@@ -9,7 +9,6 @@
 
 mod attempts;
 mod cache;
-mod client;
 mod combinations;
 mod firewall;
 mod flags;
@@ -23,9 +22,9 @@ mod rewrite;
 mod switches;
 mod traffic;
 
-use lab::{Lab, Server};
+use lab::Lab;
 use quorumsql_harness::depth;
-use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 
 /// The modules with timeouts and kills, where MySQL 9 differs from MariaDB. The others run on MySQL 9 with `--long`.
 const MYSQL_9_FEATURES: [&str; 3] = ["attempts", "hints", "cache"];

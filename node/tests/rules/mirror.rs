@@ -1,9 +1,10 @@
 //! Mirroring: what is copied and where, the comparison of answers, and copies that never end.
 
-use quorumsql_harness::servers::MariaDb;
+use quorumsql_harness::client::{Client, FORMS, Form};
+use quorumsql_harness::servers::{MariaDb, Server};
+use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 
-use crate::client::{Client, FORMS, Form};
-use crate::lab::{HOME, Lab, OTHER, Server, eventually};
+use crate::lab::{HOME, Lab, OTHER};
 use crate::relay::SlowRelay;
 
 /// A hostgroup without servers.
@@ -44,8 +45,8 @@ async fn counter(lab: &Lab, name: &str) -> u64 {
 async fn report(lab: &Lab, client: &mut Client, columns: &str) -> Vec<String> {
     // A copy is queued behind its original's answer, but before the session's next statement.
     client.query("SELECT 0").await.unwrap();
-    eventually("the copies", async || {
-        counter(lab, "concurrency").await == 0
+    eventually("the copies", PATIENCE, async || {
+        equal(counter(lab, "concurrency").await, 0)
     })
     .await;
     let sql = format!("SELECT {columns} FROM stats_{{p}}_mirror_reset ORDER BY digest_text");
@@ -171,7 +172,7 @@ async fn a_write_is_copied_only_to_a_server_with_data_of_its_own(lab: &Lab) {
             is_skipped(clone.port, "is a replica").await;
         }
         Server::MariaDb(primary) => {
-            // A restored backup has the `server_id` of its original.
+            // A restored backup has the `server_id` of the original.
             let clone = MariaDb::start(1, &[]);
             let _quiet = clone.root("CREATE TABLE demo.copied (a bigint)");
             copy_writes_to(lab, clone.port).await;
@@ -266,7 +267,7 @@ async fn answers_are_compared(lab: &Lab) {
         client.run(form, fails).await.unwrap_err();
     }
     let problem = "SELECT last_problem FROM stats_{p}_mirror WHERE digest_text LIKE '%c_count%'";
-    eventually("the difference in words", async || {
+    eventually("the difference in words", PATIENCE, async || {
         let text = lab.admin(2, problem).await.concat().concat();
         text.starts_with("original: 1 rows") && text.contains("copy: 2 rows")
     })
@@ -342,7 +343,7 @@ async fn copies_that_hang_are_dropped_and_harm_nobody(lab: &Lab) {
         "SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT SLEEP(1000)%'",
         "SELECT pid FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'SELECT pg_sleep(1000)%'",
     );
-    eventually("the end of the copy", async || {
+    eventually("the end of the copy", PATIENCE, async || {
         lab.root(sleepers).is_empty()
     })
     .await;
@@ -371,7 +372,10 @@ async fn copies_that_hang_are_dropped_and_harm_nobody(lab: &Lab) {
     client.query("SELECT 0").await.unwrap();
     assert_eq!(counter(lab, "queue_length").await, 1);
 
-    eventually("the copy to run", async || !lab.root(sleepers).is_empty()).await;
+    eventually("the copy to run", PATIENCE, async || {
+        !lab.root(sleepers).is_empty()
+    })
+    .await;
     let id = lab.root(sleepers);
     lab.root(&lab.pick(
         format!("KILL {id}"),

@@ -1,4 +1,4 @@
-//! Relays to the server that delay or cut its answers.
+//! Relays that delay or cut the server's answers.
 
 use std::time::Duration;
 

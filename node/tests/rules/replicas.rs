@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use crate::client::Form;
-use crate::lab::{Lab, eventually};
+use quorumsql_harness::client::Form;
+use quorumsql_harness::wait::{PATIENCE, eventually};
+
+use crate::lab::Lab;
 use crate::relay::SlowRelay;
 
 const BOTH: u32 = 50;
@@ -115,10 +117,10 @@ impl Servers<'_> {
         let changes = [&latency, &*self.update(1, "weight = 10000")];
         self.lab.load("SERVERS", &changes).await;
         let is_fast = async || self.shares().await == [8, 0];
-        eventually("the monitor's pings to decide", is_fast).await;
+        eventually("the monitor's pings to decide", PATIENCE, is_fast).await;
     }
 
-    /// Its weight would give it nearly all statements at once.
+    /// Without a slow start, the server's weight would attract nearly all statements at once.
     async fn one_that_returns_begins_cold(&self) {
         let slow_start = SLOW_START.as_millis();
         let gradual = settings(&format!(r#"{{"slow_start_ms": {slow_start}}}"#));
@@ -128,13 +130,17 @@ impl Servers<'_> {
             self.lab.load("SERVERS", &[&update]).await
         };
         // A busy machine may take all of the slow start for one attempt.
-        eventually("the other server to get most statements", async || {
-            status("OFFLINE_SOFT").await;
-            status("ONLINE").await;
-            self.shares().await[0] > 4
-        })
+        eventually(
+            "the other server to get most statements",
+            PATIENCE,
+            async || {
+                status("OFFLINE_SOFT").await;
+                status("ONLINE").await;
+                self.shares().await[0] > 4
+            },
+        )
         .await;
         let is_warm = async || self.shares().await == [0, 8];
-        eventually("the server to have its share back", is_warm).await;
+        eventually("the server to have its share back", PATIENCE, is_warm).await;
     }
 }

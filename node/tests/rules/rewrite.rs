@@ -1,6 +1,7 @@
 //! `replace_pattern`.
 
-use crate::client::{Client, FORMS, Form};
+use quorumsql_harness::client::{Client, FORMS, Form};
+
 use crate::lab::{HOME, Lab, OTHER};
 
 pub(crate) async fn check(lab: &Lab) {
@@ -80,7 +81,7 @@ async fn a_prepared_statement_keeps_its_shape(lab: &Lab) {
     const SQL: &str = "SELECT * FROM old_notes WHERE id = ?";
     let mut client = lab.client(3).await;
     let rewritten = client.prepare(SQL).await.unwrap();
-    // Both now run on other connections than those that prepared them.
+    // The two statements run on different connections than at the prepare.
     lab.rules(&[]).await;
     let plain = client.prepare(SQL).await.unwrap();
     let rows = client.execute(&rewritten, &[1]).await.unwrap();

@@ -1,7 +1,9 @@
 //! Variables that turn one behaviour on or off.
 
-use crate::client::Form;
-use crate::lab::{Lab, eventually};
+use quorumsql_harness::client::Form;
+use quorumsql_harness::wait::{PATIENCE, equal, eventually};
+
+use crate::lab::Lab;
 
 pub(crate) async fn check(lab: &Lab) {
     lab.rules(&[]).await;
@@ -14,8 +16,9 @@ pub(crate) async fn check(lab: &Lab) {
 }
 
 async fn errors_and_warnings_are_logged_without_values(lab: &Lab) {
-    let logged =
-        async |part: &str| eventually(part, async || lab.demo.logs(1).contains(part)).await;
+    let logged = async |part: &str| {
+        eventually(part, PATIENCE, async || lab.demo.logs(1).contains(part)).await
+    };
     let mut client = lab.client(1).await;
     lab.set("verbose_query_error", "true").await;
     client
@@ -46,7 +49,7 @@ async fn a_throttled_client_gets_its_answer_whole_and_holds_up_nobody(lab: &Lab)
         lab.client(1).await.values(Form::Text, LARGE).await.len(),
         300_000
     );
-    // At this rate it would take an hour.
+    // At this rate the transfer would take an hour.
     lab.set(VARIABLE, "80").await;
     let mut slow = lab.client(1).await;
     lab.set(VARIABLE, "0").await;
@@ -90,17 +93,20 @@ async fn a_statement_may_outlive_its_client(lab: &Lab) {
         "SELECT count(*) FROM information_schema.processlist WHERE info LIKE 'UPDATE outlived SET a = a%'",
         "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'",
     );
-    eventually("the update waits", async || lab.root(waiting) == "1").await;
+    eventually("the update waits", PATIENCE, async || {
+        equal(lab.root(waiting), "1")
+    })
+    .await;
     client.kill().await.unwrap();
     let sessions =
         "SELECT 1 FROM stats_{p}_processlist WHERE info LIKE 'UPDATE outlived SET a = a%'";
-    eventually("its session ends", async || {
+    eventually("its session ends", PATIENCE, async || {
         lab.admin(1, sessions).await.is_empty()
     })
     .await;
     holder.query("COMMIT").await.unwrap();
-    eventually("the update ends", async || {
-        lab.root("SELECT a FROM outlived") == "12"
+    eventually("the update ends", PATIENCE, async || {
+        equal(lab.root("SELECT a FROM outlived"), "12")
     })
     .await;
     lab.set(VARIABLE, "true").await;

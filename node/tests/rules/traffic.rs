@@ -2,7 +2,6 @@
 
 use std::process::Stdio;
 
-use quorumsql_harness::cluster::binary;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
@@ -11,7 +10,7 @@ use crate::lab::Lab;
 
 pub(crate) async fn check(lab: &Lab) {
     lab.rules(&[]).await;
-    let top = until(lab, &["top", "-i", "1"], |table| {
+    let top = first_line(lab, &["top", "-i", "1"], |table| {
         let has_run = |node: &str| table["nodes"][node].as_u64().is_some_and(|count| count > 0);
         has_run("node2") && has_run("node3")
     })
@@ -28,7 +27,7 @@ pub(crate) async fn check(lab: &Lab) {
         (&"demo".into(), &lab.pick("mysql", "pgsql").into())
     );
 
-    let read = until(lab, &["tail", "--contains", "as TAILED"], |line| {
+    let read = first_line(lab, &["tail", "--contains", "as TAILED"], |line| {
         assert_eq!(
             (&line["text"], &line["rows"]),
             (&"SELECT ? AS tailed".into(), &1.into())
@@ -37,7 +36,7 @@ pub(crate) async fn check(lab: &Lab) {
     })
     .await;
     assert_eq!(read["server"], format!("127.0.0.1:{}", lab.server.port()));
-    let failed = until(lab, &["tail", "--errors"], |_| true).await;
+    let failed = first_line(lab, &["tail", "--errors"], |_| true).await;
     assert_eq!(failed["error"], lab.pick("1146", "42P01"));
     assert!(!failed.to_string().contains("secret"), "{failed}");
 
@@ -46,15 +45,14 @@ pub(crate) async fn check(lab: &Lab) {
 }
 
 fn ctl(lab: &Lab, arguments: &[&str]) -> Command {
-    let mut command = Command::new(binary());
-    let endpoint = format!("{}:6034", lab.demo.host(1));
-    command.args(["ctl", "-o", "json", "--endpoint", &endpoint]);
+    let mut command = Command::from(lab.demo.ctl(1));
+    command.args(["-o", "json"]);
     command.args(arguments).kill_on_drop(true);
     command
 }
 
 /// Sends statements through nodes 2 and 3 until node 1 prints a line that `is_it`.
-async fn until(lab: &Lab, arguments: &[&str], is_it: impl Fn(&Value) -> bool) -> Value {
+async fn first_line(lab: &Lab, arguments: &[&str], is_it: impl Fn(&Value) -> bool) -> Value {
     let mut child = ctl(lab, arguments).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut clients = [lab.client(2).await, lab.client(3).await];

@@ -1,14 +1,13 @@
 //! A node with the demo's read/write split.
 //!
-//! One server is both the writer and the reader, so reads and writes of a session use different
-//! connections. With a replica, its lag would decide which tests pass: they read the writes of
-//! other sessions at once, and change global variables on one server.
+//! A single server is both the writer and the reader, so reads and writes of a session use
+//! different connections. With a replica, lag would decide which tests pass: the tests read other
+//! sessions' writes at once, and change global variables on one server.
 
 use quorumsql_harness::cluster::{Demo, PATIENT};
-use quorumsql_harness::process::run;
 
 pub(crate) struct Node {
-    demo: Demo,
+    pub(crate) demo: Demo,
 }
 
 impl Node {
@@ -18,27 +17,18 @@ impl Node {
         let demo = Demo::start_with(1, &[&format!("--{protocol}"), server], &environment);
         let node = Self { demo };
         // Tests restart the server or make it read-only. A health check would see that by chance.
-        node.administer(&format!(
+        let script = format!(
             "SET {protocol}-monitor_writer_is_also_reader = true;
              SET {protocol}-monitor_ping_interval = 86400000;
              SET {protocol}-monitor_connect_interval = 86400000;
              SET {protocol}-monitor_read_only_interval = 86400000;
              LOAD {protocol} VARIABLES TO RUNTIME"
-        ));
+        );
+        node.demo.admin(1, &script);
         node
     }
 
     pub(crate) fn host(&self) -> String {
         self.demo.host(1)
-    }
-
-    pub(crate) fn administer(&self, sql: &str) {
-        let login = ["-h", &self.host(), "-P6032", "-uadmin", "-padmin"];
-        let _done = run(&[
-            &["mariadb", "--no-defaults", "--skip-ssl"],
-            &login[..],
-            &["-e", sql],
-        ]
-        .concat());
     }
 }

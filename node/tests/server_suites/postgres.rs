@@ -1,8 +1,8 @@
-//! PostgreSQL's regression tests. They build on each other, so each side runs the whole schedule on
-//! a server of its own.
+//! PostgreSQL's regression tests. The tests build on each other, so each side runs the whole
+//! schedule on a separate server.
 //!
-//! The direct run's results are the expected ones. The suite's own may be those of an older minor
-//! version, whose psql behaves differently.
+//! The results of the direct run are expected through the node. The suite's stored results may come
+//! from an older minor version, whose psql behaves differently.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -22,7 +22,7 @@ const INSTALLATION: &str = "/usr/lib/postgresql/15";
 /// The results of `pg_regress`.
 struct Run {
     passed: BTreeSet<String>,
-    /// The differences of all failed tests from their expected output.
+    /// The differences of all failed tests from the expected output.
     diffs: String,
     output: TempDir,
 }
@@ -78,7 +78,7 @@ fn suite() -> String {
     env::var("QUORUMSQL_POSTGRES_SUITE").expect("deploy/test --long installs the suite")
 }
 
-/// The tests in their order. All of them need `test_setup`.
+/// The tests in order. Every test needs `test_setup`.
 fn schedule() -> Vec<String> {
     let schedule = own_file::read_to_string(format!("{}/parallel_schedule", suite()));
     let schedule = schedule.expect("deploy/test --long installs the suite");

@@ -1,9 +1,9 @@
-//! Logins, and what keeps other sites from using them.
+//! Logins, and the protection against requests from other sites.
 
 use quorumsql_harness::cluster::Demo;
 use serde_json::json;
 
-use crate::client::{JSON, admin, api, curl};
+use crate::client::{JSON, api, curl};
 
 const CHANGE: &str = r#"{"sql": "UPDATE mysql_servers SET weight = weight"}"#;
 
@@ -13,7 +13,7 @@ pub(crate) fn check(demo: &Demo) {
     };
     let set_password = |password: &str| {
         let set = format!("SET admin-admin_credentials = 'admin:admin;ops:{password}'");
-        admin(demo, 1, &format!("{set}; LOAD ADMIN VARIABLES TO RUNTIME"));
+        demo.admin(1, &format!("{set}; LOAD ADMIN VARIABLES TO RUNTIME"));
     };
     let log_in = |password: &str| {
         let login = json!({ "user": "ops", "password": password });
@@ -59,7 +59,7 @@ pub(crate) fn check(demo: &Demo) {
         "{page:?}"
     );
 
-    // From an address of its own, since it is locked out afterwards.
+    // The guesser has a separate address, because that address is locked out afterwards.
     let guesser = demo.host(9);
     let guess = |account| call("/cluster", &["--interface", &guesser, "-u", account], "");
     for _ in 0..10 {
@@ -70,5 +70,8 @@ pub(crate) fn check(demo: &Demo) {
     let audit = format!(
         "SELECT count(*), event, username, channel FROM admin_audit WHERE client_addr = '{guesser}'"
     );
-    assert_eq!(admin(demo, 1, &audit), "10\tlogin refused\tops\tweb");
+    assert_eq!(
+        demo.admin(1, &audit),
+        [["10", "login refused", "ops", "web"]]
+    );
 }

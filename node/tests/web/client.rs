@@ -1,14 +1,12 @@
-//! curl and the admin port, as the tests use them.
+//! Calls of the web port through curl.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::{run, wait_for};
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use serde_json::Value;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const JSON: &str = "Content-Type: application/json";
 
 #[derive(Debug)]
@@ -40,7 +38,7 @@ impl Answer {
     }
 }
 
-/// A `body` that is not empty makes it a POST.
+/// Sends a POST if `body` is not empty.
 pub(crate) fn curl(url: &str, options: &[&str], body: &str) -> Answer {
     let mut child = Command::new("curl")
         .args(["-si", "--noproxy", "*", "-m", "60", "-H", "Expect:", url])
@@ -84,7 +82,7 @@ pub(crate) struct Rest {
 }
 
 impl Rest {
-    /// The demo's accounts have their name as their password.
+    /// In the demo, each password is the account's name.
     pub(crate) fn new(demo: &Demo, node: usize, user: &str) -> Self {
         Self {
             base: api(demo, node),
@@ -113,27 +111,18 @@ impl Rest {
     }
 }
 
-/// Runs statements on the MySQL admin port, and returns their rows.
-pub(crate) fn admin(demo: &Demo, node: usize, sql: &str) -> String {
-    let host = demo.host(node);
-    let login = ["mariadb", "-h", &host, "-P6032", "-uadmin", "-padmin"];
-    run(&[&login[..], &["-Nr", "--show-warnings", "-e", sql]].concat())
-        .trim_end()
-        .to_owned()
-}
-
 /// On a busy machine a change may take longer than the default allows, this one too.
 pub(crate) fn allow_slow_changes(demo: &Demo) {
     let sql = "SET admin-write_timeout_ms = 60000; LOAD ADMIN VARIABLES TO RUNTIME WAIT ALL 60000";
     wait_until_open(demo, 1);
     wait_for("a longer time for changes", PATIENCE, || {
-        (Rest::new(demo, 1, "admin").sql(sql, &[]).status == 200).then_some(())
+        Rest::new(demo, 1, "admin").sql(sql, &[]).status == 200
     });
     (2..=3).for_each(|node| wait_until_open(demo, node));
 }
 
 pub(crate) fn wait_until_open(demo: &Demo, node: usize) {
     wait_for("the web port", PATIENCE, || {
-        (Rest::new(demo, node, "stats").get("/session").status == 200).then_some(())
+        Rest::new(demo, node, "stats").get("/session").status == 200
     });
 }

@@ -1,14 +1,14 @@
-//! Every operation of the OpenAPI description is called: without an account, with a stats account,
-//! and, if it only reads, with an admin account. The answers must fit their schemas.
+//! Calls every operation of the OpenAPI description without an account and with a stats account,
+//! and read-only operations also with an admin account. The answers must fit the schemas.
 
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use serde_json::{Value, json};
 
-use crate::client::{Answer, PATIENCE, Rest, admin, api, curl};
+use crate::client::{Answer, Rest, api, curl};
 
 const PASSWORD: &str = "hunter2-of-the-test";
-/// All that a stats account may call. None of it changes anything but its own session.
+/// The operations that a stats account may call. None changes anything but the caller's session.
 const FOR_STATS: [&str; 17] = [
     "GetDescription",
     "GetAccount",
@@ -35,7 +35,7 @@ pub(crate) fn check(demo: &Demo) {
          SET admin-stats_credentials = 'stats:stats;other:{PASSWORD}'; LOAD ALL TO RUNTIME;
          INSERT INTO pgsql_users (username, password) VALUES ('staged', '{PASSWORD}')"
     );
-    admin(demo, 1, &secrets);
+    demo.admin(1, &secrets);
     let (as_admin, as_stats) = (Rest::new(demo, 1, "admin"), Rest::new(demo, 1, "stats"));
     wait_for("a point of the graphs", PATIENCE, || {
         as_stats.get("/overview").ok()["traffic"]["points"]
@@ -119,10 +119,10 @@ pub(crate) fn check(demo: &Demo) {
         text.contains("2A2A2A2A") && !text.contains(PASSWORD),
         "{text}"
     );
-    admin(demo, 1, "DELETE FROM pgsql_users WHERE username = 'staged'");
+    demo.admin(1, "DELETE FROM pgsql_users WHERE username = 'staged'");
 }
 
-/// The path with each value of its parameter.
+/// The path with each value of the parameter filled in.
 fn examples(template: &str, operation: &Value) -> Vec<String> {
     let mut parameters = operation["parameters"].as_array().into_iter().flatten();
     let Some(parameter) = parameters.find(|one| one["in"] == "path") else {

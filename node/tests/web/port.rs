@@ -1,11 +1,12 @@
-//! The port itself: its variables, a restart, TLS, and a node without a quorum.
+//! The web port: variables, a restart, TLS, and a node without a quorum.
 
 use std::net::TcpListener;
 
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::{connects, free_port, wait_for};
+use quorumsql_harness::process::{connects, free_port};
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 
-use crate::client::{JSON, PATIENCE, Rest, admin, curl, wait_until_open};
+use crate::client::{JSON, Rest, curl, wait_until_open};
 
 pub(crate) fn check(demo: &mut Demo) {
     variables_move_and_close_it(demo);
@@ -16,15 +17,10 @@ pub(crate) fn check(demo: &mut Demo) {
 }
 
 fn set(demo: &Demo, assignment: &str) {
-    admin(
-        demo,
+    demo.admin(
         1,
         &format!("SET {assignment}; LOAD ADMIN VARIABLES TO RUNTIME"),
     );
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    wait_for(what, PATIENCE, || holds().then_some(()));
 }
 
 fn variables_move_and_close_it(demo: &Demo) {
@@ -32,24 +28,24 @@ fn variables_move_and_close_it(demo: &Demo) {
     let moved = format!("{}:{port}", demo.host(1));
     let taken = TcpListener::bind(&moved).unwrap();
     set(demo, &format!("admin-web_port = {port}"));
-    until("a complaint", || {
+    wait_for("a complaint", PATIENCE, || {
         demo.logs(1).contains("the web console cannot listen")
     });
-    until("the usual port to close", || !connects(&usual));
+    wait_for("the usual port to close", PATIENCE, || !connects(&usual));
     drop(taken);
-    until("the other port", || {
+    wait_for("the other port", PATIENCE, || {
         curl(&format!("http://{moved}/"), &[], "").status == 200
     });
     set(demo, "admin-web_enabled = false");
-    until("the other port to close", || !connects(&moved));
+    wait_for("the other port to close", PATIENCE, || !connects(&moved));
     set(demo, "admin-web_port = 6080; SET admin-web_enabled = true");
     (1..=3).for_each(|node| wait_until_open(demo, node));
 }
 
 fn a_restart_refuses_nobody(demo: &Demo) {
     let address = format!("{}:6080", demo.host(2));
-    admin(demo, 2, "PROXYSQL RESTART");
-    until("the old process to stop", || {
+    demo.admin(2, "PROXYSQL RESTART");
+    wait_for("the old process to stop", PATIENCE, || {
         assert!(connects(&address));
         demo.logs(2).contains("the old process stops")
     });

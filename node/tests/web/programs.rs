@@ -6,12 +6,12 @@ use std::path::Path;
 
 use quorumsql_harness::cluster::{Demo, gone};
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use serde_json::json;
 
-use crate::client::{PATIENCE, admin, curl};
+use crate::client::curl;
 
-/// The name of each program, which is its `uri`, its time in milliseconds, and its text.
+/// The name (also the `uri`), the timeout in milliseconds and the text of each program.
 const PROGRAMS: [(&str, u32, &str); 5] = [
     ("echo", 60_000, r#"printf %s "$1""#),
     ("fails", 60_000, "echo out; echo err >&2; exit 3"),
@@ -30,11 +30,11 @@ pub(crate) fn check(demo: &Demo, directory: &Path) {
         rows.push(format!("('GET', '{name}', '{name}', {millis})"));
     }
     let insert = "INSERT INTO restapi_routes (method, uri, script, timeout_ms) VALUES";
-    let warnings = admin(
-        demo,
-        1,
-        &format!("{insert} {}; LOAD RESTAPI TO RUNTIME", rows.join(",")),
+    let load = format!(
+        "{insert} {}; LOAD RESTAPI TO RUNTIME; SHOW WARNINGS",
+        rows.join(",")
     );
+    let warnings = demo.admin(1, &load).concat().join(" ");
     assert!(
         warnings.contains("/bin/sh will not be started"),
         "{warnings}"
@@ -47,8 +47,7 @@ pub(crate) fn check(demo: &Demo, directory: &Path) {
         )
     };
     call("echo", &[], "").is_refused(404, "admin-restapi_enabled");
-    admin(
-        demo,
+    demo.admin(
         1,
         "SET admin-restapi_enabled = true; LOAD ADMIN VARIABLES TO RUNTIME",
     );
@@ -71,9 +70,9 @@ pub(crate) fn check(demo: &Demo, directory: &Path) {
         ["out", "3", "out\n", "err\n"]
     );
     call("hangs", &[], "").is_refused(424, "300 ms");
-    // On a slow machine it is stopped before it has written its id.
+    // On a slow machine, the program is stopped before writing the pid.
     let pid = own_file::read_to_string(directory.join("pid")).unwrap_or_default();
     if let Ok(pid) = pid.trim().parse() {
-        wait_for("the program to end", PATIENCE, || gone(pid).then_some(()));
+        wait_for("the program to end", PATIENCE, || gone(pid));
     }
 }

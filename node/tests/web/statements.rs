@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use quorumsql_harness::cluster::Demo;
 use serde_json::{Value, json};
 
-use crate::client::{Rest, admin, api};
+use crate::client::{Rest, api};
 
 const HOSTILE: &str = r#"x'); DELETE FROM mysql_users; -- \' "?" <img src=x>"#;
 
@@ -29,12 +29,8 @@ pub(crate) fn check(demo: &Demo) {
     rest.sql(change, &["7", HOSTILE])
         .is_refused(400, "have 3 `?`");
     rest.sql(change, &["7", HOSTILE, HOSTILE]).ok();
-    let stored = admin(
-        demo,
-        1,
-        "SELECT comment FROM mysql_query_rules WHERE rule_id = 7",
-    );
-    assert_eq!(stored, HOSTILE);
+    let stored = demo.admin(1, "SELECT comment FROM mysql_query_rules WHERE rule_id = 7");
+    assert_eq!(stored, [[HOSTILE]]);
     let explained = rest.sql(
         "EXPLAIN RULES ? USER ?",
         &["SELECT 1 -- ' USER 'x \\", "demo"],

@@ -1,6 +1,7 @@
 //! Under an adaptive limit, more statements wait for a row lock than the limit allows to run.
 
-use crate::client::Form;
+use quorumsql_harness::client::Form;
+
 use crate::lab::Lab;
 
 const WAITERS: usize = 12;

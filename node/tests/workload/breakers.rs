@@ -1,6 +1,7 @@
 //! A replica falls behind and catches up; the breakers of all nodes open and close.
 
-use crate::client::Form;
+use quorumsql_harness::client::Form;
+
 use crate::lab::{Lab, NODES, Role};
 
 const STATE: &str = "SELECT state, level FROM stats_workload_breakers";
@@ -17,7 +18,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     assert_eq!(client.values(Form::Text, lab.nearest()).await, "1,2,3");
 
     let mut blocker = lab.direct(Role::Replica).await;
-    if lab.protocol() == "mysql" {
+    if lab.protocol.name() == "mysql" {
         blocker.query("LOCK TABLES accounts READ").await.unwrap();
     } else {
         lab.root(Role::Replica, "SELECT pg_wal_replay_pause()");
@@ -30,7 +31,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
         lab.await_admin(node, STATE, "open,3").await;
     }
     let error = client.query(lab.nearest()).await.unwrap_err();
-    let text = lab.expand(
+    let text = lab.protocol.expand(
         "Workload class 'vector' is limited on hostgroup 10: breaker '{p}' level 3 (replica lag ",
     );
     assert!(error.message.starts_with(&text), "{error:?}");
@@ -46,12 +47,14 @@ pub(crate) async fn check(lab: &Lab<'_>) {
         "101"
     );
     assert!(
-        lab.metrics(2)
-            .contains(&lab.expand(r#"quorumsql_breaker_level{breaker="{p}"} 3"#))
+        lab.metrics(2).contains(
+            &lab.protocol
+                .expand(r#"quorumsql_breaker_level{breaker="{p}"} 3"#)
+        )
     );
 
     drop(blocker);
-    if lab.protocol() == "pgsql" {
+    if lab.protocol.name() == "pgsql" {
         lab.root(Role::Replica, "SELECT pg_wal_replay_resume()");
     }
     for node in NODES {
@@ -70,11 +73,12 @@ pub(crate) async fn check(lab: &Lab<'_>) {
         "{moves}"
     );
     let series = r#"quorumsql_breaker_transitions_total{breaker="{p}",to="level_3",reason="lag"} "#;
-    assert!(lab.metrics(2).contains(&lab.expand(series)));
+    assert!(lab.metrics(2).contains(&lab.protocol.expand(series)));
     assert!(
-        lab.demo
-            .logs(2)
-            .contains(&lab.expand("breaker '{p}' is open at level 3: replica lag"))
+        lab.demo.logs(2).contains(
+            &lab.protocol
+                .expand("breaker '{p}' is open at level 3: replica lag")
+        )
     );
     lab.set("monitor_replication_lag_interval", "10000").await;
 }

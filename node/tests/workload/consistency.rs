@@ -1,7 +1,10 @@
-//! A session sees its own writes on replicas outside the pair, and in what the cache has of them.
+//! A session sees its own writes on replicas outside the pair, and in cached results from those
+//! replicas.
 
-use crate::client::{Client, FORMS, Form};
-use crate::lab::{Lab, Role, VECTOR, WRITER, await_values, eventually};
+use quorumsql_harness::client::{Client, FORMS, Form};
+use quorumsql_harness::wait::{PATIENCE, eventually};
+
+use crate::lab::{Lab, Role, VECTOR, WRITER};
 
 const BALANCE: &str = "SELECT balance FROM accounts WHERE id = 10";
 const ANALYTIC: &str =
@@ -23,9 +26,12 @@ async fn write_ahead(lab: &Lab<'_>, balance: u32) -> Client {
         Role::Replica,
         lab.pick("STOP SLAVE SQL_THREAD", "SELECT pg_wal_replay_pause()"),
     );
-    if lab.protocol() == "pgsql" {
+    if lab.protocol.name() == "pgsql" {
         let state = "SELECT pg_get_wal_replay_pause_state()";
-        await_values(&mut lab.direct(Role::Replica).await, state, "paused").await;
+        lab.direct(Role::Replica)
+            .await
+            .await_values(state, "paused")
+            .await;
     }
     let mut client = lab.client(1).await;
     client
@@ -42,7 +48,10 @@ async fn catch_up(lab: &Lab<'_>, balance: &str) {
         Role::Replica,
         lab.pick("START SLAVE SQL_THREAD", "SELECT pg_wal_replay_resume()"),
     );
-    await_values(&mut lab.direct(Role::Replica).await, BALANCE, balance).await;
+    lab.direct(Role::Replica)
+        .await
+        .await_values(BALANCE, balance)
+        .await;
 }
 
 /// Reads the balance and the server's port.
@@ -63,10 +72,14 @@ async fn a_rule_caches_nothing_that_hides_a_write(lab: &Lab<'_>) {
     catch_up(lab, "1").await;
     let hits = "SELECT Variable_Value FROM stats_{p}_global WHERE Variable_Name = 'Query_Cache_count_GET_OK'";
     let before = lab.admin(1, hits).await;
-    eventually("a hit for the session that has written", async || {
-        assert_eq!(writer.values(Form::Text, BALANCE).await, "1");
-        lab.admin(1, hits).await != before
-    })
+    eventually(
+        "a hit for the session that has written",
+        PATIENCE,
+        async || {
+            assert_eq!(writer.values(Form::Text, BALANCE).await, "1");
+            lab.admin(1, hits).await != before
+        },
+    )
     .await;
 }
 
@@ -88,7 +101,9 @@ async fn a_route_is_taken_once_its_replica_has_the_write(lab: &Lab<'_>) {
     }
     catch_up(lab, "2").await;
     let on_replica = format!("2,{}", lab.port(Role::Replica));
-    await_values(&mut writer, &balance_and_port(lab), &on_replica).await;
+    writer
+        .await_values(&balance_and_port(lab), &on_replica)
+        .await;
 }
 
 async fn a_read_is_diverted_once_the_replica_has_the_write(lab: &Lab<'_>) {
@@ -108,7 +123,7 @@ async fn a_read_is_diverted_once_the_replica_has_the_write(lab: &Lab<'_>) {
         "3".to_owned(),
         lab.port(Role::Replica).to_string(),
     ]]);
-    eventually("a diverted read", async || {
+    eventually("a diverted read", PATIENCE, async || {
         writer.query(&balance_and_port(lab)).await == on_replica
     })
     .await;

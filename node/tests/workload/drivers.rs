@@ -1,4 +1,4 @@
-//! Transactions of Connector/J, pgjdbc, psycopg and asyncpg at their defaults.
+//! Transactions of Connector/J, pgjdbc, psycopg and asyncpg with default settings.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -81,7 +81,7 @@ async fn read_only_transactions_reach_the_replica(lab: &Lab<'_>, java: &mut Java
         lab.rules(rules).await;
         let user =
             format!("UPDATE {{p}}_users SET default_hostgroup = {default} WHERE username = 'ann'");
-        lab.load("{p} USERS", &[&user]).await;
+        lab.load("USERS", &[&user]).await;
         assert_eq!(java.transaction(lab, true, &query), on(role), "{rules:?}");
         assert_eq!(java.transaction(lab, false, &query), on(Role::Primary));
     }

@@ -7,14 +7,13 @@
 //!
 //! In admin statements, `{p}` stands for `mysql` or `pgsql`.
 
-use std::time::Duration;
+use std::ops::Deref;
 
+use quorumsql_harness::client::{Client, Error, Protocol, Rows};
 use quorumsql_harness::cluster::{Demo, PATIENT};
-use quorumsql_harness::process::Deadline;
+use quorumsql_harness::nodes::Nodes;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use tokio::task::JoinHandle;
-
-use crate::client::{Client, Error, Rows};
 
 pub(crate) const NODES: [usize; 3] = [1, 2, 3];
 
@@ -25,14 +24,14 @@ pub(crate) const READER: u32 = 20;
 /// The replica again, outside the replication pair.
 pub(crate) const VECTOR: u32 = 30;
 
-/// Rules that send reads to [`READER`], for [`Lab::rules`].
+/// Rules that send reads to [`READER`], for [`Nodes::rules`].
 pub(crate) const SPLIT: &[&str] = &["match_digest = '^SELECT', destination_hostgroup = 20"];
 
 const TABLES: &str = "CREATE TABLE items (id INT PRIMARY KEY, embedding VECTOR(3) NOT NULL); \
     CREATE TABLE accounts (id INT PRIMARY KEY, balance INT NOT NULL); \
     CREATE TABLE turns (id SERIAL, who VARCHAR(9))";
 
-/// One of a protocol's two servers.
+/// The role of one of a protocol's two servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role {
     Primary,
@@ -40,18 +39,19 @@ pub(crate) enum Role {
 }
 
 pub(crate) struct Cluster {
-    /// First, so that the nodes end before their servers.
+    /// Declared first, so that the nodes end before the servers.
     demo: Demo,
     mariadb: [MariaDb; 2],
     postgres: [Postgres; 2],
+    nodes: [Nodes; 2],
 }
 
-/// The cluster as one protocol sees it.
+/// The cluster from the view of one protocol.
 #[derive(Clone, Copy)]
 pub(crate) struct Lab<'a> {
     pub(crate) demo: &'a Demo,
     cluster: &'a Cluster,
-    is_pgsql: bool,
+    nodes: &'a Nodes,
 }
 
 impl Cluster {
@@ -60,28 +60,30 @@ impl Cluster {
         let mysql = mariadb.each_ref().map(MariaDb::address).join(",");
         let pgsql = postgres.each_ref().map(Postgres::address).join(",");
         let servers = ["--mysql", &mysql, "--pgsql", &pgsql];
+        let demo = Demo::start_with(NODES.len(), &servers, &PATIENT);
         let cluster = Self {
-            demo: Demo::start_with(NODES.len(), &servers, &PATIENT),
+            nodes: Protocol::BOTH.map(|protocol| Nodes::of(&demo, protocol)),
+            demo,
             mariadb,
             postgres,
         };
         for lab in cluster.labs() {
-            lab.add_server(VECTOR, Role::Replica).await;
+            lab.add_server(VECTOR, lab.port(Role::Replica)).await;
             let (column, schema) = lab.pick((", default_schema", ", 'demo'"), ("", ""));
             let users = format!(
                 "INSERT INTO {{p}}_users (username, password, default_hostgroup{column}) \
                  VALUES ('ann', 'ann', {WRITER}{schema}), ('bob', 'bob', {WRITER}{schema})"
             );
-            lab.load("{p} USERS", &[&users]).await;
+            lab.load("USERS", &[&users]).await;
         }
         cluster
     }
 
     pub(crate) fn labs(&self) -> [Lab<'_>; 2] {
-        [false, true].map(|is_pgsql| Lab {
+        self.nodes.each_ref().map(|nodes| Lab {
             demo: &self.demo,
             cluster: self,
-            is_pgsql,
+            nodes,
         })
     }
 }
@@ -125,17 +127,16 @@ fn start_postgres() -> [Postgres; 2] {
     [primary, replica]
 }
 
+impl Deref for Lab<'_> {
+    type Target = Nodes;
+
+    fn deref(&self) -> &Nodes {
+        self.nodes
+    }
+}
+
 impl Lab<'_> {
-    /// The one of two that belongs to the lab's protocol.
-    pub(crate) fn pick<T>(&self, mysql: T, pgsql: T) -> T {
-        if self.is_pgsql { pgsql } else { mysql }
-    }
-
-    pub(crate) fn protocol(&self) -> &'static str {
-        self.pick("mysql", "pgsql")
-    }
-
-    /// A vector read. Its rows are 1, 2 and 3.
+    /// A vector read that returns the rows 1, 2 and 3.
     pub(crate) fn nearest(&self) -> &'static str {
         self.pick(
             "SELECT id FROM items \
@@ -151,9 +152,9 @@ impl Lab<'_> {
         self.pick(mariadb[role as usize].port, postgres[role as usize].port)
     }
 
-    /// Runs statements on a server itself, as its superuser, in the database `demo`.
+    /// Runs statements directly on a server, as the superuser, in the database `demo`.
     pub(crate) fn root(&self, role: Role, sql: &str) -> String {
-        let output = if self.is_pgsql {
+        let output = if self.protocol == Protocol::Pgsql {
             self.cluster.postgres[role as usize].root("demo", sql)
         } else {
             self.cluster.mariadb[role as usize].root(&format!("USE demo; {sql}"))
@@ -161,60 +162,16 @@ impl Lab<'_> {
         output.trim().to_owned()
     }
 
-    /// The user `demo` on a server itself. It is much cheaper than [`Self::root`].
+    /// Logs in as `demo` directly on a server, which is much cheaper than [`Self::root`].
     pub(crate) async fn direct(&self, role: Role) -> Client {
-        self.connect(("127.0.0.1", self.port(role)), "demo").await
+        let address = ("127.0.0.1", self.port(role));
+        let client = Client::connect(self.protocol, address, ("demo", "demo"), "demo");
+        client.await.unwrap()
     }
 
-    /// The user `demo` on a node, from 1 to 3.
-    pub(crate) async fn client(&self, node: usize) -> Client {
-        self.login(node, "demo").await
-    }
-
-    pub(crate) async fn login(&self, node: usize, user: &str) -> Client {
-        let address = (&*self.demo.host(node), self.pick(6033, 6133));
-        self.connect(address, user).await
-    }
-
-    async fn connect(&self, address: (&str, u16), user: &str) -> Client {
-        let client = if self.is_pgsql {
-            Client::pgsql(address, (user, user), "demo").await
-        } else {
-            Client::mysql(address, (user, user), Some("demo")).await
-        };
-        client.unwrap()
-    }
-
-    pub(crate) fn expand(&self, text: &str) -> String {
-        text.replace("{p}", self.protocol())
-    }
-
-    pub(crate) async fn admin(&self, node: usize, sql: &str) -> Rows {
-        let mut admin = Client::admin(&self.demo.host(node)).await;
-        let rows = admin.query(&self.expand(sql)).await;
-        rows.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
-    }
-
-    /// Waits until an admin statement gives `expected`: all its values, separated by commas.
-    pub(crate) async fn await_admin(&self, node: usize, sql: &str, expected: &str) {
-        let mut admin = Client::admin(&self.demo.host(node)).await;
-        await_values(&mut admin, &self.expand(sql), expected).await;
-    }
-
-    /// Runs `changes`, and puts `module` (`WORKLOAD`, `{p} SERVERS` …) in force on all nodes.
-    /// Returns the warnings of the LOAD.
-    pub(crate) async fn try_load(&self, module: &str, changes: &[&str]) -> Result<String, Error> {
-        let mut admin = Client::admin(&self.demo.host(1)).await;
-        for sql in ["BEGIN"].iter().chain(changes).chain(&["COMMIT"]) {
-            admin.query(&self.expand(sql)).await.expect(sql);
-        }
-        let load = format!("LOAD {module} TO RUNTIME FORCE WAIT ALL 60000");
-        admin.query(&self.expand(&load)).await?;
-        Ok(admin.query("SHOW WARNINGS").await?.concat().join("\n"))
-    }
-
-    pub(crate) async fn load(&self, module: &str, changes: &[&str]) -> String {
-        self.try_load(module, changes).await.expect(module)
+    /// Logs in on a node as `demo`, `ann` or `bob`.
+    pub(crate) async fn client_as(&self, node: usize, user: &str) -> Client {
+        self.login(node, (user, user), "demo").await.unwrap()
     }
 
     /// Replaces all rows of module WORKLOAD. Each of `rows` is what follows `INSERT INTO workload_`,
@@ -224,38 +181,17 @@ impl Lab<'_> {
         let deletes = tables.map(|table| format!("DELETE FROM workload_{table}"));
         let inserts = rows.iter().map(|row| format!("INSERT INTO workload_{row}"));
         let changes: Vec<String> = deletes.into_iter().chain(inserts).collect();
-        let changes: Vec<&str> = changes.iter().map(String::as_str).collect();
-        self.try_load("WORKLOAD", &changes).await
+        self.try_commit("WORKLOAD", &changes).await
     }
 
     pub(crate) async fn workload(&self, rows: &[&str]) -> String {
         self.try_workload(rows).await.expect("the rows are good")
     }
 
-    /// Replaces all rules. Each is a list of assignments such as `match_digest = 'a', apply = 1`,
-    /// and they have the ids 1, 2 …
-    pub(crate) async fn rules(&self, rules: &[&str]) -> String {
-        let mut changes = vec!["DELETE FROM {p}_query_rules".to_owned()];
-        for (rule, id) in rules.iter().zip(1..) {
-            changes.extend([
-                format!("INSERT INTO {{p}}_query_rules (rule_id, active) VALUES ({id}, 1)"),
-                format!("UPDATE {{p}}_query_rules SET {rule} WHERE rule_id = {id}"),
-            ]);
-        }
-        let changes: Vec<&str> = changes.iter().map(String::as_str).collect();
-        self.load("{p} QUERY RULES", &changes).await
-    }
-
     /// Empties the rules and module WORKLOAD.
     pub(crate) async fn reset(&self) {
         self.rules(&[]).await;
         self.workload(&[]).await;
-    }
-
-    /// Sets a variable, named without its protocol.
-    pub(crate) async fn set(&self, name: &str, value: &str) -> String {
-        let set = format!("SET {{p}}-{name} = '{value}'");
-        self.load("{p} VARIABLES", &[&set]).await
     }
 
     /// Makes statements on a table of the primary wait, until the client that is returned is dropped.
@@ -276,12 +212,8 @@ impl Lab<'_> {
             "pg_stat_activity WHERE state = 'active' AND query",
         );
         let sql = format!("SELECT count(*) FROM {list} LIKE '{start}%'");
-        await_values(
-            &mut self.direct(Role::Primary).await,
-            &sql,
-            &count.to_string(),
-        )
-        .await;
+        let mut primary = self.direct(Role::Primary).await;
+        primary.await_values(&sql, &count.to_string()).await;
     }
 
     /// Runs a statement in the background.
@@ -291,7 +223,7 @@ impl Lab<'_> {
         user: &str,
         sql: &str,
     ) -> JoinHandle<Result<Rows, Error>> {
-        let (mut client, sql) = (self.login(node, user).await, sql.to_owned());
+        let (mut client, sql) = (self.client_as(node, user).await, sql.to_owned());
         tokio::spawn(async move { client.query(&sql).await })
     }
 
@@ -302,35 +234,5 @@ impl Lab<'_> {
 
     pub(crate) fn metrics(&self, node: usize) -> String {
         self.demo.http(node, "/metrics").unwrap().1
-    }
-
-    pub(crate) async fn add_server(&self, hostgroup: u32, role: Role) {
-        let insert = format!(
-            "INSERT INTO {{p}}_servers (hostgroup_id, hostname, port) \
-             VALUES ({hostgroup}, '127.0.0.1', {})",
-            self.port(role)
-        );
-        self.load("{p} SERVERS", &[&insert]).await;
-    }
-}
-
-/// Waits until `sql` gives `expected`: all its values, separated by commas.
-pub(crate) async fn await_values(client: &mut Client, sql: &str, expected: &str) {
-    let mut last = None;
-    eventually(&format!("{expected} from {sql}"), async || {
-        let found = client.query(sql).await.expect(sql).concat().join(",");
-        if found != expected && last.replace(found.clone()).as_ref() != Some(&found) {
-            println!("waiting for {expected}, found {found}");
-        }
-        found == expected
-    })
-    .await;
-}
-
-/// Polls `test` until it holds.
-pub(crate) async fn eventually(what: &str, mut test: impl AsyncFnMut() -> bool) {
-    let deadline = Deadline::after(Duration::from_secs(60));
-    while !test().await {
-        tokio::time::sleep(deadline.next_pause(what)).await;
     }
 }

@@ -1,13 +1,15 @@
 //! Transactions that last too long are found, and ended.
 
-use crate::client::{Client, Form};
-use crate::lab::{Lab, Role, await_values, eventually};
+use quorumsql_harness::client::{Client, Form};
+use quorumsql_harness::wait::{PATIENCE, eventually};
+
+use crate::lab::{Lab, Role};
 
 const LONG: &str = "14400000";
 
 pub(crate) async fn check(lab: &Lab<'_>) {
     let mut leak = begin(lab, 3, "ann").await;
-    let mut pinned = lab.login(2, "bob").await;
+    let mut pinned = lab.client_as(2, "bob").await;
     pinned
         .query("CREATE TEMPORARY TABLE mine (id INT)")
         .await
@@ -29,7 +31,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     let (mut chained, mut busy) = (lab.client(3).await, lab.client(3).await);
     chained.query("BEGIN").await.unwrap();
     busy.query("BEGIN").await.unwrap();
-    eventually("the end of a busy transaction", async || {
+    eventually("the end of a busy transaction", PATIENCE, async || {
         chained.query("COMMIT AND CHAIN").await.unwrap();
         busy.query("SELECT id FROM accounts").await.is_err()
     })
@@ -60,7 +62,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
 }
 
 async fn begin(lab: &Lab<'_>, node: usize, user: &str) -> Client {
-    let mut client = lab.login(node, user).await;
+    let mut client = lab.client_as(node, user).await;
     client.query("BEGIN").await.unwrap();
     client
         .query("UPDATE accounts SET balance = 0 WHERE id = 7")
@@ -71,5 +73,8 @@ async fn begin(lab: &Lab<'_>, node: usize, user: &str) -> Client {
 
 async fn await_rollback(lab: &Lab<'_>) {
     let sql = "SELECT balance FROM accounts WHERE id = 7 FOR UPDATE SKIP LOCKED";
-    await_values(&mut lab.direct(Role::Primary).await, sql, "100").await;
+    lab.direct(Role::Primary)
+        .await
+        .await_values(sql, "100")
+        .await;
 }

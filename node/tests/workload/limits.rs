@@ -1,6 +1,8 @@
 //! Limits hold as the server's own process list sees them. A table lock keeps statements running.
 
-use crate::client::{FORMS, Form};
+use quorumsql_harness::client::{FORMS, Form};
+use quorumsql_harness::wait::{PATIENCE, eventually};
+
 use crate::lab::{Lab, NODES, Role, VECTOR, WRITER};
 
 pub(crate) const SEARCH: &str = "SELECT id FROM items";
@@ -14,7 +16,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     connections_are_limited_for_the_cluster(lab).await;
 }
 
-/// One row for class `vector`, with these further columns.
+/// Loads a single limit for the class `vector`, with these further columns.
 pub(crate) async fn limit(lab: &Lab<'_>, columns: &str, values: &str) {
     let row = format!("limits (protocol, class, {columns}) VALUES ('{{p}}', 'vector', {values})");
     lab.workload(&[&row]).await;
@@ -119,8 +121,8 @@ async fn a_rate_holds_for_a_digest(lab: &Lab<'_>) {
         "limits (protocol, username, digest, max_rps, over_action) VALUES ('{{p}}', 'demo', '{digest}', 1, 'reject')"
     );
     lab.workload(&[&row]).await;
-    let mut other = lab.login(1, "ann").await;
-    crate::lab::eventually("a refusal", async || {
+    let mut other = lab.client_as(1, "ann").await;
+    eventually("a refusal", PATIENCE, async || {
         other.query(sql).await.unwrap();
         client
             .query("SELECT max(balance) FROM accounts")
@@ -132,7 +134,10 @@ async fn a_rate_holds_for_a_digest(lab: &Lab<'_>) {
             .is_err_and(|error| error.message.contains("max_rps 1"))
     })
     .await;
-    crate::lab::eventually("the next token", async || client.query(sql).await.is_ok()).await;
+    eventually("the next token", PATIENCE, async || {
+        client.query(sql).await.is_ok()
+    })
+    .await;
 }
 
 /// Two searches on each node, of which the server gets three. `full` holds on a node that has both.
@@ -163,12 +168,12 @@ async fn a_limit_holds_for_the_cluster(lab: &Lab<'_>) {
 
 async fn connections_are_limited_for_the_cluster(lab: &Lab<'_>) {
     lab.workload(&[]).await;
-    lab.add_server(40, Role::Primary).await;
+    lab.add_server(40, lab.port(Role::Primary)).await;
     let changes = [
         "UPDATE {p}_servers SET max_connections = 3 WHERE hostgroup_id = 40",
         r#"INSERT INTO {p}_hostgroup_attributes (hostgroup_id, hostgroup_settings) VALUES (40, '{"max_connections_scope": "cluster"}')"#,
     ];
-    assert_eq!(lab.load("{p} SERVERS", &changes).await, "");
+    assert_eq!(lab.load("SERVERS", &changes).await, "");
     lab.rules(&["match_digest = 'items', destination_hostgroup = 40"])
         .await;
     let full = "SELECT ConnUsed, (SELECT count(*) FROM stats_{p}_processlist WHERE hostgroup = 40) % 2 \
@@ -178,10 +183,10 @@ async fn connections_are_limited_for_the_cluster(lab: &Lab<'_>) {
                  FROM stats_{p}_connection_pool JOIN stats_{p}_connection_waits USING (hostgroup) WHERE hostgroup = 40";
     lab.await_admin(2, after, "1,1,3").await;
     let series = r#"quorumsql_connection_wait_seconds_count{protocol="{p}",hostgroup="40"} "#;
-    assert!(lab.metrics(2).contains(&lab.expand(series)));
+    assert!(lab.metrics(2).contains(&lab.protocol.expand(series)));
     lab.rules(&[]).await;
     lab.load(
-        "{p} SERVERS",
+        "SERVERS",
         &["DELETE FROM {p}_servers WHERE hostgroup_id = 40"],
     )
     .await;

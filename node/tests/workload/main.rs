@@ -1,7 +1,7 @@
 //! Classes, routes, limits and breakers on three nodes in front of real servers.
 //!
-//! Servers and nodes are started once. Each part runs for both protocols, and starts with empty
-//! `workload_*` tables and without rules. It sets back the variables and servers that it changes.
+//! Servers and nodes are started once. Each part runs for both protocols, starts with empty
+//! `workload_*` tables and without rules, and restores changed variables and servers.
 //! `QUORUMSQL_WORKLOAD_PARTS=a,b` runs only these parts.
 #![allow(
     clippy::unwrap_used,
@@ -10,9 +10,6 @@
 
 mod adaptive;
 mod breakers;
-#[path = "../rules/client.rs"]
-#[allow(dead_code, reason = "the tests of rules use the rest")]
-mod client;
 mod consistency;
 mod drivers;
 mod lab;
@@ -44,7 +41,7 @@ async fn workloads_are_kept_apart_on_three_nodes() {
         ($part:ident) => {
             let labs = cluster.labs();
             for lab in labs.iter().filter(|_| is_wanted(stringify!($part))) {
-                let name = format!("{} on {}", stringify!($part), lab.protocol());
+                let name = format!("{} on {}", stringify!($part), lab.protocol.name());
                 let started = Instant::now();
                 lab.reset().await;
                 let part = AssertUnwindSafe(Box::pin($part::check(lab)));

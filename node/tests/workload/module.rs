@@ -1,6 +1,7 @@
 //! WORKLOAD is replicated, saved and rolled back like any other module.
 
-use crate::client::Form;
+use quorumsql_harness::client::Form;
+
 use crate::lab::{Lab, NODES, READER, Role, SPLIT, VECTOR};
 
 const IN_FORCE: &str = "SELECT (SELECT count(*) FROM runtime_workload_routes), \
@@ -55,7 +56,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
         ),
     ] {
         let error = lab.try_workload(&[&row]).await.unwrap_err();
-        assert!(error.message.contains(&lab.expand(reason)), "{error:?}");
+        assert!(error.message.contains(&lab.protocol.expand(reason)), "{error:?}");
         assert_eq!(lab.admin(2, IN_FORCE).await, [["1", "7", "shop", "0.8"]]);
     }
 }

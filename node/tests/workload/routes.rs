@@ -1,18 +1,19 @@
-//! Classes are recognised and counted, and routes send them to their replicas.
+//! Classes are recognised and counted, and routes send each class to the chosen replicas.
 
-use crate::client::{FORMS, Form};
+use quorumsql_harness::client::{FORMS, Form};
+
 use crate::lab::{Lab, NODES, READER, Role, SPLIT, VECTOR, WRITER};
 
 pub(crate) async fn check(lab: &Lab<'_>) {
     classes_are_counted_without_configuration(lab).await;
     a_class_goes_to_its_replica(lab).await;
     fallbacks_hold_without_a_server(lab).await;
-    if lab.protocol() == "mysql" {
+    if lab.protocol.name() == "mysql" {
         myvector_is_routed_unchanged(lab).await;
     }
 }
 
-/// A vector read that answers with its server's port.
+/// A vector read that returns the server's port.
 fn whereabouts(lab: &Lab<'_>) -> String {
     let port = lab.pick("@@port", "inet_server_port()");
     let sql = lab
@@ -70,7 +71,7 @@ async fn classes_are_counted_without_configuration(lab: &Lab<'_>) {
         }
     }
     let series = r#"quorumsql_workload_seconds_bucket{protocol="{p}",class="vector",hostgroup="20",le="+Inf"}"#;
-    assert!(lab.metrics(1).contains(&lab.expand(series)));
+    assert!(lab.metrics(1).contains(&lab.protocol.expand(series)));
     lab.rules(&[]).await;
 }
 
@@ -105,7 +106,7 @@ async fn fallbacks_hold_without_a_server(lab: &Lab<'_>) {
     let status = async |status| {
         let sql =
             format!("UPDATE {{p}}_servers SET status = '{status}' WHERE hostgroup_id = {VECTOR}");
-        lab.load("{p} SERVERS", &[&sql]).await
+        lab.load("SERVERS", &[&sql]).await
     };
     let (sql, mut client) = (whereabouts(lab), lab.client(2).await);
     status("OFFLINE_HARD").await;
@@ -130,14 +131,15 @@ async fn fallbacks_hold_without_a_server(lab: &Lab<'_>) {
     );
 }
 
-/// MyVector itself cannot be installed here. A stored function of its name stands in for it, and
-/// its own syntax, which MariaDB refuses, is found in the server's general log.
+/// MyVector cannot be installed here, so a stored function of the same name stands in. MyVector's
+/// own syntax, which MariaDB refuses, is found in the server's general log.
 async fn myvector_is_routed_unchanged(lab: &Lab<'_>) {
     let function = "CREATE FUNCTION myvector_distance(a INT, b INT) RETURNS INT DETERMINISTIC RETURN ABS(a - b)";
     lab.root(Role::Primary, function);
     let has_it =
         "SELECT count(*) FROM information_schema.routines WHERE routine_name = 'myvector_distance'";
-    crate::lab::await_values(&mut lab.direct(Role::Replica).await, has_it, "1").await;
+    let mut replica = lab.direct(Role::Replica).await;
+    replica.await_values(has_it, "1").await;
     lab.root(
         Role::Replica,
         "SET GLOBAL log_output = 'TABLE', general_log = 1",

@@ -16,14 +16,14 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     let by_priority = turns(lab, "('{p}', 'ann', 'a', 1, 1), ('{p}', 'b*', 'b', 100, 0)").await;
     assert_eq!(by_priority[..8], ["ann"; 8]);
     let series = r#"quorumsql_tenant_statements_total{protocol="{p}",tenant="b",outcome="run"} 16"#;
-    assert!(lab.metrics(1).contains(&lab.expand(series)));
+    assert!(lab.metrics(1).contains(&lab.protocol.expand(series)));
 
     lab.workload(&[
         "tenants (protocol, username, tenant, vector_enabled) VALUES ('{p}', 'ann', 'a', 0)",
     ])
     .await;
     let error = lab
-        .login(2, "ann")
+        .client_as(2, "ann")
         .await
         .query(lab.nearest())
         .await
@@ -32,7 +32,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
         error.message.contains("not allowed for tenant 'a'"),
         "{error:?}"
     );
-    lab.login(2, "bob")
+    lab.client_as(2, "bob")
         .await
         .query(lab.nearest())
         .await

@@ -1,6 +1,7 @@
 //! Under limits a lone BEGIN holds nothing, and the first statement waits like any other.
 
-use crate::client::{FORMS, Form};
+use quorumsql_harness::client::{FORMS, Form};
+
 use crate::lab::{Lab, Role, SPLIT};
 use crate::limits::{LIMIT, SEARCH, limit};
 
@@ -25,7 +26,7 @@ async fn first_statements_wait(lab: &Lab<'_>, form: Form) {
     }
     lab.await_admin(1, USED, "0").await;
     let (lock, sql) = (lab.lock("items").await, lab.nearest());
-    let search = |mut client: crate::client::Client| {
+    let search = |mut client: quorumsql_harness::client::Client| {
         tokio::spawn(async move { (client.values(form, sql).await, client) })
     };
     let sent: Vec<_> = clients.into_iter().map(search).collect();

@@ -1,6 +1,7 @@
 //! A place under a limit is for a statement that can run, and each statement that runs needs one.
 
-use crate::client::{Client, Form};
+use quorumsql_harness::client::{Client, Form};
+
 use crate::lab::{Lab, Role};
 use crate::limits::LIMIT;
 
@@ -11,19 +12,19 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     lab.workload(&[row]).await;
     a_full_pool_takes_no_place(lab).await;
     a_query_needs_room_behind_any_keyword(lab).await;
-    if lab.protocol() == "pgsql" {
+    if lab.protocol.name() == "pgsql" {
         a_pause_takes_no_place(lab).await;
     }
 }
 
 async fn a_full_pool_takes_no_place(lab: &Lab<'_>) {
-    lab.add_server(40, Role::Primary).await;
+    lab.add_server(40, lab.port(Role::Primary)).await;
     let one = "UPDATE {p}_servers SET max_connections = 1 WHERE hostgroup_id = 40";
-    lab.load("{p} SERVERS", &[one]).await;
+    lab.load("SERVERS", &[one]).await;
     lab.set("connect_timeout_server_max", "120000").await;
     lab.rules(&["username = 'ann', destination_hostgroup = 40"])
         .await;
-    let mut holder = lab.login(1, "ann").await;
+    let mut holder = lab.client_as(1, "ann").await;
     holder.query("BEGIN").await.unwrap();
     holder.query(READ).await.unwrap();
     let waiting = [
@@ -49,7 +50,7 @@ async fn a_full_pool_takes_no_place(lab: &Lab<'_>) {
     lab.rules(&[]).await;
     lab.set("connect_timeout_server_max", "10000").await;
     let remove = "DELETE FROM {p}_servers WHERE hostgroup_id = 40";
-    lab.load("{p} SERVERS", &[remove]).await;
+    lab.load("SERVERS", &[remove]).await;
 }
 
 async fn a_query_needs_room_behind_any_keyword(lab: &Lab<'_>) {

@@ -189,7 +189,7 @@ mod tests {
         assert!(report.damaged.join("log.sqlite").exists());
         nodes[0].start().await;
         nodes[0]
-            .until("leading", |status| {
+            .await_status("leading", |status| {
                 status.leader_id.is_some() && status.term > before.term
             })
             .await;

@@ -125,7 +125,7 @@ async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
     let mut all = Vec::new();
     for fault in faults {
         let status = nodes[0]
-            .until("led", |status| {
+            .await_status("led", |status| {
                 status.leader_id.is_some() && status.read_only_reason.is_none()
             })
             .await;
@@ -140,7 +140,7 @@ async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
 
         // The node reports the fault, serves reads, and refuses writes.
         let stopped = nodes[leader]
-            .until("stopped", |status| status.consensus_stopped.is_some())
+            .await_status("stopped", |status| status.consensus_stopped.is_some())
             .await;
         let reason = stopped.consensus_stopped.unwrap();
         // If openraft meets the error first, openraft's words precede ours.
@@ -181,7 +181,7 @@ async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
                 .role
         };
         nodes[other]
-            .until("led by another", |status| {
+            .await_status("led by another", |status| {
                 status.leader_id.is_some_and(|leader| leader != old) && role(status) == "stopped"
             })
             .await;
@@ -193,7 +193,7 @@ async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
         nodes[leader].start().await;
         all.push(acknowledged(&mut nodes[leader], &format!("after-{fault:?}"), 0).await);
         nodes[other]
-            .until("whole", |status| {
+            .await_status("whole", |status| {
                 status.voters_reachable == 3 && role(status) != "stopped"
             })
             .await;

@@ -8,11 +8,11 @@ use tempfile::TempDir;
 use super::{directory, words};
 use crate::certificates::{Authority, Validity};
 use crate::own_file;
-use crate::process::{Process, connects, free_port};
+use crate::process::{Process, connects, free_port, python_program};
 
 const SERVER: &str = include_str!("embeddings.py");
 
-/// A running endpoint. It answers with the same model whichever name is asked for.
+/// A running endpoint, which answers with the same model whichever name is asked for.
 #[derive(Debug)]
 pub struct Embeddings {
     process: Option<Process>,
@@ -27,7 +27,7 @@ impl Embeddings {
     /// The name of the model.
     pub const MODEL: &str = "all-MiniLM-L6-v2";
 
-    /// The dimension of its vectors.
+    /// The dimension of the vectors.
     pub const DIM: usize = 384;
 
     /// The folder with `model.onnx` and `tokenizer.json`.
@@ -47,13 +47,13 @@ impl Embeddings {
         folder
     }
 
-    /// Starts it and waits until it listens.
+    /// Starts the endpoint and waits until the port is open.
     #[must_use]
     pub fn start() -> Self {
         Self::start_with(Self::folder(), 256, "mean")
     }
 
-    /// Starts it with the model in `folder`. `pooling` is `mean` or `cls`.
+    /// Starts the endpoint with the model in `folder`. `pooling` is `mean` or `cls`.
     #[must_use]
     pub fn start_with(folder: PathBuf, max_tokens: usize, pooling: &'static str) -> Self {
         let mut server = Self {
@@ -104,18 +104,18 @@ impl Embeddings {
         std::fs::write(self.file(name), text).expect("a writable directory");
     }
 
-    /// Has it answer 500 to each request that has `word` in a text.
+    /// Makes the endpoint answer 500 to each request that has `word` in a text.
     pub fn fail_for(&self, word: Option<&str>) {
         self.write("poison", word.unwrap_or_default());
     }
 
-    /// Whether a client has used it as a proxy.
+    /// Whether a client has used the endpoint as an HTTP proxy.
     #[must_use]
     pub fn was_proxy(&self) -> bool {
         self.dir.path().join("tunnel").exists()
     }
 
-    /// All texts that it was asked for since its first start, oldest first.
+    /// All texts that clients have sent since the first start, oldest first.
     #[must_use]
     pub fn texts(&self) -> Vec<String> {
         let lines = own_file::read_to_string(self.dir.path().join("texts")).unwrap_or_default();
@@ -123,18 +123,18 @@ impl Embeddings {
         texts.flatten().collect()
     }
 
-    /// Ends it, so that its port refuses connections.
+    /// Ends the endpoint, so that the port refuses connections.
     pub fn stop(&mut self) {
         self.process = None;
     }
 
-    /// Starts it again on the same port.
+    /// Starts the endpoint again on the same port.
     ///
     /// # Panics
     /// When Python or the model is not installed.
     pub fn restart(&mut self) {
         self.stop();
-        let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets QUORUMSQL_PYTHON");
+        let python = python_program();
         let argv = words(&[
             &python,
             "-c",

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::MariaDb;
 use crate::cluster::own_net;
-use crate::process::{free_port, wait_for};
+use crate::process::free_port;
+use crate::wait::wait_for;
 
 /// Members notice the failure of one within 2 s, not 5, and do not wait for the earlier component after a restart of all.
 const PROVIDER_OPTIONS: &str = "gcache.size=16M;evs.keepalive_period=PT0.5S;evs.suspect_timeout=PT2S;evs.inactive_timeout=PT6S;pc.recovery=false";
@@ -16,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// A running Galera cluster.
 #[derive(Debug)]
 pub struct Galera {
-    /// The members; their server ids are 1, 2 and 3.
+    /// The members, with the server ids 1, 2 and 3.
     pub servers: [MariaDb; 3],
     /// The option that names all members.
     members: String,
@@ -26,7 +27,7 @@ impl Galera {
     /// Starts the cluster and returns when all members are synced.
     ///
     /// # Panics
-    /// When it does not start: galera-4 or rsync is not installed.
+    /// When galera-4 or rsync is not installed.
     #[must_use]
     pub fn start() -> Self {
         let net = own_net();
@@ -62,18 +63,20 @@ impl Galera {
         })
     }
 
-    /// Starts a member again and returns when it is synced. One that was killed gets a full copy from a donor.
+    /// Starts a member again and waits until the member is synced. A killed member gets a full copy
+    /// from a donor.
     pub fn rejoin(&mut self, member: usize) {
         self.rejoin_with(member, &[]);
     }
 
-    /// As [`Self::rejoin`], with options such as `--wsrep-sst-donor=n1`.
+    /// Like [`Self::rejoin`], with options such as `--wsrep-sst-donor=n1`.
     pub fn rejoin_with(&mut self, member: usize, extra: &[&str]) {
         self.servers[member].restart_with(&[&[self.members.as_str()], extra].concat());
         wait_synced(&self.servers[member]);
     }
 
-    /// Starts a member again as the first of a new primary component. It must have been the last to stop, or have forgotten its state.
+    /// Starts a member again as the first of a new primary component. The member must have been the
+    /// last to stop, or have passed [`Self::forget_state`].
     pub fn bootstrap(&mut self, member: usize, extra: &[&str]) {
         self.rejoin_with(
             member,
@@ -81,17 +84,19 @@ impl Galera {
         );
     }
 
-    /// Makes a member that does not run forget its cluster and position: it rejoins by a full copy, or bootstraps another cluster.
+    /// Deletes the cluster id and position of a stopped member. The member then rejoins by a full
+    /// copy, or bootstraps another cluster.
     ///
     /// # Panics
-    /// When it has no state.
+    /// When the member has no state.
     pub fn forget_state(&self, member: usize) {
         fs::remove_file(self.servers[member].data().join("grastate.dat"))
             .expect("a member has a state file");
     }
 }
 
-/// `None` = no answer this time: a member closes its clients' connections when it joins, and when its view changes.
+/// Returns `None` without an answer: a member closes client connections at a join and at a change
+/// of view.
 fn status(server: &MariaDb, name: &str) -> Option<String> {
     let row = server
         .try_root(&format!("SHOW GLOBAL STATUS LIKE 'wsrep_{name}'"))

@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use super::Mysql9;
-use crate::process::{free_port, wait_for};
+use crate::process::free_port;
+use crate::wait::{equal, wait_for};
 
-/// Run on each member outside the binary log: transactions of its own would keep it out of the group.
+/// Runs on each member outside the binary log, because the group refuses a member with local
+/// transactions.
 const PREPARE: &str = "SET sql_log_bin = 0; GRANT SELECT ON performance_schema.* TO monitor@'%'; RESET BINARY LOGS AND GTIDS; \
     CHANGE REPLICATION SOURCE TO SOURCE_USER = 'demo', SOURCE_PASSWORD = 'demo' FOR CHANNEL 'group_replication_recovery'";
 
 /// A running group.
 #[derive(Debug)]
 pub struct GroupReplication {
-    /// The members; their server ids are 1, 2 and 3, and the first begins as the primary.
+    /// The members, with the server ids 1, 2 and 3. The first begins as the primary.
     pub servers: [Mysql9; 3],
 }
 
@@ -20,7 +22,7 @@ impl GroupReplication {
     /// Starts the group and returns when all members are ONLINE. A member that is restarted stays outside until [`Self::join`].
     ///
     /// # Panics
-    /// When it does not start.
+    /// When the group does not start.
     #[must_use]
     pub fn start() -> Self {
         let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
@@ -50,11 +52,11 @@ impl GroupReplication {
         group
     }
 
-    /// Lets a running member join, and returns when it is ONLINE.
+    /// Joins a running member to the group, and waits until the member is ONLINE.
     pub fn join(&self, member: usize) {
         let _started = self.servers[member].root("START GROUP_REPLICATION");
         wait_for("a member to be ONLINE", Duration::from_secs(120), || {
-            (self.own(member, "MEMBER_STATE") == "ONLINE").then_some(())
+            equal(self.own(member, "MEMBER_STATE"), "ONLINE")
         });
     }
 
@@ -64,7 +66,7 @@ impl GroupReplication {
         let sql = format!(
             "SELECT {column} FROM performance_schema.replication_group_members WHERE MEMBER_ID = @@server_uuid"
         );
-        // A member ends its sessions when it learns that it was expelled.
+        // A member that learns of its expulsion ends all sessions.
         let value = wait_for(&sql, Duration::from_secs(60), || {
             self.servers[member].try_root(&sql).ok()
         });

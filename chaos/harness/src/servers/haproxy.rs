@@ -10,7 +10,7 @@ use crate::process::{Process, free_port};
 /// A running HAProxy.
 #[derive(Debug)]
 pub struct HaProxy {
-    /// Port on 127.0.0.1 where it listens.
+    /// The listener's port on 127.0.0.1.
     pub port: u16,
     /// The process.
     pub process: Process,
@@ -18,11 +18,11 @@ pub struct HaProxy {
 }
 
 impl HaProxy {
-    /// Balances connections over `servers`, each with the address of its HTTP health check (`/readyz`); an empty check
-    /// address means none.
+    /// Balances connections over `servers`: pairs of an address and the address of an HTTP health
+    /// check (`/readyz`). An empty check address disables the check.
     ///
     /// # Panics
-    /// When it does not start: HAProxy is not installed.
+    /// When HAProxy is not installed.
     #[must_use]
     pub fn start(servers: &[(String, String)]) -> Self {
         let dir = directory("haproxy");

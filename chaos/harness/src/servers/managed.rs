@@ -15,7 +15,8 @@ const POSTGRES_ACCOUNT: &str = "\
     GRANT EXECUTE ON FUNCTION pg_reload_conf(), pg_promote(boolean, int), \
     pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), pg_read_binary_file(text), \
     pg_read_binary_file(text, bigint, bigint, boolean) TO executor";
-/// For the configuration file. The first takes a restart, so it is on the command line too.
+/// Settings for the configuration file. The first needs a restart, and so is on the command line
+/// too.
 const POSTGRES_SETTINGS: [&str; 2] = ["wal_log_hints=on", "wal_keep_size=256MB"];
 
 const MARIADB_ACCOUNT: &str = "SET sql_log_bin = 0; CREATE USER executor IDENTIFIED BY 'executor'; \
@@ -56,7 +57,7 @@ pub enum Product {
 }
 
 impl Product {
-    /// `pgsql` or `mysql`, with which its tables and variables begin.
+    /// The prefix of the product's tables and variables: `pgsql` or `mysql`.
     #[must_use]
     pub fn protocol(self) -> &'static str {
         match self {
@@ -65,7 +66,7 @@ impl Product {
         }
     }
 
-    /// Starts a primary, which comes first, and its asynchronous replicas.
+    /// Starts a primary, which comes first, and asynchronous replicas.
     #[must_use]
     pub fn replicated(self, servers: u32) -> Vec<ManagedServer> {
         let mut all: Vec<ManagedServer> = Vec::new();
@@ -89,7 +90,7 @@ impl Product {
         all
     }
 
-    /// The admin statements that give the executor its account.
+    /// The admin statements that set the executor's account.
     #[must_use]
     pub fn account_statements(self) -> [String; 3] {
         let protocol = self.protocol();
@@ -100,7 +101,7 @@ impl Product {
         ]
     }
 
-    /// [`Self::account_statements`], and those that make hostgroup 10 a managed domain.
+    /// [`Self::account_statements`], and the statements that make hostgroup 10 a managed domain.
     #[must_use]
     pub fn managing_statements(self) -> Vec<String> {
         let row = format!(
@@ -139,7 +140,7 @@ fn start_mysql(id: u32) -> Mysql9 {
     server
 }
 
-/// One server of [`Product::replicated`], and what faults and operators do to it.
+/// A server of [`Product::replicated`], with methods for faults and for an operator's repairs.
 #[derive(Debug)]
 pub enum ManagedServer {
     /// PostgreSQL.
@@ -151,8 +152,7 @@ pub enum ManagedServer {
 }
 
 impl ManagedServer {
-    /// As [`Product::replicated`], with the newest PostgreSQL that is installed and these further
-    /// settings.
+    /// Like [`Product::replicated`], with the newest installed PostgreSQL and further settings.
     #[must_use]
     pub fn newest_postgres(servers: u32, settings: &[&str]) -> Vec<Self> {
         let primary = start_postgres(Postgres::start_with_pgvector, settings);
@@ -189,7 +189,7 @@ impl ManagedServer {
         printed.trim().to_owned()
     }
 
-    /// Whether it is a primary that takes writes.
+    /// Whether the server is a primary that takes writes.
     #[must_use]
     pub fn is_writable(&self) -> bool {
         match self {
@@ -262,7 +262,7 @@ impl ManagedServer {
     }
 
     /// Refuses new connections of replicas to this server, until the result is dropped. Nodes and
-    /// clients still reach it, since they run under another Unix account.
+    /// clients run under another Unix account, and so still reach the server.
     ///
     /// # Panics
     /// For MySQL, which runs as root like the nodes.
@@ -283,7 +283,8 @@ impl ManagedServer {
         ReplicaBlock(port)
     }
 
-    /// Sends a signal to all its processes: `STOP` makes its host silent, `CONT` ends that.
+    /// Signals all processes of the server: `STOP` imitates a silent host, and `CONT` ends the
+    /// silence.
     pub fn signal(&self, signal: Signal) {
         match self {
             Self::Postgres(server) => server.signal_all(signal),
@@ -292,7 +293,7 @@ impl ManagedServer {
         }
     }
 
-    /// kill -9 of all its processes.
+    /// Ends all processes of the server with kill -9.
     pub fn kill(&mut self) {
         match self {
             Self::Postgres(server) => server.kill_all(),
@@ -301,7 +302,7 @@ impl ManagedServer {
         }
     }
 
-    /// An orderly shutdown, as when its host reboots.
+    /// Shuts the server down in order, as at a reboot of the host.
     pub fn shut_down(&mut self) {
         match self {
             Self::Postgres(server) => server.shut_down(Signal::INT),
@@ -310,7 +311,7 @@ impl ManagedServer {
         }
     }
 
-    /// Whether its process exists.
+    /// Whether the server's process exists.
     pub fn runs(&mut self) -> bool {
         match self {
             Self::Postgres(server) => server.process.running(),
@@ -329,7 +330,7 @@ impl ManagedServer {
         }
     }
 
-    /// Starts it again after [`Self::kill`], as a service manager would.
+    /// Starts the server again after [`Self::kill`], as a service manager would.
     pub fn restart(&mut self) {
         match self {
             Self::Postgres(server) => server.restart(),
@@ -338,7 +339,7 @@ impl ManagedServer {
         }
     }
 
-    /// Adds options to the command line of its later starts.
+    /// Adds options to the command line of later starts.
     pub fn add_options(&mut self, options: &[String]) {
         let argv = match self {
             Self::Postgres(server) => &mut server.argv,
@@ -348,7 +349,8 @@ impl ManagedServer {
         argv.extend_from_slice(options);
     }
 
-    /// Restarts it with this text as its `/etc/hosts`. A MySQL in a chroot does not see the file.
+    /// Restarts the server with this text as `/etc/hosts`. A MySQL in a chroot does not see the
+    /// file.
     ///
     /// # Panics
     /// When the file cannot be written.
@@ -358,8 +360,8 @@ impl ManagedServer {
         self.restart();
     }
 
-    /// Does what the manual asks of the operator for a former primary, whether it runs or not.
-    /// `source` is the new writer as `host:port`.
+    /// Rejoins a running or stopped former primary as the manual describes. `source` is the new
+    /// writer as `host:port`.
     ///
     /// # Panics
     /// When `quorumsql rejoin` fails, and for MySQL, which has to be rebuilt.
@@ -379,7 +381,7 @@ impl ManagedServer {
         }
     }
 
-    /// Replaces the database `demo` and the GTIDs of a MySQL or MariaDB with those of `source`.
+    /// Copies the database `demo` and the GTIDs from `source` to a MySQL or MariaDB server.
     ///
     /// # Panics
     /// For PostgreSQL.
@@ -401,7 +403,8 @@ impl ManagedServer {
             .expect("a dump has its position");
         let file = server.data().with_file_name("dump.sql");
         fs::write(&file, &dump).expect("the directory is ours");
-        // Without a port, so that the executor does not attach it halfway.
+        // The server has no port meanwhile, so that the executor cannot attach a half-restored
+        // server.
         server.run_offline(&format!(
             "SET sql_log_bin = 0; RESET SLAVE ALL; source {};\nRESET MASTER; \
              SET GLOBAL gtid_binlog_state = '{position}', GLOBAL gtid_slave_pos = '{position}'",

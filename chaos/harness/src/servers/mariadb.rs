@@ -8,7 +8,8 @@ use tempfile::TempDir;
 
 use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, directory, greets, with_own_hosts, words};
-use crate::process::{Process, Signal, free_port, run, try_run, wait_for};
+use crate::process::{Process, Signal, free_port, run, try_run};
+use crate::wait::{equal, wait_for};
 
 const PROGRAM: &str = "/usr/sbin/mariadbd";
 
@@ -17,7 +18,7 @@ const PROGRAM: &str = "/usr/sbin/mariadbd";
 pub struct MariaDb {
     /// Port on 127.0.0.1.
     pub port: u16,
-    /// The server process; kill it to see what happens.
+    /// The server process, which a test may signal or kill.
     pub process: Process,
     pub(super) argv: Vec<String>,
     dir: TempDir,
@@ -27,13 +28,13 @@ impl MariaDb {
     /// Starts a server with `server_id`; `extra` are further options such as `--read-only=1`.
     ///
     /// # Panics
-    /// When it does not start: MariaDB is not installed.
+    /// When MariaDB is not installed.
     #[must_use]
     pub fn start(server_id: u32, extra: &[&str]) -> Self {
         Self::start_from(other_root().as_deref(), server_id, extra)
     }
 
-    /// As [`Self::start`], with MariaDB 11.8, which has vectors.
+    /// Like [`Self::start`], with MariaDB 11.8, which has vectors.
     #[must_use]
     pub fn start_newer(server_id: u32, extra: &[&str]) -> Self {
         let root = env::var("QUORUMSQL_NEWER_MARIADB_ROOT");
@@ -53,14 +54,14 @@ impl MariaDb {
         Self::boot(root, dir, server_id, extra)
     }
 
-    /// Starts a writable server (id 1) and read-only replicas of it (ids from 2). Each can become the source of the others, and
-    /// each is writable after a restart.
+    /// Starts a writable server (id 1) and read-only replicas (ids from 2). Each server can become
+    /// the source of the others, and is writable after a restart.
     #[must_use]
     pub fn replicated<const N: usize>() -> [Self; N] {
         Self::replicated_by(Self::start)
     }
 
-    /// As [`Self::replicated`], with servers that `start` makes.
+    /// Like [`Self::replicated`], with servers that `start` makes.
     #[must_use]
     pub fn replicated_by<const N: usize>(start: fn(u32, &[&str]) -> Self) -> [Self; N] {
         let options = [
@@ -80,7 +81,8 @@ impl MariaDb {
         servers
     }
 
-    /// Makes `read_only` hold for `demo`, as it does for an application, and lets `monitor` see the state of replication.
+    /// Subjects `demo` to `read_only`, like an application's account, and lets `monitor` see the
+    /// state of replication.
     pub(super) fn grant_for_failover(&self) {
         let _granted =
             self.root("SET sql_log_bin = 0; REVOKE SUPER, READ_ONLY ADMIN ON *.* FROM demo@'%'; GRANT SLAVE MONITOR ON *.* TO monitor@'%'");
@@ -98,7 +100,7 @@ impl MariaDb {
     /// Waits until this replica has applied what `source` has now.
     ///
     /// # Panics
-    /// When it does not.
+    /// When the replica does not catch up.
     pub fn catch_up(&self, source: &Self) {
         let position = source.root("SELECT @@gtid_binlog_pos");
         wait_for("a replica to catch up", Duration::from_secs(60), || {
@@ -106,11 +108,11 @@ impl MariaDb {
                 "SELECT @@gtid_binlog_pos = '{0}' OR MASTER_GTID_WAIT('{0}', 1) = 0",
                 position.trim()
             );
-            (self.root(&reached).trim() == "1").then_some(())
+            equal(self.root(&reached).trim(), "1")
         });
     }
 
-    /// Stops replicating and becomes writable, as a failover manager would have it.
+    /// Stops replication and makes the server writable, as a failover manager would.
     pub fn promote(&self) {
         let _promoted = self.root("STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0");
     }
@@ -154,7 +156,8 @@ impl MariaDb {
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "mysql:mysql", &base]);
         let port = free_port();
-        // Servers that start clean their temporary directory, and would delete each other's files in a common one.
+        // A starting server cleans its temporary directory, so servers must not share that
+        // directory.
         let mut argv = command(root);
         argv.extend(words(&["--user=mysql", "--bind-address=127.0.0.1"]));
         argv.extend([
@@ -199,7 +202,7 @@ impl MariaDb {
             .unwrap_or_else(|error| panic!("{sql} failed at port {}: {error}", self.port))
     }
 
-    /// As [`Self::root`], for a server that may close the connection.
+    /// Like [`Self::root`], for a server that may close the connection.
     pub(super) fn try_root(&self, sql: &str) -> Result<String, String> {
         try_run(&[
             "mariadb",
@@ -213,12 +216,12 @@ impl MariaDb {
         ])
     }
 
-    /// Starts the same server again after it was killed or stopped.
+    /// Starts a killed or stopped server again.
     pub fn restart(&mut self) {
         self.restart_with(&[]);
     }
 
-    /// As [`Self::restart`], with options that hold for this start only.
+    /// Like [`Self::restart`], with options that hold for this start only.
     pub fn restart_with(&mut self, extra: &[&str]) {
         self.process.kill();
         let argv = [self.argv.clone(), words(extra)].concat();
@@ -226,7 +229,8 @@ impl MariaDb {
         self.wait_ready();
     }
 
-    /// Runs statements as root while the server has no port and does not replicate, then starts it as usual.
+    /// Runs statements as root while the server has no port and does not replicate, then starts the
+    /// server as usual.
     pub(super) fn run_offline(&mut self, sql: &str) {
         self.process.kill();
         let offline = words(&["--skip-networking", "--skip-slave-start"]);
@@ -249,8 +253,8 @@ fn other_root() -> Option<String> {
     env::var("QUORUMSQL_MARIADB_ROOT").ok()
 }
 
-/// The server with its first options. That of another root runs with that root's libraries, but in
-/// no chroot, so the paths that tests give it are valid.
+/// The server program and the first options. A server from another `root` uses that root's
+/// libraries but no chroot, so the paths that tests pass are valid.
 fn command(root: Option<&str>) -> Vec<String> {
     let Some(root) = root else {
         return words(&[PROGRAM, "--no-defaults"]);

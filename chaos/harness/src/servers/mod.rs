@@ -1,7 +1,9 @@
-//! Real database servers, other proxies and toxiproxy, each in its own temporary directory, on its own port of 127.0.0.1.
+//! Real database servers, other proxies and toxiproxy. Each gets a temporary directory and a port
+//! of 127.0.0.1.
 //!
 //! Accounts of every database: `demo`/`demo` (everything) and `monitor`/`monitor`; databases `demo` and `sbtest`.
 
+mod any;
 mod embeddings;
 mod galera;
 mod group_replication;
@@ -22,6 +24,7 @@ mod relay;
 mod slapd;
 mod toxiproxy;
 
+pub use any::Server;
 pub use embeddings::Embeddings;
 pub use galera::Galera;
 pub use group_replication::GroupReplication;
@@ -64,7 +67,8 @@ fn directory(name: &str) -> TempDir {
     dir
 }
 
-/// Whether a server of the MySQL family sends its greeting. It listens earlier, even before it has made its Unix socket.
+/// Whether a server of the MySQL family sends a greeting. An open port proves less: the server
+/// listens even before the Unix socket exists.
 fn greets(port: u16) -> bool {
     let Ok(mut socket) = TcpStream::connect(("127.0.0.1", port)) else {
         return false;
@@ -75,7 +79,7 @@ fn greets(port: u16) -> bool {
         .is_ok()
 }
 
-/// Starts a proxy with its log in `dir`, and waits until it listens at `port`.
+/// Starts a proxy that logs to `dir`, and waits until `port` is open.
 fn start_listener(argv: &[&str], user: Option<&str>, dir: &TempDir, port: u16) -> Process {
     let mut process = Process::start(argv[0], user, &words(argv), &dir.path().join("log"));
     let address = format!("127.0.0.1:{port}");
@@ -91,11 +95,12 @@ fn with_own_hosts(dir: &Path, user: Option<&str>, argv: &[String]) -> Vec<String
         let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
         command.extend(words(&["unshare", "--mount", "sh", "-c", script]));
         command.push(hosts.display().to_string());
-        // libpq refuses TLS if it cannot look for a client certificate in the home directory.
+        // libpq refuses TLS if the home directory, where client certificates are looked up, is
+        // unreadable.
         command.extend(["env".to_owned(), format!("HOME={}", dir.display())]);
     }
     if let Some(user) = user {
-        // A change of user clears the signal that ends the process with its parent, so it is set again.
+        // A change of user clears the parent-death signal, so `--pdeathsig` is given again.
         command.extend(words(&["setpriv", "--pdeathsig", "TERM", "--init-groups"]));
         command.extend(words(&["--reuid", user, "--regid", user, "--"]));
     }

@@ -1,5 +1,6 @@
-//! MySQL 9 as `deploy/test --full` installs it: from conda-forge in the prefix `QUORUMSQL_MYSQL9`, or else
-//! from Debian sid in the chroot `QUORUMSQL_SID` (by default `sid` in the temporary directory).
+//! MySQL 9 from conda-forge in the prefix `QUORUMSQL_MYSQL9`, or else from Debian sid in the chroot
+//! `QUORUMSQL_SID` (by default `sid` in the temporary directory). `deploy/test --full` installs
+//! either.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,9 +10,10 @@ use tempfile::TempDir;
 
 use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, greets, with_own_hosts, words};
-use crate::process::{Process, Signal, free_port, run, try_run, wait_for};
+use crate::process::{Process, Signal, free_port, run, try_run};
+use crate::wait::wait_for;
 
-/// A running MySQL 9; its accounts use caching_sha2_password.
+/// A running MySQL 9, whose accounts use `caching_sha2_password`.
 #[derive(Debug)]
 pub struct Mysql9 {
     /// Port on 127.0.0.1.
@@ -23,7 +25,7 @@ pub struct Mysql9 {
 }
 
 impl Mysql9 {
-    /// The root directory that MySQL's programs see: the chroot, or `/` if they need none.
+    /// The root directory that MySQL's programs see: the chroot, or `/` without a chroot.
     #[must_use]
     pub fn chroot() -> PathBuf {
         if prefix().is_some() {
@@ -55,7 +57,7 @@ impl Mysql9 {
     /// Starts a server; `extra` are further options.
     ///
     /// # Panics
-    /// When it does not start: MySQL 9 is not installed.
+    /// When MySQL 9 is not installed.
     #[must_use]
     pub fn start(server_id: u32, extra: &[&str]) -> Self {
         let program = prefix().map_or_else(
@@ -96,12 +98,12 @@ impl Mysql9 {
         let mut server = Self::boot(dir, 1, &[]);
         let _accounts = server.root(MYSQL_ACCOUNTS);
         server.process.stop();
-        // The identity of the server: each copy makes its own.
+        // `auto.cnf` holds the server's UUID, which each copy must generate anew.
         fs::remove_file(server.dir.path().join("data/auto.cnf")).expect("a server has an identity");
         server.dir
     }
 
-    /// The program with what every call of it says.
+    /// The server program and the options that every start needs.
     fn command(dir: &TempDir) -> Vec<String> {
         let inside = inside(dir);
         let mut argv = words(&Self::program("mysqld"));
@@ -148,16 +150,16 @@ impl Mysql9 {
         server
     }
 
-    /// Starts the same server again after it was killed or stopped.
+    /// Starts a killed or stopped server again.
     pub fn restart(&mut self) {
         self.process.kill();
         self.process = spawn(&self.argv, &self.dir);
         self.wait_ready();
     }
 
-    /// Replaces the database `demo` and the GTIDs with those of the server at `source_port`.
+    /// Copies the database `demo` and the GTIDs from the server at `source_port`.
     pub(super) fn rebuild(&mut self, source_port: u16) {
-        // The read lock of --source-data makes the dump's GTIDs those of its rows.
+        // The read lock of --source-data makes the dump's GTIDs match the dump's rows.
         let options = format!(
             "--no-defaults -h127.0.0.1 -P{source_port} -udemo -pdemo --single-transaction \
              --source-data=2 --add-drop-database --databases demo"
@@ -165,7 +167,8 @@ impl Mysql9 {
         let options: Vec<_> = options.split(' ').collect();
         let dump = run(&[&Self::program("mysqldump")[..], &options].concat());
         fs::write(self.dir.path().join("dump.sql"), dump).expect("the directory is ours");
-        // Without a port, so that the executor does not attach it halfway.
+        // The server has no port meanwhile, so that the executor cannot attach a half-restored
+        // server.
         let offline = words(&["--skip-networking", "--skip-replica-start"]);
         self.process.kill();
         self.process = spawn(&[self.argv.clone(), offline].concat(), &self.dir);
@@ -215,7 +218,7 @@ impl Mysql9 {
     }
 }
 
-/// Where conda-forge's MySQL is installed, if it is.
+/// The prefix of conda-forge's MySQL, if that is installed.
 fn prefix() -> Option<PathBuf> {
     env::var_os("QUORUMSQL_MYSQL9").map(PathBuf::from)
 }
@@ -225,7 +228,7 @@ fn temporary() -> PathBuf {
     prefix().map_or_else(|| Mysql9::chroot().join("tmp"), |_| env::temp_dir())
 }
 
-/// The path of a directory as the server sees it.
+/// The path of a directory from the server's point of view.
 fn inside(dir: &TempDir) -> String {
     let relative = dir
         .path()

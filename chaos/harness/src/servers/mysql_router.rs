@@ -10,7 +10,7 @@ use crate::process::{Process, free_port};
 /// A running MySQL Router.
 #[derive(Debug)]
 pub struct MysqlRouter {
-    /// Port on 127.0.0.1 where it listens.
+    /// The listener's port on 127.0.0.1.
     pub port: u16,
     /// The process.
     pub process: Process,
@@ -18,10 +18,10 @@ pub struct MysqlRouter {
 }
 
 impl MysqlRouter {
-    /// Gives each client a connection of its own.
+    /// Starts the router, which opens one server connection for each client.
     ///
     /// # Panics
-    /// When it does not start: MySQL Router is not installed.
+    /// When MySQL Router is not installed.
     #[must_use]
     pub fn start(options: PeerOptions<'_>) -> Self {
         let (dir, port) = (directory("mysqlrouter"), free_port());

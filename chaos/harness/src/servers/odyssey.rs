@@ -10,7 +10,7 @@ use crate::process::{Process, free_port};
 /// A running Odyssey.
 #[derive(Debug)]
 pub struct Odyssey {
-    /// Port on 127.0.0.1 where it listens.
+    /// The listener's port on 127.0.0.1.
     pub port: u16,
     /// The process.
     pub process: Process,
@@ -21,7 +21,7 @@ impl Odyssey {
     /// Pools the connections of user demo, with one worker for each of two cores.
     ///
     /// # Panics
-    /// When it does not start: Odyssey is not installed.
+    /// When Odyssey is not installed.
     #[must_use]
     pub fn start(options: PeerOptions<'_>) -> Self {
         let (dir, port) = (directory("odyssey"), free_port());

@@ -9,7 +9,8 @@ use tempfile::TempDir;
 
 use super::postgres::{ACCOUNTS, processes_in};
 use super::{directory, words};
-use crate::process::{Process, Signal, connects, free_port, run, signal_pid, try_run, wait_for};
+use crate::process::{Process, Signal, connects, free_port, run, signal_pid, try_run};
+use crate::wait::wait_for;
 
 const BIN: &str = "/usr/lib/postgresql/15/bin";
 /// For a failover, which begins when the leader's key of 20 s has expired.
@@ -43,13 +44,13 @@ impl Patroni {
     /// Starts a cluster, and returns when all standbys are synchronous.
     ///
     /// # Panics
-    /// When it does not start: Patroni or etcd is not installed.
+    /// When Patroni or etcd is not installed.
     #[must_use]
     pub fn start(members: usize) -> Self {
         Self::start_with(members, &["ttl: 20", "loop_wait: 2", "retry_timeout: 8"])
     }
 
-    /// As [`Self::start`], with these lines of the dynamic configuration.
+    /// Like [`Self::start`], with these lines of the dynamic configuration.
     #[must_use]
     pub fn start_with(members: usize, timings: &[&str]) -> Self {
         let dir = directory("patroni");
@@ -82,7 +83,7 @@ impl Patroni {
         self.members.iter().map(|member| member.port).collect()
     }
 
-    /// Waits until a member other than `former` is the primary, and returns it.
+    /// Waits until a member other than `former` is the primary, and returns that member.
     #[must_use]
     pub fn wait_primary(&self, former: Option<usize>) -> usize {
         wait_for("a primary of Patroni", LIMIT, || {
@@ -95,7 +96,7 @@ impl Patroni {
     pub fn wait_synchronous(&self) {
         wait_for("synchronous standbys", LIMIT, || {
             let mut members = self.members.iter();
-            (members.all(|member| member.is("primary") || member.is("synchronous"))).then_some(())
+            members.all(|member| member.is("primary") || member.is("synchronous"))
         });
     }
 
@@ -115,12 +116,12 @@ impl Patroni {
         });
     }
 
-    /// Sends a signal to a member's Patroni and PostgreSQL: `STOP` freezes it, `CONT` thaws it.
+    /// Signals a member's Patroni and PostgreSQL: `STOP` freezes the member, and `CONT` resumes it.
     pub fn signal(&self, member: usize, signal: Signal) {
         self.members[member].signal(signal);
     }
 
-    /// kill -9 of a member's Patroni and PostgreSQL, as when its machine fails.
+    /// Ends a member's Patroni and PostgreSQL with kill -9, like a host failure.
     pub fn kill(&mut self, member: usize) {
         self.members[member].kill();
     }
@@ -213,7 +214,7 @@ postgresql:
         }
     }
 
-    /// Whether its REST API says that it is `primary` or a `synchronous` standby.
+    /// Whether the member's REST API reports `role`: `primary`, or `synchronous` for a standby.
     fn is(&self, role: &str) -> bool {
         self.call(role, &["--max-time", "2"]).is_ok()
     }
@@ -236,13 +237,13 @@ postgresql:
         }
     }
 
-    /// Patroni's PostgreSQL is not its child, and would outlive it.
+    /// Also kills PostgreSQL, which is not Patroni's child and would go on running.
     fn kill(&mut self) {
         self.process.kill();
         wait_for("the processes of a killed postgres to end", LIMIT, || {
             let pids = processes_in(&self.dir.join("data"));
             pids.iter().for_each(|pid| signal_pid(*pid, Signal::KILL));
-            pids.is_empty().then_some(())
+            pids.is_empty()
         });
     }
 }
@@ -274,7 +275,7 @@ fn spawn(dir: &std::path::Path) -> Process {
     Process::start("patroni", Some("postgres"), &argv, &dir.join("log"))
 }
 
-/// The process and its port for clients.
+/// Returns the process and the client port.
 fn start_etcd(dir: &TempDir) -> (Process, u16) {
     let port = free_port();
     let [clients, peers] = [port, free_port()].map(|port| format!("http://127.0.0.1:{port}"));

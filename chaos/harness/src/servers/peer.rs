@@ -1,4 +1,4 @@
-//! What the proxies that we compare with are told alike.
+//! The options that all proxies of a comparison share.
 
 use crate::certificates::Certified;
 
@@ -7,11 +7,11 @@ use crate::certificates::Certified;
 pub struct PeerOptions<'a> {
     /// The server's port.
     pub server: u16,
-    /// Most server connections, if it pools them.
+    /// The most server connections, if the proxy pools connections.
     pub connections: u32,
-    /// What clients that ask for TLS are shown; `None` = it offers none.
+    /// The certificate for clients that ask for TLS. With `None`, the proxy offers no TLS.
     pub certificate: Option<&'a Certified>,
-    /// It speaks TLS with the server, and verifies nothing.
+    /// Whether the proxy uses TLS to the server, without verification.
     pub server_tls: bool,
 }
 
@@ -27,7 +27,7 @@ impl PeerOptions<'_> {
         }
     }
 
-    /// Writes the certificate and its key into `dir`, and returns their paths.
+    /// Writes the certificate and the key into `dir`, and returns both paths.
     pub(super) fn write_certificate(&self, dir: &std::path::Path) -> Option<[String; 2]> {
         let Certified {
             certificate, key, ..

@@ -10,7 +10,7 @@ use crate::process::{Process, free_port, run};
 /// A running PgBouncer.
 #[derive(Debug)]
 pub struct PgBouncer {
-    /// Port on 127.0.0.1 where it listens.
+    /// The listener's port on 127.0.0.1.
     pub port: u16,
     /// The process.
     pub process: Process,
@@ -21,16 +21,16 @@ impl PgBouncer {
     /// Pools connections of user demo to the PostgreSQL on this port of 127.0.0.1, never fewer than clients ask for.
     ///
     /// # Panics
-    /// When it does not start: PgBouncer is not installed.
+    /// When PgBouncer is not installed.
     #[must_use]
     pub fn start(server: u16) -> Self {
         Self::start_with(PeerOptions::plain(server))
     }
 
-    /// The same with other settings.
+    /// Like [`Self::start`], with other settings.
     ///
     /// # Panics
-    /// When it does not start.
+    /// When PgBouncer does not start.
     #[must_use]
     pub fn start_with(options: PeerOptions<'_>) -> Self {
         let (server, connections) = (options.server, options.connections);
@@ -59,11 +59,11 @@ impl PgBouncer {
         Self::launch(dir, port, &config)
     }
 
-    /// Runs a `pgbouncer.ini` that ends in its section `[pgbouncer]` and has no listener. `{dir}` in
-    /// it stands for the directory of `files`, which are names and contents.
+    /// Runs a `pgbouncer.ini` that ends with the section `[pgbouncer]` and has no listener. In
+    /// `ini`, `{dir}` stands for the directory of `files`, which are names and contents.
     ///
     /// # Panics
-    /// When it does not start.
+    /// When PgBouncer does not start.
     #[must_use]
     pub fn start_from(ini: &str, files: &[(&str, &str)]) -> Self {
         let (dir, port) = (directory("pgbouncer"), free_port());
@@ -92,7 +92,7 @@ impl PgBouncer {
     /// Whether the one that is installed carries prepared statements in transaction pooling: from 1.21 on.
     ///
     /// # Panics
-    /// When it is not installed.
+    /// When PgBouncer is not installed.
     #[must_use]
     pub fn keeps_prepared_statements() -> bool {
         version(&run(&["pgbouncer", "--version"])).is_some_and(|version| version >= (1, 21))

@@ -11,7 +11,8 @@ use tempfile::TempDir;
 use super::prepared::copy_data;
 use super::{directory, with_own_hosts, words};
 use crate::cluster::binary;
-use crate::process::{Process, Signal, connects, free_port, run, signal_pid, try_output, wait_for};
+use crate::process::{Process, Signal, connects, free_port, run, signal_pid, try_output};
+use crate::wait::{equal, wait_for};
 
 pub(super) const ACCOUNTS: &str = "CREATE ROLE demo LOGIN SUPERUSER PASSWORD 'demo'; CREATE ROLE monitor LOGIN PASSWORD 'monitor'; GRANT pg_monitor TO monitor;";
 
@@ -22,7 +23,7 @@ pub struct Postgres {
     pub port: u16,
     /// The server process.
     pub process: Process,
-    /// The directory of its programs.
+    /// The directory of the server's programs.
     programs: String,
     pub(super) argv: Vec<String>,
     dir: TempDir,
@@ -32,13 +33,13 @@ impl Postgres {
     /// Starts a server; `extra` are further `-c` settings such as `work_mem=8MB`.
     ///
     /// # Panics
-    /// When it does not start: PostgreSQL is not installed.
+    /// When PostgreSQL is not installed.
     #[must_use]
     pub fn start(extra: &[&str]) -> Self {
         Self::start_from(&default_programs(), extra)
     }
 
-    /// As [`Self::start`], with a server that can `CREATE EXTENSION vector`.
+    /// Like [`Self::start`], with a server that can `CREATE EXTENSION vector`.
     #[must_use]
     pub fn start_with_pgvector(extra: &[&str]) -> Self {
         let programs = env::var("QUORUMSQL_PGVECTOR").expect("deploy/test installs pgvector");
@@ -54,7 +55,8 @@ impl Postgres {
         Self::boot(programs, dir, extra)
     }
 
-    /// Starts a server with a system identifier of its own; those of [`Self::start`] are copies of one.
+    /// Starts a server with a new system identifier. All servers of [`Self::start`] share one
+    /// identifier.
     #[must_use]
     pub fn start_unrelated() -> Self {
         let programs = default_programs();
@@ -127,7 +129,7 @@ impl Postgres {
     /// Starts a streaming standby of this server (`pg_is_in_recovery()` is true there).
     ///
     /// # Panics
-    /// When the base backup fails or it does not start.
+    /// When the base backup fails or the standby does not start.
     #[must_use]
     pub fn standby(&self) -> Self {
         let dir = directory("standby");
@@ -177,14 +179,15 @@ impl Postgres {
         server
     }
 
-    /// Changes a setting by a reload, and waits until new sessions have it. `value` is spelled as SHOW prints it.
+    /// Changes a setting by a reload, and waits until new sessions have the value. Spell `value` as
+    /// SHOW does.
     pub fn set(&self, name: &str, value: &str) {
         let _set = self.root("postgres", &format!("ALTER SYSTEM SET {name} = '{value}'"));
         let _reloaded = self.root("postgres", "SELECT pg_reload_conf()");
         self.wait_true(&format!("SELECT current_setting('{name}') = '{value}'"));
     }
 
-    /// Ends a standby's recovery; returns when it takes writes.
+    /// Ends a standby's recovery, and waits until the server takes writes.
     pub fn promote(&self) {
         let (control, data) = (
             self.program("pg_ctl"),
@@ -216,17 +219,17 @@ impl Postgres {
     /// Waits until a query answers true.
     pub fn wait_true(&self, sql: &str) {
         wait_for(sql, Duration::from_secs(60), || {
-            (self.root("postgres", sql).trim() == "t").then_some(())
+            equal(self.root("postgres", sql).trim(), "t")
         });
     }
 
-    /// Starts a server that has ended as a standby of `source`, with the data that it has: nothing is rewound.
+    /// Starts a stopped server as a standby of `source`, without a rewind.
     pub fn restart_as_standby_of(&mut self, source: &Self) {
         self.configure_standby(&format!("primary_conninfo = '{}'", source.conninfo()));
         self.restart();
     }
 
-    /// Starts a server that has ended so that it refuses every login with 57P03 until it is promoted.
+    /// Starts a stopped server in a state that refuses every login with 57P03, until a promotion.
     pub fn restart_unready(&mut self) {
         self.configure_standby("hot_standby = off");
         self.launch();
@@ -250,7 +253,7 @@ impl Postgres {
     /// account. `source` is `host:port`.
     ///
     /// # Errors
-    /// What the command printed when it failed.
+    /// Returns the command's output if the command fails.
     pub fn run_rejoin(&self, source: &str) -> Result<String, String> {
         let [program, data] = [binary(), self.data()].map(|path| path.display().to_string());
         let mut argv = words(&[&program, "rejoin", "--pgdata", &data, "--source", source]);
@@ -295,10 +298,11 @@ impl Postgres {
         ])
     }
 
-    /// Ends it and waits for that: `INT` is a fast shutdown, which sends standbys the rest; `QUIT` an immediate one.
+    /// Ends the server and waits. `INT` is a fast shutdown, which sends the remaining WAL to
+    /// standbys; `QUIT` is an immediate shutdown.
     ///
     /// # Panics
-    /// When it does not end.
+    /// When the server does not end.
     pub fn shut_down(&mut self, signal: Signal) {
         self.process.signal(signal);
         assert!(
@@ -307,7 +311,7 @@ impl Postgres {
         );
     }
 
-    /// Sends a signal to every process of the server: `STOP` freezes it, `CONT` thaws it.
+    /// Signals every process of the server: `STOP` freezes the server, and `CONT` resumes it.
     pub fn signal_all(&self, signal: Signal) {
         self.process.signal(signal);
         self.backends()
@@ -315,7 +319,8 @@ impl Postgres {
             .for_each(|pid| signal_pid(pid, signal));
     }
 
-    /// kill -9 of every process of the server at once, as when its machine fails. Returns when all are gone.
+    /// Ends every process of the server at once with kill -9, like a host failure. Returns when all
+    /// are gone.
     pub fn kill_all(&mut self) {
         self.process.signal(Signal::STOP); // it begins no more of them
         self.backends()
@@ -325,7 +330,7 @@ impl Postgres {
         self.wait_backends_gone();
     }
 
-    /// Starts the same server again after it was killed or stopped.
+    /// Starts a killed or stopped server again.
     pub fn restart(&mut self) {
         self.launch();
         self.wait_ready();
@@ -337,16 +342,17 @@ impl Postgres {
         self.process = spawn(&self.argv, &self.dir);
     }
 
-    /// What is left of a server holds its shared memory, and it does not start while any of it is.
+    /// A server does not start while a process of the previous run still holds the shared memory.
     fn wait_backends_gone(&self) {
         wait_for(
             "the processes of a killed postgres to end",
             Duration::from_secs(60),
-            || self.backends().is_empty().then_some(()),
+            || self.backends().is_empty(),
         );
     }
 
-    /// Its processes but the first: all of them work in the data directory.
+    /// The server's processes except the postmaster, found by having the data directory as working
+    /// directory.
     fn backends(&self) -> Vec<u32> {
         let mut pids = processes_in(&self.dir.path().join("data"));
         pids.retain(|pid| *pid != self.process.pid());
@@ -387,7 +393,7 @@ fn default_programs() -> String {
     env::var("QUORUMSQL_POSTGRES").unwrap_or_else(|_| "/usr/lib/postgresql/15/bin".to_owned())
 }
 
-/// At SIGTERM it would wait for its clients to leave.
+/// The server is not ended by SIGTERM, which would wait for all clients to leave.
 fn spawn(argv: &[String], dir: &TempDir) -> Process {
     let argv = with_own_hosts(dir.path(), Some("postgres"), argv);
     Process::start("postgres", None, &argv, &dir.path().join("log")).ended_by(Signal::QUIT)

@@ -1,5 +1,6 @@
-//! Data directories with accounts in them: initialised once per machine, then copied for each server. Initialising takes
-//! seconds of processor time, and a run of all tests starts some hundred servers.
+//! Data directories with accounts, initialised once per machine and then copied for each server.
+//! Initialising takes seconds of processor time, and a run of all tests starts some hundred
+//! servers.
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,8 +10,8 @@ use tempfile::TempDir;
 
 use crate::process::run;
 
-/// Copies the data directory `data` that `make` leaves in its directory to `to`. It is kept in `place`, and made anew when
-/// `program` or what it is made of (`contents`) has changed.
+/// Copies the directory `data` that `make` creates to `to`. The original stays in `place`, and is
+/// made anew when `program` or `contents` has changed.
 pub(super) fn copy_data(
     place: &Path,
     program: &Path,
@@ -28,7 +29,7 @@ pub(super) fn copy_data(
     let mut hasher = DefaultHasher::new();
     (program, built, contents).hash(&mut hasher);
     let kept = place.join(format!("quorumsql-prepared-{:016x}", hasher.finish()));
-    // Other test processes wait until the first one has made it.
+    // Other test processes wait until the first process has made the original.
     let lock =
         File::create(kept.with_extension("lock")).expect("a temporary directory can be written");
     lock.lock().expect("a new file can be locked");

@@ -8,19 +8,20 @@ use tempfile::TempDir;
 
 use super::{ManagedServer, directory, with_own_hosts, words};
 use crate::cluster::binary;
-use crate::process::{Process, Signal, wait_for};
+use crate::process::{Process, Signal};
+use crate::wait::wait_for;
 
 /// The service's command `start`: asks for the start in a file, and waits until that is gone.
 const START: &str = r#"touch "$0"; while [ -e "$0" ] && kill -0 $PPID; do sleep 0.05; done"#;
 /// The service's command `stop`, for a signal and a pid file.
 const STOP: &str = r#"kill -s "$0" "$(head -n 1 "$1")""#;
 
-/// A running service. It asks as `stats`, so the nodes must be on the loopback network.
+/// A running service. The service logs in as `stats`, so the nodes must be on the loopback network.
 #[derive(Debug)]
 pub struct RejoinService {
     /// The service's process.
     pub process: Process,
-    /// `--before-start`, while a start of the server waits for it.
+    /// The process of `--before-start`, while that process delays a start of the server.
     before_start: Option<Process>,
     argv: Vec<String>,
     dir: TempDir,
@@ -30,7 +31,7 @@ impl RejoinService {
     /// `address` is the cluster's name for `server`, and `nodes` are the nodes' hosts.
     ///
     /// # Panics
-    /// When its files cannot be written.
+    /// When the service's files cannot be written.
     #[must_use]
     pub fn start(server: &ManagedServer, address: &str, nodes: &[String], options: &str) -> Self {
         let (dir, data) = (directory("rejoin"), server.data());
@@ -80,13 +81,14 @@ impl RejoinService {
         }
     }
 
-    /// Whether the service waits for [`Self::serve`] to start its server.
+    /// Whether the service waits for [`Self::serve`] to start the server.
     #[must_use]
     pub fn wants_start(&self) -> bool {
         self.dir.path().join("start").exists()
     }
 
-    /// Begins a start of the server as its unit would: `--before-start` comes first, and may fail.
+    /// Begins a start of the server as the systemd unit would: `--before-start` comes first, and
+    /// may fail.
     pub fn begin_boot(&mut self) {
         let argv = [&self.argv[..], &words(&["--before-start"])].concat();
         (self.before_start).get_or_insert_with(|| spawn(&argv, &self.dir));
@@ -116,7 +118,7 @@ impl RejoinService {
         self.begin_boot();
         wait_for("--before-start", Duration::from_secs(120), || {
             self.serve(server);
-            (!self.is_booting()).then_some(())
+            !self.is_booting()
         });
     }
 
@@ -127,7 +129,7 @@ impl RejoinService {
         self.process = spawn(&self.argv, &self.dir);
     }
 
-    /// The files of discarded WAL or binary log that it keeps.
+    /// The files of discarded WAL or binary log that the service has kept.
     #[must_use]
     pub fn kept_files(&self) -> Vec<PathBuf> {
         let list = |path: PathBuf| {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-/// A running relay. Dropping it ends its connections.
+/// A running relay. A drop ends all relayed connections.
 #[derive(Debug)]
 pub struct Relay {
     /// The address at which the relay listens.

@@ -20,7 +20,7 @@ impl Slapd {
     /// Starts a directory in which `user` has `password`.
     ///
     /// # Panics
-    /// When it does not start: slapd is not installed.
+    /// When slapd is not installed.
     #[must_use]
     pub fn start(user: &str, password: &str) -> Self {
         let (dir, port) = (directory("slapd"), free_port());
@@ -48,7 +48,7 @@ impl Slapd {
         }
     }
 
-    /// The method and its options in a line of `pg_hba.conf`.
+    /// The method and options for a line of `pg_hba.conf`.
     #[must_use]
     pub fn hba_method(&self) -> String {
         let server = format!("ldapserver=127.0.0.1 ldapport={}", self.port);

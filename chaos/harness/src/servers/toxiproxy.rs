@@ -1,4 +1,4 @@
-//! toxiproxy: its server with any number of proxies, or in front of one database.
+//! toxiproxy, with any number of proxies or in front of one database.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -25,7 +25,7 @@ impl ToxiproxyServer {
     /// Starts the program that `QUORUMSQL_TOXIPROXY` names, or the one that `deploy/test` has installed, without proxies.
     ///
     /// # Panics
-    /// When it is not installed.
+    /// When toxiproxy is not installed.
     #[must_use]
     pub fn start() -> Self {
         let program = std::env::var("QUORUMSQL_TOXIPROXY")
@@ -49,10 +49,10 @@ impl ToxiproxyServer {
         }
     }
 
-    /// One call of its HTTP API.
+    /// Calls toxiproxy's HTTP API.
     ///
     /// # Errors
-    /// When it refuses, or does not answer.
+    /// When toxiproxy refuses the call, or does not answer.
     pub fn call(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<()> {
         let (body, mut answer) = (body.to_string(), String::new());
         let mut socket =
@@ -85,10 +85,10 @@ pub struct Toxiproxy {
 }
 
 impl Toxiproxy {
-    /// Starts it in front of `server` (`host:port`).
+    /// Starts toxiproxy in front of `server` (`host:port`).
     ///
     /// # Panics
-    /// When it is not installed.
+    /// When toxiproxy is not installed.
     #[must_use]
     pub fn start(server: &str) -> Self {
         let proxy = Self {

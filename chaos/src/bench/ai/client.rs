@@ -13,7 +13,7 @@ const REVISION: &str = "2025-06-18";
 /// Longest wait for an answer.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Where a server listens, and the token that it wants.
+/// The address of a server, and the token for requests.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
     pub(super) address: String,

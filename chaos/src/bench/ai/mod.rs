@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -65,7 +65,7 @@ pub(crate) fn run(runtime: &Runtime, chinook: &Path, seconds: u64) -> anyhow::Re
     Ok(())
 }
 
-/// Makes the database `chinook`, and an account that may only read it.
+/// Creates the database `chinook` and a read-only account.
 fn fill(postgres: &Postgres, chinook: &Path, directory: &Path) -> anyhow::Result<()> {
     let script = Command::new("gzip").arg("-dcf").arg(chinook).output()?;
     ensure!(script.status.success(), "cannot read {}", chinook.display());
@@ -80,7 +80,7 @@ fn fill(postgres: &Postgres, chinook: &Path, directory: &Path) -> anyhow::Result
     Ok(())
 }
 
-/// What a model reads of the tool list, of the schema and of 100 rows.
+/// Counts the tokens that a model reads for the tool list, the schema and 100 rows.
 fn tokens(servers: &[Server], directory: &Path) -> anyhow::Result<Table> {
     let mut texts = Vec::new();
     for server in servers {
@@ -141,7 +141,7 @@ fn count_tokens(texts: &[String], directory: &Path) -> anyhow::Result<Vec<usize>
     Ok(lines.lines().map(str::parse).collect::<Result<_, _>>()?)
 }
 
-/// One client calls each server in turn.
+/// Measures the latency of a single client that calls each server in turn.
 fn latencies(servers: &[Server], seconds: u64) -> anyhow::Result<Table> {
     let mut table = Table::new(
         "### Time of a call, for one client",
@@ -226,7 +226,7 @@ fn floods(way: &Way, node: &Server, limited: &Endpoint, seconds: u64) -> anyhow:
     Ok(table)
 }
 
-/// One run of the point selects, with what the flood did meanwhile.
+/// The results of one run of the point selects, and of the flood of calls during that run.
 struct Pass {
     done: Done,
     calls_per_second: f64,
@@ -241,7 +241,7 @@ fn flooded(
 ) -> anyhow::Result<Pass> {
     let (stop, calls, served) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
     let flood = |endpoint| {
-        // A server may close the connection of a request that it refuses.
+        // A server may close the connection after refusing a request.
         while let (false, Ok(mut client)) =
             (stop.load(Ordering::Relaxed), Client::connect(endpoint))
         {

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::admin;
 use quorumsql_harness::process::{Process, connects, free_port};
 use serde_json::{Value, json};
 
 use super::client::Endpoint;
-use crate::bench::clients::{admin, execute};
+use crate::bench::clients::execute;
 use crate::bench::rig::{NODE, wanted};
 
-/// An MCP server, and how it is asked.
+/// An MCP server, and the calls that the benchmark sends.
 pub(super) struct Server {
     pub(super) name: &'static str,
     pub(super) endpoint: Endpoint,
@@ -37,7 +38,7 @@ fn call(name: &str, arguments: Value) -> Value {
 /// Enables MCP on the node at `host`, with a target that is named after `database`. Returns it as
 /// a user without a rate limit, and the endpoint of a user with the default limits.
 pub(super) async fn node(host: &str, database: &str) -> anyhow::Result<(Server, Endpoint)> {
-    let mut admin = admin(host).await?;
+    let mut admin = admin::connect(host).await?;
     let statements: [&str; _] = [
         &format!(
             "INSERT INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) \

@@ -3,8 +3,7 @@
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable as _};
 use parking_lot::Mutex;
-
-use crate::bench::clients::admin;
+use quorumsql_harness::admin;
 
 /// The admin port of one node.
 pub(super) struct AdminPort {
@@ -28,7 +27,7 @@ impl AdminPort {
         let idle = self.idle.lock().take();
         let mut connection = match idle {
             Some(connection) => connection,
-            None => admin(&self.host).await?,
+            None => admin::connect(&self.host).await?,
         };
         let row = connection.query_first(sql).await?;
         *self.idle.lock() = Some(connection);

@@ -1,6 +1,6 @@
 //! `quorumsql-chaos clients`: a process that holds a part of the crowd, since one process has too
-//! few descriptors for all. It obeys one order a line on its standard input, answers each with a
-//! [`Tally`], and ends with that input.
+//! few descriptors for all clients. The process reads one order a line from standard input, answers
+//! each with a [`Tally`], and ends with the input.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
@@ -20,16 +20,16 @@ use super::connection::Connection;
 use super::tally::{Count, Tally};
 use crate::bench::rig::Protocol;
 
-/// The rows are those of [`super::site`].
+/// The number of rows that [`super::site`] creates.
 pub(super) const ROWS: usize = 1_000;
-/// One of so many clients is active.
+/// Every hundredth client is active.
 const ACTIVE_SHARE: usize = 100;
 /// Clients come from consecutive addresses, so many from each.
 const CLIENTS_OF_A_HOST: usize = 100;
 const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(127, 220, 0, 1);
 /// The most first logins, and the most queries of a roll call, at once. Later logins have no limit.
 const AT_ONCE: usize = 32;
-/// How long a client waits for its login and first query, and then before it tries again.
+/// The time limit of a client's login and first query. The pause before a retry follows.
 const LOGIN_LIMIT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -46,10 +46,10 @@ pub(crate) struct ClientsArgs {
     pub(super) pause_ms: u64,
 }
 
-/// What the clients do from now on.
+/// An order for the clients, which holds until the next order.
 #[derive(Clone, Copy)]
 pub(super) enum Order {
-    /// The same as before.
+    /// Keep following the previous order.
     Continue,
     /// The active clients send statements.
     Work,
@@ -102,7 +102,7 @@ impl ClientProcess {
     }
 }
 
-/// What the clients of a process share.
+/// The state that the clients of a process share.
 struct Crowd {
     args: ClientsArgs,
     tally: Mutex<Tally>,
@@ -178,7 +178,7 @@ impl Crowd {
             } else {
                 Count::IdleDropped
             };
-            // Active clients differ in when they write.
+            // Active clients write at different times.
             let mut statements = number / self.args.nodes / ACTIVE_SHARE;
             loop {
                 let outcome = tokio::select! {

@@ -15,7 +15,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use crate::bench::rig::Protocol;
 
-/// The user, its password and the database.
+/// The user name, the password and the database.
 const DEMO: &str = "demo";
 /// `LONG_PASSWORD`, `PROTOCOL_41`, `SECURE_CONNECTION` and `PLUGIN_AUTH`.
 const CAPABILITIES: u32 = 0x8_8201;
@@ -28,7 +28,7 @@ const ERR: u8 = 0xff;
 
 static KEYS: LazyLock<Arc<Mutex<KnownKeys>>> = LazyLock::new(Arc::default);
 
-/// The answer to a statement, or the text of its error.
+/// The outcome of a statement: success, or the text of the error.
 pub(super) type Answer = Result<(), String>;
 
 /// A client that has logged in.
@@ -69,7 +69,7 @@ impl Connection {
     }
 }
 
-/// One exchange of messages, with the buffer that only lasts as long.
+/// An exchange of messages. The buffer is freed when the exchange ends.
 struct Dialogue<'a> {
     protocol: Protocol,
     socket: &'a mut TcpStream,
@@ -87,7 +87,8 @@ impl<'a> Dialogue<'a> {
         }
     }
 
-    /// The next message: its tag or, for MySQL, its first byte, and the bytes after its header.
+    /// Reads the next message. Returns the tag (for MySQL the first byte) and the bytes after the
+    /// header.
     async fn next(&mut self) -> anyhow::Result<(u8, &[u8])> {
         loop {
             let unread = &self.received[self.taken..];

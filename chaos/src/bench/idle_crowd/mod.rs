@@ -14,7 +14,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use quorumsql_harness::cluster::gone;
-use quorumsql_harness::process::{Signal, wait_for};
+use quorumsql_harness::process::Signal;
+use quorumsql_harness::wait::wait_for;
 use tokio::time::{sleep, timeout_at};
 
 use self::clients::{ClientProcess, ClientsArgs, Order};
@@ -25,7 +26,7 @@ use super::BOTH;
 use super::report::{Table, figure, fine, percentile};
 use super::rig::Protocol;
 
-/// Nothing takes longer unless it hangs.
+/// A time limit that only a hang exceeds.
 const HANG: Duration = Duration::from_secs(180);
 /// The pause between two looks at a condition.
 const POLL: Duration = Duration::from_millis(100);
@@ -51,7 +52,7 @@ fn node_count(text: &str) -> Result<usize, &'static str> {
     count.ok_or("expected 3 or 5")
 }
 
-/// What a phase may disturb.
+/// The connections that a phase may disturb.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Disturbs {
     Nothing,
@@ -75,7 +76,7 @@ struct Run {
     site: Site,
     /// The clients of each protocol on each node.
     share: usize,
-    /// What has happened in this phase, by protocol.
+    /// The events of this phase, by protocol.
     tallies: [Tally; 2],
     /// The clients at the beginning of this phase.
     clients_before: usize,
@@ -206,7 +207,7 @@ impl Run {
 
         let all = self.clients();
         self.order(Order::RollCall).await?;
-        (self.until("the roll call", |run| run.sum(Count::Called) == all)).await?;
+        (self.drive_until("the roll call", |run| run.sum(Count::Called) == all)).await?;
         (self.end_phase("A query of every client", Disturbs::Nothing)).await?;
 
         let name = format!("Process lists, {} rows", self.site.listed_sessions().await?);
@@ -228,7 +229,8 @@ impl Run {
             })?);
         }
         let all = self.clients_before + count;
-        self.until("all logins", |run| run.clients() == all).await?;
+        self.drive_until("all logins", |run| run.clients() == all)
+            .await?;
         let name = format!("{} clients log in", protocol.name());
         self.end_phase(&name, Disturbs::Nothing).await?;
         let each = (self.site.memory()? - memory) / count as f64;
@@ -244,7 +246,7 @@ impl Run {
         self.site.demo.signal(node, Signal::USR2);
         self.site.await_successor(node, old).await?;
         self.probes.await_return(node, HANG).await?;
-        wait_for("the old process to end", HANG, || gone(old).then_some(()));
+        wait_for("the old process to end", HANG, || gone(old));
         self.await_storm(node).await?;
         (self.end_phase("A follower restarts in place", Disturbs::Node(node))).await
     }
@@ -256,7 +258,7 @@ impl Run {
         self.order(Order::Avoid(Some(node))).await?;
         self.probes.excuse(node);
         self.site.demo.signal(node, Signal::TERM);
-        wait_for("the leader to end", HANG, || gone(old).then_some(()));
+        wait_for("the leader to end", HANG, || gone(old));
         self.site.demo.restart(node);
         self.probes.await_return(node, HANG).await?;
         self.await_drops(node).await?;
@@ -264,11 +266,12 @@ impl Run {
 
         let all = self.clients() + self.share * BOTH.len();
         self.order(Order::Avoid(None)).await?;
-        self.until("the storm", |run| run.clients() >= all).await?;
+        self.drive_until("the storm", |run| run.clients() >= all)
+            .await?;
         (self.end_phase("Its clients log in at once", Disturbs::Nothing)).await
     }
 
-    /// Waits until the clients of `node` have noticed its end.
+    /// Waits until the clients of `node` have noticed that the node has ended.
     async fn await_drops(&mut self, node: usize) -> anyhow::Result<()> {
         let has_left = |run: &Self| {
             let dropped = |tally: &Tally| {
@@ -276,13 +279,14 @@ impl Run {
             };
             run.tallies.iter().all(|tally| dropped(tally) >= run.share)
         };
-        self.until("the end of a node's clients", has_left).await
+        self.drive_until("the end of a node's clients", has_left)
+            .await
     }
 
     async fn await_storm(&mut self, node: usize) -> anyhow::Result<()> {
         self.await_drops(node).await?;
         let is_over = |run: &Self| run.clients() == run.clients_before;
-        self.until("the storm", is_over).await
+        self.drive_until("the storm", is_over).await
     }
 
     /// Waits for a new write of each protocol through each node.
@@ -294,7 +298,8 @@ impl Run {
         self.order(Order::Continue).await?;
         let before = writes(self);
         let has_written = |run: &Self| writes(run).iter().zip(&before).all(|(now, old)| now > old);
-        self.until("writes through every node", has_written).await
+        self.drive_until("writes through every node", has_written)
+            .await
     }
 
     async fn order(&mut self, order: Order) -> anyhow::Result<()> {
@@ -304,7 +309,11 @@ impl Run {
         Ok(())
     }
 
-    async fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> anyhow::Result<()> {
+    async fn drive_until(
+        &mut self,
+        what: &str,
+        holds: impl Fn(&Self) -> bool,
+    ) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
             self.order(Order::Continue).await?;
@@ -331,10 +340,10 @@ impl Run {
         self.clients_before + self.sum(Count::Logins) - dropped
     }
 
-    /// Adds the phase to the tables, judges it, and begins the next.
+    /// Adds the phase to the tables, checks the phase's conditions, and begins the next phase.
     async fn end_phase(&mut self, name: &str, disturbs: Disturbs) -> anyhow::Result<()> {
         let (seconds, cpu) = (self.start.time.elapsed().as_secs_f64(), self.site.cpu()?);
-        // A new process has used all its time in this phase.
+        // All processor time of a new process belongs to this phase.
         let used = |(now, before): (&(u32, f64), &(u32, f64))| {
             now.1 - if now.0 == before.0 { before.1 } else { 0.0 }
         };

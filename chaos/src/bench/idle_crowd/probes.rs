@@ -116,7 +116,7 @@ pub(super) struct Probes {
 struct Target {
     admin: AdminPort,
     patience: Duration,
-    /// Counts the node's departures and returns, so it is odd during a restart.
+    /// Counts the node's departures and returns. The count is odd during a restart.
     epoch: AtomicU64,
     answers: Arc<Mutex<Answers>>,
 }

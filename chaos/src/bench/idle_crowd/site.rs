@@ -7,8 +7,8 @@ use anyhow::{Context as _, ensure};
 use mysql_async::prelude::FromRow;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{ManagedServer, Product};
+use quorumsql_harness::wait::wait_for;
 
 use super::admin::AdminPort;
 use super::clients::ROWS;
@@ -69,7 +69,7 @@ impl Site {
         Ok(site)
     }
 
-    /// Runs an admin statement, and repeats it while there is no leader.
+    /// Runs an admin statement, with retries while there is no leader.
     async fn ask<T: FromRow + Send + 'static>(
         &self,
         node: usize,
@@ -100,7 +100,7 @@ impl Site {
         let protected = "SELECT 1 FROM failover_state WHERE protected AND step IS NULL \
             AND json_array_length(ackers) = 2 LIMIT 1 OFFSET 1";
         self.await_row::<u8>(1, protected).await?;
-        // The log names an acker before it confirms.
+        // The Raft log names a synchronous replica before that replica confirms commits.
         for servers in &self.domains {
             for replica in &servers[1..] {
                 let confirms = || replica.confirms_to(&servers[0]).then_some(());
@@ -194,13 +194,13 @@ impl Site {
         .await
     }
 
-    /// Each node's process and its processor seconds.
+    /// The process id and the processor seconds of each node.
     pub(super) fn cpu(&self) -> anyhow::Result<Vec<(u32, f64)>> {
         let pids = self.nodes.clone().map(|node| self.demo.pid(node));
         pids.map(|pid| Ok((pid, Cpu::of(pid)?.total()))).collect()
     }
 
-    /// The KiB of all nodes, without the pages of their program file.
+    /// The memory of all nodes in KiB, without the pages of the program file.
     pub(super) fn memory(&self) -> anyhow::Result<f64> {
         let pids = self.nodes.clone().map(|node| self.demo.pid(node));
         pids.map(anonymous_rss).sum()

@@ -1,4 +1,4 @@
-//! What has happened to clients in a stretch of time.
+//! Counts and latencies of clients in a stretch of time.
 
 use std::fmt::Display;
 
@@ -18,7 +18,7 @@ pub(super) enum Count {
     Writes,
     /// Failed statements of active clients, and failed first queries.
     Errors,
-    /// Clients that have had their turn in a roll call.
+    /// Clients that have answered a roll call.
     Called,
 }
 
@@ -62,7 +62,7 @@ impl Tally {
         self.last_error = later.last_error.or(self.last_error.take());
     }
 
-    /// One line of text.
+    /// Encodes the tally as one line of text.
     pub(super) fn encode(&self) -> String {
         json!([self.counts, self.millis, self.last_error]).to_string()
     }

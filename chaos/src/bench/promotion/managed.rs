@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use mysql_async::prelude::Queryable as _;
-use quorumsql_harness::process::{Signal, wait_for};
+use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::{Patroni, Product};
+use quorumsql_harness::wait::wait_for;
 use tokio::time::sleep;
 
 use super::{HANG, Nodes};
@@ -17,7 +18,7 @@ use crate::ledger::{self, Ledger, Pace};
 
 const NODES: [usize; 3] = [1, 2, 3];
 const PAUSE: Duration = Duration::from_millis(5);
-/// A run of Patroni takes so many times longer, so it gets fewer.
+/// A run of Patroni takes this many times longer, so Patroni gets fewer runs.
 const PATRONI_SHARE: usize = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,7 +26,7 @@ enum Event {
     Switchover,
     /// Of the database's processes. The host answers, and refuses connections.
     Killed,
-    /// Of the database and its Patroni.
+    /// kill -9 of both the database and Patroni.
     KilledWithPatroni,
     /// All processes of the primary's host are stopped.
     Silent,
@@ -42,7 +43,7 @@ impl Event {
     }
 }
 
-/// One change of the writer.
+/// The measurements of one change of the writer.
 struct Sample {
     /// The longest time between two acknowledged writes through any one node.
     gap_ms: f64,
@@ -107,7 +108,7 @@ async fn managed(table: &mut Table, product: Product, runs: usize) -> anyhow::Re
         for _ in 0..runs {
             let protected = "SELECT protected AND step IS NULL AND json_array_length(ackers) = 2";
             nodes.wait_true(protected).await?;
-            // The log names an acker before it confirms.
+            // The Raft log names a synchronous replica before that replica confirms commits.
             for replica in [1, 2].map(|after| &servers[(old + after) % 3]) {
                 let confirms = || replica.confirms_to(&servers[old]).then_some(());
                 wait_for("an acker that confirms", HANG, confirms);
@@ -182,7 +183,7 @@ async fn patroni(table: &mut Table, runs: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Ends the ledger. `rows` reads it on the new writer.
+/// Ends the ledger. `rows` reads the ledger's table on the new writer.
 fn sample(ledger: Ledger, rows: impl FnOnce() -> String) -> Sample {
     let writes = ledger.writes();
     drop(ledger);

@@ -7,22 +7,24 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use anyhow::{Context as _, ensure};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::admin;
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::{Signal, wait_for};
+use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::{Galera, MariaDb, Postgres};
+use quorumsql_harness::wait::wait_for;
 use tokio::task::JoinSet;
 
-use super::clients::{Client, admin, execute};
+use super::clients::{Client, execute};
 use super::report::{Table, figure, percentile};
 use super::rig::Protocol;
 
 const CREATE: &str = "CREATE TABLE writes (id SERIAL PRIMARY KEY)";
 const INSERT: &str = "INSERT INTO writes VALUES (DEFAULT)";
-/// Nothing takes longer unless it hangs.
+/// A time limit that only a hang exceeds.
 const HANG: Duration = Duration::from_secs(60);
 const DAY_MS: f64 = 86_400_000.0;
 
-/// One change of the writer, until every node has acknowledged a write.
+/// The measurements of one change of the writer, until every node has acknowledged a write.
 struct Sample {
     since_writable_ms: f64,
     since_verdict_ms: f64,
@@ -171,7 +173,7 @@ impl Nodes {
             Protocol::Pgsql => ("pgsql", 6133),
         };
         let demo = Demo::start(3, &[&format!("--{prefix}"), &servers.join(",")]);
-        let mut admin = admin(&demo.host(1)).await?;
+        let mut admin = admin::connect(&demo.host(1)).await?;
         let defaults = [
             "read_only_interval = 1000",
             "read_only_timeout = 800",

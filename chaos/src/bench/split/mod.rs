@@ -22,10 +22,10 @@ use super::rounds::{Limits, Rounds};
 
 /// The numbers of clients, unless `--clients` names others.
 pub(crate) const CLIENTS: [u16; 3] = [1, 16, 64];
-/// The values of `read_consistency`. Reads are compared with those of the last.
+/// The values of `read_consistency`. The last level is the baseline for reads.
 const LEVELS: [&str; 3] = ["strong", "session", "eventual"];
 
-/// What a turn shows besides its [`Pass`].
+/// The measurements of a turn besides the [`Pass`].
 struct Details {
     /// The latencies of the reads, in milliseconds.
     reads_ms: Vec<f64>,
@@ -59,7 +59,7 @@ pub(crate) fn run(
         let delay = Duration::from_micros(micros.into());
         bench.measure_site(&Site::start(runtime, &pair, delay)?, &loads)
     });
-    // The rows before a failure are worth their minutes.
+    // Print the rows before a failure too, since measuring took minutes.
     println!("{}\n{}\n", bench.table, bench.notes.join(" "));
     outcome
 }

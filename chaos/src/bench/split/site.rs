@@ -36,7 +36,7 @@ const LISTENERS: [(&str, u16); 9] = [
 /// The round trips whose median is a way's latency.
 const PINGS: usize = 300;
 
-/// A primary and its replica, with the tables of the loads. They replicate without delay.
+/// A primary and a replica without delay, with the tables of the loads.
 pub(super) struct Pair {
     protocol: Protocol,
     /// The primary's port comes first.
@@ -133,7 +133,8 @@ impl Site {
         })
     }
 
-    /// Changes the user's only attribute, `read_consistency`. Setup itself offers no `eventual`.
+    /// Changes the user's only attribute, `read_consistency`. `ctl setup` does not offer
+    /// `eventual`.
     pub(super) fn set_level(&self, level: &str) -> anyhow::Result<()> {
         let prefix = self.protocol.prefix();
         let sql = format!(
@@ -165,9 +166,9 @@ fn milliseconds(time: Duration) -> f64 {
     time.as_micros() as f64 / 1000.0
 }
 
-/// Puts both servers at `host`, and the primary also at `peer_port` of loopback. The servers keep
-/// their ports, by which setup sees that the replica follows the primary. Returns the relay with
-/// the delay that it reaches.
+/// Puts both servers at `host`, and the primary also at `peer_port` of loopback. The ports stay the
+/// same, so that setup sees that the replica follows the primary. Returns the relay and the delay
+/// achieved.
 async fn start_relay(
     pair: &Pair,
     host: &str,
@@ -276,7 +277,7 @@ impl Node {
     }
 }
 
-/// Runs a command. An error has both its outputs, since setup prints its findings on stdout.
+/// Runs a command. An error has stdout and stderr, since setup prints findings on stdout.
 fn output(command: &mut Command) -> anyhow::Result<String> {
     let output = command.output()?;
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));

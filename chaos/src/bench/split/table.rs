@@ -79,7 +79,7 @@ fn show(ratio: Option<Ratio>) -> String {
     ratio.map_or_else(String::new, |ratio| ratio.to_string())
 }
 
-/// A rate below a million, as the manual writes it.
+/// Formats a rate below a million in the manual's style.
 fn thousands(rate: f64) -> String {
     match rate.round() as u64 {
         rate @ ..1000 => rate.to_string(),

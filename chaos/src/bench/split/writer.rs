@@ -1,4 +1,5 @@
-//! What the primary has run, by its own counters. So the figures do not rest on the node's word.
+//! Counts the statements that the primary has run, by the server's counters, so that the figures do
+//! not depend on the node's statistics.
 
 use std::collections::HashMap;
 

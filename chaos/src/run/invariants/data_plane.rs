@@ -1,5 +1,6 @@
-//! A client sees an error only while its own node's process, or that node's link to it or to the database, is hit. Every other error
-//! is blamed on consensus, whatever its text: partitions, elections, disks, clocks, loads and the death of other nodes excuse none.
+//! A client may see an error only while a fault hits the client's node, or that node's link to the
+//! client or to the database. Every other error is blamed on consensus, whatever the text:
+//! partitions, elections, disks, clocks, loads and the death of other nodes excuse no error.
 
 use anyhow::bail;
 

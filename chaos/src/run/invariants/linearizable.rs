@@ -3,8 +3,9 @@
 //! Checks a history of answers by witness order: every answer carries its place in the one order of
 //! changes, so nothing has to be searched for.
 //!
-//! Rows are only ever inserted, with AUTOINCREMENT keys: the key is the place of a write, the largest key that it saw is the place of
-//! a read. A read carries the log index of the state that it saw, too.
+//! Rows are only inserted, with AUTOINCREMENT keys. So the key gives the position of a write, and
+//! the largest key seen gives the position of a read. A read also carries the log index of the
+//! state seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,7 +35,7 @@ enum Violation {
     Repeated(String),
     /// Refused, and there.
     Refused(String),
-    /// There, and nobody wrote it.
+    /// A row that no client has written.
     Foreign(String),
     /// The answer names another key than the row has.
     Key {
@@ -53,7 +54,7 @@ enum Violation {
 /// An operation that has a place in the order.
 struct OrderedOperation {
     invoked: Duration,
-    /// `None` = it may have happened at any later time.
+    /// With `None`, the operation may have happened at any later time.
     returned: Option<Duration>,
     place: u64,
     read: bool,
@@ -91,7 +92,8 @@ fn compare(history: &[AdminOperation], table: &[(u64, String)]) -> Result<(), Vi
     states(reads.into_iter().map(|(_, seen)| seen).collect(), table)
 }
 
-/// Every write that happened, once each is there as its answer says.
+/// Checks that each write is in the table as often as the answer implies, and returns the writes
+/// that happened.
 fn writes(
     history: &[AdminOperation],
     keys: &BTreeMap<&str, u64>,
@@ -177,7 +179,8 @@ fn real_time(mut operations: Vec<OrderedOperation>) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Every read saw all rows up to its place and no other; the states of rising indexes are those of rising places.
+/// Checks that every read saw exactly the rows up to the read's position, and that positions rise
+/// with the log index.
 fn states(mut reads: Vec<&TableView>, table: &[(u64, String)]) -> Result<(), Violation> {
     for seen in &reads {
         let there = table.partition_point(|(key, _)| *key <= seen.last.0);

@@ -1,4 +1,5 @@
-//! What must hold whatever the faults were. Each checker returns how many cases it has checked, or the first violation.
+//! The invariants that must hold under any fault. Each checker returns the number of checked cases,
+//! or the first violation.
 
 mod client_rows;
 mod convergence;

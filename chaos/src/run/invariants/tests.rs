@@ -1,4 +1,4 @@
-//! One fault at a time is planted in a good history: its own checker finds it, and no other does.
+//! Plants one fault at a time in a good history. Exactly the matching checker must find the fault.
 
 use std::time::Duration;
 
@@ -171,7 +171,7 @@ fn an_empty_history_passes_nothing() {
     assert_eq!(violations(&History::default()).len(), INVARIANTS.len());
 }
 
-/// Whatever is quadratic in a checker or in the report would make this test hang.
+/// A quadratic step in a checker or in the report would make this test hang.
 #[test]
 fn the_history_of_an_hour_is_checked_and_drawn() {
     let mut history = History {

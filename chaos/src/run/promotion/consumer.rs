@@ -20,7 +20,7 @@ const PACE: Duration = Duration::from_millis(500);
 /// The longest that one read waits for a server that is cut off.
 const READ_LIMIT: Duration = Duration::from_secs(10);
 
-/// Ends when it is dropped.
+/// A consumer of the logical slot, which stops on drop.
 pub(super) struct Consumer {
     ids: Arc<Mutex<BTreeSet<u64>>>,
     _task: JoinSet<()>,
@@ -40,13 +40,13 @@ impl Consumer {
         Self { ids, _task: task }
     }
 
-    /// The ledger's rows that it has received.
+    /// The ledger's rows that the consumer has received.
     pub(super) fn ids(&self) -> BTreeSet<u64> {
         self.ids.lock().clone()
     }
 }
 
-/// Confirms changes only after it has noted them, and on the connection that gave them.
+/// Confirms changes only after recording the ids, and on the connection that returned the changes.
 async fn read(host: &str, ids: &Mutex<BTreeSet<u64>>) -> anyhow::Result<()> {
     let settings = format!("host={host} port=6133 user=demo password=demo dbname=demo");
     let (client, connection) = tokio_postgres::connect(&settings, tokio_postgres::NoTls).await?;

@@ -6,11 +6,11 @@ use quorumsql_harness::random::SeededRandom;
 
 use super::site::{NODES, SERVERS, Site};
 
-/// A server by its role at the start of the round: 0 is the writer, 1 and 2 are the servers after it.
+/// A server by role at the start of the round: 0 is the writer, 1 and 2 are the following servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ServerRole(usize);
 
-/// A node by its role when the fault strikes: 0 is the leader, 1 and 2 are the nodes after it.
+/// A node by role when the fault strikes: 0 is the leader, 1 and 2 are the following nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct NodeRole(usize);
 
@@ -41,7 +41,7 @@ pub(super) enum Fault {
 pub(super) struct Round {
     /// Each with the time since the one before.
     pub(super) faults: Vec<(Duration, Fault)>,
-    /// The faults leave the cluster what it needs to replace the writer.
+    /// Whether the cluster can still replace the writer under these faults.
     pub(super) awaits_replacement: bool,
     /// How long the faults last, after any such replacement.
     pub(super) length: Duration,

@@ -21,12 +21,13 @@ use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::Product;
+use quorumsql_harness::wait::try_eventually;
 use tokio::time::sleep;
 
 use self::faults::Round;
 use self::impatient::WRITE_LIMIT;
 use self::site::{NODES, SERVERS, Site};
-use super::control::{POLL, until};
+use super::control::{POLL, POLLING};
 use crate::ledger::{self, Ledger};
 
 /// The longest that a round waits for the replacement of a lost writer before it heals.
@@ -140,7 +141,7 @@ async fn play_round(
 
 async fn wait_for_writes(site: &mut Site, ledger: &Ledger) -> anyhow::Result<()> {
     let since = Instant::now();
-    until("writes to resume", async || {
+    try_eventually("writes to resume", POLLING, async || {
         site.serve_starts();
         for node in 1..=NODES {
             ensure!(ledger.has_written(node, since), "none through node{node}");
@@ -156,7 +157,7 @@ async fn check_ledger(site: &Site, ledger: &Ledger) -> anyhow::Result<usize> {
         let writer = site.wait_writer().await?;
         let writes = ledger.writes();
         let lost = ledger::missing(&writes, &site.rows(writer));
-        // A server that has lost its role meanwhile lacks the writes of its successor.
+        // A server that has lost the writer's role meanwhile lacks the successor's writes.
         if site.wait_writer().await? == writer {
             ensure!(
                 lost.is_empty(),

@@ -1,5 +1,5 @@
-//! What makes the servers like those of production: verified TLS, optional grants, and on PostgreSQL
-//! a slow archive and slots.
+//! Sets the servers up as in production: verified TLS, optional grants, and on PostgreSQL a slow
+//! archive and slots.
 
 use std::fs;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use quorumsql_harness::servers::{ManagedServer, Product};
 /// The first PostgreSQL that copies logical slots to standbys.
 const SLOT_SYNC_VERSION: u32 = 170_000;
 
-/// The servers' certificate and their common archive.
+/// The certificate and the archive that the servers share.
 pub(super) struct Production {
     product: Product,
     files: Files,

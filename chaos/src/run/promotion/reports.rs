@@ -17,7 +17,7 @@ const RETRY: Duration = Duration::from_secs(10);
 /// The time between two statements of a job.
 const PACE: Duration = Duration::from_millis(500);
 
-/// The jobs of one round. They end when this is dropped, and none ends sooner by itself.
+/// The jobs of one round, which run until this value is dropped.
 pub(super) struct Reports {
     _jobs: JoinSet<()>,
 }

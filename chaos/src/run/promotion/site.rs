@@ -12,6 +12,7 @@ use mysql_async::prelude::FromRow;
 use quorumsql_harness::cluster::own_net;
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::{ManagedServer, Product, RejoinService};
+use quorumsql_harness::wait::try_eventually;
 use quorumsql_wire::sql::quote;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -23,7 +24,7 @@ use super::reports::Reports;
 use crate::bench::rig::Protocol;
 use crate::ledger::{self, Ledger, Pace};
 use crate::run::cluster::start_nodes;
-use crate::run::control::{PATIENCE, POLL, query, until};
+use crate::run::control::{PATIENCE, POLL, POLLING, query};
 use crate::run::links::{AddressLayout, Link, Links, Toxic};
 use crate::run::node::{Node, NodeTemplate};
 
@@ -40,7 +41,7 @@ pub(super) struct Site {
     links: Links,
     /// Has the nodes' directories.
     _template: NodeTemplate,
-    /// Before the servers, so that no service outlives its server.
+    /// Declared before the servers, so that the services are dropped first.
     services: Vec<RejoinService>,
     servers: Vec<ManagedServer>,
     pub(super) production: Production,
@@ -52,7 +53,7 @@ pub(super) struct Site {
     pub(super) repairs: usize,
 }
 
-/// What the faults of this round have done.
+/// The damage that the faults of this round have done.
 #[derive(Default)]
 struct Damage {
     cut_links: Vec<Link>,
@@ -113,9 +114,11 @@ impl Site {
         let update = format!("UPDATE failover_domains SET replication_options = {options}");
         statements.insert(statements.len() - 1, update);
         for sql in statements {
-            until(&sql, async || site.ask::<Row>(&sql).await).await?;
+            try_eventually(&sql, POLLING, async || site.ask::<Row>(&sql).await).await?;
         }
-        if let Err(error) = until("protection", async || site.require_whole().await).await {
+        if let Err(error) =
+            try_eventually("protection", POLLING, async || site.require_whole().await).await
+        {
             bail!("{error:#}\n{}", site.describe().await);
         }
         Ok(site)
@@ -138,8 +141,8 @@ impl Site {
             return Ok(());
         };
         let (received, rows) = (consumer.ids(), ledger::ids(&self.rows(writer)));
-        until("the slot's consumer", async || {
-            // A commit can be decoded a moment before it is visible.
+        try_eventually("the slot's consumer", POLLING, async || {
+            // A commit can be decoded a moment before queries see the rows.
             if !received.is_subset(&rows) {
                 let rows = ledger::ids(&self.rows(writer));
                 if let Some(id) = received.difference(&rows).next() {
@@ -205,7 +208,7 @@ impl Site {
         ledger
     }
 
-    /// As nodes and other servers name the server.
+    /// The address by which nodes and other servers know the server.
     pub(super) fn address(&self, server: usize) -> String {
         format!("database:{}", self.servers[server].port())
     }
@@ -246,7 +249,7 @@ impl Site {
     }
 
     pub(super) async fn wait_writer(&self) -> anyhow::Result<usize> {
-        until("a writer", async || self.writer().await).await
+        try_eventually("a writer", POLLING, async || self.writer().await).await
     }
 
     /// The rows of an answer as lines; nothing if there is no answer.
@@ -260,7 +263,7 @@ impl Site {
         rows.iter().map(line).collect()
     }
 
-    /// What an operator would look at.
+    /// The domain's status and history, for a failure message.
     pub(super) async fn describe(&self) -> String {
         let mut text = String::new();
         for sql in ["SHOW FAILOVER STATUS", "SHOW FAILOVER HISTORY LIMIT 20"] {
@@ -317,7 +320,7 @@ impl Site {
         Ok(())
     }
 
-    /// Silences the links from all replicas to `writer`, so that its commits wait.
+    /// Silences the links from all replicas to `writer`, so that commits wait.
     pub(super) fn stall_replication(&mut self, writer: usize) -> anyhow::Result<()> {
         for replica in (0..SERVERS).filter(|replica| *replica != writer) {
             self.cut(Link::Replication(replica, self.servers[writer].port()))?;
@@ -358,7 +361,7 @@ impl Site {
         self.links.add_toxic(link, Toxic::Silence)
     }
 
-    /// Ends all faults. Killed servers start as their units would start them.
+    /// Ends all faults. Killed servers start as under systemd.
     pub(super) async fn heal(&mut self) -> anyhow::Result<()> {
         let mut damage = std::mem::take(&mut self.damage);
         for link in damage.cut_links {
@@ -379,7 +382,7 @@ impl Site {
         for server in damage.killed_servers {
             self.services[server].begin_boot();
         }
-        until("the killed servers", async || {
+        try_eventually("the killed servers", POLLING, async || {
             self.serve_starts();
             let is_booting = self.services.iter().any(RejoinService::is_booting);
             ensure!(!is_booting, "--before-start still runs");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::run::history::{AdminAnswer, History, Role, StatusSample, timestamp};
 
 const PANEL_SECONDS: u64 = 300;
-/// Where the time axis begins, and its length.
+/// The start of the time axis; the length follows.
 const LEFT: f64 = 130.0;
 const WIDTH: f64 = 1050.0;
 /// Room for the names of the scenarios.
@@ -219,7 +219,7 @@ impl Panel<'_> {
         self.y += LANE;
     }
 
-    /// Times outside the panel are at its edges.
+    /// Clamps times outside the panel to the edges.
     fn x(&self, at: Duration) -> f64 {
         LEFT + WIDTH
             * ((at.as_secs_f64() - self.seconds.start as f64)

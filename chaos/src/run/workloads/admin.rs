@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error};
+use quorumsql_harness::admin;
 use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
-use crate::bench::clients::admin;
 use crate::run::history::{AdminAnswer, AdminOperation, TableView};
 
 /// The error *outcome unknown*. Any other says that nothing was changed.
@@ -22,13 +22,13 @@ pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, mut random: 
             .as_mut()
             .filter(|conn: &&mut Conn| !conn.is_disconnected())
         else {
-            connection = admin(&context.layout.host(node)).await.ok();
+            connection = admin::connect(&context.layout.host(node)).await.ok();
             continue;
         };
         let (invoked, row) = (recorder.now(), format!("n{node}-{number}"));
         let answer = match random.below(20) {
             0..6 => read(conn).await,
-            // This breaks a CHECK: the leader has to refuse it.
+            // The value 2 breaks a CHECK, so the leader must refuse the write.
             6 => Some(write(conn, row, 2).await),
             _ => Some(write(conn, row, 0).await),
         };

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_harness::admin;
 use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
-use crate::bench::clients::{admin, execute};
+use crate::bench::clients::execute;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A module, and a change of it with `$n` for a number.
+/// Pairs of a module and a change, with `$n` for a number.
 const CHANGES: [(&str, &str); 5] = [
     (
         "MYSQL SERVERS",
@@ -42,7 +43,7 @@ pub(super) async fn run(context: Arc<WorkloadContext>, mut random: SeededRandom)
             format!("SAVE {module} TO DISK"),
         ];
         if let Ok(mut conn) =
-            admin(&context.layout.host(1 + random.below(context.layout.nodes))).await
+            admin::connect(&context.layout.host(1 + random.below(context.layout.nodes))).await
             && execute(&mut conn, &statements).await.is_ok()
         {
             context.recorder.history().loads += 1;

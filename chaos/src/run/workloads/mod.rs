@@ -1,4 +1,5 @@
-//! What runs against the cluster during all faults. The workloads only record; `invariants` judges.
+//! The workloads that run against the cluster during all faults. Workloads only record;
+//! `invariants` checks.
 
 mod admin;
 mod loads;
@@ -30,7 +31,7 @@ pub(super) struct Workloads {
     guests: JoinSet<()>,
 }
 
-/// What the tasks share.
+/// The state that the tasks share.
 struct WorkloadContext {
     layout: AddressLayout,
     recorder: Arc<Recorder>,
@@ -96,7 +97,7 @@ impl Workloads {
             .context("a change of membership does not end")
     }
 
-    /// Returns when every statement has its answer.
+    /// Returns when every statement has been answered.
     pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
         let guests = self.stop_guests().await;
         self.context.running.store(false, Relaxed);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::admin;
 use quorumsql_proto::admin::{StatusRequest, StatusResponse};
 
 use super::WorkloadContext;
-use crate::bench::clients::admin;
 use crate::run::control::grpc;
 use crate::run::history::{Role, StatusSample};
 use crate::run::recorder::Recorder;
@@ -76,7 +76,7 @@ pub(super) async fn tables(context: Arc<WorkloadContext>, node: usize) {
 
 /// Until the run ends or the connection fails.
 async fn sample_tables(context: &WorkloadContext, node: usize) -> anyhow::Result<()> {
-    let mut conn = admin(&context.layout.host(node)).await?;
+    let mut conn = admin::connect(&context.layout.host(node)).await?;
     while context.running() {
         for (index, id, hashes) in conn.query::<(u64, u64, String), _>(HASHES).await? {
             context.recorder.history().prefixes.insert((

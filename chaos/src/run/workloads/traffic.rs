@@ -1,4 +1,5 @@
-//! A client of a traffic port: inserts a unique row, alone or in a transaction that it commits or rolls back, and reads it back.
+//! A client of a traffic port. The client inserts a unique row, alone or in a transaction that
+//! commits or rolls back, and reads the row back.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use quorumsql_harness::wait::{Polling, equal, wait_for};
 use quorumsql_io::{Chunk, Link, driver};
 use quorumsql_servers::testing::{config, server};
 
@@ -83,12 +84,7 @@ fn wait<T>(future: impl Future<Output = T>) -> T {
         .block_on(future)
 }
 
-/// Waits until a condition that another thread changes holds.
-fn until(what: impl Fn() -> bool) {
-    while !what() {
-        std::thread::yield_now();
-    }
-}
+const POLLING: Polling = Polling::every_ms(0, Duration::from_secs(120));
 
 #[test]
 fn clients_are_spread_evenly_and_answered() {
@@ -109,7 +105,9 @@ fn clients_are_spread_evenly_and_answered() {
     );
     assert_eq!(stats.pool.len(), 1);
     clients.truncate(2);
-    until(|| plane.stats().workers.iter().sum::<usize>() == 2);
+    wait_for("two clients", POLLING, || {
+        equal(plane.stats().workers.iter().sum::<usize>(), 2)
+    });
     assert_eq!(plane.stats().sessions(Protocol::Mysql).connected, 2);
     plane.shutdown();
 }
@@ -215,7 +213,7 @@ fn a_panic_ends_one_session_and_is_counted() {
     bad.write_all(b"panic").unwrap();
     assert_eq!(bad.read(&mut [0; 8]).unwrap(), 0);
     assert_eq!(ask(&mut good, "fine"), "fine");
-    until(|| plane.stats().panics == 1);
+    wait_for("the panic", POLLING, || plane.stats().panics == 1);
     assert_eq!(plane.stats().sessions(Protocol::Mysql).connected, 1);
     plane.shutdown();
 }

@@ -1,4 +1,4 @@
-//! What a client hears from MySQL, and what that means for its rows.
+//! Interprets MySQL's answers, and records the effects on a client's rows.
 
 use std::collections::VecDeque;
 
@@ -15,12 +15,12 @@ use crate::statements::{Answer, Effect, Said, Statement};
 const LOST: &[u16] = &[2013, 2006, 1053, 1927, 1152, 1158, 1159, 1160, 1161];
 /// Errors of a statement that somebody asked to end.
 const KILLED: &[u16] = &[1317, 1028, 3024];
-/// The transaction is gone; nothing of it was committed.
+/// The error of a transaction that was rolled back completely.
 const ROLLED_BACK: u16 = 1213;
 /// Where tables are locked, others cannot be used.
 const LOCKED: &[u16] = &[1099, 1100, 1192, 1223];
 
-/// One answer that is due: to one command.
+/// The expected answer to one command.
 pub(super) struct Due {
     pub(super) kind: Kind,
     message: String,
@@ -34,7 +34,7 @@ pub(super) struct Due {
 pub(super) enum Kind {
     /// OK, EOF or an error.
     Plain,
-    /// The same, behind which the session is as after its login.
+    /// A single packet, after which the session is in the state of a new login.
     Reset,
     Results,
     Fetch,
@@ -45,7 +45,7 @@ pub(super) enum Kind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Head,
-    /// So many packets come before the rows.
+    /// The number of packets that come before the rows.
     Definitions(usize),
     Rows,
 }
@@ -136,7 +136,7 @@ impl MysqlDialogue {
                 } else {
                     Phase::Definitions(left - 1)
                 };
-                // An open cursor: rows come when they are fetched.
+                // The rows of an open cursor come only with a fetch.
                 match status(payload, self.capabilities) {
                     Some(status)
                         if left == 1 && !is_new && status.contains(Status::CURSOR_EXISTS) =>
@@ -230,7 +230,7 @@ impl MysqlDialogue {
                 .any(|effect| matches!(effect, Effect::Autocommit(_)))
         };
         if self.is_excused(Trouble::Lost) && !said.statement.is_some_and(sets_it) {
-            // What was lost may have set it, or not.
+            // A lost statement may or may not have changed autocommit.
             self.autocommit = status.contains(Status::AUTOCOMMIT);
         }
         if !is_inside_call {
@@ -267,7 +267,7 @@ impl MysqlDialogue {
                 self.holds_lock |= holds(row, "lock 1");
                 return Ok(());
             }
-            // Its session ends with the connection, sooner or later.
+            // Sooner or later the session ends together with the server connection.
             Answer::BriefLock => {
                 self.excuse(Trouble::Illegal);
                 return Ok(());

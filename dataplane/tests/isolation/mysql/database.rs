@@ -1,4 +1,4 @@
-//! MariaDB and MySQL as direct connections see them.
+//! Direct connections to MariaDB and MySQL, for set-up and for the expected results.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
@@ -25,7 +25,7 @@ const TYPES: &[&str] = &[
 ];
 const OPERATOR: &str = "CREATE USER operator@'%' IDENTIFIED BY 'operator'; GRANT ALL ON *.* TO operator@'%' WITH GRANT OPTION;
     CREATE TABLE demo.ids (id BIGINT AUTO_INCREMENT PRIMARY KEY, marker VARCHAR(20))";
-/// What each client has in its schema.
+/// The objects in each client's schema.
 const SCHEMA: &[&str] = &[
     "CREATE TABLE me (marker VARCHAR(20))",
     "INSERT INTO me VALUES (DATABASE())",
@@ -46,7 +46,7 @@ const SCHEMA: &[&str] = &[
 pub(crate) struct InMariaDb;
 pub(crate) struct InMysql9;
 
-/// Which of the two it is.
+/// The server product: MariaDB or MySQL.
 pub(crate) trait Kind {
     const NAME: &'static str;
     type Server;
@@ -158,7 +158,7 @@ impl<K: Kind> Database for MysqlFamily<K> {
             .await
             .unwrap();
         for id in ids {
-            // It may have ended by itself.
+            // The connection may have ended already.
             let _ = self.operator.query_drop(format!("KILL {id}")).await;
         }
     }

@@ -1,4 +1,4 @@
-//! What a client says to MySQL.
+//! The messages that a client sends to MySQL.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -30,7 +30,7 @@ const CAPABILITIES: Capabilities = Capabilities(
         | Capabilities::PS_MULTI_RESULTS.0,
 );
 
-/// One connection of a client.
+/// The state of one connection of a client.
 pub(crate) struct MysqlDialogue {
     pub(super) me: String,
     pub(super) capabilities: Capabilities,
@@ -40,7 +40,7 @@ pub(crate) struct MysqlDialogue {
     pub(super) prepared: HashMap<String, Prepared>,
     pub(super) troubles: Vec<Trouble>,
     pub(super) autocommit: bool,
-    /// BEGIN came, and no end of it yet.
+    /// A BEGIN was sent, and the transaction has not ended.
     pub(super) has_begun: bool,
     pub(super) has_locked_tables: bool,
     pub(super) holds_lock: bool,
@@ -52,7 +52,7 @@ enum Login {
     Done,
 }
 
-/// A prepared statement by its name in the script.
+/// A prepared statement that the script refers to by name.
 #[derive(Default)]
 pub(super) struct Prepared {
     /// 0 = unknown to the server.

@@ -19,7 +19,7 @@ const MODES: &[&str] = &[
 /// A value that does not fit.
 const TOO_LONG: (&str, &[Effect]) = ("1406", &[]);
 
-/// Texts, how often they come, and what they do.
+/// The statements, with frequencies and effects.
 pub(crate) const STATEMENTS: &[Statement] = &[
     say(12, "SELECT marker FROM me").answers(Mine),
     say(2, "SELECT REPEAT(marker, 9000) FROM me, (SELECT 1 UNION ALL SELECT 1 UNION ALL SELECT 1) AS three").answers(Mine),
@@ -61,7 +61,7 @@ pub(crate) const STATEMENTS: &[Statement] = &[
     say(4, "CALL begin_and_fail(#)").fails(&[("1644", &[Begin, Insert])]),
     say(2, "CALL begin_only(#)").does(&[Begin, Insert]),
     say(1, "CALL no_autocommit()").fails(&[("1644", &[Autocommit(false)])]),
-    // A rollback leaves the table, and empties it.
+    // A rollback empties the table but does not drop the table.
     say(2, "CALL report()"),
     say(2, "CALL half_report()").fails(&[("1644", &[])]),
     say(2, "CALL locks()").answers(BriefLock),

@@ -1,4 +1,4 @@
-//! What a client hears from PostgreSQL, and what that means for its rows.
+//! Interprets PostgreSQL's answers, and records the effects on a client's rows.
 
 use std::collections::VecDeque;
 
@@ -19,7 +19,7 @@ const LOST: &[&str] = &[
 const CANCELLED: &str = "57014";
 const IN_FAILED_TRANSACTION: &str = "25P02";
 
-/// One message that is due.
+/// An expected message.
 pub(super) struct Due {
     pub(super) kind: Kind,
     pub(super) said: Option<Said>,
@@ -36,7 +36,7 @@ pub(super) enum Kind {
     Describe,
     Close,
     Call,
-    /// One CommandComplete, of this portal or of a Query.
+    /// A `CommandComplete` of this portal, or of a Query.
     Statement(Option<String>),
     Ready,
 }
@@ -287,8 +287,8 @@ impl PgsqlDialogue {
             ledger.commit();
             self.is_implicit = false;
         }
-        // The proxy does not look past a Flush, so statements may follow the BEGIN. It then reports
-        // a failed transaction, in which none of them runs before the client's ROLLBACK.
+        // The proxy does not look past a Flush, so statements may follow the BEGIN. The proxy then
+        // reports a failed transaction, in which no statement runs before the client's ROLLBACK.
         if std::mem::take(&mut self.has_cancelled_begin) && status == b'E' {
             (self.in_block, self.has_failed) = (true, true);
         }
@@ -303,7 +303,7 @@ impl PgsqlDialogue {
             return Ok(());
         }
         if self.is_excused(Trouble::Lost) {
-            // What is lost with its server reads as failed until the client ends it.
+            // A transaction whose server is lost shows as failed until the client sends the end.
             ledger.rollback();
             (self.in_block, self.has_failed) = (status != b'I', status == b'E');
             return Ok(());
@@ -340,7 +340,7 @@ impl PgsqlDialogue {
             statement.is_some_and(|statement| matches!(statement.does, [Effect::Begin, ..]))
         };
         self.has_cancelled_begin = error.code == CANCELLED && failed.iter().any(begins);
-        // The whole text is parsed before the first statement of it runs.
+        // The server parses the whole text before running the first statement.
         let breaks_text = |due: &Due| {
             due.said
                 .as_ref()
@@ -348,7 +348,7 @@ impl PgsqlDialogue {
                 .is_some_and(|statement| statement.fails == SYNTAX)
         };
         if error.code == IN_FAILED_TRANSACTION && self.in_block && self.is_excused(Trouble::Lost) {
-            // It was lost with its server, and reads as failed until the client ends it.
+            // A transaction whose server is lost shows as failed until the client sends the end.
             (self.has_failed, self.is_implicit) = (true, false);
         }
         let is_expected = self.is_expected(&error.code, failed.front(), ledger)
@@ -358,7 +358,7 @@ impl PgsqlDialogue {
         } else {
             ledger.rollback();
             self.is_implicit = false;
-            // The procedure may have committed its row before the cancel reached it.
+            // The procedure may have committed the row before the cancel arrived.
             if let Some(said) = failed.front().and_then(|due| due.said.as_ref())
                 && error.code == CANCELLED
                 && said.text.starts_with("CALL commits(")
@@ -397,7 +397,7 @@ impl PgsqlDialogue {
         {
             return code == "26000";
         }
-        // A portal lives as long as its transaction.
+        // A portal lives until the end of the transaction.
         if code == "42P03" && matches!(&due.kind, Kind::Bind(portal, _) if portal != "-") {
             return true;
         }

@@ -1,4 +1,4 @@
-//! PostgreSQL as direct connections see it.
+//! Direct connections to PostgreSQL, for set-up and for the expected results.
 
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::Postgres;
@@ -15,7 +15,7 @@ use crate::script::Step;
 
 /// Types of the column `notes.value`, by client.
 const TYPES: &[&str] = &["timestamptz", "date", "timestamp", "text", "varchar(12)"];
-/// What each client has in its schema, ME.
+/// The objects in each client's schema. `ME` stands for the client's marker.
 const SCHEMA: &str = r#"
     CREATE SCHEMA "ME"; SET search_path = "ME"; CREATE ROLE "ME" SUPERUSER;
     CREATE TABLE me (marker text); INSERT INTO me VALUES ('ME');

@@ -1,4 +1,4 @@
-//! What a client says to PostgreSQL.
+//! The messages that a client sends to PostgreSQL.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -13,12 +13,12 @@ use crate::client::{Dialogue, Heard, Trouble};
 use crate::ledger::{Ledger, Settings, UNKNOWN};
 use crate::statements::{Effect, Said};
 
-/// What ends a write with illegal messages: nobody knows how many answers come before it.
+/// The sentinel at the end of a write with illegal messages, whose number of answers is unknown.
 pub(super) const END: &str = "the end";
 /// Settings that decide what is stored of a date.
 const SETTINGS: [&str; 2] = ["timezone", "datestyle"];
 
-/// One connection of a client.
+/// The state of one connection of a client.
 pub(crate) struct PgsqlDialogue {
     pub(super) me: String,
     login: Option<ClientAuth>,
@@ -27,16 +27,16 @@ pub(crate) struct PgsqlDialogue {
     /// Settings of the login, to which RESET goes back.
     pub(super) start: Settings,
     pub(super) due: VecDeque<Due>,
-    /// So many of them come without more from the client.
+    /// The number of due messages that arrive without further input from the client.
     pub(super) awaited: usize,
     /// Texts of prepared statements.
     texts: HashMap<String, String>,
-    /// Portals: their statement, and its text with the values.
+    /// For each portal, the statement's name and the text with the values filled in.
     portals: HashMap<String, (String, String)>,
     /// Settings when a statement was parsed, or a portal bound.
     pub(super) settings_of: HashMap<String, Settings>,
     pub(super) troubles: Vec<Trouble>,
-    /// BEGIN came, and no end of it yet.
+    /// A BEGIN was sent, and the transaction has not ended.
     pub(super) in_block: bool,
     pub(super) has_failed: bool,
     /// A cancel request has hit a BEGIN since the last ReadyForQuery.
@@ -48,7 +48,7 @@ pub(crate) struct PgsqlDialogue {
     /// Answers may be any, up to the end.
     pub(super) is_wild: bool,
     pub(super) sees_end: bool,
-    /// What the row holds that comes last.
+    /// The value of the sentinel row that comes last.
     pub(super) end: String,
     pub(super) holds_lock: bool,
     pub(super) is_lock_brief: bool,
@@ -139,7 +139,7 @@ impl Dialogue for PgsqlDialogue {
                     self.has_failed,
                     self.skips,
                 ) = (true, false, false, false, false);
-                // The rest of half a message may come with it.
+                // The rest of a partly sent message may complete the pending messages.
                 for due in std::mem::take(&mut self.due) {
                     self.expect(due.kind, due.said, ledger);
                 }
@@ -422,8 +422,8 @@ impl PgsqlDialogue {
             .collect()
     }
 
-    /// Settings with which a portal's values may have been read: parameters when it was bound, literals when its text was parsed, or when the
-    /// server planned it anew.
+    /// The settings under which a portal's values may have been read: parameters at Bind, and
+    /// literals at Parse or when the server planned the statement anew.
     pub(super) fn settings_of_portal(&self, portal: &str, ledger: &Ledger) -> Vec<Settings> {
         let Some((statement, _)) = self.portals.get(portal) else {
             return vec![self.settings(ledger)];
@@ -438,7 +438,7 @@ impl PgsqlDialogue {
     }
 }
 
-/// What follows the names in Bind, all as text.
+/// Encodes the part of Bind after the names, with all values as text.
 fn arguments(values: &[&str]) -> Vec<u8> {
     let mut out = vec![0, 0];
     out.extend((values.len() as u16).to_be_bytes());

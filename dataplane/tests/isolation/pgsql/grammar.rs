@@ -30,10 +30,10 @@ const NO_TABLE: Fails = &[("42P01", &[])];
 const NO_CURSOR: Fails = &[("34000", &[])];
 const NO_STATEMENT: Fails = &[("26000", &[])];
 
-/// The rows of a COPY follow in messages of their own.
+/// The rows of a COPY follow in separate messages.
 pub(super) const COPY: &str = "COPY notes FROM STDIN (FORMAT csv)";
 
-/// Texts, how often they come, and what they do.
+/// The statements, with frequencies and effects.
 pub(crate) const STATEMENTS: &[Statement] = &[
     say(12, "SELECT marker FROM me").answers(Mine),
     say(
@@ -187,7 +187,7 @@ fn act(author: &mut Author<'_>) {
     }
 }
 
-/// A text and values for it: parameters, or none.
+/// A random text, with or without parameters, and the matching statement.
 fn parts(author: &mut Author<'_>) -> (String, &'static Statement) {
     let statement = author.choose(|_| true);
     let takes_parameters = ["SELECT", "INSERT", "UPDATE", "DELETE"]
@@ -236,7 +236,7 @@ fn batch(author: &mut Author<'_>) -> Vec<String> {
     .into()
 }
 
-/// A named statement, executed in batches of its own.
+/// Prepares a named statement, and executes the statement in separate batches.
 fn extended(author: &mut Author<'_>) {
     if author.dice.once_in(3) {
         let messages = batch(author);
@@ -250,7 +250,7 @@ fn extended(author: &mut Author<'_>) {
         format!("D S {name}"),
         end.into(),
     ]);
-    // What has no parameters makes the same row each time.
+    // A statement without parameters makes the same row each time.
     let times = if text.contains('$') {
         1 + author.dice.below(3)
     } else {

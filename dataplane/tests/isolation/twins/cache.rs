@@ -1,6 +1,6 @@
-//! The query cache under random writes, users and settings. Each write raises a number, so an answer
-//! tells its age: it is what a direct connection was given at that number, and no older than its
-//! client's last write or the last flush.
+//! The query cache under random writes, users and settings. Each write raises a number, which shows
+//! the age of an answer. An answer must equal the direct answer at that number, and be no older
+//! than the client's last write or the last flush.
 
 use quorumsql_config::rules::{RuleActions, RuleRow};
 
@@ -25,7 +25,7 @@ pub(crate) fn rule() -> RuleRow {
 /// A client of each database.
 struct Client<T: Twins> {
     both: [T::Client; 2],
-    /// The number of its last write.
+    /// The number of the client's last write.
     wrote: u64,
 }
 
@@ -44,7 +44,7 @@ impl<T: Twins> Client<T> {
         }
     }
 
-    /// The direct answer and the data plane's, each as its number and its rest.
+    /// The direct answer and the data plane's, each split into the number and the rest.
     async fn read(&mut self, sql: &str, value: Option<&str>) -> [(u64, String); 2] {
         let mut answers = Vec::new();
         for client in &mut self.both {

@@ -26,12 +26,12 @@ trait Twins {
     const PROTOCOL: Protocol;
     /// Makes tables and the objects that call the routines, which exist by then.
     const SCHEMA: &[&str];
-    /// For each routine its definition, with `BODY` in it.
+    /// The definition of each routine, with the placeholder `BODY`.
     const ROUTINES: &[&str];
-    /// Bodies that leave nothing, and those that do.
+    /// Bodies that leave no session state.
     const CLEAN: &[&str];
     const STATEFUL: &[&str];
-    /// A client says each of these behind its login, or never.
+    /// Settings that a client makes directly after the login, or never.
     const SETTINGS: &[&str];
     const STATEMENTS: &[&[&str]];
     /// Makes the table `counter`, which both users may change.
@@ -39,7 +39,7 @@ trait Twins {
     /// A text and a statement with a parameter. They give `#`, the counter, `#`, and what depends on
     /// the session.
     const READS: [&str; 2];
-    /// Changes of the session that these tell.
+    /// Statements that change the session's state.
     const CHANGES: &[&str];
 
     /// Empties both databases, and starts a data plane.
@@ -60,7 +60,7 @@ trait Twins {
     }
 }
 
-/// One client of each database.
+/// A pair of clients, one for each database.
 struct Pair<T: Twins> {
     both: [T::Client; 2],
     marker: String,
@@ -108,7 +108,7 @@ impl<T: Twins> Run<'_, T> {
         seen
     }
 
-    /// Defines these routines anew, and runs `then`.
+    /// Redefines `routines`, and runs `then`.
     async fn define(&mut self, routines: &[&str], then: &[&str]) {
         let mut owner = self.log_in(&[]).await;
         let mut statements = Vec::new();
@@ -179,7 +179,7 @@ async fn hunt<T: Twins>(twins: T) {
         number("SEED", 1),
         Instant::now() + Duration::from_secs(number("SECONDS", depth(0, 30))),
     );
-    // So many seeds meet every kind of code, however slow the machine is.
+    // Six seeds cover every kind of code, however slow the machine is.
     for seed in (first..).take_while(|seed| *seed < first + 6 || Instant::now() < end) {
         if seed == first || seed >= first + 6 {
             cache::play(&twins, seed).await;

@@ -21,10 +21,10 @@ enum Direction {
     Answer,
 }
 
-/// Which way, and how many bytes still pass.
+/// The direction of the cut, and the number of bytes that still pass.
 type Cut = Arc<Mutex<Option<(Direction, usize)>>>;
 
-/// A line to a server that can be cut. Returns its port.
+/// Starts a relay to a server that can be cut, and returns the relay's port.
 fn line(server: u16, cut: &Cut) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (port, cut) = (listener.local_addr().unwrap().port(), Arc::clone(cut));
@@ -65,21 +65,21 @@ fn carry(direction: Direction, mut from: TcpStream, mut to: TcpStream, cut: &Cut
         }
     }
     for end in [from, to] {
-        // The other side may have closed it.
+        // The other side may have closed the socket.
         let _ = end.shutdown(Shutdown::Both);
     }
 }
 
-/// What the cut hits.
+/// The request that the cut hits.
 #[derive(Clone, Copy, Debug)]
 enum Hit {
-    /// An INSERT for itself.
+    /// An INSERT with autocommit.
     Insert,
-    /// The same, prepared.
+    /// A prepared INSERT with autocommit.
     Execute,
     /// An INSERT in a transaction.
     InTransaction,
-    /// An INSERT with `autocommit` off, and the SET before it.
+    /// A SET that turns `autocommit` off, and then an INSERT.
     WithoutAutocommit,
     /// The COMMIT.
     Commit,
@@ -121,7 +121,7 @@ fn writes_are_done_once_or_not_at_all_wherever_the_line_is_cut() {
             }
         }
     });
-    // What is still running comes to its end.
+    // Let running statements end before the rows are read.
     end_connections(&server);
     let rows = server.root("SELECT id FROM demo.cuts");
     let mut wrong = Vec::new();

@@ -1,5 +1,5 @@
-//! A scripted server: it speaks enough of the protocol to be believed, writes down what it was asked to run, and does what
-//! its script says at one exact point of an exchange.
+//! A scripted server. The server speaks just enough of the protocol, records each request, and
+//! takes the scripted action at an exact point of an exchange.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -29,11 +29,11 @@ pub(crate) enum At {
     Login,
     /// A command whose text begins so has come: `Q:` + query, `P:` + prepare, `E:` execute, `I:` + schema, `R:` reset.
     Command(&'static str),
-    /// The answer to it has gone out whole.
+    /// The whole answer to this request has been sent.
     After(&'static str),
 }
 
-/// What the server does there.
+/// The server's action at the scripted point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Act {
     /// Closes.
@@ -48,7 +48,7 @@ pub(crate) enum Act {
     FirstOfTwo(Then),
     /// Sends an error.
     Error(ErrorCode, &'static str),
-    /// Sends these payloads, whatever they are.
+    /// Sends these payloads unchecked.
     Payloads(&'static [&'static [u8]]),
     /// Sends these bytes.
     Bytes(&'static [u8]),
@@ -77,7 +77,7 @@ struct Play {
     closed: AtomicU32,
 }
 
-/// The server; it serves until the test ends.
+/// The scripted server, which runs until the test ends.
 pub(crate) struct Fake {
     pub(crate) port: u16,
     play: Arc<Play>,
@@ -110,7 +110,7 @@ impl Fake {
         self.play.log.lock().clear();
     }
 
-    /// What was asked, in order.
+    /// The requests so far, in order.
     pub(crate) fn log(&self) -> Vec<String> {
         self.play.log.lock().clone()
     }

@@ -1,4 +1,4 @@
-//! KILL of sessions that wait for a server or for their client.
+//! KILL of sessions that wait for a server or for the client.
 
 use super::*;
 
@@ -22,7 +22,10 @@ fn kill_query_ends_what_was_not_sent_yet() {
             let code = error(&mut victim, "SELECT 1").await;
             (text(&mut victim, "SELECT 1").await, code)
         });
-        until(|| fake.count("Q:SET SESSION unique_checks") == 1).await;
+        eventually("the SET", POLLING, async || {
+            equal(fake.count("Q:SET SESSION unique_checks"), 1)
+        })
+        .await;
         let mut killer = client_of(&proxy).await;
         run(&mut killer, &[&format!("KILL QUERY {id}")]).await;
         assert_eq!(running.await.unwrap(), ("1".to_owned(), 1317));
@@ -77,14 +80,18 @@ fn kill_ends_a_session_whose_server_is_silent_before_the_statement() {
         let asked = fake.count("P:SELECT 1");
         fake.script(At::Command("P:SELECT 1"), Act::Stall, 1);
         let running = tokio::spawn(async move { victim.exec_drop(&prepared, ()).await });
-        until(|| fake.count("P:SELECT 1") > asked).await;
+        eventually("the prepare", POLLING, async || {
+            fake.count("P:SELECT 1") > asked
+        })
+        .await;
         let mut killer = client_of(&proxy).await;
         run(&mut killer, &[&format!("KILL {id}")]).await;
         assert!(running.await.unwrap().is_err());
     });
 }
 
-/// What has been sent of a row is followed by its rest or by the end of the connection, never by an error. KILL waits for no client.
+/// A partly sent row is followed by the rest or by the end of the connection, never by an error.
+/// KILL waits for no client.
 #[test]
 fn kill_does_not_wait_for_a_client_that_does_not_read() {
     let server = MariaDb::start(1, &[]);
@@ -105,7 +112,7 @@ fn kill_does_not_wait_for_a_client_that_does_not_read() {
     );
     switch(&proxy, ServerStatus::Online);
 
-    // Our own answers to its questions fill all buffers, until it is not listened to any more.
+    // The proxy's own answers fill all buffers, until the proxy stops reading from the client.
     let [mut asker, mut killer] = Raw::clients(proxy.port);
     asker.query("SELECT CONNECTION_ID()");
     asker.columns();
@@ -119,7 +126,7 @@ fn kill_does_not_wait_for_a_client_that_does_not_read() {
         .for_each(|_| PacketWriter::new(&mut questions, 0).payload(b"\x03SELECT CONNECTION_ID()"));
     while asker.socket.write_all(&questions).is_ok() {}
     killer.run(&kill);
-    block_on(until(|| {
+    block_on(eventually("the end of the session", POLLING, async || {
         proxy.plane.stats().sessions(Protocol::Mysql).connected == 2 - u64::from(end.is_empty())
     }));
 }

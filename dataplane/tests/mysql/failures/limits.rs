@@ -15,7 +15,7 @@ fn a_silent_server_does_not_keep_what_is_limited() {
         let mut next = client_of(&proxy).await;
         while next.query_drop("SELECT 1").await.is_err() {}
         assert_eq!(fake.count("R:"), 1);
-        // One more has come if the first attempt gave up waiting just then.
+        // There is one more connection if the first attempt timed out just then.
         assert!(fake.connections() > 1, "the silent one is not used again");
         next.disconnect().await.unwrap();
     });
@@ -89,7 +89,7 @@ fn a_queue_at_the_limit_is_fair_and_has_a_deadline() {
             error.message
         );
         assert_eq!(fake.count("Q:SELECT 1"), 0);
-        // What is sent behind these without waiting must not run without them.
+        // Statements that are pipelined behind one of these must not run if the first fails.
         for first in [
             "USE test",
             "XA START 'x'",

@@ -15,8 +15,6 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 use quorumsql_config::{Protocol, Server, ServerStatus};
-use quorumsql_dataplane::worker::kill::KillOutcome;
-use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::MariaDb;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::{PacketWriter, error_code};
@@ -25,6 +23,12 @@ use crate::fixtures::{block_on, change_servers};
 use crate::raw::{PLAIN, Raw};
 use crate::support::{Proxy, Setup, end_connections, error, is_blocked_writing, run, text};
 use fake::{Act, At, Fake, Then};
+use quorumsql_dataplane::worker::kill::KillOutcome;
+use quorumsql_harness::process::Signal;
+use quorumsql_harness::wait::{Polling, equal, eventually};
+
+/// The conditions are counters of this process, so a wait only yields.
+const POLLING: Polling = Polling::every_ms(0, Duration::from_secs(120));
 
 /// An OK without a transaction.
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
@@ -52,7 +56,7 @@ fn in_front_of(fake: &Fake, connections: u32) -> Proxy {
     .start()
 }
 
-/// A client that asks nothing when it logs in.
+/// A client whose driver sends no statement at login.
 async fn client_of(proxy: &Proxy) -> Conn {
     let options = proxy.quiet_options("demo");
     Conn::new(options).await.unwrap()
@@ -63,7 +67,10 @@ async fn drop_the_connection(fake: &Fake, client: &mut Conn) {
     let closed = fake.closed();
     fake.script(At::After("Q:SELECT 0"), Act::Close, 1);
     client.query_drop("SELECT 0").await.unwrap();
-    until(|| fake.closed() > closed).await;
+    eventually("a closed connection", POLLING, async || {
+        fake.closed() > closed
+    })
+    .await;
 }
 
 /// Whether the session can run a statement.
@@ -84,7 +91,7 @@ fn a_change_of_schema_does_not_hide_a_lost_transaction() {
         client.command(command, body);
         assert_eq!(client.error(), 1213);
     }
-    // Writes may be on their way behind a USE.
+    // Writes may be pipelined behind a USE.
     block_on(async {
         let mut client = client_of(&proxy).await;
         run(&mut client, &["BEGIN"]).await;
@@ -106,7 +113,10 @@ fn counts_are_lost_with_their_connection() {
         let closed = fake.closed();
         fake.script(At::After("Q:SELECT SQL_CALC_FOUND_ROWS"), Act::Close, 1);
         run(&mut client, &["SELECT SQL_CALC_FOUND_ROWS 1"]).await;
-        until(|| fake.closed() > closed).await;
+        eventually("a closed connection", POLLING, async || {
+            fake.closed() > closed
+        })
+        .await;
         assert_eq!(error(&mut client, "SELECT FOUND_ROWS() + 0").await, 1235);
         run(&mut client, &["SELECT 1"]).await;
     });
@@ -137,10 +147,13 @@ fn an_idle_connection_must_answer_its_pings() {
     block_on(async {
         let mut client = client_of(&proxy).await;
         run(&mut client, &["SELECT 1"]).await;
-        until(|| fake.count(PING) > 1).await;
+        eventually("a second ping", POLLING, async || fake.count(PING) > 1).await;
         assert_eq!((fake.connections(), fake.closed()), (1, 0));
         fake.script(At::Command(PING), Act::Stall, 1);
-        until(|| fake.closed() == 1).await;
+        eventually("a closed connection", POLLING, async || {
+            equal(fake.closed(), 1)
+        })
+        .await;
         run(&mut client, &["SELECT 1"]).await;
         assert_eq!(fake.connections(), 2);
     });
@@ -207,7 +220,8 @@ fn the_last_insert_id_outlives_its_connection_if_it_was_told() {
         .await;
         end_connections(&server);
         assert_eq!(text(&mut client, "SELECT LAST_INSERT_ID()").await, "7");
-        // What a procedure inserts is told by nobody: an older id would be that of another row.
+        // No server reports the id that a procedure inserts, and an older id would belong to
+        // another row.
         run(
             &mut client,
             &[
@@ -228,10 +242,4 @@ fn switch(proxy: &Proxy, status: ServerStatus) {
         status,
         ..server
     });
-}
-
-async fn until(test: impl Fn() -> bool) {
-    while !test() {
-        tokio::task::yield_now().await;
-    }
 }

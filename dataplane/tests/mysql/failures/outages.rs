@@ -59,14 +59,17 @@ fn a_transaction_ends_with_the_service_of_its_server() {
         run(&mut commits, &["BEGIN", "INSERT INTO t VALUES (1)"]).await;
         run(&mut rolls_back, &["BEGIN"]).await;
         switch(&proxy, ServerStatus::OfflineHard);
-        until(|| fake.closed() == 2).await;
+        eventually("two closed connections", POLLING, async || {
+            equal(fake.closed(), 2)
+        })
+        .await;
         switch(&proxy, ServerStatus::Online);
         assert_eq!(error(&mut commits, "COMMIT").await, 1213);
         run(&mut rolls_back, &["ROLLBACK"]).await;
         run(&mut commits, &["SELECT 1", "COMMIT"]).await;
         run(&mut rolls_back, &["SELECT 1"]).await;
         assert_eq!(fake.count("Q:COMMIT"), 0);
-        // What comes right behind the change does not run there either.
+        // A statement right after the change does not run on that server either.
         run(&mut commits, &["BEGIN"]).await;
         switch(&proxy, ServerStatus::OfflineHard);
         assert_eq!(error(&mut commits, "COMMIT").await, 1213);
@@ -74,7 +77,10 @@ fn a_transaction_ends_with_the_service_of_its_server() {
         run(&mut pinned, &["SET @a = 1", "BEGIN"]).await;
         let closed = fake.closed();
         switch(&proxy, ServerStatus::OfflineHard);
-        until(|| fake.closed() > closed).await;
+        eventually("a closed connection", POLLING, async || {
+            fake.closed() > closed
+        })
+        .await;
         assert!(
             pinned.query_drop("COMMIT").await.is_err(),
             "it has lost more than its transaction"
@@ -83,7 +89,7 @@ fn a_transaction_ends_with_the_service_of_its_server() {
     });
 }
 
-/// Whether all threads of a process have seen that it is to stop.
+/// Whether all threads of a process have stopped.
 fn is_stopped(pid: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
     threads.flatten().all(|thread| {

@@ -2,12 +2,12 @@
 
 use super::*;
 
-/// What the client of a phase does.
+/// The client's action in a phase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Doing {
-    /// `SELECT 1`, on a connection of its own or of the pool.
+    /// `SELECT 1`, on a new or a pooled connection.
     Select,
-    /// The same, in a transaction.
+    /// `SELECT 1` in a transaction.
     InTransaction,
     /// `BEGIN`.
     Beginning,
@@ -31,14 +31,14 @@ use Doing::{
     Select, Writing,
 };
 
-/// What it gets.
+/// The outcome that the client must get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Gets {
     /// An answer.
     Rows,
-    /// This error, and the session goes on.
+    /// An error with this code, after which the session goes on.
     Error(u16),
-    /// This error, and the session is closed.
+    /// An error with this code, after which the session is closed.
     LastError(u16),
     /// The end of the connection.
     Closed,
@@ -83,8 +83,8 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     // In a pair another server may take over, so the statement waits for all of its time.
     (Select, At::Accept, Act::Close, 99, Gets::Error(9001), 0),
     (Select, At::Login, Act::Stall, 99, Gets::Error(9001), 0),
-    // Waiting for the answer, and in it.
-    // Nothing of a plain read's answer had come: it runs again elsewhere, once.
+    // Failures before and within the answer. A plain read without any answer so far is retried once
+    // on another connection.
     (Select, AT_SELECT, Act::Close, 1, Rows, 2),
     (Select, AT_SELECT, Act::Close, 2, Gets::Error(2013), 2),
     (Select, AT_SELECT, Act::Stall, 1, Gets::Error(1907), 1),
@@ -124,11 +124,11 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     ),
     (Select, AT_SELECT, SHUTDOWN, 1, Rows, 2),
     (Select, AT_SELECT, SHUTDOWN, 2, Gets::Error(1053), 2),
-    // Statements may be on their way behind a BEGIN: it succeeds, or the session ends.
+    // Statements may be pipelined behind a BEGIN, so the BEGIN succeeds or the session ends.
     (Beginning, AT_BEGIN, Act::Close, 1, Rows, 2),
     (Beginning, AT_BEGIN, Act::Close, 2, LastError(2013), 2),
     (Beginning, At::Accept, Act::Close, 99, LastError(9001), 0),
-    // In a transaction: it is surely rolled back, and the session goes on.
+    // An open transaction is certainly rolled back, and the session goes on.
     (
         InTransaction,
         AT_SELECT,
@@ -155,10 +155,10 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
         1,
     ),
     (Committing, AFTER_BEGIN, Act::Close, 1, Gets::Error(1213), 0),
-    // Nobody knows whether it is done.
+    // The outcome of the statement is unknown.
     (Committing, AT_COMMIT, Act::Close, 1, LastError(2013), 1),
     (Writing, AT_INSERT, Act::Close, 1, LastError(2013), 1),
-    // The answer holds, whatever the server says behind it of its end.
+    // A complete answer holds, even if the server then announces the end of the connection.
     (
         Writing,
         AT_INSERT,
@@ -245,7 +245,10 @@ async fn phase(
             let closed = fake.closed();
             client.query_drop("BEGIN").await.unwrap();
             if at == AFTER_BEGIN {
-                until(|| fake.closed() > closed).await;
+                eventually("a closed connection", POLLING, async || {
+                    fake.closed() > closed
+                })
+                .await;
             }
             client
                 .query_drop(if doing == Committing {

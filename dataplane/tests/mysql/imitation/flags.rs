@@ -83,7 +83,7 @@ fn dialogue(
         for count in [prepared.parameters, prepared.columns] {
             (0..count + eof.min(count)).for_each(|_| drop(client.packet()));
         }
-        // One NULL of the type INT.
+        // A single NULL of the type INT.
         let values: &[u8] = if prepared.parameters > 0 {
             &[1, 1, 3, 0]
         } else {

@@ -1,11 +1,9 @@
-//! A schema is `shared` only if an account certainly sees its stored code.
-
-use std::time::Duration;
+//! A schema is `shared` only if an account certainly sees the schema's stored code.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_config::Protocol;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use quorumsql_servers::backend::mysql::Product;
 use quorumsql_servers::sharing::SharingRow;
 
@@ -122,7 +120,7 @@ pub(super) async fn all(server: u16, product: Product) {
         ],
     )
     .await;
-    wait_for("a refusal", Duration::from_secs(60), || {
+    wait_for("a refusal", PATIENCE, || {
         row(&proxy).filter(|row| row.verdict == "not verified")
     });
     close(client).await;

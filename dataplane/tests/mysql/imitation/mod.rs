@@ -1,4 +1,4 @@
-//! Where the node imitates a server, it is compared with a real one.
+//! Compares the node with a real server wherever the node imitates a server.
 
 mod flags;
 mod grants;

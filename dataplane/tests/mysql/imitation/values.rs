@@ -40,8 +40,8 @@ const STATEMENTS: [&str; 20] = [
     "SET time_zone = CONCAT('+01', ':00')",
 ];
 
-/// Steps between which the session keeps its connection, while the node answers some of them or
-/// sends commands of its own.
+/// Steps between which the session keeps the connection, while the node answers some steps locally
+/// or sends internal commands.
 const SCRIPTS: [&[&str]; 7] = [
     &[
         "BEGIN",

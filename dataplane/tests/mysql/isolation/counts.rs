@@ -1,5 +1,5 @@
-//! `FOUND_ROWS()` and `ROW_COUNT()`: alone they are answered from memory, within an expression by the connection of the statement
-//! before, if the session has kept it.
+//! `FOUND_ROWS()` and `ROW_COUNT()`. The node answers a lone call from memory. A call within an
+//! expression goes to the previous statement's connection, if the session has kept that connection.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;

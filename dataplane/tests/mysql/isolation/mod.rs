@@ -61,7 +61,7 @@ fn every_kind_of_state(server: u16, has_sequences: bool) {
     });
 }
 
-/// Whose names are their passwords.
+/// The users of these tests. Each password is the user's name.
 fn users() -> Vec<(String, String)> {
     ["other"]
         .iter()
@@ -120,7 +120,7 @@ async fn read_state(client: &mut Conn, (sql, how): (&str, Read)) -> String {
     shown(client, rows)
 }
 
-/// One kind of state: `mine` is what a direct connection sees that has it, `others` what one sees that does not.
+/// Checks one kind of state. A direct connection sees `mine` with the state, and `others` without.
 async fn one(
     proxy: &Proxy,
     server: u16,
@@ -167,11 +167,11 @@ async fn one(
     // First the other, then the one with the state, then both again.
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
     expect("other, before", read_state(&mut b, read).await, &others)?;
-    // The question itself may have pinned the other.
+    // The check's own query may have pinned the other client.
     b.reset().await.map_err(|error| error.to_string())?;
     expect("said, second", outcomes(&mut a, set).await, &said)?;
     if kept == Shared {
-        // What the last statement left is the last statement's: read by its own client it may change.
+        // State that the last statement has left may change when the owner reads the state.
         expect("own, second", read_state(&mut a, read).await, &mine)?;
         expect("other, second", read_state(&mut b, read).await, &others)?;
         close(a).await;
@@ -215,14 +215,14 @@ async fn until_free(watcher: &mut Conn, lock: &str) {
     while watcher.query_first(&is_free).await.unwrap() != Some(true) {}
 }
 
-/// Kills a server connection, and waits until the server has ended it.
+/// Kills a server connection, and waits until the connection is gone.
 async fn kill(admin: &mut Conn, id: &str) {
     run(admin, &[&format!("KILL {id}")]).await;
     let count = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {id}");
     while text(admin, &count).await != "0" {}
 }
 
-/// All rows, or the error, with the counters that came with them.
+/// All rows or the error, with the counters of the answer.
 pub(crate) async fn outcome(client: &mut Conn, sql: &str) -> String {
     read_state(client, (sql, Read::InText)).await
 }

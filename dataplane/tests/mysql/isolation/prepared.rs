@@ -1,4 +1,4 @@
-//! Prepared statements whose tables change under them, and what their executions leave behind.
+//! Prepared statements whose tables change, and the state that executions leave behind.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Column, Conn, OptsBuilder, Params, Row, Statement, Value};
@@ -8,7 +8,7 @@ use crate::support::{Proxy, run};
 
 const SELECT: &str = "SELECT * FROM altered WHERE id = ?";
 
-/// What is done to the table, one after the other.
+/// The changes of the table, in order.
 const CHANGES: &[&str] = &[
     "ALTER TABLE altered ADD COLUMN name VARCHAR(9) DEFAULT 'new'",
     "ALTER TABLE altered MODIFY COLUMN id BIGINT UNSIGNED NOT NULL",
@@ -18,8 +18,9 @@ const CHANGES: &[&str] = &[
     "CREATE TABLE altered (name CHAR(3), id INT PRIMARY KEY) AS SELECT 'abc' AS name, 1 AS id",
 ];
 
-/// A statement that was prepared before its table changed shows the table as it is, to the session that prepared it, to another
-/// that prepared the same text before, and to one that prepares it now: as on a direct connection, through one server connection.
+/// A statement that was prepared before a change of the table shows the new definition, as on a
+/// direct connection. Three sessions share one server connection: the first has prepared the
+/// statement, the second the same text earlier, and the third prepares after the change.
 pub(crate) async fn definitions_are_fresh(proxy: &Proxy, server: u16) {
     let mut admin = uncached(direct_options(server)).await;
     admin
@@ -75,7 +76,7 @@ pub(crate) async fn definitions_are_fresh(proxy: &Proxy, server: u16) {
     }
 }
 
-/// A client that prepares each time it is told to.
+/// A client without a statement cache.
 async fn uncached(options: OptsBuilder) -> Conn {
     Conn::new(options.stmt_cache_size(0))
         .await
@@ -214,7 +215,8 @@ impl Bound {
     }
 }
 
-/// The types of an execution are those of its values, whatever this client or another has bound to the text before.
+/// An execution uses the types of the bound values, whatever any client has bound to the text
+/// before.
 pub(crate) async fn types_are_ones_own(proxy: &Proxy, server: u16) {
     let mut wrong = Vec::new();
     let through = || async { uncached(proxy.login_options("demo", "demo")).await };
@@ -231,8 +233,8 @@ pub(crate) async fn types_are_ones_own(proxy: &Proxy, server: u16) {
             for (who, bound) in *executions {
                 let fresh = direct.prep(*sql).await.expect("the statement is good");
                 let expected = bind(&mut direct, &fresh, (bound.value(),)).await;
-                // MySQL 9.6 describes a DATETIME with 6 decimals at first, and with those of its
-                // value when the same statement runs again.
+                // MySQL 9.6 describes a DATETIME with 6 decimals at first, and with the value's
+                // decimals when the same statement runs again.
                 let repeated = bind(&mut direct, &fresh, (bound.value(),)).await;
                 direct
                     .close(fresh)
@@ -279,7 +281,7 @@ async fn bind(client: &mut Conn, statement: &Statement, values: impl Into<Params
 /// A text and what two clients do in turns: a statement, `prepare`, or `execute`.
 type Turns = (&'static str, &'static [(usize, &'static str)]);
 
-/// Clients whose settings differ when they prepare the same text.
+/// Clients that prepare the same text under different settings.
 const SETTINGS: &[Turns] = &[
     (CHARSET, &first_sets("SET NAMES latin1")),
     (CHARSET, &second_sets("SET NAMES latin1")),
@@ -368,7 +370,7 @@ const fn second_sets(set: &str) -> [(usize, &str); 6] {
     ]
 }
 
-/// The settings under which a client prepares are its own.
+/// A statement is prepared under the settings of the preparing client.
 pub(crate) async fn settings_are_ones_own(proxy: &Proxy, server: u16) {
     let mut wrong = Vec::new();
     for turns in SETTINGS {

@@ -1,4 +1,4 @@
-//! What a statement leaves behind on a connection is not seen by the next session, however it asks.
+//! The next session cannot see, by any query, the state that a statement has left on a connection.
 
 use mysql_async::ChangeUserOpts;
 use quorumsql_config::Protocol;
@@ -16,7 +16,7 @@ const LEFT: &[&[&str]] = &[
     &["SIGNAL SQLSTATE '45000'"],
 ];
 
-/// What the next session does.
+/// The queries of the next session.
 const SEEN: &[&[&str]] = &[
     &["SELECT 1"],
     &["SHOW WARNINGS"],
@@ -44,7 +44,7 @@ const SEEN: &[&[&str]] = &[
     ],
     &["LOCK TABLES ids READ", "SHOW WARNINGS"],
     &["XA START 'x'", "SHOW WARNINGS"],
-    // Its own error takes the place of the other's.
+    // The session's own error replaces the previous session's.
     &[
         "SELECT nothing",
         "SHOW WARNINGS",
@@ -136,8 +136,9 @@ pub(crate) async fn a_reset_has_ended_what_was_open(proxy: &Proxy, server: u16) 
     close(direct).await;
 }
 
-/// The same where the server connection is closed, not reset: the client has learnt its id. A server
-/// first closes the socket and then rolls back, so the transaction is large enough to lose that race.
+/// A reset also frees locks where the server connection is closed instead, because the client has
+/// learnt the connection's id. A server first closes the socket and then rolls back, so the
+/// transaction is large enough to lose that race.
 #[test]
 fn a_reset_has_freed_the_locks_of_a_connection_that_is_not_used_again() {
     let server = MariaDb::start(1, &[]);
@@ -169,7 +170,8 @@ fn a_reset_has_freed_the_locks_of_a_connection_that_is_not_used_again() {
     });
 }
 
-/// MariaDB: what a session took from a sequence last is its own, however it took it.
+/// MariaDB: the last value from a sequence belongs to the session, however the session got the
+/// value.
 pub(crate) async fn sequences_are_ones_own(proxy: &Proxy) {
     const LAST: &[&str] = &["SELECT LASTVAL(sq)", "SELECT PREVIOUS VALUE FOR sq"];
     // Through the node: a default that is made elsewhere is found late on a slow server.
@@ -204,7 +206,7 @@ pub(crate) async fn sequences_are_ones_own(proxy: &Proxy) {
         assert_eq!(outcomes(&mut b, LAST).await, none, "{take}: another's");
         close(b).await;
     }
-    // While the default is there, every write keeps its connection.
+    // While the default exists, every write pins the session.
     let mut owner = proxy.client().await;
     outcomes(&mut owner, &["DROP TABLE numbered"]).await;
     close(owner).await;

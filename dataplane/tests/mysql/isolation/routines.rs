@@ -1,4 +1,5 @@
-//! What procedures and functions do out of sight belongs to the client that called them: two clients take turns.
+//! State that procedures and functions leave unseen belongs to the calling client. Two clients take
+//! turns.
 
 use std::time::Duration;
 
@@ -130,7 +131,7 @@ async fn a_rollback_behind_a_failed_procedure(proxy: &Proxy, admin: &mut Conn) {
     close(b).await;
 }
 
-/// The connection goes on when its client leaves, and is as new.
+/// The connection is reused after the client leaves, and has no state left.
 async fn nothing_is_left_to_the_next(proxy: &Proxy) {
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
     assert_eq!(error(&mut a, "CALL report(1)").await, 1644);
@@ -185,7 +186,7 @@ async fn a_lock_of_a_routine_stays_with_its_caller(proxy: &Proxy, admin: &mut Co
 
 /// No COMMIT succeeds whose transaction is gone.
 async fn lost_transactions_are_told(proxy: &Proxy, admin: &mut Conn) {
-    // A client that asks for the id itself keeps its connection for more than the transaction.
+    // A client that called `CONNECTION_ID()` would stay pinned beyond the transaction.
     run(admin, &["CREATE VIEW here AS SELECT id FROM information_schema.processlist WHERE info = 'SELECT id FROM here'"]).await;
     let mut client = proxy.client().await;
     for (end, heard) in [

@@ -1,4 +1,5 @@
-//! What a server gives a session when it logs in is there for every client, whoever had the connection before.
+//! Every client gets the settings that a server gives a session at login, whoever had the
+//! connection before.
 
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ async fn roles_are_ones_own(proxy: &Proxy, server: u16, admin: &mut Conn) {
         ],
     )
     .await;
-    // MySQL's way to say it, then MariaDB's.
+    // The syntax of MySQL, then the syntax of MariaDB.
     outcomes(
         admin,
         &[
@@ -63,7 +64,7 @@ async fn roles_are_ones_own(proxy: &Proxy, server: u16, admin: &mut Conn) {
     let usual = outcome(&mut fresh, "SELECT CURRENT_ROLE()").await;
     assert!(usual.contains("usual"), "{usual}");
     close(fresh).await;
-    // MySQL does not tell that a procedure has done it.
+    // MySQL does not report a role that a procedure has set.
     run(
         admin,
         &["CREATE PROCEDURE promote() SQL SECURITY INVOKER SET ROLE boss"],
@@ -128,7 +129,7 @@ async fn ids_are_ones_own(proxy: &Proxy, admin: &mut Conn) {
     }
 }
 
-/// UNLOCK TABLES leaves them.
+/// UNLOCK TABLES does not release locks of the instance.
 async fn locks_of_the_instance_end_with_their_client(proxy: &Proxy, admin: &mut Conn) {
     run(admin, &["SET lock_wait_timeout = 5"]).await;
     let mut a = proxy.client().await;

@@ -1,16 +1,17 @@
 //! Every kind of session state.
 
-/// Whether the state stays on its server connection.
+/// Whether the state is bound to one server connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kept {
-    /// The session keeps the connection until it ends.
+    /// The session keeps the connection to the end.
     Pinned,
     /// The state follows the client: both use the one connection in turns.
     Shared,
 }
 use Kept::{Pinned, Shared};
 
-/// What a client does, what then shows it, and whether that pins.
+/// For each kind of state: whether the session is pinned, the statements that make the state, and a
+/// query that shows the state.
 pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
     // Tracked variables.
     (Shared, &["SET autocommit=0"], "SELECT @@autocommit"),
@@ -316,7 +317,7 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
     (Shared, &["SET NAMES latin1 COLLATE utf8mb4_bin"], CHARSETS),
     (Shared, &["SET NAMES utf16"], CHARSETS),
     (Shared, &["SET character_set_client=ucs2"], CHARSETS),
-    // What servers keep for the next statement, or of the last one.
+    // State that servers keep for the next statement, or about the last statement.
     (
         Shared,
         &["INSERT INTO ids VALUES (NULL)"],
@@ -426,7 +427,7 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
         ],
         "SELECT 1",
     ),
-    // What is not tracked.
+    // State that the node does not track.
     (
         Pinned,
         &["SET STATEMENT max_statement_time = 5 FOR SELECT sets_variable()"],

@@ -284,7 +284,7 @@ pub(crate) async fn all(server: u16) {
     };
     let mut wrong = Vec::new();
     for script in SCRIPTS {
-        // With the trigger, every write keeps its connection.
+        // With the trigger, every write pins the session.
         run(&mut admin, &["DROP TRIGGER IF EXISTS refuses"]).await;
         if script.iter().any(|step| step.contains("INTO multiplex_0")) {
             run(&mut admin, &[trigger]).await;
@@ -344,7 +344,8 @@ async fn play(admin: &mut Conn, port: u16, script: &[&str]) -> Vec<String> {
                 .next()
                 .map(str::to_owned),
         );
-        // It is answered when the session has given its connection back, if it does.
+        // The ping is answered only after the session has released the connection, if there is a
+        // release.
         client.ping().await.unwrap();
     }
     for client in clients {
@@ -378,7 +379,8 @@ async fn a_lost_transaction_is_told_to_a_statement(admin: &mut Conn, server: u16
     close(client).await;
 }
 
-/// Writes behind such an error commit one by one. 1213 would make their client repeat them.
+/// Writes after such an error commit one by one. Error 1213 would make the client repeat the
+/// writes.
 async fn a_transaction_that_an_error_has_ended_is_not_lost_later(admin: &mut Conn, server: u16) {
     run(
         admin,
@@ -401,7 +403,7 @@ async fn a_transaction_that_an_error_has_ended_is_not_lost_later(admin: &mut Con
         .await;
         let id = own_id(&mut client).await;
         assert_eq!(error_in_a_deadlock(admin, &mut client, sql).await, code);
-        // It is answered when the server has been asked about the error.
+        // This query is answered only after the node has asked the server about the error.
         text(&mut client, "SELECT CONNECTION_ID()").await;
         kill(admin, &id).await;
         assert_eq!(text(&mut client, "SELECT 1").await, "1", "{sql}");
@@ -428,7 +430,7 @@ async fn error_in_a_deadlock(admin: &mut Conn, client: &mut Conn, sql: &str) -> 
     .0
 }
 
-/// Servers keep it for the next transaction of the connection.
+/// Servers keep the level for the next transaction of the connection.
 async fn the_isolation_level_of_a_deadlock_s_victim_is_its_own(admin: &mut Conn, server: u16) {
     let proxy = Setup::pool(server, 2).start();
     let (mut victim, mut other) = (proxy.client().await, proxy.client().await);
@@ -471,7 +473,7 @@ async fn a_ping_asks_the_connection_that_holds_a_lock(admin: &mut Conn, server: 
     assert!(client.ping().await.is_err());
 }
 
-/// Its SET turns off the report of the `sql_mode` that it sets.
+/// The driver's SET changes `sql_mode`, and also turns off the report of that change.
 async fn the_login_of_mariadbs_java_driver_keeps_no_connection(server: u16) {
     const LOGIN: &str = "set sql_mode=CONCAT(@@sql_mode,',PIPES_AS_CONCAT'),\
         session_track_system_variables = CONCAT(@@global.session_track_system_variables,',wait_timeout'),NAMES utf8mb4";

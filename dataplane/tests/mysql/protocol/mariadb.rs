@@ -1,4 +1,4 @@
-//! What MariaDB's drivers do when the greeting says MariaDB.
+//! The behaviour of MariaDB's drivers when the greeting says MariaDB.
 
 use quorumsql_harness::servers::MariaDb;
 use quorumsql_wire::mysql::Capabilities;

@@ -1,4 +1,4 @@
-//! What no driver does on purpose: raw packets against the proxy, written with the codec's client side.
+//! Raw packets that no driver sends on purpose, written with the client side of the codec.
 
 mod mariadb;
 mod prepared;
@@ -32,7 +32,7 @@ fn cursors_types_and_long_data_pass_through() {
         let proxy = setup.start();
         prepared::commands_without_an_answer(proxy.port);
         prepared::a_reset_forgets_statements(proxy.port);
-        // As a server does.
+        // The proxy forgets statements at a reset, as a server does.
         prepared::a_reset_forgets_statements(port);
     }
     for port in [mariadb.port, mysql.port] {
@@ -84,7 +84,8 @@ async fn a_setting_that_the_reader_refuses_keeps_reads_on_the_writer(mariadb: u1
     client.disconnect().await.unwrap();
 }
 
-/// MySQL's answer to COM_INIT_DB counts the warnings of the statement before it: those of this session.
+/// MySQL's answer to `COM_INIT_DB` counts the warnings of the previous statement, which must be
+/// this session's.
 fn schemas_show_no_warnings_of_others(port: u16) {
     let [mut one, mut two] = Raw::clients(port);
     for _ in 0..2 {
@@ -303,7 +304,8 @@ fn kill_query_ends_a_statement_and_nothing_else() {
     assert_eq!(server.root("SELECT COUNT(*) FROM demo.kept").trim(), "1");
 }
 
-/// The client has part of a row, and of what it has not read more is on its way: the error comes behind a whole one.
+/// The client has received part of a row, and more data is on the way. The error must come after a
+/// whole row.
 #[test]
 fn kill_query_waits_for_a_client_that_does_not_read() {
     let server = MariaDb::start(1, &[]);
@@ -324,7 +326,8 @@ fn kill_query_waits_for_a_client_that_does_not_read() {
     one.run("DO 1");
 }
 
-/// The client keeps its connection for what it may need of its CALL, and gives it back while its next command is on its way.
+/// The client keeps the connection for possible state of a CALL, and releases the connection while
+/// the next command is still arriving.
 #[test]
 fn a_slow_command_outlives_what_its_connection_is_kept_for() {
     let server = MariaDb::start(1, &[]);
@@ -362,7 +365,8 @@ fn kill_query_before_a_statement_is_sent_loses_nothing() {
             "INSERT INTO kept VALUES (LAST_INSERT_ID() + 1)",
         ),
     ] {
-        // It must be prepared again: the connection that knows it is gone.
+        // The statement must be prepared again, because the connection that knew the statement is
+        // gone.
         end_connections(&server);
         for sql in before {
             one.run(sql);
@@ -373,7 +377,7 @@ fn kill_query_before_a_statement_is_sent_loses_nothing() {
         while !server.root("SHOW PROCESSLIST").contains("metadata lock") {}
         two.run(&kill);
         locker.run("UNLOCK TABLES");
-        // In place of the columns, or behind them.
+        // The error comes instead of the columns, or after the columns.
         let error = std::iter::repeat_with(|| one.packet())
             .find(|payload| payload[0] == 0xff)
             .expect("an error comes");

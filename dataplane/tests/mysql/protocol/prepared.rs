@@ -6,7 +6,7 @@ use quorumsql_wire::mysql::command::byte;
 
 use crate::raw::{PLAIN, Raw};
 
-/// All of them, on one server connection.
+/// Runs all cases on one server connection.
 pub(crate) fn all(port: u16) {
     let [mut one, mut two] = Raw::clients(port);
     cursor(&mut one);
@@ -149,7 +149,8 @@ fn wrong_long_data(one: &mut Raw, two: &mut Raw) {
     }
 }
 
-/// What goes wrong with a command that has no answer is not said where the client expects another one's.
+/// The error of a command without an answer must not appear where the client expects another
+/// command's answer.
 pub(crate) fn commands_without_an_answer(port: u16) {
     let mut raw = Raw::log_in(port, PLAIN);
     raw.command(byte::STMT_SEND_LONG_DATA, &[1, 0]);
@@ -162,7 +163,7 @@ pub(crate) fn commands_without_an_answer(port: u16) {
         &[&id.to_le_bytes()[..], &[0, 0], &vec![b'x'; 2 << 20]].concat(),
     );
     assert!(matches!(told, None | Some(1153)), "{told:?}");
-    // So do too many pieces.
+    // Too many pieces end the session too.
     let mut raw = Raw::log_in(port, PLAIN);
     let id = raw.prepare("SELECT LENGTH(?)").statement;
     for _ in 0..11 {
@@ -186,10 +187,11 @@ pub(crate) fn a_reset_forgets_statements(port: u16) {
     assert_eq!(raw.refusal("DO 1; DO 2"), 1064);
 }
 
-/// A server that has as many statements as it may loses those of the connection for one that is to be prepared or executed.
+/// When a server has reached the limit of prepared statements, the node closes the connection's
+/// statements to make room.
 fn full_server(one: &mut Raw, two: &mut Raw) {
     one.run("SET GLOBAL max_prepared_stmt_count = 4");
-    // Earlier ones are there.
+    // The connection already has earlier statements.
     two.prepare("SELECT 0");
     let mut prepared: Vec<u32> = (1..=4)
         .map(|number| one.prepare(&format!("SELECT {number}")).statement)

@@ -77,7 +77,7 @@ fn the_process_list_has_the_ids_that_kill_takes() {
         .await;
         assert_eq!(text(&mut own, "SELECT GROUP_CONCAT(a) FROM ran").await, "2");
         assert!(sleeping.await.unwrap().is_err() && idle.ping().await.is_err());
-        // Another worker may close the socket before it takes the session off its list.
+        // Another worker may close the socket before removing the session from the process list.
         let only_own = async { while processes(&mut own).await.len() != 1 {} };
         tokio::time::timeout(std::time::Duration::from_secs(30), only_own)
             .await

@@ -1,4 +1,4 @@
-//! What a client that reads session state is told of changes: the same as by the server itself.
+//! A client that tracks session state gets the same reports of changes as from the server.
 
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
@@ -20,7 +20,7 @@ const SHARED: &[&str] = &[
     "USE demo",
 ];
 
-/// Those behind which the connection is kept.
+/// Statements after which the session keeps the connection.
 const KEPT: &[&str] = &[
     "SET @a = 1",
     "SET @a = 2",
@@ -30,7 +30,7 @@ const KEPT: &[&str] = &[
     "COMMIT",
 ];
 
-/// Compares answers of the proxy with those of its server.
+/// Compares the proxy's answers with the server's.
 pub(crate) fn all(server: u16, proxy: u16) {
     let mut direct = Raw::log_in(server, READS_STATE);
     let (mut one, mut other) = (
@@ -47,7 +47,7 @@ pub(crate) fn all(server: u16, proxy: u16) {
             "behind another's {sql}"
         );
     }
-    // MariaDB's Connector/J asks for this report, and relies on it.
+    // MariaDB's Connector/J asks for this report and relies on the report.
     let (_, changes) = told(
         &mut one,
         "SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE",

@@ -1,12 +1,12 @@
 //! The facts that the monitor reads from real servers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorumsql_config::{Protocol, RuntimeState, ServerAddress};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
-use quorumsql_harness::process::{Signal, wait_for};
+use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use quorumsql_runtime::{MonitorSettings, RoleCheck, Target, Targets};
 use quorumsql_topology::{CheckType, Observation, ServerFacts, Vote};
 use tokio::sync::watch;
@@ -53,8 +53,8 @@ impl Node {
         self.targets.send_replace(targets(ports.iter().map(target)));
     }
 
-    fn until(&self, port: u16, what: &str, test: impl Fn(&Observation) -> bool) -> Observation {
-        wait_for(what, Duration::from_secs(60), || {
+    fn observed(&self, port: u16, what: &str, test: impl Fn(&Observation) -> bool) -> Observation {
+        wait_for(what, PATIENCE, || {
             self.monitor
                 .observation(&(self.protocol, address(port)))
                 .filter(&test)
@@ -67,7 +67,7 @@ impl Node {
         what: &str,
         test: impl Fn(&ServerFacts) -> bool,
     ) -> Arc<ServerFacts> {
-        self.until(port, what, |seen| seen.fresh_facts().is_some_and(&test))
+        self.observed(port, what, |seen| seen.fresh_facts().is_some_and(&test))
             .facts
             .expect("they are fresh")
     }
@@ -91,7 +91,7 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
     let [mut writer, replica] = MariaDb::replicated();
     let node = Node::start(Protocol::Mysql);
     node.check(&[writer.port], PAIR, &[("password", "wrong")]);
-    let denied = node.until(writer.port, "a denial", |seen| seen.vote == Vote::UpUnknown);
+    let denied = node.observed(writer.port, "a denial", |seen| seen.vote == Vote::UpUnknown);
     assert!(
         has_error(&denied, "1045") && denied.local.unreachable.is_none(),
         "{denied:?}"
@@ -113,19 +113,19 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
     );
 
     writer.process.signal(Signal::STOP);
-    node.until(writer.port, "silence, long before a ping", |seen| {
+    node.observed(writer.port, "silence, long before a ping", |seen| {
         seen.vote == Vote::DownSilent && seen.local.unreachable.is_some()
     });
     writer.process.kill();
     assert_eq!(
-        node.until(writer.port, "refusals", |seen| seen.vote
+        node.observed(writer.port, "refusals", |seen| seen.vote
             == Vote::DownRefused)
             .facts,
         Some(written)
     );
     // The server claims to be MySQL after this restart, and must still be read as MariaDB.
     writer.restart_with(&["--version=8.0.30"]);
-    let returned = node.until(writer.port, "its return", |seen| {
+    let returned = node.observed(writer.port, "its return", |seen| {
         seen.vote == Vote::Up && seen.local.unreachable.is_none()
     });
     let facts = returned.fresh_facts().expect("it is up");
@@ -140,7 +140,7 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
         RoleCheck::ReadOnly(CheckType::SuperReadOnly),
         &[],
     );
-    node.until(writer.port, "an unknown variable", |seen| {
+    node.observed(writer.port, "an unknown variable", |seen| {
         seen.vote == Vote::UpUnknown && has_error(seen, "super_read_only")
     });
     assert_eq!(
@@ -193,7 +193,7 @@ async fn a_standby_streams_until_it_is_promoted_to_a_new_timeline() {
         "postgres",
         "REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC",
     );
-    let limited = node.until(primary.port, "a refusal", |seen| {
+    let limited = node.observed(primary.port, "a refusal", |seen| {
         has_error(seen, "pg_control_system")
     });
     let facts = limited.fresh_facts().expect("the other parts are read");

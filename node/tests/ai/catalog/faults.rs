@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::json;
 
 use super::{Agent, each};
@@ -25,7 +25,8 @@ fn switch_on(lab: &Lab) {
     NODES.into_iter().for_each(|node| lab.await_service(node));
 }
 
-/// A follower misses a harvest and a note, and the leader that made them dies. One disk has them.
+/// A follower misses a harvest and a note, and then the leader dies. Only one disk has both
+/// changes.
 pub(crate) fn check(lab: &mut Lab) {
     switch_on(lab);
     let leader = lab.leader(1);
@@ -57,7 +58,7 @@ pub(crate) fn check(lab: &mut Lab) {
     ann.alter("DROP SCHEMA wide CASCADE");
     let later = ann.harvest(absent);
 
-    // The old leader comes back with a damaged copy and without its files.
+    // The old leader comes back with a damaged copy and without batch files.
     fs::remove_dir_all(lab.data_dir(leader).join("feeds")).expect("batch files");
     for file in ["ai/mcp_catalog.db", "ai/mcp_catalog.db-wal"] {
         fs::write(lab.data_dir(leader).join(file), [7; 8192]).expect("a file");

@@ -1,6 +1,6 @@
 //! Rights, budgets and caps.
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::{Agent, NOTHING};
@@ -120,7 +120,7 @@ fn an_agent_run_keeps_to_its_budget(ann: Agent<'_>, scribe: Agent<'_>) {
             2,
             "SELECT * FROM stats_mcp_audit WHERE tool = 'agent.event_append'",
         );
-        format!("{audit:?}").contains("xylotomous").then_some(())
+        format!("{audit:?}").contains("xylotomous")
     });
     let end = json!({"agent_run_id": id, "status": "success"});
     lab.call(3, scribe.token, "agent.run_finish", end)
@@ -149,7 +149,7 @@ fn settings_of_the_target_hold_at_once(ann: Agent<'_>) {
     assert_eq!(ann.ask(1, "patron", "kind"), ["summary"]);
 }
 
-/// The cap itself is reached in `raft`'s tests, and here with `--long`.
+/// The real cap is reached in the tests of `raft`, and here with `--long`.
 fn a_full_catalog_refuses_entries_but_not_harvests(ann: Agent<'_>) {
     let large = json!({"object_key": "demo.orders", "summary": {"grain": "x".repeat(65_500)}});
     ann.refused(
@@ -210,7 +210,7 @@ fn old_runs_and_those_of_deleted_targets_go(ann: Agent<'_>) {
             .expect("opens");
         let sql = "SELECT count(DISTINCT run_id) FROM columns JOIN runs USING (run_id) WHERE target_id IN ('my', 'gone')";
         wait_for("one run in the file", PATIENCE, || {
-            (file.query_row(sql, [], |row| row.get(0)) == Ok(1)).then_some(())
+            file.query_row(sql, [], |row| row.get(0)) == Ok(1)
         });
     }
 }

@@ -40,7 +40,7 @@ impl<'a> Agent<'a> {
         assert!(error.starts_with(beginning), "{tool}: {error}");
     }
 
-    /// Waits for a run to end, and returns its last answer.
+    /// Waits for a run to end, and returns the last answer.
     fn await_run(self, node: usize, mut run: Value) -> Value {
         while run["status"] == "running" {
             run = self.call(
@@ -59,7 +59,7 @@ impl<'a> Agent<'a> {
         run
     }
 
-    /// One field of each entry that `llm.search` finds.
+    /// Returns one field of each entry that `llm.search` finds.
     #[track_caller]
     fn ask(self, node: usize, query: &str, field: &str) -> Vec<Value> {
         each(

@@ -1,13 +1,14 @@
-//! Rules, statistics and the audit, as an operator sees them.
+//! Rules, statistics and the audit, from an operator's view.
 
 use std::fs;
 use std::path::Path;
 
+use quorumsql_harness::client::rows;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::{equal, wait_for};
 use serde_json::json;
 
-use crate::lab::{Lab, NODES, PATIENCE, answer, rows};
+use crate::lab::{Lab, NODES, PATIENCE, answer};
 
 pub(crate) fn check(lab: &mut Lab) {
     rules_are_checked_explained_and_counted(lab);
@@ -80,9 +81,7 @@ fn no_secret_is_kept(lab: &Lab) {
     );
     let file = lab.data_dir(1).join("mcp_audit.log.00000001");
     let masked = format!("{}***", &lab.ann[..18]);
-    wait_for("the audit", PATIENCE, || {
-        holds(&file, &masked).then_some(())
-    });
+    wait_for("the audit", PATIENCE, || holds(&file, &masked));
     assert!(holds(&file, "by_default") && !holds(&file, "a literal"));
     for node in NODES {
         assert!(
@@ -118,7 +117,7 @@ fn an_operator_can_end_a_call(lab: &Lab) {
     );
     wait_for("the server to stop", PATIENCE, || {
         let running = "SELECT count(*) FROM information_schema.processlist WHERE user = 'agent' AND info LIKE '%orders d%'";
-        (lab.mariadb.root(running).trim() == "0").then_some(())
+        equal(lab.mariadb.root(running).trim(), "0")
     });
 }
 

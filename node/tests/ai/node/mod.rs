@@ -1,4 +1,4 @@
-//! What the node guarantees around its worker.
+//! The node's guarantees around the AI worker.
 
 pub(crate) mod audit;
 pub(crate) mod targets;

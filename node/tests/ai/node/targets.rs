@@ -4,11 +4,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use mysql_async::{Conn, OptsBuilder};
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::client::rows;
+use quorumsql_harness::wait::{equal, wait_for};
 use tokio::net::UnixStream;
 use tokio_postgres::{Client, NoTls};
 
-use crate::lab::{Lab, NODES, PATIENCE, rows};
+use crate::lab::{Lab, NODES, PATIENCE};
 
 pub(crate) fn check(lab: &mut Lab) {
     let mode = fs::metadata(lab.data_dir(1).join("ai"))
@@ -43,7 +44,7 @@ pub(crate) fn check(lab: &mut Lab) {
     }
     wait_for("the lock of a session that has ended", PATIENCE, || {
         let locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
-        (lab.postgres.root("demo", locks).trim() == "0").then_some(())
+        equal(lab.postgres.root("demo", locks).trim(), "0")
     });
     a_target_that_cannot_be_used_says_why(lab);
     every_load_checks_the_accounts_on_every_node(lab);

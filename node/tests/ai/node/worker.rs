@@ -1,11 +1,13 @@
-//! The worker's process: it touches no client, comes back, and never outlives its node.
+//! The worker's process disturbs no client, is restarted, and never outlives the node.
 
+use quorumsql_harness::client::rows;
 use quorumsql_harness::cluster::gone;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{Signal, signal_pid, wait_for};
+use quorumsql_harness::process::{Signal, signal_pid};
+use quorumsql_harness::wait::{equal, wait_for};
 use serde_json::json;
 
-use crate::lab::{Lab, NODES, PATIENCE, rows};
+use crate::lab::{Lab, NODES, PATIENCE};
 
 pub(crate) fn check(lab: &mut Lab) {
     its_faults_touch_no_client(lab);
@@ -15,7 +17,7 @@ pub(crate) fn check(lab: &mut Lab) {
 }
 
 fn await_end(pid: u32) {
-    wait_for("a worker to end", PATIENCE, || gone(pid).then_some(()));
+    wait_for("a worker to end", PATIENCE, || gone(pid));
 }
 
 fn its_faults_touch_no_client(lab: &Lab) {
@@ -53,7 +55,8 @@ fn its_faults_touch_no_client(lab: &Lab) {
     lab.runtime.block_on(client.disconnect()).unwrap();
 }
 
-/// It cannot learn of a revocation, and after a start it does not know what it has missed.
+/// Such a node cannot learn of a revocation, and after a start cannot know which revocations were
+/// missed.
 fn a_node_without_a_quorum_stops_taking_tokens(lab: &mut Lab) {
     let (token, follower) = (lab.token("bob"), lab.leader(1) % 3 + 1);
     let others = NODES.into_iter().filter(|node| *node != follower);
@@ -78,7 +81,7 @@ fn a_node_without_a_quorum_stops_taking_tokens(lab: &mut Lab) {
     let status = |lab: &Lab, token: &str| lab.request(follower, token, "ping", &json!({})).status;
     signal_others(lab, Signal::STOP);
     lab.demo.restart(follower);
-    wait_for("the port", PATIENCE, || lab.listens(follower).then_some(()));
+    wait_for("the port", PATIENCE, || lab.listens(follower));
     assert_eq!(status(lab, &token), 503);
     signal_others(lab, Signal::CONT);
     lab.await_service(follower);
@@ -91,16 +94,14 @@ fn a_node_without_a_quorum_stops_taking_tokens(lab: &mut Lab) {
     };
     set_grace(lab, "1");
     signal_others(lab, Signal::STOP);
-    wait_for("a refusal", PATIENCE, || {
-        (status(lab, &lab.bob) == 503).then_some(())
-    });
+    wait_for("a refusal", PATIENCE, || equal(status(lab, &lab.bob), 503));
     signal_others(lab, Signal::CONT);
     set_grace(lab, "30000");
     NODES.into_iter().for_each(|node| lab.await_service(node));
 }
 
 fn the_port_stays_open_through_a_restart(lab: &Lab) {
-    // One that the demo has started: the test knows its successor by the pid file.
+    // Choose a node that the demo has started, because the pid file then names the successor.
     let is_first = |node: &usize| {
         let file = own_file::read_to_string(lab.demo.node_dir(*node).join("quorumsql.pid"));
         let stat = own_file::read_to_string(format!("/proc/{}/stat", lab.demo.pid(*node))).unwrap();

@@ -6,7 +6,7 @@ use super::issuer::Issuer;
 use super::{insert_tool, load_users, tools};
 use crate::lab::Lab;
 
-/// Each target with the statement of its tool `TARGET_orders`.
+/// Each target, with the statement of the tool `TARGET_orders`.
 const TARGETS: [(&str, &str); 2] = [
     (
         "my",
@@ -153,7 +153,7 @@ fn rules_and_limits_hold(lab: &Lab, ann: &str, target: &str, tool: &str) {
     load("DELETE FROM mcp_query_rules WHERE rule_id = 1");
 }
 
-/// Both servers quote the name that is no number: MariaDB in a warning, PostgreSQL in an error.
+/// The servers quote the name that is no number: MariaDB in a warning, PostgreSQL in an error.
 fn servers_quote_no_other_rows(lab: &Lab, token: &str) {
     let warned = lab.call(1, token, "my_cast", json!({})).unwrap();
     assert!(warned["warnings"][0].is_string(), "{warned}");

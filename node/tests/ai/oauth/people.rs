@@ -1,6 +1,6 @@
 //! Two people who act as the same MCP user have nothing of each other's.
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::json;
 
 use super::issuer::Issuer;
@@ -32,7 +32,7 @@ pub(super) fn check(lab: &Lab, issuer: &Issuer) {
     assert!(refusal.unwrap_err().starts_with("NOT_FOUND"));
     lab.call(1, &one, "agent_run_finish", finish).unwrap();
 
-    // Both calls have the same request id and address.
+    // The two calls have the same request id and address.
     let calls = [&one, &other].map(|it| lab.send(1, it, "tools/call", &json!({"name": "endless"})));
     let running = "SELECT subject FROM stats_mcp_calls WHERE tool = 'endless' ORDER BY 1";
     lab.await_rows(1, running, &[&["one"], &["other"]]);

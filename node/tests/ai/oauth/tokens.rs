@@ -1,9 +1,9 @@
-//! Which tokens a node takes, as which user, and how it follows the issuer's keys.
+//! The tokens that a node accepts, the user of each token, and changes of the issuer's keys.
 
 use std::io::{Read as _, Write as _};
 use std::time::Instant;
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::issuer::{Issuer, Key, RESOURCE, now};
@@ -18,7 +18,7 @@ pub(super) fn check(lab: &Lab, issuer: &Issuer) {
     for node in NODES {
         wait_for("the issuer's keys", PATIENCE, || {
             let answer = lab.request(node, &token, "tools/list", &json!({}));
-            (answer.status == 200).then_some(())
+            answer.status == 200
         });
     }
     assert_eq!(list(lab, &lab.bob).status, 200, "own tokens keep working");
@@ -34,7 +34,7 @@ pub(super) fn check_keys(lab: &Lab, issuer: &mut Issuer) {
         let new = issuer.token(json!({}));
         wait_for("the new key", PATIENCE, || {
             let answer = lab.request(2, &new, "tools/list", &json!({}));
-            (answer.status == 200).then_some(())
+            answer.status == 200
         });
         assert_eq!(lab.request(2, &old, "tools/list", &json!({})).status, 401);
     }
@@ -43,7 +43,7 @@ pub(super) fn check_keys(lab: &Lab, issuer: &mut Issuer) {
 }
 
 pub(super) fn an_issuer_needs_https(lab: &Lab, issuer: &Issuer) {
-    // The same listener, under an address that is not of loopback.
+    // Name the issuer's listener by an address outside loopback.
     let remote = issuer.url.replace("127.0.0.1", "0.0.0.0");
     let load = |issuer: &str| {
         let sql = format!("SET mcp-oauth_issuer = '{issuer}'; LOAD MCP VARIABLES TO RUNTIME");
@@ -183,7 +183,7 @@ fn metadata_of_another_issuer_is_not_used(lab: &Lab, issuer: &Issuer) {
     set_issuer(lab, &other, RESOURCE);
     wait_for("the error", PATIENCE, || {
         let error = lab.admin(1, ERROR).remove(0).remove(0);
-        error.contains("is not mcp-oauth_issuer").then_some(())
+        error.contains("is not mcp-oauth_issuer")
     });
     let token = issuer.token(json!({"iss": other}));
     assert_eq!(list(lab, &token).status, 503);

@@ -7,8 +7,9 @@ use std::sync::Mutex;
 use std::thread;
 
 use quorumsql_harness::depth;
-use quorumsql_harness::process::{signal_pid, wait_for};
+use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::wait::wait_for;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -22,7 +23,7 @@ const ACCOUNTS: &str = "\
     CREATE USER plain@'%' IDENTIFIED BY 'secret'; GRANT SELECT ON demo.* TO plain@'%'";
 const GAP: &str = "the binary log has a gap";
 
-/// Both families edit the same configuration.
+/// MariaDB and MySQL edit the same configuration.
 static CONFIGURATION: Mutex<()> = Mutex::new(());
 
 enum Server {
@@ -153,7 +154,7 @@ impl<'a> Pair<'a> {
 
     fn check_new_writers(&mut self) {
         self.a_switchover_loses_nothing();
-        // MySQL is given five seconds to get what it lacks.
+        // MySQL gets five seconds to receive the missing transactions.
         if depth(matches!(self.writer, Server::MariaDb(_)), true) {
             self.rows_that_a_failover_has_lost_leave_the_index();
         }
@@ -180,7 +181,7 @@ impl<'a> Pair<'a> {
 
     fn await_pass(&self, reason: &str) {
         self.await_index();
-        wait_for(reason, PATIENCE, || (self.passes(reason) > 0).then_some(()));
+        wait_for(reason, PATIENCE, || self.passes(reason) > 0);
     }
 
     fn rows_are_followed_by_their_keys(&self) {
@@ -211,7 +212,7 @@ impl<'a> Pair<'a> {
     }
 
     fn ddl_leads_to_a_pass(&self) {
-        // So many deletions would be refused if their cause were not known.
+        // This many deletions would be refused without a known cause.
         let rows: Vec<_> = (6..=11)
             .chain(16..=20)
             .map(|id| format!("({id}, 'x')"))
@@ -265,7 +266,7 @@ impl<'a> Pair<'a> {
         enable(0);
         wait_for("only the replica to read the log", PATIENCE, || {
             let sql = "SHOW PROCESSLIST";
-            // A server notices that a reader has left when it sends to it.
+            // A server notices that a reader has left only at the next send.
             self.write("UPDATE other SET id = id + 1");
             let dumps = self.writer.run(sql).matches("Binlog Dump").count();
             (dumps == 1).then_some(())
@@ -307,7 +308,7 @@ impl<'a> Pair<'a> {
         self.await_index();
         self.writer.kill();
         self.promote();
-        // With these, MariaDB's sequence number passes that of the lost transactions.
+        // These inserts take MariaDB's sequence number past the lost transactions.
         for id in 8..=10 {
             self.write(&format!("INSERT INTO $ (id, body) VALUES ({id}, 'new')"));
         }
@@ -321,7 +322,7 @@ impl<'a> Pair<'a> {
         self.lab.await_error(self.name, "");
     }
 
-    /// Waits until the nodes have the new writer in its hostgroup.
+    /// Waits until the nodes have the new writer in the writer hostgroup.
     fn await_writer(&self, urge: impl Fn()) {
         let (port, id) = (self.writer.port().to_string(), self.id);
         let sql = format!(

@@ -1,16 +1,16 @@
-//! What operators have, all through a follower: `ctl rag`, the admin tools, the table and metrics.
+//! The operator's tools, all through a follower: `ctl rag`, the admin tools, the table and metrics.
 
 use std::os::unix::fs::symlink;
-use std::process::Command;
 
 use quorumsql_harness::cluster::{Demo, binary};
-use quorumsql_harness::process::{run, wait_for};
+use quorumsql_harness::process::run;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::lab::insert;
 use crate::lab::{Lab, PATIENCE};
 
-/// What `ctl rag` has printed and returned.
+/// The exit code and the output of `ctl rag`.
 #[derive(Debug)]
 pub(super) struct Printed {
     pub(super) code: i32,
@@ -26,10 +26,8 @@ impl Printed {
 
 /// Runs `ctl rag` with these words on a node.
 pub(super) fn ctl(demo: &Demo, node: usize, words: &str) -> Printed {
-    let endpoint = format!("{}:6034", demo.host(node));
-    let mut command = Command::new(binary());
-    command.args(["ctl", "--endpoint", &endpoint, "rag"]);
-    let output = command.args(words.split(' ')).output().unwrap();
+    let mut ctl = demo.ctl(node);
+    let output = ctl.arg("rag").args(words.split(' ')).output().unwrap();
     Printed {
         code: output.status.code().unwrap(),
         out: String::from_utf8(output.stdout).unwrap(),
@@ -206,7 +204,7 @@ fn agents_see_only_their_targets(lab: &Lab, node: usize) {
     scopes("replace(scopes, ' rag:admin', '')");
 }
 
-/// A demo of its own, with the embedded database.
+/// Starts a separate demo, with the embedded database.
 #[cfg(feature = "local-model")]
 pub(super) fn demo(_: &mut Lab) {
     let model = format!(
@@ -223,7 +221,7 @@ pub(super) fn demo(_: &mut Lab) {
         PATIENCE,
         || {
             let hits = ctl(&demo, 1, "query storage --limit 1");
-            hits.out.contains("Disk full").then_some(())
+            hits.out.contains("Disk full")
         },
     );
 }

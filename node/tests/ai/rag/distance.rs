@@ -4,13 +4,15 @@
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::client::rows;
 use quorumsql_harness::depth;
-use quorumsql_harness::process::{signal_pid, wait_for};
+use quorumsql_harness::process::signal_pid;
+use quorumsql_harness::wait::wait_for;
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::lab::insert;
-use crate::lab::{Lab, NODES, PATIENCE, rows};
+use crate::lab::{Lab, NODES, PATIENCE};
 
 const BASE: u64 = 18_000_000_000_000_000_000;
 /// Tables whose keys are awkward as literals: their type, and the keys of the rows 1 to 3.
@@ -100,14 +102,14 @@ pub(super) fn check(lab: &mut Lab) {
                     println!("node {node} answers {found}");
                 }
                 last = found;
-                is_indexed(&last).then_some(())
+                is_indexed(&last)
             });
         }
     }
     let mut client = Client::new(lab, 2, "demo");
     let last = nearest(&format!("points WHERE n = {points}"), "1");
     wait_for("the last row", PATIENCE, || {
-        (client.ask(&last) == points.to_string()).then_some(())
+        client.ask(&last) == points.to_string()
     });
     answers_are_exact(&mut client);
     mistakes_are_named(&mut client);
@@ -122,7 +124,6 @@ pub(super) fn check(lab: &mut Lab) {
         client
             .ask(&nearest("points", "1"))
             .contains("the source is hidden")
-            .then_some(())
     });
     lab.on_mariadb("ALTER USER indexer ACCOUNT UNLOCK");
 
@@ -180,7 +181,7 @@ fn answers_are_exact(client: &mut Client<'_>) {
     client.gives(&nearest("points", "2 OFFSET 3"), "4 5");
     client.gives(&nearest("demo.points p WHERE p.n = 9 OR n = 7", "5"), "7 9");
     client.gives(&nearest("points WHERE MOD(n, 2) = 0", "3"), "2 4 6");
-    // None of these is among the first candidates.
+    // No matching row is among the first candidates.
     client.gives(&nearest("points WHERE n > 250", "1, 2"), "252 253");
     client.gives(&nearest("points WHERE n < 0", "3"), "");
     client.gives(&nearest("points", "0"), "");
@@ -311,11 +312,11 @@ fn a_worker_that_hangs_fails_only_searches(lab: &Lab, client: &mut Client<'_>) {
     client.gives(&sql, "1");
 }
 
-/// No pass runs meanwhile, so the index knows nothing of these changes.
+/// No pass runs meanwhile, so the index does not know the changes.
 fn rows_count_as_they_are_now(lab: &Lab, client: &mut Client<'_>, points: usize) {
     lab.on_mariadb("DELETE FROM points WHERE n < 150 AND n <> 2");
     client.gives(&nearest("points", "3"), "2 150 151");
-    // Too many rows meet these conditions to list them.
+    // Too many rows meet the conditions for a list of keys.
     lab.on_mariadb("INSERT INTO points (id, n) SELECT seq, 1000000 FROM seq_1_to_50001");
     client.gives(&nearest("points WHERE n > 250", "2"), "251 252");
     let far = nearest(&format!("points WHERE n >= {points}"), "2");

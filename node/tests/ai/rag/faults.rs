@@ -4,13 +4,15 @@
 use std::fs;
 use std::process::Command;
 
+use quorumsql_harness::client::rows;
 use quorumsql_harness::cluster::{SmallDisk, binary};
-use quorumsql_harness::process::{Signal, signal_pid, wait_for};
+use quorumsql_harness::process::{Signal, signal_pid};
+use quorumsql_harness::wait::wait_for;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
 
 use super::control::{ctl, source};
-use crate::lab::{Lab, NODES, PATIENCE, rows};
+use crate::lab::{Lab, NODES, PATIENCE};
 
 const COPIED: &str = "a store was copied from another member";
 
@@ -103,7 +105,7 @@ fn await_docs(lab: &Lab, node: usize, table: &str, docs: usize) {
     lab.await_rows(node, &sql, &[&[&docs.to_string(), ""]]);
 }
 
-/// The hits of a node, with their scores.
+/// The hits of a node, with scores.
 fn hits(lab: &Lab, node: usize) -> Vec<Value> {
     let printed = ctl(&lab.demo, node, "query alarm --mode fts --limit 50 --json");
     printed.json()["results"].as_array().unwrap().clone()
@@ -148,7 +150,7 @@ fn disturbed_run(lab: &Lab, node: usize, disturb: impl Fn(u32)) -> Option<i32> {
     let await_readers = |is_any: bool| {
         let sql = "SELECT info FROM information_schema.processlist WHERE user = 'indexer'";
         let is_so = || lab.mariadb.root(sql).contains("dumps") == is_any;
-        wait_for("the readers of a table", PATIENCE, || is_so().then_some(()));
+        wait_for("the readers of a table", PATIENCE, is_so);
     };
     await_readers(false);
     let mut holder = lab
@@ -195,7 +197,7 @@ fn the_memory_limit_is_named(lab: &Lab, leader: usize) {
         let end = ": it ran out of memory; genai-memory_mb is 1024";
         status.contains(end).then_some(worker)
     });
-    // The end may have been that of the worker before it.
+    // The process that ended may have been the previous worker.
     if lab.worker(leader) == Some(limited) {
         signal_pid(limited, Signal::KILL);
     }
@@ -222,7 +224,7 @@ fn a_peer_answers_for_a_full_disk(lab: &Lab, node: usize) {
     await_docs(lab, node, "alerts", 3);
 }
 
-/// Leaves another cluster, so no part can follow it.
+/// Leaves a different cluster, and so must be the last part.
 pub(super) fn members(lab: &mut Lab) {
     lab.admin(
         1,
@@ -256,7 +258,7 @@ pub(super) fn members(lab: &mut Lab) {
         assert_eq!(found["stats"]["k_returned"], 1, "{found}");
         assert_eq!(found["hidden_sources"], json!(["denied"]));
     }
-    // A copy goes on from the batch at which it was made.
+    // A copied index goes on from the batch at which the copy was made.
     add_row(lab, "sheets");
     await_docs(lab, 4, "sheets", 5);
     a_restored_cluster_indexes_anew(lab, survivor);

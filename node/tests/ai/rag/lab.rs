@@ -1,4 +1,4 @@
-//! What retrieval adds to the lab.
+//! The lab's methods for retrieval.
 //!
 //! | what | names |
 //! |---|---|
@@ -45,7 +45,7 @@ pub(super) fn start(environment: &[(&str, &str)]) -> Lab {
     lab
 }
 
-/// The INSERT of an object's values. Objects among them become JSON texts.
+/// The INSERT of an object's values. Nested objects become JSON texts.
 pub(super) fn insert(table: &str, row: &Value) -> String {
     let row = row.as_object().expect("an object");
     let literal = |value: &Value| match value {

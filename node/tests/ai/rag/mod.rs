@@ -1,6 +1,6 @@
 //! Retrieval on three nodes, in front of MariaDB with a binary log, and PostgreSQL.
 //!
-//! Each part has tables, sources and endpoints of its own, and removes its sources at its end.
+//! Each part has separate tables, sources and endpoints, and removes its sources at the end.
 
 mod binlog;
 mod control;
@@ -40,7 +40,7 @@ const FURTHER_PARTS: &[Part] = &[
     #[cfg(feature = "local-model")]
     ("rag_demo", control::demo),
     ("rag_faults", faults::check),
-    // Last: it leaves another cluster.
+    // This part must be last, because it leaves a different cluster.
     ("rag_members", faults::members),
 ];
 

@@ -1,4 +1,4 @@
-//! The module RAG is a module like the others, and its LOAD names what it refuses.
+//! RAG behaves like the other modules, and a refused LOAD names the cause.
 
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 //! Sinks on MariaDB 11.8, MySQL 9 and pgvector. Three sources index one table, which has the vectors.
 
 use quorumsql_harness::depth;
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{Embeddings, Mysql9};
+use quorumsql_harness::wait::{equal, wait_for};
 use serde_json::{Value, json};
 
 use super::lab::insert;
@@ -107,7 +107,7 @@ impl<'a> Sinks<'a> {
     fn await_table(&self, format: &str, table: &str) {
         let sql = format!("SELECT 1 FROM information_schema.tables WHERE table_name = '{table}'");
         wait_for(&format!("{table} on {format}"), PATIENCE, || {
-            (self.run(format, &sql) == "1\n").then_some(())
+            equal(self.run(format, &sql), "1\n")
         });
     }
 
@@ -180,7 +180,7 @@ impl<'a> Sinks<'a> {
 
     fn sinks_that_are_down_or_refuse_catch_up(&mut self) {
         let lab = self.lab;
-        // It takes long: the data plane waits ten seconds for a server.
+        // This case is slow: the data plane waits ten seconds for a server.
         let is_killed = depth(false, true);
         if is_killed {
             self.mysql.process.kill();

@@ -4,8 +4,9 @@
 use std::fs;
 use std::io::Write as _;
 
-use quorumsql_harness::process::{signal_pid, wait_for};
+use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Embeddings;
+use quorumsql_harness::wait::wait_for;
 use rusqlite::{Connection, OpenFlags};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -44,9 +45,7 @@ pub(super) fn check(lab: &mut Lab) {
     lab.load_rag("DELETE FROM rag_sources; DELETE FROM genai_endpoints");
     for node in NODES {
         let store = lab.data_dir(node).join("ai/rag/21.db");
-        wait_for("a store's removal", PATIENCE, || {
-            (!store.exists()).then_some(())
-        });
+        wait_for("a store's removal", PATIENCE, || !store.exists());
     }
 }
 
@@ -83,7 +82,7 @@ fn doc_ids(hits: &Value) -> Vec<&str> {
     hits.map(|hit| hit["doc_id"].as_str().unwrap()).collect()
 }
 
-/// The hits of each kind of search, with their scores.
+/// The hits of each kind of search, with scores.
 fn rankings(lab: &Lab, node: usize) -> Result<Vec<Value>, String> {
     let searches = [
         (
@@ -249,7 +248,7 @@ fn an_8_bit_copy_gives_the_same_scores(lab: &Lab, expected: &[Value]) {
                 "rag.search_vector",
                 json!({"query_text": "disk"}),
             );
-            (found.unwrap()["stats"]["index"]["kind"] == kind).then_some(())
+            found.unwrap()["stats"]["index"]["kind"] == kind
         });
         assert_eq!(rankings(lab, 1).unwrap(), expected);
     }

@@ -1,13 +1,13 @@
-//! Waits until a source's index, or its status, is as a test expects.
+//! Waits for the expected index or status of a source.
 
 use std::fmt::Debug;
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
 use crate::lab::{Lab, NODES, PATIENCE};
 
-/// Waits until `look` gives `expected`, and prints what it gives before.
+/// Waits until `look` returns `expected`.
 pub(super) fn await_equal<T: PartialEq + Debug>(what: &str, expected: &T, look: impl Fn() -> T) {
     let mut last = None;
     wait_for(&format!("{what} to be {expected:?}"), PATIENCE, || {

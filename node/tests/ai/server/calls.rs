@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::{add_user, remove_user, with_variables};

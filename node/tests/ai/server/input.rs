@@ -6,7 +6,7 @@ use std::process::Command;
 
 use quorumsql_harness::cluster::binary;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::{equal, wait_for};
 use serde_json::{Value, json};
 
 use super::{add_user, output_of, remove_user, with_variables};
@@ -291,7 +291,7 @@ fn settings(lab: &Lab) {
     remove_user(lab, "remote");
 }
 
-/// A compatible path shows its group, with dots, and takes its own token.
+/// A compatible path shows one group of tools, with dots in the names, and has a separate token.
 fn paths(lab: &Lab) {
     with_variables(lab, &[("query_endpoint_auth", "old-token", "")], || {
         let old = [("Authorization", "Bearer old-token")];
@@ -318,7 +318,7 @@ fn floods(lab: &Lab) {
     assert!((0..100).any(|_| status(&token) == 429));
     assert_eq!(status(&lab.bob), 200);
     wait_for("the rate to allow a request", PATIENCE, || {
-        (status(&token) == 200).then_some(())
+        equal(status(&token), 200)
     });
     remove_user(lab, "eager");
 
@@ -337,7 +337,7 @@ fn floods(lab: &Lab) {
         assert_eq!(status(&lab.bob), 503);
         drop(slow);
         wait_for("room for a request", PATIENCE, || {
-            (status(&lab.bob) == 200).then_some(())
+            equal(status(&lab.bob), 200)
         });
     });
 
@@ -353,7 +353,7 @@ fn floods(lab: &Lab) {
     });
 }
 
-/// `mcp-stdio` answers every request under its id, also when the server does not.
+/// `mcp-stdio` answers every request under the request's id, even when the server does not answer.
 fn bridge(lab: &Lab) {
     let relay = |token: &str, port: u16, input: &str| {
         let mut bridge = Command::new(binary());

@@ -1,4 +1,4 @@
-//! The server itself: the protocol, its caps, the rules, and the tools on the proxy.
+//! The MCP server: the protocol, the caps, the rules, and the tools on the proxy.
 
 pub(crate) mod calls;
 pub(crate) mod conformance;
@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 
 use crate::lab::Lab;
 
-/// Runs a program to its end, and gives its output.
+/// Runs a program to completion, and returns the output.
 pub(crate) fn output_of(command: &mut Command, input: &str) -> String {
     let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = pipes

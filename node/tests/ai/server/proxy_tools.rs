@@ -2,7 +2,7 @@
 //! nothing.
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::with_variables;
@@ -45,7 +45,7 @@ fn values_of_clients(lab: &Lab) {
             .query_drop("SET sql_mode = 'hush'")
             .await
             .expect_err("an error");
-        // The statement goes on after its client has stopped waiting.
+        // The statement goes on after the client has stopped waiting.
         let waiting = client.query_drop("SELECT 'hush' AS waiting, SLEEP(60)");
         tokio::select! {
             ended = waiting => panic!("{ended:?}"),

@@ -117,7 +117,7 @@ pub(crate) fn check(lab: &mut Lab) {
     use_everything(lab, &mut node, ["pg", "public", "pgsql"]);
 }
 
-/// Each step, with a part of its result.
+/// Each step, with a part of the expected result.
 fn steps([target, schema, db_type]: [&str; 3]) -> Vec<(Value, String)> {
     let fill = |text: &str| {
         text.replace("TARGET", &format!(r#""target_id": "{target}""#))

@@ -1,6 +1,6 @@
-//! A target is served only if its account cannot write, by whichever way.
+//! A target is served only if the account has no way to write.
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::json;
 
 use super::Servers;
@@ -23,7 +23,8 @@ pub(super) fn check_postgres(servers: &Servers<'_>) {
          CREATE ROLE sly LOGIN REPLICATION PASSWORD 'sly' IN ROLE writers; \
          CREATE VIEW constant AS SELECT 1; GRANT ALL ON constant TO sly",
     );
-    // It can use neither privilege, as with those that pg_cron grants to everybody.
+    // The account can use neither privilege, like the privileges that `pg_cron` grants to
+    // everybody.
     servers.add_target("sly", "pg", "sly", "comment = ''");
     assert_eq!(servers.lab.sql(1, "sly", "SELECT 1"), Ok(json!([[1]])));
     servers.root(
@@ -66,7 +67,7 @@ fn await_service(servers: &Servers<'_>, target: &str) {
 }
 
 fn assert_writes(servers: &Servers<'_>, like: &str, privilege: &str) {
-    // The changed description makes it a target that has not been checked.
+    // The changed description makes the node check the target anew.
     servers.add_target("sly", like, "sly", &format!("description = '{privilege}'"));
     let expected = format!("FORBIDDEN: target sly is not served: account can write ({privilege})");
     assert_eq!(servers.lab.sql(1, "sly", "SELECT 1"), Err(expected));

@@ -1,8 +1,8 @@
-//! Calls reuse server connections, and leave nothing on them.
+//! Calls reuse server connections, and leave no state there.
 
 use std::collections::HashSet;
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::{equal, wait_for};
 use serde_json::json;
 
 use super::Servers;
@@ -37,6 +37,6 @@ pub(super) fn check(servers: &Servers<'_>, target: &str) {
     };
     assert_eq!(servers.rows(target, sql), json!([[1]]));
     wait_for("the lock's end", PATIENCE, || {
-        (servers.root(target, is_locked) == "0").then_some(())
+        equal(servers.root(target, is_locked), "0")
     });
 }

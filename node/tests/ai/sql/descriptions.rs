@@ -53,7 +53,7 @@ fn line<'a>(ddl: &'a str, start: &str) -> &'a str {
 }
 
 fn the_first_call_leads_to_every_schema(servers: &Servers<'_>, target: &str, quote: &str) {
-    // The target `far` may not use its account's default schema.
+    // The target `far` may not use the account's default schema.
     servers.add_target("far", target, "agent", "schemas_allow = 'shop, stock'");
     for target in [target, "far"] {
         let ddl = ddl(servers, target, None);
@@ -221,7 +221,7 @@ fn caveats_and_domains(servers: &Servers<'_>) {
     }
 }
 
-/// A partition is found by its name, and is listed if the account cannot read its table.
+/// A partition is found by name, and is listed if the account cannot read the parent table.
 fn partitions(servers: &Servers<'_>) {
     servers.root(
         "pg",
@@ -239,7 +239,7 @@ fn partitions(servers: &Servers<'_>) {
     assert!(ddl(servers, "pg", None).contains("stock.moves_1"));
 }
 
-/// A query that writes each column as its description does reads that column.
+/// A query that spells each column as the description does reads that column.
 fn every_keyword_can_be_a_column(servers: &Servers<'_>, target: &str, quote: &str) {
     let list = match target {
         "pg" => "SELECT word FROM pg_get_keywords()",

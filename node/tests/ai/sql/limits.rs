@@ -1,7 +1,7 @@
 //! Limits on rows, bytes, time and cost hold, and end the statement on the server.
 
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::Servers;
@@ -159,6 +159,6 @@ fn await_running(servers: &Servers<'_>, target: &str, count: u8) {
     };
     let what = format!("{count} running statements on {target}");
     wait_for(&what, PATIENCE, || {
-        (servers.root(target, sql) == count.to_string()).then_some(())
+        servers.root(target, sql) == count.to_string()
     });
 }

@@ -8,8 +8,8 @@ use serde_json::json;
 use super::Servers;
 use crate::lab::PATIENCE;
 
-/// Texts that reach the server unchecked, with the SQLSTATE by which it or the data plane
-/// refuses them.
+/// Texts that reach the server unchecked, with the SQLSTATE of the refusal by the server or the
+/// data plane.
 const MYSQL_WRITES: &[(&str, &str)] = &[
     ("SELECT 1; RENAME TABLE buyers TO gone", "42000"),
     ("COMMIT; UPDATE buyers SET name = id; SELECT 1", "42000"),
@@ -117,7 +117,7 @@ fn the_check_refuses(servers: &Servers<'_>, target: &str) {
     }
 }
 
-/// As an account that may do everything with the tables.
+/// Uses an account that may do everything with the tables.
 fn the_transaction_and_the_connection_refuse(servers: &Servers<'_>, target: &str) {
     let (protocol, socket, writes, set_up) = match target {
         "pg" => (
@@ -155,7 +155,7 @@ fn the_transaction_and_the_connection_refuse(servers: &Servers<'_>, target: &str
             .unwrap();
         connection.texts(sql, &[]).await.expect_err(sql)
     };
-    // A runtime of its own, whose end closes the connections and frees their locks.
+    // The end of this separate runtime closes the connections, which frees the locks.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         for (sql, state) in writes {

@@ -1,10 +1,10 @@
-//! What an account that only reads learns of a schema and its rows.
+//! The information that a read-only account gets about a schema and the rows.
 
 use serde_json::json;
 
 use super::{Servers, each};
 
-/// A name that ends a string and a statement unless it is quoted.
+/// A name that would end a string and a statement without quoting.
 const ODD: &str = "odd'; name";
 
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
@@ -240,7 +240,7 @@ fn qualified_names(servers: &Servers<'_>, target: &str) {
     change_rules("DELETE FROM mcp_query_rules WHERE rule_id = 77");
 }
 
-/// As in the sample database Pagila, most partitions have the key, and their table has none.
+/// Most partitions have the key and the parent table has none, as in the sample database Pagila.
 fn enums_and_partitions(servers: &Servers<'_>) {
     servers.root(
         "pg",

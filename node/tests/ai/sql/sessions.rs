@@ -1,4 +1,4 @@
-//! A call has the settings that its account has on a direct connection.
+//! A call has the same settings as a direct connection of the account.
 
 use serde_json::json;
 

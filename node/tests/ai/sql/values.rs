@@ -29,7 +29,7 @@ fn mysql_values(servers: &Servers<'_>, target: &str) {
         "2026-01-02 00:00:00", "2026-01-02 03:04:05.120", "-100:00:00.00", 257,
         {"$bytes": 2, "hex": "00ff"}, "", -1, 2026]]);
     assert_eq!(servers.rows(target, "SELECT * FROM kinds"), expected);
-    // With parameters, the server answers in its binary protocol.
+    // With parameters, the server answers in the binary protocol.
     let prepared = json!({"sql": "SELECT * FROM kinds WHERE id = ?", "params": [1]});
     assert_eq!(servers.run(target, prepared)["rows"], expected);
     let bytes = json!({"sql": "SELECT bytes, id + 1 FROM kinds", "binary": "base64"});

@@ -1,7 +1,8 @@
 //! `ctl apply`
 
 use std::process::Stdio;
-use std::time::Duration;
+
+use quorumsql_harness::wait::PATIENCE;
 
 use super::{Cluster, assert_has};
 use crate::support::eventually;
@@ -192,7 +193,7 @@ pub(super) fn a_large_document_is_one_revision(cluster: &Cluster) {
 pub(super) async fn nothing_is_applied_without_a_quorum(cluster: &mut Cluster) {
     cluster.demo.kill(2);
     cluster.demo.kill(3);
-    eventually("node 1 to notice", Duration::from_secs(60), async || {
+    eventually("node 1 to notice", PATIENCE, async || {
         cluster.ctl(1, "status").contains("no quorum")
     })
     .await;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use mysql_async::{Conn, OptsBuilder};
+use mysql_async::Conn;
+use quorumsql_harness::client::quiet_mysql_login;
 use quorumsql_harness::servers::Postgres;
 
 use super::{Cluster, assert_has, output};
@@ -29,16 +30,8 @@ pub(super) async fn imported_hashes_let_users_in(cluster: &Cluster) {
         cluster.json(2, &format!("{import} --apply --expect-revision {before}"))["revision"],
         before + 1
     );
-    // The servers do not have this user, so the driver must not ask them for its settings.
-    let login = OptsBuilder::default()
-        .prefer_socket(false)
-        .max_allowed_packet(Some(1 << 20))
-        .wait_timeout(Some(60));
-    let login = login
-        .ip_or_hostname(cluster.demo.host(3))
-        .tcp_port(MYSQL)
-        .user(Some("native"))
-        .pass(Some("password"));
+    // The servers do not have this user, so the driver must not query any settings.
+    let login = quiet_mysql_login((&cluster.demo.host(3), MYSQL), ("native", "password"));
     let logs_in = async || Conn::new(login.clone()).await.is_ok();
     eventually("the imported user", Duration::from_secs(30), logs_in).await;
     cluster.ctl(1, &format!("{import} --write imported.yaml"));

@@ -12,55 +12,53 @@ use quorumsql_harness::cluster::{Demo, SLOW_TIMINGS, binary};
 use quorumsql_harness::servers::Postgres;
 use serde_json::Value;
 
-use super::support::{admin, execute, run};
+use super::support::{admin, execute};
 
-/// Part of every password of these tests. No answer and no log may have it.
+/// A part of every password of these tests, which must appear in no answer and no log.
 const SECRET: &str = "hunter2";
 
-#[test]
-fn configuration_is_applied_imported_and_exported() {
-    run(async {
-        let server = Postgres::start(&[]);
-        let mut cluster = Cluster {
-            demo: Demo::start_with(3, &[], &SLOW_TIMINGS),
-            files: tempfile::tempdir().expect("a directory"),
-        };
-        // On a loaded machine, reads would otherwise give up on the leader and answer with old rows.
-        let patience = [
-            "SET admin-read_timeout_ms=5000",
-            "SET admin-write_timeout_ms=60000",
-            "LOAD ADMIN VARIABLES TO RUNTIME",
-        ];
-        execute(&mut admin(&cluster.demo.host(1)).await, &patience).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn configuration_is_applied_imported_and_exported() {
+    let server = Postgres::start(&[]);
+    let mut cluster = Cluster {
+        demo: Demo::start_with(3, &[], &SLOW_TIMINGS),
+        files: tempfile::tempdir().expect("a directory"),
+    };
+    // On a loaded machine, reads would otherwise give up on the leader and answer with old rows.
+    let patience = [
+        "SET admin-read_timeout_ms=5000",
+        "SET admin-write_timeout_ms=60000",
+        "LOAD ADMIN VARIABLES TO RUNTIME",
+    ];
+    execute(&mut admin(&cluster.demo.host(1)).await, &patience).await;
 
-        let build = env!("QUORUMSQL_BUILD");
-        assert_eq!(
-            cluster.ctl(2, "version"),
-            format!("ctl: quorumsql {build}\nnode2: quorumsql {build}\n")
-        );
-        apply::a_document_is_one_revision_and_can_be_undone(&cluster);
-        apply::one_of_two_editors_wins(&cluster);
-        apply::guards_refuse_the_whole_document(&cluster);
-        apply::hashed_and_masked_passwords_are_no_difference(&cluster);
-        apply::a_large_document_is_one_revision(&cluster);
-        saved::a_document_is_read_as_people_save_it(&cluster);
-        saved::warnings_name_what_will_not_happen(&cluster);
-        saved::names_stay_in_their_lines(&cluster);
-        services::grpcurl_calls_every_method(&cluster);
-        services::watch_tells_past_and_new_revisions(&cluster);
-        services::sql_has_transactions_and_rights(&cluster);
-        services::no_statement_shows_a_password(&cluster);
-        files::an_export_can_be_loaded_again(&cluster).await;
-        import::imported_hashes_let_users_in(&cluster).await;
-        import::an_admin_port_is_read(&cluster);
-        import::users_of_pgbouncer_reach_their_database(&cluster, &server).await;
-        apply::nothing_is_applied_without_a_quorum(&mut cluster).await;
-        (1..=3).for_each(|node| {
-            assert!(
-                !cluster.demo.logs(node).contains(SECRET),
-                "a password in the log of node {node}"
-            )
-        });
+    let build = env!("QUORUMSQL_BUILD");
+    assert_eq!(
+        cluster.ctl(2, "version"),
+        format!("ctl: quorumsql {build}\nnode2: quorumsql {build}\n")
+    );
+    apply::a_document_is_one_revision_and_can_be_undone(&cluster);
+    apply::one_of_two_editors_wins(&cluster);
+    apply::guards_refuse_the_whole_document(&cluster);
+    apply::hashed_and_masked_passwords_are_no_difference(&cluster);
+    apply::a_large_document_is_one_revision(&cluster);
+    saved::a_document_is_read_as_people_save_it(&cluster);
+    saved::warnings_name_what_will_not_happen(&cluster);
+    saved::names_stay_in_their_lines(&cluster);
+    services::grpcurl_calls_every_method(&cluster);
+    services::watch_tells_past_and_new_revisions(&cluster);
+    services::sql_has_transactions_and_rights(&cluster);
+    services::no_statement_shows_a_password(&cluster);
+    files::an_export_can_be_loaded_again(&cluster).await;
+    import::imported_hashes_let_users_in(&cluster).await;
+    import::an_admin_port_is_read(&cluster);
+    import::users_of_pgbouncer_reach_their_database(&cluster, &server).await;
+    apply::nothing_is_applied_without_a_quorum(&mut cluster).await;
+    (1..=3).for_each(|node| {
+        assert!(
+            !cluster.demo.logs(node).contains(SECRET),
+            "a password in the log of node {node}"
+        )
     });
 }
 
@@ -70,12 +68,12 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Writes a file that `ctl` finds by its name.
+    /// Writes a file into the working directory of `ctl`.
     fn write(&self, name: &str, text: &str) {
         std::fs::write(self.files.path().join(name), text).expect("a file");
     }
 
-    /// `ctl` with `words` as its arguments.
+    /// The command `ctl` with `words` as arguments.
     fn command(&self, node: usize, words: &str) -> Command {
         let mut command = Command::new(binary());
         command

@@ -6,14 +6,12 @@ mod scheduler;
 mod shells;
 
 use std::process::Command;
-use std::time::Duration;
 
-use mysql_async::Conn;
 use quorumsql_harness::cluster::{Demo, PATIENT};
+use quorumsql_harness::process::python_program;
 
-use super::support::{admin, eventually, execute, mysql, one, pg_one, pgsql, run, text};
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use super::support::{admin, execute, mysql, one, pg_one, pgsql, text};
+use crate::support::shows;
 
 /// Three nodes on which a busy machine causes neither an election nor a timeout: these tools do not repeat a statement.
 fn patient_cluster(environment: &[(&str, &str)]) -> Demo {
@@ -24,27 +22,25 @@ fn patient_cluster(environment: &[(&str, &str)]) -> Demo {
         "SET admin-read_timeout_ms = 10000",
         "LOAD ADMIN VARIABLES TO RUNTIME WAIT ALL 60000",
     ];
-    run(async { execute(&mut admin(&demo.host(1)).await, &settings).await });
+    demo.admin(1, &settings.join("; "));
     demo
 }
 
-#[test]
-fn tools_configure_one_node_and_the_others_follow() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tools_configure_one_node_and_the_others_follow() {
     let demo = patient_cluster(&[]);
-    run(async {
-        shells::mysql_9(&demo.host(3));
-        python(
-            include_str!("ansible_modules.py"),
-            &[&demo.host(2), &demo.host(3)],
-        );
-        proxysql_admin(&demo).await;
-        pxc_handler::one_of_three_takes_the_lock(&demo).await;
-        pxc_handler::moves_a_writer(&demo).await;
-        fast_routes_are_in_force(&demo).await;
-    });
+    shells::mysql_9(&demo.host(3));
+    python(
+        include_str!("ansible_modules.py"),
+        &[&demo.host(2), &demo.host(3)],
+    );
+    proxysql_admin(&demo).await;
+    pxc_handler::one_of_three_takes_the_lock(&demo).await;
+    pxc_handler::moves_a_writer(&demo).await;
+    fast_routes_are_in_force(&demo).await;
 }
 
-/// What a client prints that succeeds.
+/// The output of a client that must succeed.
 fn output(argv: &[&str]) -> String {
     let output = Command::new(argv[0])
         .args(&argv[1..])
@@ -61,15 +57,8 @@ fn output(argv: &[&str]) -> String {
 }
 
 fn python(script: &str, arguments: &[&str]) {
-    let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets QUORUMSQL_PYTHON");
+    let python = python_program();
     output(&[&[&python, "-c", script], arguments].concat());
-}
-
-async fn shows(conn: &mut Conn, sql: &str, expected: &str) {
-    eventually(&format!("{sql} to give {expected}"), PATIENCE, async || {
-        one(conn, sql).await == expected
-    })
-    .await;
 }
 
 /// The kinds of statements of `--enable`, `--syncusers`, `--is-enabled` and `--disable`, each on a new connection as the script sends them.

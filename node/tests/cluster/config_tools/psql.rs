@@ -7,7 +7,7 @@ use super::super::support::{admin, execute, run};
 use super::shells::COMPLETION;
 use super::{output, python};
 
-/// Commands that list something here, and a part of what they print.
+/// Commands that list something here, each with a part of the output.
 const LISTINGS: &[(&str, &str)] = &[
     (r"\d", "monitor|mysql_server_ping_log|table|admin"),
     (r"\d+", "main|scheduler|table|admin|permanent|heap"),
@@ -60,7 +60,7 @@ fn ask(psql: &[&str], command: &str) -> String {
 fn every_psql_lists_and_describes() {
     let demo = Demo::start_with(1, &[], &[]);
     let host = demo.host(1);
-    // psql chooses its queries by the server's version.
+    // psql chooses queries by the server's version.
     for (version, most_programs) in [("16.1", depth(1, usize::MAX)), ("18.0", usize::MAX)] {
         let set = format!("SET pgsql-server_version = '{version}'");
         run(async {

@@ -1,12 +1,11 @@
-//! The statements of `pxc_scheduler_handler`, in its order.
+//! The statements of `pxc_scheduler_handler`, in the same order.
 
 use futures::future::join_all;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
 
-use super::shows;
-use crate::support::{admin, execute, text};
+use crate::support::{admin, execute, shows, text};
 
 const PUBLISH: [&str; 2] = [
     "LOAD proxysql servers to RUN ",
@@ -36,7 +35,8 @@ impl Handler {
         }
     }
 
-    /// Writes the lock into its own row, and back into the others what it has read there.
+    /// Writes the lock into the handler's own row, and writes the other rows back as they were
+    /// read.
     async fn lock(&mut self) -> bool {
         execute(&mut self.conn, &["START TRANSACTION"]).await;
         for row in &self.members {
@@ -67,7 +67,7 @@ pub(super) async fn one_of_three_takes_the_lock(demo: &Demo) {
         let [winner] = winners[..] else {
             panic!("round {round}: {won:?}")
         };
-        // Between the winner's COMMIT and its LOAD the lock still looks free.
+        // Between the winner's COMMIT and LOAD, the lock still looks free.
         let mut late = Handler::look(demo.host((winner + 1) % 3 + 1)).await;
         assert!(!late.lock().await, "round {round}");
         execute(&mut handlers[winner].conn, &PUBLISH).await;

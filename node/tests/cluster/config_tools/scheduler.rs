@@ -7,12 +7,13 @@ use std::process::Command;
 
 use quorumsql_harness::cluster::{binary, gone};
 use quorumsql_harness::own_file;
+use quorumsql_harness::wait::PATIENCE;
 
-use super::{PATIENCE, patient_cluster};
+use super::patient_cluster;
 use crate::support::{admin, eventually, execute, leader, one, run, text};
 
-/// `short` notes its node, arguments and environment at every run; `endless` notes itself and ignores SIGTERM; `parent` notes
-/// its child.
+/// `short` records the node, arguments and environment at every run. `endless` records its pid and
+/// ignores SIGTERM. `parent` records the pid of a child.
 const PROGRAMS: [(&str, &str); 3] = [
     (
         "short",
@@ -143,7 +144,7 @@ fn jobs_run_on_the_leader_alone() {
         .await;
         second
     });
-    // Without a quorum nobody else starts it.
+    // Without a quorum, no other node starts the program.
     [leading, leading % 3 + 1]
         .into_iter()
         .for_each(|node| demo.kill(node));

@@ -1,5 +1,6 @@
-//! Comment hints and `*_hostgroup_attributes`, from the admin port to real servers. One server stands in the demo's pair (10, 20) and in
-//! hostgroups of their own, between which its connections move.
+//! Comment hints and `*_hostgroup_attributes`, from the admin port to real servers. One server is
+//! in the demo's pair (10, 20) and in further hostgroups, between which the server's connections
+//! move.
 
 mod mysql;
 mod pgsql;
@@ -11,7 +12,7 @@ use quorumsql_harness::cluster::Demo;
 
 use super::support::{admin, eventually, execute, one};
 
-/// One node, and its operator.
+/// A node, and an admin session.
 struct Node {
     demo: Demo,
     admin: Conn,
@@ -79,7 +80,7 @@ impl Node {
     }
 
     /// Waits for a counter of a hostgroup's pool.
-    async fn wait_for(&mut self, hostgroup: u32, counter: &str, value: u32) {
+    async fn await_counter(&mut self, hostgroup: u32, counter: &str, value: u32) {
         let sql = format!(
             "SELECT {counter} FROM stats_{}_connection_pool WHERE hostgroup = {hostgroup}",
             self.protocol

@@ -5,39 +5,35 @@ use mysql_async::prelude::Queryable;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 
 use super::{Node, on};
-use crate::support::{execute, mysql, one, refusal_of, run, text};
+use crate::support::{execute, mysql, one, refusal_of, text};
 
 const VALUE: &str = "SELECT @@lock_wait_timeout";
-/// Tells the server's id of the connection without keeping it.
+/// Shows the server's id of the connection without pinning the session.
 const HERE: &str = "CREATE VIEW demo.here AS SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT%FROM%here' OR info LIKE '/*%FROM here'";
 
-#[test]
-fn hints_and_attributes_are_in_force_on_mariadb() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hints_and_attributes_are_in_force_on_mariadb() {
     let server = MariaDb::start(1, &["--lock-wait-timeout=100"]);
     let _quiet = server.root(HERE);
-    run(async {
-        let mut node = Node::start("mysql", &server.address()).await;
-        let mut client = mysql(&node.demo.host(1)).await;
-        node.hints_choose_the_hostgroup(async |sql| execute(&mut client, &[sql]).await)
-            .await;
-        init_connect_holds_for_every_connection(&mut node).await;
-        ignored_variables_stay_with_their_session(&mut node).await;
-        settings_of_the_hostgroup(&mut node).await;
-        without_multiplexing_each_has_its_own(&mut node).await;
-        pools_are_warmed_and_throttled(&mut node).await;
-        servers_are_counted_and_get_defaults(&mut node).await;
-        an_unknown_lag_counts_as_the_hostgroup_says(&mut node, &server).await;
-    });
+    let mut node = Node::start("mysql", &server.address()).await;
+    let mut client = mysql(&node.demo.host(1)).await;
+    node.hints_choose_the_hostgroup(async |sql| execute(&mut client, &[sql]).await)
+        .await;
+    init_connect_holds_for_every_connection(&mut node).await;
+    ignored_variables_stay_with_their_session(&mut node).await;
+    settings_of_the_hostgroup(&mut node).await;
+    without_multiplexing_each_has_its_own(&mut node).await;
+    pools_are_warmed_and_throttled(&mut node).await;
+    servers_are_counted_and_get_defaults(&mut node).await;
+    an_unknown_lag_counts_as_the_hostgroup_says(&mut node, &server).await;
 }
 
-#[test]
-fn connections_are_set_up_on_mysql_9() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connections_are_set_up_on_mysql_9() {
     let server = Mysql9::start(1, &["--lock-wait-timeout=100"]);
-    run(async {
-        let mut node = Node::start("mysql", &server.address()).await;
-        init_connect_holds_for_every_connection(&mut node).await;
-        ignored_variables_stay_with_their_session(&mut node).await;
-    });
+    let mut node = Node::start("mysql", &server.address()).await;
+    init_connect_holds_for_every_connection(&mut node).await;
+    ignored_variables_stay_with_their_session(&mut node).await;
 }
 
 async fn clients(node: &Node) -> (Conn, Conn) {
@@ -203,7 +199,7 @@ async fn without_multiplexing_each_has_its_own(node: &mut Node) {
     let own = [here(&mut a, 31).await, here(&mut b, 31).await];
     assert!(own[0] != own[1] && !own.contains(&here(&mut a, 10).await));
     assert_eq!([here(&mut a, 31).await, here(&mut b, 31).await], own);
-    node.wait_for(31, "ConnUsed", 2).await;
+    node.await_counter(31, "ConnUsed", 2).await;
     // The rule hides the variable from the proxy, so only the reset can remove it.
     node.load(
         "QUERY RULES",
@@ -220,13 +216,13 @@ async fn without_multiplexing_each_has_its_own(node: &mut Node) {
     );
     assert_eq!(one(&mut next, &on(31, "SELECT @unseen IS NULL")).await, "1");
     node.set(31, &[]).await;
-    node.wait_for(31, "ConnUsed", 0).await;
+    node.await_counter(31, "ConnUsed", 0).await;
 }
 
 async fn pools_are_warmed_and_throttled(node: &mut Node) {
     let (mut a, _) = clients(node).await;
     node.add_hostgroup(32, 10).await;
-    // With an `init_connect` of its own it takes no connections of other hostgroups.
+    // A hostgroup with its own `init_connect` takes no connections of other hostgroups.
     node.set(
         32,
         &[
@@ -237,13 +233,13 @@ async fn pools_are_warmed_and_throttled(node: &mut Node) {
     )
     .await;
     execute(&mut a, &[on(32, "DO 1").as_str(); 8]).await;
-    node.wait_for(32, "ConnOK", 4).await;
+    node.await_counter(32, "ConnOK", 4).await;
     node.set(
         32,
         &[("init_connect", "DO 32"), ("free_connections_pct", "20")],
     )
     .await;
-    node.wait_for(32, "ConnFree", 2).await;
+    node.await_counter(32, "ConnFree", 2).await;
 
     node.set(
         32,
@@ -255,7 +251,7 @@ async fn pools_are_warmed_and_throttled(node: &mut Node) {
     let mut crowd = tokio::task::JoinSet::new();
     for host in vec![node.demo.host(1); 8] {
         crowd.spawn(async move {
-            // Each client stays, or the next would get its connection.
+            // Each client stays connected, or the next client would get the same connection.
             let mut client = mysql(&host).await;
             let outcome = client.query_drop(on(32, "DO 1")).await;
             outcome.map(|()| client).map_err(|error| error.to_string())
@@ -321,7 +317,7 @@ async fn an_unknown_lag_counts_as_the_hostgroup_says(node: &mut Node, server: &M
         "UPDATE mysql_servers SET max_replication_lag = 10 WHERE hostgroup_id IN (30, 31)",
     )
     .await;
-    node.wait_for(31, "status = 'SHUNNED_REPLICATION_LAG'", 1)
+    node.await_counter(31, "status = 'SHUNNED_REPLICATION_LAG'", 1)
         .await;
-    node.wait_for(30, "status = 'ONLINE'", 1).await;
+    node.await_counter(30, "status = 'ONLINE'", 1).await;
 }

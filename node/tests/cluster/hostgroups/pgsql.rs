@@ -4,49 +4,47 @@ use quorumsql_harness::servers::Postgres;
 use tokio_postgres::Client;
 
 use super::{Node, on};
-use crate::support::{PGSQL, pg_one, pgsql, run, try_pgsql};
+use crate::support::{PGSQL, pg_one, pgsql, try_pgsql};
 
-#[test]
-fn hints_and_attributes_are_in_force_on_postgresql() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hints_and_attributes_are_in_force_on_postgresql() {
     let server = Postgres::start(&[]);
     let _quiet = server.root(
         "demo",
         "CREATE VIEW here AS SELECT pid AS id FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%FROM here'; GRANT SELECT ON here TO demo",
     );
-    run(async {
-        let mut node = Node::start("pgsql", &server.address()).await;
-        let (a, b) = (
-            pgsql(&node.demo.host(1)).await,
-            pgsql(&node.demo.host(1)).await,
-        );
-        node.hints_choose_the_hostgroup(async |sql| drop(a.query(sql, &[]).await.expect(sql)))
-            .await;
-        init_connect_holds_for_every_connection(&mut node, &a, &b).await;
-
-        node.set(30, &[("ignore_session_variables", r#"["work_mem"]"#)])
-            .await;
-        pg_one(&a, "SET work_mem = '8MB'").await;
-        pg_one(&b, &on(30, "SET work_mem = '9MB'")).await;
-        assert_eq!([value(&a, 30).await, value(&a, 10).await], ["4MB", "8MB"]);
-
-        node.set(
-            30,
-            &[("hostgroup_settings", r#"{"default_query_timeout": 1000}"#)],
-        )
+    let mut node = Node::start("pgsql", &server.address()).await;
+    let (a, b) = (
+        pgsql(&node.demo.host(1)).await,
+        pgsql(&node.demo.host(1)).await,
+    );
+    node.hints_choose_the_hostgroup(async |sql| drop(a.query(sql, &[]).await.expect(sql)))
         .await;
-        fails(&a, &on(30, "SELECT pg_sleep(60)"), "query_timeout exceeded").await;
+    init_connect_holds_for_every_connection(&mut node, &a, &b).await;
 
-        node.set(20, &[("multiplex", "0")]).await;
-        let here = async || {
-            [
-                pg_one(&a, "SELECT id FROM here").await,
-                pg_one(&b, "SELECT id FROM here").await,
-            ]
-        };
-        let own = here().await;
-        pg_one(&a, "DELETE FROM marked").await;
-        assert!(own[0] != own[1] && here().await == own, "{own:?}");
-    });
+    node.set(30, &[("ignore_session_variables", r#"["work_mem"]"#)])
+        .await;
+    pg_one(&a, "SET work_mem = '8MB'").await;
+    pg_one(&b, &on(30, "SET work_mem = '9MB'")).await;
+    assert_eq!([value(&a, 30).await, value(&a, 10).await], ["4MB", "8MB"]);
+
+    node.set(
+        30,
+        &[("hostgroup_settings", r#"{"default_query_timeout": 1000}"#)],
+    )
+    .await;
+    fails(&a, &on(30, "SELECT pg_sleep(60)"), "query_timeout exceeded").await;
+
+    node.set(20, &[("multiplex", "0")]).await;
+    let here = async || {
+        [
+            pg_one(&a, "SELECT id FROM here").await,
+            pg_one(&b, "SELECT id FROM here").await,
+        ]
+    };
+    let own = here().await;
+    pg_one(&a, "DELETE FROM marked").await;
+    assert!(own[0] != own[1] && here().await == own, "{own:?}");
 }
 
 async fn value(client: &Client, hostgroup: u32) -> String {

@@ -1,11 +1,12 @@
 //! The hosts of the manual: each has its own name, network and system directories.
 //!
-//! They are namespaces on a bridge inside the test's sandbox, and end with it.
+//! The hosts are namespaces on a bridge inside the test's sandbox, and end with the sandbox.
 
 use std::fs;
 
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{Process, wait_for};
+use quorumsql_harness::process::Process;
+use quorumsql_harness::wait::wait_for;
 
 use super::{LIMIT, Workspace};
 
@@ -18,8 +19,8 @@ const HOSTS: [(&str, u8); 6] = [
     ("lb", 10),
     ("laptop", 11),
 ];
-/// Addresses of the bridge itself. The database servers listen on the sandbox's loopback only, so
-/// HAProxy forwards the standard ports of these addresses to them.
+/// Addresses of the bridge. The database servers listen only on the sandbox's loopback, so HAProxy
+/// forwards the standard ports of these addresses there.
 const DATABASES: [(&str, u8); 2] = [("db1", 21), ("db2", 22)];
 
 /// The hosts that a block's first line names: `# on node2 and node3`, `-- on each node`.
@@ -39,7 +40,7 @@ pub(super) fn named_in(line: &str) -> Vec<&'static str> {
 
 pub(super) struct Hosts<'a> {
     workspace: &'a Workspace,
-    /// For each of [`HOSTS`], a process that keeps its namespaces alive.
+    /// For each of [`HOSTS`], a process that keeps the host's namespaces alive.
     holders: Vec<(&'static str, Process)>,
 }
 
@@ -119,7 +120,7 @@ fn start_host(workspace: &Workspace, name: &str, number: u8) -> Process {
     let mut holder = workspace.start(&unshare, &script);
     wait_for(name, LIMIT, || {
         assert!(holder.running(), "{}", holder.output());
-        holder.output().contains("exec sleep").then_some(())
+        holder.output().contains("exec sleep")
     });
     holder
 }

@@ -1,4 +1,4 @@
-//! The commands of the manual, run as they are printed.
+//! Runs the commands of the manual exactly as printed.
 //!
 //! Blocks fenced `sh` and `sql` are run; `console` and `text` are not. [`STEP_BY_STEP`] runs on
 //! separate hosts, and every page that is not for the package against a demo of its own.
@@ -28,7 +28,7 @@ const STEP_BY_STEP: &str = "docs/start/step-by-step.md";
 
 const LIMIT: Duration = Duration::from_secs(200);
 
-/// A demo spends most of its start waiting.
+/// The start of a demo is mostly waiting.
 const DEMOS_AT_ONCE: usize = 3;
 
 /// Words of commands that involve more than one node.
@@ -89,7 +89,7 @@ impl Workspace {
         Process::start("a shell", None, &[enter, &shell].concat(), &log)
     }
 
-    /// Runs `script` to its end. The error is what it has printed.
+    /// Runs `script` to completion. The error has the output.
     fn run(&self, enter: &[String], script: &str) -> Result<(), String> {
         let mut shell = self.start(enter, script);
         match shell.wait_exit(LIMIT) {
@@ -99,8 +99,9 @@ impl Workspace {
     }
 }
 
-/// Each block runs in a new shell on the hosts that its first line names, so it can depend on no
-/// variable or function. The hosts share the working directory, which stands for copying files.
+/// Each block runs in a new shell on the hosts that the block's first line names, and so can depend
+/// on no variable or function. The hosts share the working directory, which stands in for copying
+/// files.
 #[test]
 fn step_by_step_works_as_printed_on_separate_hosts() {
     sandboxed(|| {
@@ -151,9 +152,9 @@ fn run_against_demo(page: &Page) -> Result<(), String> {
 fn all_other_pages_work_as_printed_against_the_demo() {
     let mut pages = Page::all();
     pages.retain(|page| page.name != STEP_BY_STEP);
-    // chaos/tests/scenarios.rs runs the commands of its own page.
+    // chaos/tests/scenarios.rs runs the commands of this page.
     pages.retain(|page| page.name != "chaos/README.md");
-    // node/tests/package/runbooks.rs runs these, under systemd.
+    // node/tests/package/runbooks.rs runs the runbooks, under systemd.
     pages.retain(|page| RUNBOOKS.iter().all(|(name, _)| page.name != *name));
     pages.retain(|page| page.name != "docs/start/three-nodes.md");
     pages.retain(|page| !page.blocks().is_empty());

@@ -1,4 +1,4 @@
-//! The Markdown files of the repository and their blocks of commands.
+//! The Markdown files of the repository, and the blocks of commands in each file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ fn is_generated(name: &str) -> bool {
     is_hidden || ["target", "node_modules"].contains(&name)
 }
 
-/// The repository's files, by their paths from its root.
+/// The paths of the repository's files, relative to the root.
 pub(super) fn files() -> Vec<String> {
     let (mut found, mut folders) = (Vec::new(), vec![PathBuf::new()]);
     while let Some(folder) = folders.pop() {
@@ -56,12 +56,12 @@ pub(super) fn files() -> Vec<String> {
 }
 
 pub(super) struct Page {
-    /// Its path from the root of the repository.
+    /// The path from the root of the repository.
     pub(super) name: String,
     pub(super) text: String,
 }
 
-/// A page, or a part of it that second-level headings delimit.
+/// A whole page, or a part between second-level headings.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Part {
     Whole,

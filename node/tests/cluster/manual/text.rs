@@ -81,7 +81,7 @@ fn the_index_lists_every_page() {
     assert!(unlisted.is_empty(), "{unlisted:#?}");
 }
 
-/// The pages that `text` names by their path in the repository or in the package, each with its anchor.
+/// The pages that `text` names by a path in the repository or in the package, each with the anchor.
 fn named_pages(text: &str) -> impl Iterator<Item = (String, &str)> {
     let is_in_link = |c: char| c.is_ascii_alphanumeric() || "/-_.#".contains(c);
     let folders = ["docs/", "/usr/share/doc/quorumsql/manual/"].into_iter();

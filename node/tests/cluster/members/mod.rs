@@ -11,11 +11,11 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::{Demo, binary, gone};
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use quorumsql_proto::admin::RemoveRequest;
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 
-use super::support::{admin, eventually, execute, leader, mysql, one, refusal_of, run, text};
+use super::support::{admin, eventually, execute, leader, mysql, one, refusal_of, text};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -46,7 +46,7 @@ fn command(arguments: &[&str]) -> Output {
         .expect("timeout is installed")
 }
 
-/// What a command that succeeds prints.
+/// The output of a command that must succeed.
 fn printed(arguments: &[&str]) -> String {
     let output = command(arguments);
     assert!(
@@ -57,7 +57,7 @@ fn printed(arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// What a command that fails says.
+/// The error text of a command that must fail.
 fn refused(arguments: &[&str]) -> String {
     let output = command(arguments);
     assert!(
@@ -68,7 +68,8 @@ fn refused(arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// A node whose peers have not all heard of its removal may come up once more, and learns it then.
+/// A removed node may start once more if some peers have not heard of the removal, and then learns
+/// of the removal.
 fn assert_no_way_back(demo: &Demo, node: usize, id: &str) {
     let config = demo
         .node_dir(node)
@@ -102,7 +103,7 @@ fn ctl<'a>(endpoint: &'a str, verb: &[&'a str]) -> Vec<&'a str> {
     [&["ctl", "--endpoint", endpoint], verb].concat()
 }
 
-/// Leader and its address in the metadata of a refusal.
+/// The leader and the leader's address, from the metadata of a refusal.
 async fn told_leader(endpoint: &str) -> (String, String) {
     let endpoint =
         tonic::transport::Endpoint::from_shared(format!("http://{endpoint}")).expect("an address");
@@ -155,7 +156,7 @@ async fn ready(demo: &Demo, node: usize) {
     .await;
 }
 
-/// Waits until `through` knows exactly these voters, reaches them all, and can commit.
+/// Waits until `through` knows and reaches exactly these voters, and can commit.
 async fn voters(demo: &Demo, through: usize, nodes: &[usize]) {
     let names: Vec<String> = nodes.iter().map(|node| format!("node{node}")).collect();
     let mut conn = admin(&demo.host(through)).await;
@@ -197,232 +198,229 @@ fn fourth(demo: &Demo) -> String {
     new.join("quorumsql.toml").display().to_string()
 }
 
-#[test]
-fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
     let mut demo = Demo::start(3, &[]);
-    run(async {
-        let (first, peer) = (
-            format!("{}:6034", demo.host(1)),
-            format!("{}:6035", demo.host(1)),
-        );
-        let old = id(&demo, 1, 3).await;
-        demo.kill(3);
+    let (first, peer) = (
+        format!("{}:6034", demo.host(1)),
+        format!("{}:6035", demo.host(1)),
+    );
+    let old = id(&demo, 1, 3).await;
+    demo.kill(3);
 
-        // A new node takes the dead one's place and name.
-        let config = fourth(&demo);
-        let token = printed(&["token", "create", "--endpoint", &first]);
-        let joined = printed(&[
-            "join",
-            "--token",
-            &token,
-            "--peer",
-            &peer,
-            "--config",
-            &config,
-            "--replace",
-            &old,
-        ]);
-        assert!(joined.contains("(slot 4)"), "{joined}");
-        demo.restart(4);
-        eventually("the new node to have taken over", LIMIT, async || {
-            let members = text(
-                &mut admin(&demo.host(1)).await,
-                "SELECT slot, name, voter FROM stats_cluster_nodes ORDER BY slot",
-            )
-            .await;
-            members
-                == [
-                    ["1", "node1", "1"],
-                    ["2", "node2", "1"],
-                    ["4", "node3", "1"],
-                ]
-        })
-        .await;
-        eventually("it to serve", LIMIT, async || {
-            demo.http(4, "/readyz").is_some_and(|(code, _)| code == 200)
-        })
-        .await;
-        assert_eq!(
-            one(&mut mysql(&demo.host(4)).await, "SELECT 41 + 1").await,
-            "42"
-        );
-        eventually("proxysql_servers to follow the members", LIMIT, async || {
-            let hosts = "SELECT hostname FROM runtime_proxysql_servers UNION ALL SELECT hostname FROM disk.proxysql_servers ORDER BY 1";
-            text(&mut admin(&demo.host(2)).await, hosts).await.concat() == [1, 1, 2, 2, 4, 4].map(|node| demo.host(node))
-        })
-        .await;
-        assert_no_way_back(&demo, 3, &old);
-
-        // Leadership on request, through any node; then the leader is removed through itself.
-        let second = id(&demo, 1, 2).await;
-        let led = printed(&ctl(&first, &["transfer-leadership", "--to", &second]));
-        assert!(led.starts_with(&format!("node {second} leads")), "{led}");
-        assert!(
-            refused(&ctl(&first, &["transfer-leadership", "--to", "99"]))
-                .contains("node 99 is not a voter")
-        );
-        assert!(refused(&ctl(&first, &["remove", "99"])).contains("node 99 is not a member"));
-        eventually("node 2 to lead", LIMIT, async || {
-            leader(&demo, &[1]).await == Some(2)
-        })
-        .await;
-        assert_eq!(
-            told_leader(&first).await,
-            (second.clone(), format!("{}:6035", demo.host(2)))
-        );
-        let own = format!("{}:6034", demo.host(2));
-        let removed = command(&ctl(&own, &["remove", &second]));
-        let (done, warning) = (
-            String::from_utf8_lossy(&removed.stdout),
-            String::from_utf8_lossy(&removed.stderr),
-        );
-        assert!(
-            done.starts_with(&format!("node {second} removed at index ")),
-            "{done}{warning}"
-        );
-        let exposed =
-            format!("node {second} still knows the private keys of the cluster's authorities");
-        assert!(
-            warning.contains(&exposed) && warning.contains("quorumsql client-certificate --help"),
-            "{warning}"
-        );
-
-        let removed_words = format!("node {second} was removed from cluster");
-        // It stays behind the balancer, serves queries and reads, and says why it changes nothing.
-        eventually("node 2 to learn it", LIMIT, async || {
-            demo.http(2, "/readyz").is_some_and(|(code, body)| {
-                code == 200 && body.contains("was removed from cluster")
-            })
-        })
-        .await;
-        assert_eq!(
-            one(&mut mysql(&demo.host(2)).await, "SELECT 41 + 1").await,
-            "42"
-        );
-        let mut conn = admin(&demo.host(2)).await;
-        let refusal = refusal_of(
-            &mut conn,
-            "UPDATE mysql_servers SET comment = 'by a stranger'",
+    // A new node takes the dead one's place and name.
+    let config = fourth(&demo);
+    let token = printed(&["token", "create", "--endpoint", &first]);
+    let joined = printed(&[
+        "join",
+        "--token",
+        &token,
+        "--peer",
+        &peer,
+        "--config",
+        &config,
+        "--replace",
+        &old,
+    ]);
+    assert!(joined.contains("(slot 4)"), "{joined}");
+    demo.restart(4);
+    eventually("the new node to have taken over", LIMIT, async || {
+        let members = text(
+            &mut admin(&demo.host(1)).await,
+            "SELECT slot, name, voter FROM stats_cluster_nodes ORDER BY slot",
         )
         .await;
-        assert!(
-            refusal.contains("1290") && refusal.contains("was removed from cluster"),
-            "{refusal}"
-        );
-        assert_eq!(
-            one(
-                &mut conn,
-                "SELECT COUNT(*) FROM mysql_servers WHERE comment = 'by a stranger'"
-            )
-            .await,
-            "0"
-        );
-        for node in [1, 4] {
-            let sql = format!("UPDATE mysql_servers SET comment = 'by node {node}'");
-            admin(&demo.host(node))
-                .await
-                .query_drop(sql)
-                .await
-                .expect("a write on a member");
-        }
-        drop(conn);
-        // Told once, it asks no further: a line for each thing that it asked until then.
-        for node in [1, 4] {
-            let refused = demo
-                .logs(node)
-                .lines()
-                .filter(|line| line.contains("peer refused") && line.contains(&removed_words))
-                .count();
-            assert!(
-                refused <= 6,
-                "node {node} logged {refused} refusals of node 2"
-            );
-        }
-        demo.kill(2);
-        assert_no_way_back(&demo, 2, &second);
+        members
+            == [
+                ["1", "node1", "1"],
+                ["2", "node2", "1"],
+                ["4", "node3", "1"],
+            ]
+    })
+    .await;
+    eventually("it to serve", LIMIT, async || {
+        demo.http(4, "/readyz").is_some_and(|(code, _)| code == 200)
+    })
+    .await;
+    assert_eq!(
+        one(&mut mysql(&demo.host(4)).await, "SELECT 41 + 1").await,
+        "42"
+    );
+    eventually("proxysql_servers to follow the members", LIMIT, async || {
+        let hosts = "SELECT hostname FROM runtime_proxysql_servers UNION ALL SELECT hostname FROM disk.proxysql_servers ORDER BY 1";
+        text(&mut admin(&demo.host(2)).await, hosts).await.concat() == [1, 1, 2, 2, 4, 4].map(|node| demo.host(node))
+    })
+    .await;
+    assert_no_way_back(&demo, 3, &old);
 
-        // Two are left; one that is dead cannot be missed, the last vote cannot be removed.
-        let (own, other) = (id(&demo, 1, 1).await, id(&demo, 1, 4).await);
-        let (status, fourth) = (
-            printed(&ctl(&first, &["status"])),
-            format!("{}:6034", demo.host(4)),
+    // Any node can transfer the leadership. Then the leader takes the command for its own removal.
+    let second = id(&demo, 1, 2).await;
+    let led = printed(&ctl(&first, &["transfer-leadership", "--to", &second]));
+    assert!(led.starts_with(&format!("node {second} leads")), "{led}");
+    assert!(
+        refused(&ctl(&first, &["transfer-leadership", "--to", "99"]))
+            .contains("node 99 is not a voter")
+    );
+    assert!(refused(&ctl(&first, &["remove", "99"])).contains("node 99 is not a member"));
+    eventually("node 2 to lead", LIMIT, async || {
+        leader(&demo, &[1]).await == Some(2)
+    })
+    .await;
+    assert_eq!(
+        told_leader(&first).await,
+        (second.clone(), format!("{}:6035", demo.host(2)))
+    );
+    let own = format!("{}:6034", demo.host(2));
+    let removed = command(&ctl(&own, &["remove", &second]));
+    let (done, warning) = (
+        String::from_utf8_lossy(&removed.stdout),
+        String::from_utf8_lossy(&removed.stderr),
+    );
+    assert!(
+        done.starts_with(&format!("node {second} removed at index ")),
+        "{done}{warning}"
+    );
+    let exposed =
+        format!("node {second} still knows the private keys of the cluster's authorities");
+    assert!(
+        warning.contains(&exposed) && warning.contains("quorumsql client-certificate --help"),
+        "{warning}"
+    );
+
+    let removed_words = format!("node {second} was removed from cluster");
+    // The removed node stays behind the balancer, serves queries and reads, and says why changes
+    // are refused.
+    eventually("node 2 to learn it", LIMIT, async || {
+        demo.http(2, "/readyz")
+            .is_some_and(|(code, body)| code == 200 && body.contains("was removed from cluster"))
+    })
+    .await;
+    assert_eq!(
+        one(&mut mysql(&demo.host(2)).await, "SELECT 41 + 1").await,
+        "42"
+    );
+    let mut conn = admin(&demo.host(2)).await;
+    let refusal = refusal_of(
+        &mut conn,
+        "UPDATE mysql_servers SET comment = 'by a stranger'",
+    )
+    .await;
+    assert!(
+        refusal.contains("1290") && refusal.contains("was removed from cluster"),
+        "{refusal}"
+    );
+    assert_eq!(
+        one(
+            &mut conn,
+            "SELECT COUNT(*) FROM mysql_servers WHERE comment = 'by a stranger'"
+        )
+        .await,
+        "0"
+    );
+    for node in [1, 4] {
+        let sql = format!("UPDATE mysql_servers SET comment = 'by node {node}'");
+        admin(&demo.host(node))
+            .await
+            .query_drop(sql)
+            .await
+            .expect("a write on a member");
+    }
+    drop(conn);
+    // After the first refusal the node stops asking, so the log has one line for each request until
+    // then.
+    for node in [1, 4] {
+        let refused = demo
+            .logs(node)
+            .lines()
+            .filter(|line| line.contains("peer refused") && line.contains(&removed_words))
+            .count();
+        assert!(
+            refused <= 6,
+            "node {node} logged {refused} refusals of node 2"
         );
-        assert!(status.contains("2 of 2 voters reachable"), "{status}");
-        printed(&ctl(&fourth, &["remove", &other]));
-        eventually("node 1 to be alone", LIMIT, async || {
-            printed(&ctl(&first, &["status"])).contains("1 of 1 voters reachable")
-        })
-        .await;
-        assert!(refused(&ctl(&first, &["remove", &own, "--force"])).contains("is the last voter"));
-    });
+    }
+    demo.kill(2);
+    assert_no_way_back(&demo, 2, &second);
+
+    // Two are left; one that is dead cannot be missed, the last vote cannot be removed.
+    let (own, other) = (id(&demo, 1, 1).await, id(&demo, 1, 4).await);
+    let (status, fourth) = (
+        printed(&ctl(&first, &["status"])),
+        format!("{}:6034", demo.host(4)),
+    );
+    assert!(status.contains("2 of 2 voters reachable"), "{status}");
+    printed(&ctl(&fourth, &["remove", &other]));
+    eventually("node 1 to be alone", LIMIT, async || {
+        printed(&ctl(&first, &["status"])).contains("1 of 1 voters reachable")
+    })
+    .await;
+    assert!(refused(&ctl(&first, &["remove", &own, "--force"])).contains("is the last voter"));
 }
 
-#[test]
-fn a_planned_stop_of_the_leader_fails_no_write_through_the_others() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_planned_stop_of_the_leader_fails_no_write_through_the_others() {
     let demo = Demo::start(3, &[]);
-    run(async {
-        let leads = leader(&demo, &[1]).await.expect("a leader");
-        let mut writers = Vec::new();
-        let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
-        for node in (1..=3).filter(|node| *node != leads) {
-            let (stop, mut conn) = (stop.clone(), admin(&demo.host(node)).await);
-            writers.push(tokio::spawn(async move {
-                let (mut count, mut longest) = (0_u32, Duration::ZERO);
-                while !stop.load(std::sync::atomic::Ordering::Relaxed) {
-                    count += 1;
-                    let begin = std::time::Instant::now();
-                    let sql = format!("INSERT INTO mysql_query_rules (active, digest, comment) VALUES (0, '0xab', 'w{node}-{count}')");
-                    conn.query_drop(sql).await.map_err(|error| error.to_string())?;
-                    longest = longest.max(begin.elapsed());
-                }
-                Ok::<_, String>((count, longest))
-            }));
-        }
-        let written = async |least: u64| {
-            let node = (1..=3).find(|node| *node != leads).expect("another node");
-            eventually("writes", LIMIT, async || {
-                let count = one(
-                    &mut admin(&demo.host(node)).await,
-                    "SELECT COUNT(*) FROM mysql_query_rules WHERE digest = '0xab'",
-                )
-                .await;
-                count.parse::<u64>().is_ok_and(|count| count >= least)
-            })
-            .await;
-        };
-        written(20).await;
-        let pid = demo.pid(leads);
-        demo.signal(leads, rustix::process::Signal::TERM);
-        eventually("the leader to end", LIMIT, async || gone(pid)).await;
+    let leads = leader(&demo, &[1]).await.expect("a leader");
+    let mut writers = Vec::new();
+    let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    for node in (1..=3).filter(|node| *node != leads) {
+        let (stop, mut conn) = (stop.clone(), admin(&demo.host(node)).await);
+        writers.push(tokio::spawn(async move {
+            let (mut count, mut longest) = (0_u32, Duration::ZERO);
+            while !stop.load(std::sync::atomic::Ordering::Relaxed) {
+                count += 1;
+                let begin = std::time::Instant::now();
+                let sql = format!("INSERT INTO mysql_query_rules (active, digest, comment) VALUES (0, '0xab', 'w{node}-{count}')");
+                conn.query_drop(sql).await.map_err(|error| error.to_string())?;
+                longest = longest.max(begin.elapsed());
+            }
+            Ok::<_, String>((count, longest))
+        }));
+    }
+    let written = async |least: u64| {
         let node = (1..=3).find(|node| *node != leads).expect("another node");
-        let so_far = one(
-            &mut admin(&demo.host(node)).await,
-            "SELECT COUNT(*) FROM mysql_query_rules WHERE digest = '0xab'",
-        )
+        eventually("writes", LIMIT, async || {
+            let count = one(
+                &mut admin(&demo.host(node)).await,
+                "SELECT COUNT(*) FROM mysql_query_rules WHERE digest = '0xab'",
+            )
+            .await;
+            count.parse::<u64>().is_ok_and(|count| count >= least)
+        })
         .await;
-        written(so_far.parse::<u64>().expect("a count") + 20).await;
-        stop.store(true, std::sync::atomic::Ordering::Relaxed);
-        let mut acknowledged = 0;
-        for writer in writers {
-            let (count, longest) = writer
-                .await
-                .expect("a writer's task")
-                .expect("no write fails");
-            println!(
-                "{count} writes, the longest took {} ms",
-                longest.as_millis()
-            );
-            acknowledged += count;
-        }
-        let stored = one(
-            &mut admin(&demo.host(node)).await,
-            "SELECT COUNT(*) FROM mysql_query_rules WHERE digest = '0xab'",
-        )
-        .await;
-        assert_eq!(
-            stored,
-            acknowledged.to_string(),
-            "every write is there once"
+    };
+    written(20).await;
+    let pid = demo.pid(leads);
+    demo.signal(leads, rustix::process::Signal::TERM);
+    eventually("the leader to end", LIMIT, async || gone(pid)).await;
+    let node = (1..=3).find(|node| *node != leads).expect("another node");
+    let so_far = one(
+        &mut admin(&demo.host(node)).await,
+        "SELECT COUNT(*) FROM mysql_query_rules WHERE digest = '0xab'",
+    )
+    .await;
+    written(so_far.parse::<u64>().expect("a count") + 20).await;
+    stop.store(true, std::sync::atomic::Ordering::Relaxed);
+    let mut acknowledged = 0;
+    for writer in writers {
+        let (count, longest) = writer
+            .await
+            .expect("a writer's task")
+            .expect("no write fails");
+        println!(
+            "{count} writes, the longest took {} ms",
+            longest.as_millis()
         );
-    });
+        acknowledged += count;
+    }
+    let stored = one(
+        &mut admin(&demo.host(node)).await,
+        "SELECT COUNT(*) FROM mysql_query_rules WHERE digest = '0xab'",
+    )
+    .await;
+    assert_eq!(
+        stored,
+        acknowledged.to_string(),
+        "every write is there once"
+    );
 }

@@ -25,7 +25,7 @@ pub(super) enum Statements {
 }
 
 impl Traffic {
-    /// Returns when the clients are logged in, at their first attempt.
+    /// Returns when the clients have logged in, which must succeed at the first attempt.
     pub(super) async fn start(demo: &Demo, node: usize, statements: Statements) -> Self {
         let host = demo.host(node);
         let (mut my, pg, mut admin) = (mysql(&host).await, pgsql(&host).await, admin(&host).await);

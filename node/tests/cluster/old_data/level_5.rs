@@ -1,6 +1,6 @@
-//! The directory of level 5. Beside rows in every module, it has MCP tokens, a harvested catalogue
-//! with notes, and the indexes of two retrieval sources. Its databases and its model are gone, so all
-//! answers come from what is stored.
+//! The data directory of level 5, with rows in every module, MCP tokens, a harvested catalogue with
+//! notes, and the indexes of two retrieval sources. The databases and the model are gone, so all
+//! answers come from stored data.
 //!
 //! `level-5-mcp.json` has the tokens, and calls with the results of the build that wrote it.
 
@@ -20,7 +20,7 @@ const MCP: &str = include_str!("level-5-mcp.json");
 
 const OF_LEVEL_6: &str = "INSERT INTO mcp_target_profiles \
     (target_id, protocol, hostgroup_id, auth_profile_id, time_zone) VALUES ('z', 'mysql', 1, 'a', 'UTC')";
-/// It has a value for each column of level 5.
+/// An INSERT with a value for each column of level 5.
 const POSITIONAL_INSERT: &str = "INSERT INTO genai_endpoints \
     VALUES ('p', 'embedding', 'file:/m', substr('a,b', 1, 2), '', 100, 1, 1, 0, '', 0, '')";
 
@@ -46,7 +46,7 @@ fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
         let status = ctl(&host, &["upgrade", "status"]);
         let level = format!("the cluster has feature level {}", newest_level() + 1);
         assert!(status.stdout.starts_with(level.as_bytes()), "{status:?}");
-        // The upgrade is a revision of its own.
+        // The upgrade adds a revision.
         assert_contents(&host, ROWS, 1).await;
 
         let mut conn = admin(&host).await;
@@ -69,7 +69,7 @@ fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
 #[test]
 fn the_snapshot_and_the_feeds_of_level_5_restore_a_lost_state_and_lost_indexes() {
     let (directory, host) = (unpack(5), format!("{}.1", own_net()));
-    // Reading its layout has merged the write-ahead log into this file.
+    // Reading the layout has merged the write-ahead log into this file.
     fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
     fs::remove_dir_all(directory.path().join("data/ai")).expect("it is there");
     let _node = start(directory.path(), &host, &[]);

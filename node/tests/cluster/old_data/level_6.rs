@@ -1,6 +1,6 @@
-//! The directory of level 6. It has a managed domain after a switchover and a failover, PostgreSQL
-//! pools, every column of that level, and the index of a source with a composite key and Japanese
-//! text. Its databases are gone, so all answers come from what is stored.
+//! The data directory of level 6, with a managed domain after a switchover and a failover,
+//! PostgreSQL pools, every column of that level, and the index of a source with a composite key and
+//! Japanese text. The databases are gone, so all answers come from stored data.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ use crate::upgrade::{ctl, done, finalize, said};
 const ROWS: &str = include_str!("level-6.txt");
 const MCP: &str = include_str!("level-6-mcp.json");
 
-/// These have a value for each column of level 6.
+/// INSERTs with a value for each column of level 6.
 const POSITIONAL_INSERTS: [&str; 2] = [
     "INSERT INTO pgsql_databases VALUES ('p', 1, 'demo', 10, '', '', '', '', '', 20)",
     "INSERT INTO pgsql_users VALUES ('p', 'p', 1, 0, 10, 1, 0, 1, 1, 100, '', '')",
@@ -46,7 +46,7 @@ fn a_data_directory_of_level_6_keeps_its_rows_promotions_and_indexes() {
     run(async {
         finalize(&host).await;
         assert_level(&host, newest_level());
-        // The upgrade is a revision of its own.
+        // The upgrade adds a revision.
         assert_contents(&host, ROWS, 1).await;
 
         let mut conn = admin(&host).await;
@@ -62,7 +62,7 @@ fn a_data_directory_of_level_6_keeps_its_rows_promotions_and_indexes() {
 #[test]
 fn the_snapshot_and_the_feeds_of_level_6_restore_a_lost_state_and_lost_indexes() {
     let (directory, host) = (unpack(6), format!("{}.1", own_net()));
-    // Reading its layout has merged the write-ahead log into this file.
+    // Reading the layout has merged the write-ahead log into this file.
     fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
     fs::remove_dir_all(directory.path().join("data/ai")).expect("it is there");
     let _node = start(directory.path(), &host, &[]);

@@ -1,11 +1,9 @@
-//! Compares a node's MCP answers with those of the build that wrote its directory.
+//! Compares a node's MCP answers with the answers of the build that wrote the data directory.
 
 use std::process::Command;
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use serde_json::{Value, json};
-
-use crate::upgrade::PATIENCE;
 
 /// `kept` is JSON with a valid token, a revoked one, and calls with their results.
 pub(super) fn assert_mcp_answers(host: &str, kept: &str) {

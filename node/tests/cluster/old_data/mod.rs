@@ -1,4 +1,4 @@
-//! Data directories that earlier builds have written open with all they had.
+//! Data directories of earlier builds open with all data intact.
 
 mod level_5;
 mod level_6;
@@ -11,6 +11,7 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::{binary, own_net};
 use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::Process;
+use quorumsql_harness::wait::{PATIENCE, equal};
 use quorumsql_store::command::Layer;
 use quorumsql_store::tables::{Schema, newest_level};
 use rusqlite::Connection;
@@ -18,7 +19,7 @@ use tempfile::TempDir;
 
 use crate::first_node::configure;
 use crate::support::{admin, eventually, one, refusal_of, run, text};
-use crate::upgrade::{NEXT, PATIENCE, ctl, done, finalize, said};
+use crate::upgrade::{NEXT, ctl, done, finalize, said};
 
 const LEVEL_4: &str = include_str!("level-4.txt");
 
@@ -32,7 +33,7 @@ const OF_MCP: [&str; 4] = [
     "SET mcp-enabled = true",
 ];
 
-/// Rows that a node of level 4 would serve without their protection.
+/// Rows that a node of level 4 would serve unprotected.
 const PROTECTED_AT_LEVEL_5: [(&str, &str, &str); 3] = [
     (
         "mysql_users",
@@ -64,8 +65,9 @@ fn archive(level: u32) -> String {
     format!("{package}/tests/cluster/old_data/level-{level}.tar.xz")
 }
 
-/// Unpacks a directory of `kept`. They were made by the builds of commits abe981f (level 1), 58d1bab
-/// (2), d75e992 (3), c4bc6b0 (4), 46e3fedc (5) and 97a59d29 (6), killed after their last entry.
+/// Unpacks a data directory of `old_data`. The directories were made by the builds of commits
+/// abe981f (level 1), 58d1bab (2), d75e992 (3), c4bc6b0 (4), 46e3fedc (5) and 97a59d29 (6), each
+/// killed after the last entry.
 fn unpack(level: u32) -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let unpacked = Command::new("tar")
@@ -149,7 +151,7 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
     run(async {
         finalize(&host).await;
         assert_ne!(layout(&state), before);
-        // The upgrade is a revision of its own.
+        // The upgrade adds a revision.
         assert_contents(&host, LEVEL_4, 1).await;
 
         let mut conn = admin(&host).await;
@@ -165,7 +167,7 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
 #[test]
 fn the_snapshot_of_level_4_restores_a_lost_state() {
     let (directory, host) = (unpack(4), format!("{}.1", own_net()));
-    // Reading its layout has merged the write-ahead log into this file.
+    // Reading the layout has merged the write-ahead log into this file.
     std::fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
     let _node = start(directory.path(), &host, &[]);
     run(assert_contents(&host, LEVEL_4, 0));
@@ -233,7 +235,10 @@ fn start_and_upgrade(level: u32) {
             assert_eq!(one(&mut conn, sql).await, expected, "{sql}");
         }
         eventually("a leader", PATIENCE, async || {
-            one(&mut conn, "SELECT role FROM stats_cluster_nodes").await == "leader"
+            equal(
+                one(&mut conn, "SELECT role FROM stats_cluster_nodes").await,
+                "leader",
+            )
         })
         .await;
         done(
@@ -325,11 +330,14 @@ fn start_and_upgrade(level: u32) {
             "1"
         );
         eventually("the member's row", PATIENCE, async || {
-            one(&mut conn, "SELECT port FROM proxysql_servers").await == "6032"
+            equal(
+                one(&mut conn, "SELECT port FROM proxysql_servers").await,
+                "6032",
+            )
         })
         .await;
         eventually("a lock for the pair", PATIENCE, async || {
-            one(&mut conn, holder).await == "1"
+            equal(one(&mut conn, holder).await, "1")
         })
         .await;
     });

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{self, Process, free_port, wait_for};
+use quorumsql_harness::process::{self, Process, free_port};
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 
-use super::lab::{Lab, PASSWORD, PATIENCE};
+use super::lab::{Lab, PASSWORD};
 use crate::support::{eventually, one, run, try_mysql};
 
 /// A node that is known by a name, and listens on every address that the name may get.
@@ -66,7 +67,7 @@ pub(super) fn serves_and_follows_the_name(lab: &Lab, output: &str) {
         host.store(address, Ordering::Relaxed);
         let moved = format!("to 127.0.0.{address} by ");
         wait_for("HAProxy to follow the name", PATIENCE, || {
-            haproxy.output().contains(&moved).then_some(())
+            haproxy.output().contains(&moved)
         });
     }
     run(eventually(

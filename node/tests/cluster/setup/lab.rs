@@ -1,19 +1,18 @@
-//! A cluster as `init` and `join` make it, and `ctl` without a terminal.
+//! A cluster made by `init` and `join`, and `ctl` without a terminal.
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use quorumsql_harness::cluster::{PATIENT, binary, own_net};
 use quorumsql_harness::ports::Ports;
-use quorumsql_harness::process::{Process, try_output_trimmed, wait_for};
+use quorumsql_harness::process::{Process, try_output_trimmed};
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::first_node::configure;
 
-/// The application's. It needs quoting everywhere.
+/// The application's password, which needs quoting everywhere.
 pub(super) const PASSWORD: &str = r#"it's a "s3cret\"#;
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) struct Lab {
     net: String,
@@ -22,7 +21,7 @@ pub(super) struct Lab {
     pub(super) directory: TempDir,
 }
 
-/// What a command has printed.
+/// The exit code and the output of a command.
 pub(super) struct Outcome {
     code: Option<i32>,
     pub(super) stdout: String,
@@ -76,7 +75,7 @@ impl Lab {
         }
         let formed = format!("{nodes} of {nodes} voters reachable");
         wait_for("all voters", PATIENCE, || {
-            lab.ctl("status").stdout.contains(&formed).then_some(())
+            lab.ctl("status").stdout.contains(&formed)
         });
         lab
     }
@@ -111,7 +110,7 @@ impl Lab {
         }
     }
 
-    /// `line` is split at its spaces.
+    /// `line` is split at spaces.
     pub(super) fn ctl(&self, line: &str) -> Outcome {
         self.ctl_with(line, "")
     }
@@ -135,17 +134,17 @@ impl Lab {
         wait_for(&format!("doctor to say {text}"), PATIENCE, || {
             let outcome = self.ctl("doctor");
             println!("{}", outcome.all);
-            (outcome.code == Some(code) && outcome.all.contains(text)).then_some(())
+            outcome.code == Some(code) && outcome.all.contains(text)
         });
     }
 
-    /// Repeats `setup` until it shows that `replica` has answered a read.
+    /// Repeats `setup` until the output shows that `replica` has answered a read.
     pub(super) fn await_trial_read(&self, setup: &str, replica: &str) {
         let answered = format!("was answered by the replica {replica}.");
         wait_for("a read on the replica", PATIENCE, || {
             let outcome = self.ctl(setup).exits(0);
             println!("{}", outcome.all);
-            outcome.all.contains(&answered).then_some(())
+            outcome.all.contains(&answered)
         });
     }
 

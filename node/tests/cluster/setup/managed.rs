@@ -1,9 +1,9 @@
 //! `--managed`, for servers that are set up already and have no account for the executor.
 
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 
-use super::lab::{Lab, PATIENCE};
+use super::lab::Lab;
 use super::pgsql::add_to_hba;
 
 pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
@@ -25,7 +25,7 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
     lab.ctl(&setup).exits(0).says("(min_copies = 1)");
     let protected = format!("managed protected, ackers {}", standby.address());
     wait_for("protection", PATIENCE, || {
-        (lab.ctl("failover status").stdout.contains(&protected)).then_some(())
+        lab.ctl("failover status").stdout.contains(&protected)
     });
     // Until now, the executor was attaching the standby anew.
     lab.ctl(&setup).exits(0).says("Nothing to change");
@@ -47,7 +47,7 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
     standby.catch_up(primary);
 }
 
-/// The replica lacks a setting, so the domain stays as it is.
+/// The replica lacks a setting, so the domain is not changed.
 pub(super) fn mariadb_is_told_what_it_lacks(lab: &Lab, [primary, replica]: &[MariaDb; 2]) {
     let setup = format!("setup --mysql {} --user app --managed", primary.address());
     let refused = lab

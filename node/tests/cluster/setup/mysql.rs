@@ -2,10 +2,11 @@
 
 use mysql_async::Conn;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::wait::PATIENCE;
 
-use super::lab::{Lab, PASSWORD, PATIENCE};
+use super::lab::{Lab, PASSWORD};
 use super::{haproxy, services};
-use crate::support::{MYSQL, eventually, execute, one, run, try_mysql};
+use crate::support::{MYSQL, eventually, execute, one, run, shows, try_mysql};
 
 /// Waits for a node that has not applied the revision yet.
 async fn connect(lab: &Lab, node: usize) -> Conn {
@@ -52,10 +53,7 @@ pub(super) fn set_up(lab: &Lab) -> [MariaDb; 2] {
         let (mut writer, mut reader) = (connect(lab, 1).await, connect(lab, 3).await);
         execute(&mut writer, &["CREATE TABLE stock AS SELECT 0 AS n"]).await;
         let read = "SELECT CONCAT(n, ' from ', @@server_id) FROM stock";
-        eventually("a read on the replica", PATIENCE, async || {
-            one(&mut reader, read).await == "0 from 2"
-        })
-        .await;
+        shows(&mut reader, read, "0 from 2").await;
         let _stopped = replica.root("STOP SLAVE SQL_THREAD");
         execute(&mut writer, &["UPDATE stock SET n = 1"]).await;
         assert_eq!(one(&mut reader, read).await, "1 from 1");

@@ -3,11 +3,11 @@
 use std::fs;
 
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use tokio_postgres::{Client, Config, NoTls};
 
-use super::lab::{Lab, PASSWORD, PATIENCE};
+use super::lab::{Lab, PASSWORD};
 use crate::support::{PGSQL, eventually, pg_one, run};
 
 const HBA: &str = "local all all trust\nhost replication all 127.0.0.1/32 scram-sha-256\n";

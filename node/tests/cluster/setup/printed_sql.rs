@@ -20,7 +20,7 @@ const ACCOUNTS: [&str; 3] = [APP, "monitor", "executor"];
 /// Lacks `NO_AUTO_CREATE_USER`, and changes the meaning of quotes.
 const SQL_MODE: &str = "SET GLOBAL sql_mode = 'NO_BACKSLASH_ESCAPES,ANSI_QUOTES'";
 
-/// A vendor's command-line client, with its options.
+/// A vendor's command-line client, with options.
 struct Client(Vec<String>);
 
 impl Client {
@@ -146,7 +146,7 @@ fn no_mysql_account_is_left_without_a_password() {
         open_accounts_are_closed(&lab, port, &current[0]);
     }
 
-    // These fail to create an account, or are meant for another product than the one they run on.
+    // The following scripts fail to create an account, or run on the wrong product.
     scripts.push(without_greeting(&lab));
     lab.sql(&format!(
         "INSERT INTO mysql_users (username, password) VALUES ('{}', 'stored'); \
@@ -242,7 +242,7 @@ fn the_manual_and_the_examples_guard_their_mysql_grants() {
                 let target = line
                     .split_once("GRANT ")
                     .and_then(|(_, it)| it.split_once(" TO "));
-                // Only MySQL's grants name their object as `schema.table`.
+                // Only MySQL's grants name an object as `schema.table`.
                 if target.is_some_and(|(privileges, _)| privileges.contains('.')) {
                     assert!(is_guarded, "{}: {line}", path.display());
                     grants += 1;

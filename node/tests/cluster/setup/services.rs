@@ -1,14 +1,16 @@
-//! Servers as managed services have them: few connections, shared storage, `partial_revokes` and
+//! Servers like those of managed services: few connections, shared storage, `partial_revokes` and
 //! roles.
 
+use quorumsql_harness::client::pgsql_login;
 use quorumsql_harness::process::free_port;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
-use tokio_postgres::{Client, NoTls};
+use quorumsql_harness::wait::PATIENCE;
+use tokio_postgres::Client;
 
-use super::lab::{Lab, PATIENCE};
+use super::lab::Lab;
 use crate::support::{MYSQL, PGSQL, eventually, execute, run, try_mysql};
 
-/// More than the servers admit once the test has lowered their limits.
+/// More connections than the servers admit once the test has lowered the limits.
 const BURST: usize = 12;
 
 #[test]
@@ -68,8 +70,7 @@ fn pools_are_sized(lab: &Lab, server: &Postgres) {
 async fn try_postgres(lab: &Lab, user: &str) -> Option<Client> {
     let host = lab.host(1);
     let login = format!("host={host} port={PGSQL} user={user} password=p dbname=demo");
-    let (client, connection) = tokio_postgres::connect(&login, NoTls).await.ok()?;
-    tokio::spawn(connection);
+    let client = pgsql_login(&login).await.ok()?;
     client.batch_execute("BEGIN; SELECT 1").await.ok()?;
     Some(client)
 }

@@ -11,7 +11,7 @@ use quorumsql_harness::process::run;
 
 use crate::support::{admin, execute, mysql, one};
 
-/// The file that `command` says it has written.
+/// Runs `command`, and returns the file that the answer names.
 async fn written(operator: &mut Conn, command: &str, kind: &str) -> PathBuf {
     execute(operator, &[command]).await;
     operator

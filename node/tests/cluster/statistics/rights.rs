@@ -1,4 +1,4 @@
-//! Accounts of the admin ports, and where their passwords must never show.
+//! Accounts of the admin ports, and the places where passwords must never show.
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;

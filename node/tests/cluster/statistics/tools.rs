@@ -1,11 +1,11 @@
-//! What monitoring tools send, and what they need of the answers.
+//! The queries of monitoring tools, and the parts of the answers that the tools need.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::run;
+use quorumsql_harness::process::{python_program, run};
 
 use super::shows;
 use crate::support::{ADMIN_MYSQL, MYSQL, admin, mysql, one, text, try_mysql};
@@ -15,8 +15,8 @@ pub(super) async fn dolphie(demo: &Demo) {
     near.query_drop("SELECT * FROM missing")
         .await
         .expect_err("an error for its panel");
-    // deploy/install.sh puts its environment beside that of the client libraries.
-    let clients = std::env::var("QUORUMSQL_PYTHON").expect("./deploy/test sets it");
+    // deploy/install.sh puts dolphie's environment beside the environment of the client libraries.
+    let clients = python_program();
     let python = Path::new(&clients).with_file_name("../../dolphie/bin/python");
     let _printed = run(&[
         &python.to_string_lossy(),
@@ -68,7 +68,7 @@ pub(super) async fn collectors(demo: &Demo) {
     }
 }
 
-/// It prints every table by the command-line client, under its bare name.
+/// `proxysql-status` prints every table through the command-line client, by the table's bare name.
 pub(super) fn proxysql_status(demo: &Demo) {
     let host = demo.host(3);
     let client = |schema, sql: &str| {
@@ -104,7 +104,7 @@ pub(super) fn proxysql_status(demo: &Demo) {
     }
 }
 
-/// Dashboards made for ProxySQL find their metrics.
+/// Dashboards made for ProxySQL find the expected metrics.
 pub(super) async fn dashboards(demo: &Demo) {
     let stats = &mut admin(&demo.host(2)).await;
     let questions = one(

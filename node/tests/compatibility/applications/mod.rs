@@ -4,11 +4,11 @@
 mod long;
 
 use std::path::Path;
-use std::time::Duration;
 
 use quorumsql_harness::cluster::{Demo, PATIENT};
-use quorumsql_harness::process::{run, wait_for};
+use quorumsql_harness::process::run;
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 
 use crate::programs::variable;
 
@@ -16,7 +16,6 @@ const MYSQL: &str = "6033";
 const PGSQL: &str = "6133";
 /// Seconds after which a program hangs.
 const LIMIT: &str = "240";
-const PATIENCE: Duration = Duration::from_secs(60);
 const MYSQL_PLACE: &str = "SELECT @@server_id";
 const PGSQL_PLACE: &str = "SELECT inet_server_port()";
 
@@ -48,9 +47,7 @@ impl Site {
         for node in 1..=3 {
             wait_for("reads on the replicas", PATIENCE, || {
                 let port = site.standby.port.to_string();
-                let reads =
-                    site.mariadb(node, MYSQL_PLACE) == "2" && site.psql(node, PGSQL_PLACE) == port;
-                reads.then_some(())
+                site.mariadb(node, MYSQL_PLACE) == "2" && site.psql(node, PGSQL_PLACE) == port
             });
         }
         site
@@ -75,7 +72,7 @@ fn conninfo(host: &str, port: &str) -> String {
     format!("host={host} port={port} user=demo password=demo dbname=demo")
 }
 
-/// What a program prints. It must succeed.
+/// The output of a program that must succeed.
 fn program(argv: &[&str]) -> String {
     run(&[&["timeout", LIMIT], argv].concat()).trim().to_owned()
 }
@@ -128,11 +125,11 @@ fn a_dump_equals_a_direct_one(site: &Site) {
         CREATE TABLE orders (id serial PRIMARY KEY); INSERT INTO orders DEFAULT VALUES;
         SELECT lo_from_bytea(0, 'large')";
     let dump = |host: &str, port: &str| {
-        // pg_dump refuses a server that is newer than itself.
+        // pg_dump refuses a server of a newer version.
         let pg_dump = std::env::var("QUORUMSQL_POSTGRES")
             .map_or_else(|_| "pg_dump".into(), |bin| format!("{bin}/pg_dump"));
         let text = program(&[&pg_dump, &conninfo(host, port)]);
-        // These lines hold a random key.
+        // The lines with `restrict` hold a random key.
         let lines = text.lines().filter(|line| !line.contains("restrict "));
         lines.collect::<Vec<_>>().join("\n")
     };

@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 use crate::cases::{Case, Step};
 use crate::node::Target;
 
-/// One client of a driver, logged in.
+/// A logged-in client of a driver.
 pub(crate) trait Client: Sized {
     /// Connects; also what the driver tells of the server.
     fn connect(target: &Target) -> anyhow::Result<(Self, Value)>;
 
-    /// Runs a step and appends its results. What fails is one more result.
+    /// Runs a step and appends the results. An error counts as a result.
     fn step(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()>;
 
     /// Says goodbye.
@@ -68,7 +68,7 @@ fn results<C: Client>(client: &mut C, step: &Step) -> Vec<Value> {
     results
 }
 
-/// Bytes as text, where they are text; long ones by length and hash.
+/// Shows bytes as text if possible, and long values by length and hash.
 fn short(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if bytes.len() <= 1000 => text.to_owned(),
@@ -76,7 +76,7 @@ fn short(bytes: &[u8]) -> String {
     }
 }
 
-/// Bytes in hex; long ones by length and hash.
+/// Shows bytes in hex, and long values by length and hash.
 fn hex(bytes: &[u8]) -> String {
     if bytes.len() > 500 {
         let mut hasher = DefaultHasher::new();
@@ -86,7 +86,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The bytes of a text in hex, as cases write them.
+/// Decodes the hex notation of the cases.
 fn unhex(text: &str) -> Vec<u8> {
     let digit = |at: usize| {
         u8::from_str_radix(text.get(at..at + 2).unwrap_or_default(), 16).expect("hex in a case")

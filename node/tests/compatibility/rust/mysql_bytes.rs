@@ -1,7 +1,7 @@
 //! A plain client of the MySQL protocol that shows every packet, byte by byte.
 //!
-//! What names the connection or a statement, and what a server tells of session state, is decoded, so that
-//! `differences.rs` can name it; everything else is the packet as it came, with its sequence id.
+//! Ids of the connection and of statements, and reports of session state, are decoded so that
+//! `differences.rs` can name them. Everything else is the raw packet, with the sequence id.
 
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
@@ -25,7 +25,7 @@ use super::mysql_values::{bytes_of, is_text, value};
 use crate::cases::{Parameter, Step};
 use crate::node::Target;
 
-/// Kinds of step that it knows.
+/// The kinds of step that this client supports.
 pub(crate) const KINDS: &[&str] = &[
     "query",
     "prepare",
@@ -65,7 +65,7 @@ pub(crate) struct Client<const HEARS_STATE: bool> {
     kept: HashMap<String, PrepareOk>,
 }
 
-/// A packet as it came.
+/// A raw packet.
 struct Packet {
     sequence: u8,
     payload: Vec<u8>,
@@ -180,7 +180,7 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
                     self.send(&answer, packet.sequence.wrapping_add(1))?;
                 }
                 ClientStep::Wait => {}
-                // Its sequence id depends on the plugin.
+                // The sequence id of this packet depends on the plugin.
                 ClientStep::Done => {
                     let packet = self.without_signature(packet)?;
                     return Ok(json!({ "ok": self.ok(&packet)?.0[1] }));
@@ -189,7 +189,7 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         }
     }
 
-    /// A command and all its results.
+    /// Sends a command and reads all results.
     fn command(
         &mut self,
         command: u8,
@@ -201,7 +201,7 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         Ok(())
     }
 
-    /// One result; its status. A cursor's rows come later.
+    /// Reads one result and returns the status. A cursor's rows come later.
     fn result(&mut self, results: &mut Vec<Value>) -> anyhow::Result<Status> {
         let first = self.packet()?;
         match first.payload.first() {
@@ -231,7 +231,7 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         }
     }
 
-    /// Rows up to their end.
+    /// Reads all rows of a result.
     fn rows(&mut self, results: &mut Vec<Value>) -> anyhow::Result<Status> {
         let (mut shown, mut others, mut count) = (Vec::new(), Vec::new(), 0);
         let end = loop {
@@ -254,7 +254,7 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         self.end(&end, results)
     }
 
-    /// What ends columns or rows.
+    /// Handles the packet that ends columns or rows.
     fn end(&self, packet: &Packet, results: &mut Vec<Value>) -> anyhow::Result<Status> {
         if HEARS_STATE {
             let (shown, status) = self.ok(packet)?;
@@ -287,7 +287,7 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         Ok(packet)
     }
 
-    /// An OK packet: as it came, but for the session state at its end, which is shown beside it.
+    /// Shows an OK packet raw, except for the session state at the end, which is decoded.
     fn ok(&self, packet: &Packet) -> anyhow::Result<(Value, Status)> {
         let ok = OkPacket::decode(&packet.payload, self.capabilities)?;
         if !HEARS_STATE {
@@ -440,7 +440,7 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
     }
 }
 
-/// The start of a COM_STMT_EXECUTE, behind its command byte.
+/// The start of a `COM_STMT_EXECUTE`, after the command byte.
 fn head(prepared: PrepareOk, cursor: u8) -> Vec<u8> {
     let mut body = Vec::new();
     body.u32(prepared.statement);

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use anyhow::Context as _;
 use mysql_async::prelude::{Protocol, Queryable as _};
-use mysql_async::{ChangeUserOpts, Conn, Error, OptsBuilder, Params, QueryResult, Row, Statement};
+use mysql_async::{ChangeUserOpts, Conn, Error, Params, QueryResult, Row, Statement};
+use quorumsql_harness::client::mysql_login;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
@@ -12,7 +13,7 @@ use super::{short, unhex};
 use crate::cases::{Parameter, Step};
 use crate::node::Target;
 
-/// Kinds of step that it knows.
+/// The kinds of step that this client supports.
 pub(crate) const KINDS: &[&str] = &[
     "query",
     "prepare",
@@ -24,7 +25,7 @@ pub(crate) const KINDS: &[&str] = &[
     "forget",
 ];
 
-/// One connection and the statements that it keeps.
+/// A connection with prepared statements.
 pub(crate) struct Client {
     runtime: Runtime,
     conn: Conn,
@@ -33,14 +34,8 @@ pub(crate) struct Client {
 
 impl super::Client for Client {
     fn connect(target: &Target) -> anyhow::Result<(Self, Value)> {
-        let options = OptsBuilder::default()
-            .ip_or_hostname(&target.host)
-            .tcp_port(target.port)
-            .prefer_socket(false)
-            .stmt_cache_size(0);
-        let options = options
-            .user(Some("demo"))
-            .pass(Some("demo"))
+        let options = mysql_login((&target.host, target.port), ("demo", "demo"))
+            .stmt_cache_size(0)
             .db_name(Some("demo"))
             .max_allowed_packet(Some(64 << 20));
         let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -144,7 +139,8 @@ async fn read<P: Protocol>(
     results: &mut Vec<Value>,
 ) -> Result<(), Error> {
     while let Some(columns) = found.columns() {
-        // With rows, what it tells before them is of an answer before.
+        // For a result with rows, the driver's counters still belong to the previous answer at this
+        // point.
         let before = columns.is_empty().then(|| facts(&found));
         let rows: Vec<Row> = found.collect().await?;
         let rows: Vec<Vec<String>> = rows

@@ -7,7 +7,7 @@ use quorumsql_wire::mysql::writer::Put as _;
 use super::unhex;
 use crate::cases::Parameter;
 
-/// Whether it may go as long data.
+/// Whether the parameter may be sent as long data.
 pub(super) fn is_text(parameter: &Parameter) -> bool {
     matches!(parameter.0.as_str(), "text" | "bytes")
 }
@@ -22,7 +22,7 @@ pub(super) fn bytes_of(Parameter(kind, value): &Parameter) -> anyhow::Result<Vec
     })
 }
 
-/// Appends a value unless it is NULL or was sent as long data; its type.
+/// Appends a value, except for NULL and long data, and returns the type.
 pub(super) fn value(parameter: &Parameter, is_long: bool, out: &mut Vec<u8>) -> anyhow::Result<u8> {
     let Parameter(name, value) = parameter;
     Ok(match name.as_str() {

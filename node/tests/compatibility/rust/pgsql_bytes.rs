@@ -1,7 +1,7 @@
 //! A plain client of the PostgreSQL protocol that shows every message, byte by byte.
 //!
-//! Object ids that a run creates and what names a server process are decoded, so that `differences.rs` can name them;
-//! everything else is the message as it came.
+//! Object ids that a run creates and ids of server processes are decoded so that `differences.rs`
+//! can name them. Everything else is the raw message.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -17,7 +17,7 @@ use super::{hex, short};
 use crate::cases::{Parameter, Step};
 use crate::node::Target;
 
-/// Kinds of step that it knows.
+/// The kinds of step that this client supports.
 pub(crate) const KINDS: &[&str] = &[
     "query", "prepare", "fetch", "copy_in", "copy_out", "pipeline", "keep", "run", "forget",
     "flush", "partial",
@@ -176,7 +176,7 @@ impl<const FORMAT: u16> Client<FORMAT> {
         Ok(())
     }
 
-    /// A portal with a limit of rows, until it is at its end, in one batch.
+    /// Executes a portal with a limit of rows until no row is left, in one batch.
     fn fetch(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
         let mut out = Vec::new();
         frontend::parse(&mut out, b"", step.sql.as_bytes(), &[]);
@@ -184,7 +184,7 @@ impl<const FORMAT: u16> Client<FORMAT> {
         loop {
             out.extend([b'H', 0, 0, 0, 4]);
             self.send(&out)?;
-            let end = self.until(results, |kind| {
+            let end = self.read_until(results, |kind| {
                 matches!(
                     kind,
                     tag::PORTAL_SUSPENDED | tag::COMMAND_COMPLETE | tag::ERROR
@@ -210,7 +210,7 @@ impl<const FORMAT: u16> Client<FORMAT> {
             Self::put_run(&mut out, b"", parameters, 0)?;
             out.extend([b'H', 0, 0, 0, 4]);
             self.send(&out)?;
-            failed = self.until(results, |kind| {
+            failed = self.read_until(results, |kind| {
                 matches!(kind, tag::COMMAND_COMPLETE | tag::EMPTY_QUERY | tag::ERROR)
             })? == tag::ERROR;
             if failed {
@@ -224,7 +224,7 @@ impl<const FORMAT: u16> Client<FORMAT> {
         failure(failed)
     }
 
-    /// The pipeline, sent byte by byte up to its middle, then the rest.
+    /// Sends the first half of the pipeline byte by byte, and then the rest.
     fn partial(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
         let mut out = Vec::new();
         for (sql, parameters) in &step.pipeline {
@@ -245,7 +245,7 @@ impl<const FORMAT: u16> Client<FORMAT> {
     fn answer(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<bool> {
         let mut failed = false;
         loop {
-            let end = self.until(results, |kind| {
+            let end = self.read_until(results, |kind| {
                 matches!(kind, tag::READY | tag::ERROR | tag::COPY_IN)
             })?;
             match end {
@@ -263,8 +263,12 @@ impl<const FORMAT: u16> Client<FORMAT> {
         }
     }
 
-    /// Messages up to one that `last` knows; its type.
-    fn until(&mut self, results: &mut Vec<Value>, last: impl Fn(u8) -> bool) -> anyhow::Result<u8> {
+    /// Reads messages until `last` accepts a type, and returns that type.
+    fn read_until(
+        &mut self,
+        results: &mut Vec<Value>,
+        last: impl Fn(u8) -> bool,
+    ) -> anyhow::Result<u8> {
         let (mut others, mut count) = (Vec::new(), 0);
         loop {
             let (kind, body) = self.message()?;
@@ -312,7 +316,7 @@ fn failure(failed: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A message as it came, but for what every run has anew.
+/// Shows a message raw, except for the values that differ in every run.
 fn shown(kind: u8, body: &[u8]) -> anyhow::Result<Value> {
     let name = char::from(kind).to_string();
     Ok(match kind {
@@ -348,7 +352,7 @@ fn columns(mut body: &[u8]) -> Vec<Value> {
     columns
 }
 
-/// A type's object id, if it is the same in every run.
+/// A type's object id, if the id is the same in every run.
 fn oid(bytes: &[u8]) -> u32 {
     let oid = bytes
         .iter()

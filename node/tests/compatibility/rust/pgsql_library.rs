@@ -17,12 +17,12 @@ use super::{short, unhex};
 use crate::cases::{Parameter, Step};
 use crate::node::Target;
 
-/// Kinds of step that it knows.
+/// The kinds of step that this client supports.
 pub(crate) const KINDS: &[&str] = &[
     "query", "prepare", "fetch", "copy_in", "copy_out", "pipeline", "keep", "run", "forget",
 ];
 
-/// One connection, the statements that it keeps, and what has come unasked.
+/// A connection with prepared statements and the asynchronous messages so far.
 pub(crate) struct Client {
     runtime: Runtime,
     client: tokio_postgres::Client,
@@ -109,7 +109,7 @@ async fn take(
         "fetch" => fetch(client, step, results).await?,
         "copy_in" => {
             let mut sink = Box::pin(client.copy_in(&step.sql).await?);
-            // What is wrong with the data is told by the end.
+            // An error in the data is reported by `finish`.
             let _sent = sink.send(Bytes::from(step.data.clone())).await;
             results.push(json!(sink.as_mut().finish().await?));
         }
@@ -149,7 +149,7 @@ async fn execute(
     Ok(())
 }
 
-/// Rows of a portal, which lives as long as its transaction.
+/// Fetches the rows of a portal, which lives until the transaction ends.
 async fn fetch(
     client: &mut tokio_postgres::Client,
     step: &Step,
@@ -180,7 +180,7 @@ async fn portal(
     }
 }
 
-/// All statements at once: each is its own batch, whose messages are sent before the answers to the ones before have come.
+/// Sends all statements at once, each as a separate batch, without waiting for answers.
 async fn pipeline(client: &tokio_postgres::Client, step: &Step, results: &mut Vec<Value>) {
     let each = step.pipeline.iter().map(|(sql, parameters)| async move {
         let stream = client

@@ -50,7 +50,8 @@ async fn a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site: &
     assert!(["writer_down", "stale_view"].contains(&site.cluster.ask(&closed).await.as_str()));
     ledger.wait_acknowledged(&site.cluster.nodes).await;
     site.galera.servers[A].process.signal(Signal::CONT);
-    // While the zombie rejoins, Galera itself may lose its primary component for seconds: statements may fail, and any member may write.
+    // While the frozen member rejoins, Galera may lose the primary component for seconds:
+    // statements may fail, and any member may write.
     let view = "SELECT @@port, variable_value FROM information_schema.global_status WHERE variable_name = 'wsrep_cluster_conf_id'";
     let read = async || {
         try_mysql(&site.cluster.demo.host(1), MYSQL, "demo", "demo", None)

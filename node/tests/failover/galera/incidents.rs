@@ -105,7 +105,7 @@ async fn neither_load_nor_a_failover_opens_a_desynced_backup(site: &Site) {
     site.restore().await;
 }
 
-/// With the default policy: no decision reaches node 3, and nothing fences it.
+/// With the default policy, no decision reaches node 3 and nothing fences node 3.
 async fn a_node_that_is_cut_off_with_the_writer_stops_using_it(site: &mut Site) {
     site.configure("writer_is_also_reader = 1").await;
     site.set_global(&[A], "wsrep_dirty_reads = ON");

@@ -11,7 +11,7 @@ use quorumsql_harness::servers::Galera;
 
 use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, Write, writers_in_turn};
-use crate::support::{Cluster, run};
+use crate::support::Cluster;
 
 /// The members, by falling weight.
 const A: usize = 0;
@@ -20,18 +20,16 @@ const C: usize = 2;
 
 const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME FORCE";
 
-#[test]
-fn a_galera_cluster_has_one_writer_through_switchovers_and_crashes() {
-    run(async {
-        let mut site = Site::start().await;
-        site.cluster
-            .assert_setup_finds(site.ports, "galera", site.ports[A]);
-        states::all(&site).await;
-        switchovers::all(&site).await;
-        incidents::all(&mut site).await;
-        crashes::all(&mut site).await;
-        assert_one_history(&site.cluster).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_galera_cluster_has_one_writer_through_switchovers_and_crashes() {
+    let mut site = Site::start().await;
+    site.cluster
+        .assert_setup_finds(site.ports, "galera", site.ports[A]);
+    states::all(&site).await;
+    switchovers::all(&site).await;
+    incidents::all(&mut site).await;
+    crashes::all(&mut site).await;
+    assert_one_history(&site.cluster).await;
 }
 
 struct Site {
@@ -61,7 +59,7 @@ impl Site {
         site
     }
 
-    /// Deletes the domain, and with it its state, and creates it with these weights.
+    /// Deletes the domain and the domain's state, and creates the domain anew with these weights.
     async fn create_domain(&self, weights: [u32; 3]) {
         self.cluster
             .execute(&[
@@ -167,7 +165,7 @@ impl Site {
         )
     }
 
-    /// Ends the writes once B takes them.
+    /// Ends the writes once B has taken over.
     async fn finish_on_b(&self, ledger: Ledger) -> Vec<Write> {
         self.wait_writer(B).await;
         ledger.wait_acknowledged(&self.cluster.nodes).await;

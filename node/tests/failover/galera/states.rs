@@ -1,4 +1,4 @@
-//! Members that run, and change their state.
+//! Running members that change state.
 
 use mysql_async::prelude::Queryable as _;
 

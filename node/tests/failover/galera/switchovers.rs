@@ -1,6 +1,7 @@
 //! An operator moves the writer while clients work.
 
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::wait::equal;
 
 use super::{A, B, Site};
 use crate::ledger::assert_no_errors;
@@ -57,7 +58,7 @@ async fn a_transaction_that_outlasts_the_drain_is_rolled_back(site: &Site) {
     site.switch_over(A).await;
     let uncommitted = "SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; SELECT COUNT(*) FROM demo.ledger WHERE id = -4";
     eventually("the end of the drain", LIMIT, async || {
-        site.root(B, uncommitted) == "0"
+        equal(site.root(B, uncommitted), "0")
     })
     .await;
     let error = client

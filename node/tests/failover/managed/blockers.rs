@@ -10,7 +10,7 @@ const ENDED: &str = "SELECT group_concat(json_extract(evidence, '$.summary')) \
 /// A session on a replica that has run some statements, and waits.
 struct Session {
     client: Client,
-    /// As the history and the alerts name the session.
+    /// The session's name in the history and in alerts.
     name: String,
 }
 
@@ -36,7 +36,7 @@ impl Session {
     }
 }
 
-/// Runs statements on the writer, and waits until the replicas have applied them.
+/// Runs statements on the writer, and waits until the replicas have caught up.
 async fn replicate(lab: &Lab, sql: &str) {
     lab[lab.writer].query(&format!("{sql}; INSERT INTO ledger VALUES (-5, 0)"));
     lab.wait_whole().await;
@@ -62,7 +62,7 @@ fn set_on_standbys(lab: &Lab, standbys: &[usize], name: &str, value: &str) {
     }
 }
 
-/// One standby waits for a snapshot and then for a lock, and the other for a superuser.
+/// The first standby waits for a snapshot and then for a lock; the second waits for a superuser.
 pub(super) async fn reports_on_standbys_are_ended(lab: &mut Lab) {
     const SNAPSHOT: [&str; 2] = ["BEGIN ISOLATION LEVEL REPEATABLE READ", "TABLE sales"];
     const CONFLICTS: [&str; 3] = [
@@ -154,7 +154,7 @@ pub(super) async fn locks_on_replicas_are_ended(lab: &mut Lab) {
     lab.check(ledger).await;
     lab.set_timeout(PATIENT_MS).await;
     for (replica, session) in sessions {
-        // A replica of MySQL changes its source without stopping its applier.
+        // A MySQL replica changes the source without stopping the applier.
         if replica == lab.writer || lab.product == Product::MariaDb {
             session.assert_ended(lab).await;
         }

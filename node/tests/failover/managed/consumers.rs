@@ -13,7 +13,7 @@ use crate::support::{LIMIT, PGSQL, eventually};
 
 pub(super) struct Consumers {
     subscriber: Postgres,
-    /// `pg_recvlogical`, which prints the changes. It ends with its connection.
+    /// `pg_recvlogical`, which prints the changes and exits when the connection ends.
     reader: Option<Process>,
     conninfo: String,
     dir: TempDir,
@@ -48,8 +48,8 @@ impl Consumers {
         }
     }
 
-    /// Starts `pg_recvlogical` unless it runs, and returns all that it has ever printed. A new
-    /// process knows no position, so it gets what the slot says.
+    /// Starts `pg_recvlogical` if necessary, and returns the output of all runs. A new process
+    /// knows no position, and so starts at the slot's position.
     fn read(&mut self) -> String {
         if !self.reader.as_mut().is_some_and(Process::running) {
             let program = self.subscriber.program("pg_recvlogical");
@@ -99,7 +99,7 @@ impl Consumers {
         eventually("copies of the slots", LIMIT, are_copied).await;
     }
 
-    /// Ends the consumers, and drops their slots.
+    /// Ends the consumers, and drops the slots.
     pub(super) async fn remove(self, lab: &Lab) {
         drop(self.reader);
         let _dropped = self.subscriber.root("demo", "DROP SUBSCRIPTION subscriber");

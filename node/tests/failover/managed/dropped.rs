@@ -1,4 +1,5 @@
-//! What a promotion does not carry over is named: connection settings and scheduled events.
+//! The node names the things that a promotion does not carry over: connection settings and
+//! scheduled events.
 
 use quorumsql_harness::servers::{ManagedServer, Product};
 
@@ -61,7 +62,7 @@ async fn list_setting(lab: &Lab) {
         .await;
 }
 
-/// Once `replication_options` has the setting, the former primary gets it too.
+/// Once `replication_options` has the setting, the former primary gets the setting too.
 pub(super) async fn connection_settings_are_named_until_they_are_kept(lab: &mut Lab) {
     let ([old, target, other], setting) = (lab.roles(), setting(lab.product));
     // The executor must not attach the replica halfway through the change.
@@ -84,7 +85,7 @@ pub(super) async fn connection_settings_are_named_until_they_are_kept(lab: &mut 
     assert!(has_setting(lab, old) && has_setting(lab, other));
 }
 
-/// Leaves a former primary of MariaDB with the commits of its event.
+/// Leaves a former MariaDB primary with extra commits from a scheduled event.
 pub(super) async fn a_running_event_scheduler_is_named(lab: &mut Lab) {
     let [old, target, _] = lab.roles();
     lab[old].query(

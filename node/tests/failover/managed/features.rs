@@ -1,4 +1,5 @@
-//! What else depends on the writer: lookups of users, tunnels, the query cache and retrieval.
+//! Other features that depend on the writer: lookups of users, tunnels, the query cache and
+//! retrieval.
 
 use quorumsql_harness::process::Process;
 use quorumsql_harness::servers::Product;
@@ -92,12 +93,12 @@ async fn logins(lab: &Lab, user: &str) -> usize {
 enum Tunnel {
     /// A `fast_forward` session of PostgreSQL.
     Session(Client),
-    /// `mariadb-binlog`, with the directory of its output.
+    /// `mariadb-binlog`, with the output directory.
     BinlogReader(Process, TempDir),
 }
 
 impl Tunnel {
-    /// Returns when it leads to the writer.
+    /// Returns when the tunnel leads to the writer.
     async fn open(lab: &Lab) -> Self {
         let writer = lab[lab.writer].port().to_string();
         if lab.product == Product::Postgres {

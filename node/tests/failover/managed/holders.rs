@@ -1,5 +1,5 @@
-//! The holder of the lock is killed or paused in a step of a switchover. Its successor ends the
-//! switchover, and the former holder changes nothing when it is back.
+//! The node that holds the failover lock is killed or paused in a step of a switchover. The next
+//! holder finishes the switchover, and the former holder changes nothing after returning.
 
 use quorumsql_harness::cluster::PATIENT;
 use quorumsql_harness::process::Signal;
@@ -15,7 +15,7 @@ pub(super) enum Step {
     Promote,
 }
 
-/// What keeps a switchover in a step.
+/// A condition that keeps a switchover in one step.
 enum Hold {
     Transaction(Client),
     Replay(ReplayHold),
@@ -64,7 +64,7 @@ pub(super) async fn the_holder_is_lost(lab: &mut Lab, step: Step, signal: Signal
         Hold::Transaction(mut client) => {
             client.query("DELETE FROM ledger WHERE id = -2").await;
             client.query("COMMIT").await;
-            // The lost node cannot report that it has drained.
+            // The lost node cannot report the end of its drain.
             lab.set_policy("drain_ms = 1").await;
         }
         Hold::Replay(hold) => hold.release(lab).await,
@@ -88,7 +88,7 @@ pub(super) async fn the_holder_is_lost(lab: &mut Lab, step: Step, signal: Signal
         lab.cluster.demo.signal(holder, Signal::CONT);
     }
     lab.cluster.nodes.push(holder);
-    // The command's outcome may be unknown to the node that passed it on.
+    // The node that forwarded the command may not know the outcome.
     let _either = command.await.expect("no panic");
     lab.wait_writer(&[target]).await;
     let writes = lab.check(ledger).await;

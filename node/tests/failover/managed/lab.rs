@@ -1,7 +1,7 @@
 //! Nodes in front of a primary with replicas that are prepared for the executor, and the ways to
 //! hold a promotion in a step.
 //!
-//! Servers are named by their places in [`Lab::servers`].
+//! Servers are named by index into [`Lab::servers`].
 
 use std::ops::Index;
 use std::time::Duration;
@@ -38,12 +38,12 @@ impl Index<usize> for Lab {
 }
 
 impl Lab {
-    /// The executor has its account, but the domain is not managed yet.
+    /// The executor has an account, but the domain is not managed yet.
     pub(super) async fn start(product: Product, nodes: usize, servers: u32) -> Self {
         Self::start_on(product, nodes, product.replicated(servers)).await
     }
 
-    /// As [`Self::start`], with these servers. The first is the primary.
+    /// Like [`Self::start`], with these servers. The first is the primary.
     pub(super) async fn start_on(
         product: Product,
         nodes: usize,
@@ -93,7 +93,7 @@ impl Lab {
         lab
     }
 
-    /// Hands the domain to the executor, and waits until it is protected.
+    /// Hands the domain to the executor, and waits until the domain is protected.
     pub(super) async fn manage(&self, policy: &str) {
         let prepare = format!("FAILOVER PREPARE {}", self.domain());
         self.cluster.wait(&prepare, "").await;
@@ -101,7 +101,7 @@ impl Lab {
         self.wait_protected(&self.replicas()).await;
     }
 
-    /// As [`Cluster::set_policy`], for a managed domain.
+    /// Like [`Cluster::set_policy`], for a managed domain.
     pub(super) async fn set_policy(&self, assignments: &str) {
         let policy = format!("executor = 'managed', {assignments}");
         self.cluster.set_policy(&policy).await;
@@ -123,7 +123,7 @@ impl Lab {
         .await;
     }
 
-    /// As commands name the domain.
+    /// The domain's name in commands.
     pub(super) fn domain(&self) -> String {
         format!("{} HOSTGROUP 10", self.cluster.protocol)
     }
@@ -134,7 +134,7 @@ impl Lab {
         all.filter(|server| *server != self.writer).collect()
     }
 
-    /// The writer and its two replicas.
+    /// The writer and the two replicas.
     pub(super) fn roles(&self) -> [usize; 3] {
         [0, 1, 2].map(|after| (self.writer + after) % 3)
     }
@@ -197,7 +197,7 @@ impl Lab {
         let count = ackers.len();
         let columns = format!("protected, step, json_array_length(ackers) = {count}{each}");
         self.wait_state(&columns, "1 NULL 1").await;
-        // The log names an acker before it confirms.
+        // The Raft log names a synchronous replica before that replica confirms commits.
         for &acker in ackers {
             let confirms = async || self[acker].confirms_to(&self[self.writer]);
             eventually("an acker that confirms", LIMIT, confirms).await;
@@ -294,7 +294,7 @@ impl Lab {
         self.wait_whole().await;
     }
 
-    /// The same after a switchover, where only PostgreSQL needs an operator.
+    /// Rejoins the old writer after a switchover, where only PostgreSQL needs an operator.
     pub(super) async fn rejoin_after_switchover(&mut self, old: usize) {
         if self.product == Product::Postgres {
             let alert = ["needs_rejoin", &self[old].address(), "quorumsql rejoin"];
@@ -329,7 +329,7 @@ impl Lab {
     }
 }
 
-/// What keeps a replica from applying.
+/// A condition that keeps a replica from applying.
 pub(super) enum ReplayHold {
     Paused(usize),
     Locked(Conn),
@@ -373,7 +373,7 @@ impl Lab {
         let insert = format!("INSERT INTO ledger VALUES ({id}, 0)");
         let sessions = match self.product {
             Product::Postgres => "pg_stat_activity WHERE wait_event = 'SyncRep' AND query",
-            // With group commit, only the first of several commits shows that it waits.
+            // With group commit, only the first of several waiting commits shows the wait.
             _ => "information_schema.processlist WHERE state RLIKE 'semi-sync|commit' AND info",
         };
         let waiting = format!("SELECT COUNT(*) FROM {sessions} = '{insert}'");

@@ -95,8 +95,8 @@ pub(super) async fn a_target_that_dies_is_replaced(lab: &mut Lab) {
     lab.check(lab.start_ledger().await).await;
 }
 
-/// Moves the writer's data to a file system of its own, before the domain is managed. Returns that,
-/// with a path on it.
+/// Moves the writer's data to a separate file system, before the domain is managed. Returns the
+/// disk and a path there.
 pub(super) async fn move_to_small_disk(lab: &mut Lab) -> (SmallDisk, PathBuf) {
     let writer = lab.writer;
     let mut data = match lab.product {

@@ -4,7 +4,7 @@ use quorumsql_harness::servers::Product;
 
 use super::lab::{Lab, PATIENT_MS};
 
-/// The executor has its account, and the writer dies.
+/// The executor has an account, and the writer dies.
 pub(super) async fn without_the_setting_no_server_is_touched(lab: &mut Lab) {
     let [old, replica, _] = lab.roles();
     let settings = match lab.product {
@@ -57,7 +57,7 @@ async fn lose_the_last_writes(lab: &mut Lab) -> [usize; 2] {
     [ahead, behind]
 }
 
-/// A standby keeps what it has confirmed, so its return is enough.
+/// A standby keeps confirmed commits, so the standby only needs to return.
 pub(super) async fn a_missing_acker_is_waited_for(lab: &mut Lab) {
     let old = lab.writer;
     let [ahead, _] = lose_the_last_writes(lab).await;
@@ -88,7 +88,7 @@ pub(super) async fn force_accepts_the_loss(lab: &mut Lab) {
     lab.set_policy("min_copies = 1").await;
     let ledger = lab.start_ledger().await;
 
-    // It stays out, and nothing of it is discarded.
+    // The old primary stays out, and loses no data.
     lab.servers[old].restart();
     let rows = lab.rows(old);
     let advice = match lab.product {

@@ -1,56 +1,47 @@
 //! The rehearsal names, while the writer lives, what would refuse or delay a failover.
 
-use std::process::Command;
-
-use quorumsql_harness::cluster::binary;
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Product;
 
 use super::dropped;
 use super::lab::{Lab, PATIENT_MS};
-use crate::support::{LIMIT, eventually, run};
+use crate::support::{LIMIT, eventually};
 
 const ERRANT: &str = "FLUSH PRIVILEGES";
 
-#[test]
-fn mariadb_is_rehearsed_and_drops_nothing_silently() {
-    run(async {
-        let mut lab = Lab::start(Product::MariaDb, depth(1, 3), 3).await;
-        lab.manage("min_copies = 2").await;
-        a_busy_domain_is_ready(&mut lab).await;
-        an_errant_transaction_hides_no_acknowledged_write(&mut lab).await;
-        a_long_backlog_is_named(&mut lab).await;
-        if depth(false, true) {
-            a_whole_writer_is_taken_back_beside_errant_transactions(&mut lab).await;
-        }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mariadb_is_rehearsed_and_drops_nothing_silently() {
+    let mut lab = Lab::start(Product::MariaDb, depth(1, 3), 3).await;
+    lab.manage("min_copies = 2").await;
+    a_busy_domain_is_ready(&mut lab).await;
+    an_errant_transaction_hides_no_acknowledged_write(&mut lab).await;
+    a_long_backlog_is_named(&mut lab).await;
+    if depth(false, true) {
+        a_whole_writer_is_taken_back_beside_errant_transactions(&mut lab).await;
+    }
+    dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await;
+    dropped::a_running_event_scheduler_is_named(&mut lab).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgresql_is_rehearsed_and_drops_nothing_silently() {
+    let mut lab = Lab::start(Product::Postgres, 3, 3).await;
+    dropped::a_standby_keeps_its_settings_at_the_handover(&lab).await;
+    a_busy_domain_is_ready(&mut lab).await;
+    dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await;
+    a_lost_replica_is_named(&mut lab).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mysql_is_rehearsed_and_drops_nothing_silently() {
+    let mut lab = Lab::start(Product::Mysql, 1, depth(2, 3)).await;
+    lab.manage(depth("min_copies = 1", "min_copies = 2")).await;
+    a_busy_domain_is_ready(&mut lab).await;
+    a_whole_writer_is_taken_back_beside_errant_transactions(&mut lab).await;
+    if depth(false, true) {
         dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await;
         dropped::a_running_event_scheduler_is_named(&mut lab).await;
-    });
-}
-
-#[test]
-fn postgresql_is_rehearsed_and_drops_nothing_silently() {
-    run(async {
-        let mut lab = Lab::start(Product::Postgres, 3, 3).await;
-        dropped::a_standby_keeps_its_settings_at_the_handover(&lab).await;
-        a_busy_domain_is_ready(&mut lab).await;
-        dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await;
-        a_lost_replica_is_named(&mut lab).await;
-    });
-}
-
-#[test]
-fn mysql_is_rehearsed_and_drops_nothing_silently() {
-    run(async {
-        let mut lab = Lab::start(Product::Mysql, 1, depth(2, 3)).await;
-        lab.manage(depth("min_copies = 1", "min_copies = 2")).await;
-        a_busy_domain_is_ready(&mut lab).await;
-        a_whole_writer_is_taken_back_beside_errant_transactions(&mut lab).await;
-        if depth(false, true) {
-            dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await;
-            dropped::a_running_event_scheduler_is_named(&mut lab).await;
-        }
-    });
+    }
 }
 
 /// Waits until the columns `rehearsal` and `rehearsal_problems` of every node begin with `start`.
@@ -72,18 +63,11 @@ pub(super) async fn wait_prepare(lab: &Lab, text: &str) {
     }
 }
 
-/// What `quorumsql ctl` prints against the last node.
+/// The output of `quorumsql ctl` against the last node.
 pub(super) fn ctl(lab: &Lab, arguments: &str) -> String {
     let node = *lab.cluster.nodes.last().expect("a node");
-    let output = Command::new(binary())
-        .arg("ctl")
-        .args(arguments.split(' '))
-        .args([
-            "--endpoint",
-            &format!("{}:6034", lab.cluster.demo.host(node)),
-        ])
-        .output()
-        .expect("ctl runs");
+    let mut ctl = lab.cluster.demo.ctl(node);
+    let output = ctl.args(arguments.split(' ')).output().expect("ctl runs");
     String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8")
 }
 

@@ -23,7 +23,7 @@ pub(super) async fn a_former_primary_gets_its_own_dropped_commit_back(lab: &mut 
     let (old, replicas) = (lab.writer, lab.replicas());
     let signal_replicas =
         |lab: &Lab, signal| replicas.iter().for_each(|it| lab[*it].signal(signal));
-    // Their sockets still take the commit.
+    // The sockets of the stopped replicas still take the commit.
     signal_replicas(lab, Signal::STOP);
     let commit = lab.begin_waiting_commit(-4).await;
     let unsent = "SELECT COUNT(*) FROM information_schema.processlist \

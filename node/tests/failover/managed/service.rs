@@ -3,22 +3,23 @@
 use std::time::Instant;
 
 use quorumsql_harness::depth;
-use quorumsql_harness::process::{Deadline, Signal, run as run_program};
+use quorumsql_harness::process::{Signal, run as run_program};
 use quorumsql_harness::servers::{ManagedServer, Product, RejoinService};
+use quorumsql_harness::wait::eventually;
 
 use super::lab::Lab;
 use crate::support::{LIMIT, run};
 
-/// What happens to the writer.
+/// A fault of the writer.
 #[derive(Clone, Copy, Debug)]
 enum Incident {
-    /// kill -9, and nothing but the service starts it.
+    /// kill -9, after which only the service starts the server.
     Killed,
-    /// It loses power while a commit waits, and its unit starts it before it is replaced.
+    /// The writer loses power while a commit waits, and is started by systemd before a failover.
     Crashed,
-    /// It is silent for a while, and still has a commit that waits.
+    /// The writer is silent for a while, and still has a waiting commit.
     Frozen,
-    /// An operator shuts it down, and starts it after the failover.
+    /// An operator shuts the writer down, and starts the server again after the failover.
     Rebooted,
     SwitchedOver,
 }
@@ -41,13 +42,16 @@ impl Hosts {
 
     /// Only serves the services' command `start`, until `condition` holds.
     async fn serve_until(&mut self, what: &str, condition: impl AsyncFn(&Self) -> bool) {
-        let deadline = Deadline::after(LIMIT * 2);
-        while !condition(self).await {
+        eventually(what, LIMIT * 2, async || {
+            if condition(self).await {
+                return true;
+            }
             for (service, server) in self.services.iter_mut().zip(&mut self.lab.servers) {
                 service.serve(server);
             }
-            tokio::time::sleep(deadline.next_pause(what)).await;
-        }
+            false
+        })
+        .await;
     }
 
     async fn wait_back(&mut self, old: usize) {
@@ -82,7 +86,8 @@ impl Hosts {
                 let _block = lab.cut_off(&[first, second]);
                 let commit = lab.begin_waiting_commit(id).await;
                 if matches!(incident, Incident::Crashed) {
-                    // Whatever is discarded before this start is the work of `--before-start`.
+                    // With the service stopped, only `--before-start` can discard anything before
+                    // this start.
                     self.services[old].process.signal(Signal::STOP);
                     lab.servers[old].kill();
                     self.services[old].boot(&mut lab.servers[old]);
@@ -173,10 +178,10 @@ impl Hosts {
         self.lab
             .command(format!("FAILOVER END DOWNTIME '{address}'"))
             .await;
-        let deadline = Deadline::after(LIMIT);
-        while !self.services[old].wants_start() {
-            tokio::time::sleep(deadline.next_pause("the rewind")).await;
-        }
+        eventually("the rewind", LIMIT, async || {
+            self.services[old].wants_start()
+        })
+        .await;
         self.services[old].restart();
         self.wait_back(old).await;
     }
@@ -213,29 +218,25 @@ impl Drop for Hosts {
     }
 }
 
-#[test]
-fn postgresql_returns_without_a_person() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgresql_returns_without_a_person() {
     use Incident::{Frozen, Killed, Rebooted, SwitchedOver};
-    run(async {
-        let mut hosts = Hosts::start(Product::Postgres, 3).await;
-        let incidents = [SwitchedOver, Frozen, Killed, Rebooted];
-        hosts.survive_in_turn(&incidents, depth(2, 10)).await;
-        hosts
-            .nothing_happens_without_a_quorum_or_in_a_downtime()
-            .await;
-        hosts.nothing_happens_after_force().await;
-    });
+    let mut hosts = Hosts::start(Product::Postgres, 3).await;
+    let incidents = [SwitchedOver, Frozen, Killed, Rebooted];
+    hosts.survive_in_turn(&incidents, depth(2, 10)).await;
+    hosts
+        .nothing_happens_without_a_quorum_or_in_a_downtime()
+        .await;
+    hosts.nothing_happens_after_force().await;
 }
 
-#[test]
-fn mariadb_returns_without_a_person() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mariadb_returns_without_a_person() {
     use Incident::{Crashed, Frozen, Killed, Rebooted, SwitchedOver};
-    run(async {
-        let mut hosts = Hosts::start(Product::MariaDb, depth(1, 3)).await;
-        let incidents = [Crashed, Frozen, Killed, Rebooted, SwitchedOver];
-        hosts.survive_in_turn(&incidents, depth(2, 10)).await;
-        hosts.nothing_happens_after_force().await;
-    });
+    let mut hosts = Hosts::start(Product::MariaDb, depth(1, 3)).await;
+    let incidents = [Crashed, Frozen, Killed, Rebooted, SwitchedOver];
+    hosts.survive_in_turn(&incidents, depth(2, 10)).await;
+    hosts.nothing_happens_after_force().await;
 }
 
 mod long {

@@ -1,45 +1,42 @@
-//! PostgreSQL's replication slots: the members' physical ones, and logical ones with `failover`.
+//! PostgreSQL's replication slots: the members' physical slots, and logical slots with `failover`.
 
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::{ManagedServer, Postgres, Product};
+use quorumsql_harness::wait::equal;
 
 use super::consumers::Consumers;
 use super::lab::{Lab, PATIENT_MS};
 use super::reports;
-use crate::support::{LIMIT, eventually, run};
+use crate::support::{LIMIT, eventually};
 
 const MEMBER_SLOTS: &str = "FROM pg_replication_slots WHERE slot_name LIKE 'quorumsql%'";
 
-#[test]
-fn members_keep_their_wal_by_slots() {
-    run(async {
-        let mut lab = Lab::start(Product::Postgres, 1, 3).await;
-        another_managers_slots_are_replaced_and_named(&lab).await;
-        a_former_primarys_wal_is_kept_until_it_rejoins(&mut lab).await;
-        a_dead_members_slot_is_dropped_at_the_cap(&mut lab).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_keep_their_wal_by_slots() {
+    let mut lab = Lab::start(Product::Postgres, 1, 3).await;
+    another_managers_slots_are_replaced_and_named(&lab).await;
+    a_former_primarys_wal_is_kept_until_it_rejoins(&mut lab).await;
+    a_dead_members_slot_is_dropped_at_the_cap(&mut lab).await;
 }
 
-#[test]
-fn consumers_of_failover_slots_get_exactly_the_writers_rows() {
-    run(async {
-        let servers = ManagedServer::newest_postgres(3, &["wal_level=logical"]);
-        let mut lab = Lab::start_on(Product::Postgres, 1, servers).await;
-        let has_failover_slots = "SELECT current_setting('server_version_num')::int >= 170000";
-        if lab[0].query(has_failover_slots) != "t" {
-            return eprintln!("PostgreSQL 17 is needed, which deploy/test installs by micromamba");
-        }
-        let mut consumers = the_grants_are_asked_for_when_a_slot_needs_them(&lab).await;
-        no_consumer_gets_a_commit_that_the_failover_loses(&mut lab, &mut consumers).await;
-        a_switchover_names_the_slots_that_it_loses(&mut lab, &mut consumers).await;
-        if depth(false, true) {
-            // The standbys' workers that copy slots wait for the silent primary.
-            consumers.wait_copied(&lab).await;
-            reports::a_waiting_commit_holds_up_no_failover(&mut lab).await;
-            consumers.check(&lab).await;
-        }
-        feedback_ends_with_the_last_slot(&lab, consumers).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumers_of_failover_slots_get_exactly_the_writers_rows() {
+    let servers = ManagedServer::newest_postgres(3, &["wal_level=logical"]);
+    let mut lab = Lab::start_on(Product::Postgres, 1, servers).await;
+    let has_failover_slots = "SELECT current_setting('server_version_num')::int >= 170000";
+    if lab[0].query(has_failover_slots) != "t" {
+        return eprintln!("PostgreSQL 17 is needed, which deploy/test installs by micromamba");
+    }
+    let mut consumers = the_grants_are_asked_for_when_a_slot_needs_them(&lab).await;
+    no_consumer_gets_a_commit_that_the_failover_loses(&mut lab, &mut consumers).await;
+    a_switchover_names_the_slots_that_it_loses(&mut lab, &mut consumers).await;
+    if depth(false, true) {
+        // The standbys' workers that copy slots wait for the silent primary.
+        consumers.wait_copied(&lab).await;
+        reports::a_waiting_commit_holds_up_no_failover(&mut lab).await;
+        consumers.check(&lab).await;
+    }
+    feedback_ends_with_the_last_slot(&lab, consumers).await;
 }
 
 impl Lab {
@@ -56,7 +53,10 @@ impl Lab {
 
     async fn wait_answer(&self, server: usize, sql: &str, expected: &str) {
         let what = format!("{expected} from {sql} on server {server}");
-        eventually(&what, LIMIT, async || self[server].query(sql) == expected).await;
+        eventually(&what, LIMIT, async || {
+            equal(self[server].query(sql), expected)
+        })
+        .await;
     }
 
     /// Waits until a server has this number of the executor's slots for which `condition` holds.
@@ -65,7 +65,7 @@ impl Lab {
         self.wait_answer(server, &sql, &count.to_string()).await;
     }
 
-    /// Waits until `FAILOVER PREPARE` has all these texts; without any, until it has no row.
+    /// Waits until `FAILOVER PREPARE` shows all `texts`, or no row if `texts` is empty.
     async fn wait_prepare(&self, texts: &[&str]) {
         let sql = format!("FAILOVER PREPARE {}", self.domain());
         let fits = |rows: &str| {
@@ -75,14 +75,14 @@ impl Lab {
         self.cluster.wait_node(node, &sql, &expected, fits).await;
     }
 
-    /// Runs `grant` once `FAILOVER PREPARE` asks for it.
+    /// Runs the grant once `FAILOVER PREPARE` asks for the grant.
     async fn grant_as_asked(&self, parameters: &str) {
         let grant = format!("GRANT ALTER SYSTEM ON PARAMETER {parameters} TO ");
         self.wait_prepare(&[&grant]).await;
         self[self.writer].query(&format!("{grant} executor"));
     }
 
-    /// Lets the writer pass WAL segments, and remove those that nothing keeps.
+    /// Lets the writer fill WAL segments, and remove the segments that nothing keeps.
     fn pass_segments(&self, count: usize) {
         for _ in 0..count {
             self[self.writer]
@@ -92,7 +92,7 @@ impl Lab {
     }
 }
 
-/// As Patroni leaves them: each standby streams through a slot with its own name.
+/// Each standby streams through a slot with the standby's name, as under Patroni.
 async fn another_managers_slots_are_replaced_and_named(lab: &Lab) {
     for standby in [1, 2] {
         let name = format!("node{standby}");
@@ -206,7 +206,7 @@ async fn no_consumer_gets_a_commit_that_the_failover_loses(
     lab.rejoin(old).await;
 }
 
-/// The target is the former primary, whose copies have replaced its own slots.
+/// The target is the former primary, whose original slots have been replaced by copies.
 async fn a_switchover_names_the_slots_that_it_loses(lab: &mut Lab, consumers: &mut Consumers) {
     let (old, target) = (lab.writer, 0);
     consumers.wait_copied(lab).await;
@@ -222,7 +222,7 @@ async fn a_switchover_names_the_slots_that_it_loses(lab: &mut Lab, consumers: &m
     lab.rejoin_after_switchover(old).await;
 }
 
-/// Server 2 has `hot_standby_feedback` from its operator, and keeps it.
+/// Server 2 has `hot_standby_feedback` from the operator, and keeps that setting.
 async fn feedback_ends_with_the_last_slot(lab: &Lab, consumers: Consumers) {
     consumers.remove(lab).await;
     let state = "SELECT current_setting('sync_replication_slots'), \

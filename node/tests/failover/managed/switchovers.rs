@@ -1,4 +1,4 @@
-//! Planned switchovers, and the ways in which they are given up.
+//! Planned switchovers, and the ways in which a switchover is abandoned.
 
 use super::lab::Lab;
 use crate::ledger::{assert_no_errors, writers_in_turn};
@@ -9,7 +9,7 @@ pub(super) async fn no_client_gets_an_error(lab: &mut Lab) {
     lab.rejoin_after_switchover(old).await;
 }
 
-/// As [`no_client_gets_an_error`], but leaves the old writer as it is, and returns it.
+/// Like [`no_client_gets_an_error`], but returns the old writer without a rejoin.
 pub(super) async fn switch_over(lab: &mut Lab) -> usize {
     let [old, target, _] = lab.roles();
     lab.set_policy("drain_ms = 120000").await;

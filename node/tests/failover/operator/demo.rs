@@ -1,4 +1,5 @@
-//! What needs no real database: the demo's failover, rights, wrong input, and a node without a leader.
+//! Cases that need no real database: the demo's failover, rights, wrong input, and a node without a
+//! leader.
 
 use std::process::Command;
 
@@ -11,30 +12,28 @@ use tonic::Code;
 use super::{assert_has, by, ctl, grpc};
 use crate::support::{
     ADMIN_MYSQL, ADMIN_PGSQL, Cluster, LIMIT, eventually, execute, mysql, one, pgsql, refusal_of,
-    run, try_mysql, try_pgsql,
+    try_mysql, try_pgsql,
 };
 
-#[test]
-fn the_demo_fails_over_and_answers_operators() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_demo_fails_over_and_answers_operators() {
     let mut cluster = Cluster {
         demo: Demo::start(3, &[]),
         protocol: "mysql",
         nodes: vec![1, 2, 3],
     };
-    run(async {
-        cluster
-            .wait(
-                "SELECT COUNT(*) FROM failover_roles WHERE role IN ('writer', 'reader')",
-                "6",
-            )
-            .await;
-        shutdown_of_the_writer_is_decided_with_evidence(&cluster).await;
-        save_placement_keeps_observations_out(&cluster).await;
-        a_stats_account_reads_and_does_not_act(&cluster).await;
-        wrong_input_is_told_what_exists(&cluster).await;
-        a_prepared_command_runs_once_in_the_domain_of_its_port(&cluster).await;
-        a_node_without_a_leader_says_so(&mut cluster).await;
-    });
+    cluster
+        .wait(
+            "SELECT COUNT(*) FROM failover_roles WHERE role IN ('writer', 'reader')",
+            "6",
+        )
+        .await;
+    shutdown_of_the_writer_is_decided_with_evidence(&cluster).await;
+    save_placement_keeps_observations_out(&cluster).await;
+    a_stats_account_reads_and_does_not_act(&cluster).await;
+    wrong_input_is_told_what_exists(&cluster).await;
+    a_prepared_command_runs_once_in_the_domain_of_its_port(&cluster).await;
+    a_node_without_a_leader_says_so(&mut cluster).await;
 }
 
 async fn shutdown_of_the_writer_is_decided_with_evidence(cluster: &Cluster) {

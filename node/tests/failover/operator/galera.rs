@@ -3,7 +3,7 @@
 use quorumsql_harness::servers::Galera;
 
 use super::{assert_has, ctl};
-use crate::support::{Cluster, admin, run, text};
+use crate::support::{Cluster, admin, text};
 
 const HANDLER: &str = "
 [pxccluster]
@@ -18,16 +18,14 @@ checkTimeOut = 3000
 daemonInterval = 300
 ";
 
-#[test]
-fn operators_choose_among_galera_writers() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operators_choose_among_galera_writers() {
     let galera = Galera::start();
     let ports = [0, 1, 2].map(|member| galera.servers[member].port);
-    run(async {
-        let cluster = Cluster::without_servers(1, "mysql").await;
-        the_handlers_file_and_rows_become_a_domain(&cluster, ports).await;
-        a_dry_run_writes_nothing_and_has_the_plan_of_the_command(&cluster, ports).await;
-        a_candidate_in_downtime_is_passed_over(&cluster, &galera, ports).await;
-    });
+    let cluster = Cluster::without_servers(1, "mysql").await;
+    the_handlers_file_and_rows_become_a_domain(&cluster, ports).await;
+    a_dry_run_writes_nothing_and_has_the_plan_of_the_command(&cluster, ports).await;
+    a_candidate_in_downtime_is_passed_over(&cluster, &galera, ports).await;
 }
 
 /// The handler has left `a` writing, `b` parked, and `c`, which may only read, OFFLINE_SOFT.
@@ -59,7 +57,7 @@ async fn the_handlers_file_and_rows_become_a_domain(cluster: &Cluster, [a, b, c]
         &format!("import pxc-handler {}", file.display()),
     )
     .expect("an import");
-    // It can be run again.
+    // The script can be run twice.
     cluster.execute(&[&script, &script]).await;
     cluster.wait_writer(a).await;
     cluster.wait_online(20, &[b, c]).await;

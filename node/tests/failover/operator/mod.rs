@@ -4,11 +4,9 @@ mod demo;
 mod galera;
 mod pair;
 
-use std::process::Command;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorumsql_harness::cluster::binary;
+use quorumsql_harness::process::try_output;
 use quorumsql_proto::admin::failover_client::FailoverClient;
 use tonic::transport::Channel;
 
@@ -19,21 +17,9 @@ fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "expected `{part}` in:\n{text}");
 }
 
-/// What `quorumsql ctl` prints against a node, or its error.
+/// The output of `quorumsql ctl` against a node, or the error.
 fn ctl(cluster: &Cluster, node: usize, arguments: &str) -> Result<String, String> {
-    let endpoint = format!("{}:6034", cluster.demo.host(node));
-    let output = Command::new(binary())
-        .arg("ctl")
-        .args(arguments.split(' '))
-        .args(["--endpoint", &endpoint])
-        .output()
-        .expect("ctl runs");
-    let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-    if output.status.success() {
-        Ok(text(output.stdout))
-    } else {
-        Err(text(output.stderr))
-    }
+    try_output(cluster.demo.ctl(node).args(arguments.split(' ')))
 }
 
 async fn grpc(cluster: &Cluster, node: usize) -> FailoverClient<Channel> {
@@ -42,7 +28,7 @@ async fn grpc(cluster: &Cluster, node: usize) -> FailoverClient<Channel> {
         .expect("the gRPC port")
 }
 
-/// A call by an account whose password is its name.
+/// A request of an account whose password is the account's name.
 fn by<T>(user: &str, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     let header = format!("Basic {}", STANDARD.encode(format!("{user}:{user}")));

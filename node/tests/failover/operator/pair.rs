@@ -5,24 +5,22 @@ use quorumsql_proto::admin::ChangeRequest;
 use tonic::Code;
 
 use super::{assert_has, by, ctl, grpc};
-use crate::support::{Cluster, run};
+use crate::support::Cluster;
 
-#[test]
-fn operators_overrule_a_pair() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operators_overrule_a_pair() {
     let [first, second] = MariaDb::replicated();
     let cluster = Cluster::start(3, "mysql", &[first.port, second.port]);
-    run(async {
-        cluster.wait_writer(first.port).await;
-        cluster.wait_role(second.port, "reader").await;
-        no_role_changes_until_unfreeze(&cluster, &first, &second).await;
-        a_lagging_or_latched_server_needs_force(&cluster, &second, &first).await;
-        a_repeated_call_is_carried_out_once(&cluster, &first).await;
-        force_does_not_promote_a_server_of_another_cluster(Cluster {
-            protocol: "pgsql",
-            ..cluster
-        })
-        .await;
-    });
+    cluster.wait_writer(first.port).await;
+    cluster.wait_role(second.port, "reader").await;
+    no_role_changes_until_unfreeze(&cluster, &first, &second).await;
+    a_lagging_or_latched_server_needs_force(&cluster, &second, &first).await;
+    a_repeated_call_is_carried_out_once(&cluster, &first).await;
+    force_does_not_promote_a_server_of_another_cluster(Cluster {
+        protocol: "pgsql",
+        ..cluster
+    })
+    .await;
 }
 
 async fn no_role_changes_until_unfreeze(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {

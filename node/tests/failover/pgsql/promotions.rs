@@ -6,24 +6,22 @@ use tokio_postgres::error::SqlState;
 use super::{Lab, assert_unused, ledger_rows, primary, read_from_writer_too, sql};
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, writers_in_turn};
-use crate::support::{Cluster, FENCING, LIMIT, full_length, pg_one, pgsql, run};
+use crate::support::{Cluster, FENCING, LIMIT, full_length, pg_one, pgsql};
 
-#[test]
-fn promoted_standbys_lead_and_old_timelines_stay_out() {
-    run(async {
-        let mut lab = Lab::start().await;
-        read_from_writer_too(&lab.cluster).await;
-        a_restarted_standby_is_still_ahead(&mut lab).await;
-        a_leader_in_recovery_is_not_opened(&lab).await;
-        a_promoted_standby_becomes_the_writer(&lab).await;
-        the_decision_has_its_evidence(&lab.cluster, lab.b.port).await;
-        lab.cluster.set_policy(FENCING).await;
-        the_old_primary_is_quarantined(&mut lab).await;
-        an_old_timeline_does_not_lead_when_the_writer_is_away(&mut lab).await;
-        a_diverged_standby_serves_no_reads(&mut lab).await;
-        clients_of_a_frozen_primary_are_told(&lab).await;
-        assert_one_history(&lab.cluster).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promoted_standbys_lead_and_old_timelines_stay_out() {
+    let mut lab = Lab::start().await;
+    read_from_writer_too(&lab.cluster).await;
+    a_restarted_standby_is_still_ahead(&mut lab).await;
+    a_leader_in_recovery_is_not_opened(&lab).await;
+    a_promoted_standby_becomes_the_writer(&lab).await;
+    the_decision_has_its_evidence(&lab.cluster, lab.b.port).await;
+    lab.cluster.set_policy(FENCING).await;
+    the_old_primary_is_quarantined(&mut lab).await;
+    an_old_timeline_does_not_lead_when_the_writer_is_away(&mut lab).await;
+    a_diverged_standby_serves_no_reads(&mut lab).await;
+    clients_of_a_frozen_primary_are_told(&lab).await;
+    assert_one_history(&lab.cluster).await;
 }
 
 async fn a_restarted_standby_is_still_ahead(Lab { cluster, a, b, c }: &mut Lab) {
@@ -36,7 +34,7 @@ async fn a_restarted_standby_is_still_ahead(Lab { cluster, a, b, c }: &mut Lab) 
     a.shut_down(Signal::QUIT);
     b.shut_down(Signal::INT);
     b.restart();
-    // What it calls received is the start of a segment now.
+    // The position that `b` reports as received is the start of a segment at this point.
     b.wait_true(&format!(
         "SELECT pg_last_wal_receive_lsn() < '{}'",
         sql(c, "SELECT pg_last_wal_receive_lsn()")
@@ -73,7 +71,7 @@ async fn a_leader_in_recovery_is_not_opened(Lab { cluster, b, c, .. }: &Lab) {
 }
 
 async fn a_promoted_standby_becomes_the_writer(Lab { cluster, b, c, .. }: &Lab) {
-    // A checkpoint cannot end while its process stands still.
+    // A checkpoint cannot end while the checkpointer is stopped.
     let checkpointer = sql(
         b,
         "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'",
@@ -222,60 +220,56 @@ async fn clients_of_a_frozen_primary_are_told(Lab { cluster, b, c, .. }: &Lab) {
     );
 }
 
-#[test]
-fn two_standbys_promoted_from_one_point() {
-    run(async {
-        let Lab { cluster, a, b, c } = &mut Lab::start().await;
-        read_from_writer_too(cluster).await;
-        a.shut_down(Signal::INT);
-        b.promote();
-        cluster.wait_writer(b.port).await;
-        sql(b, "INSERT INTO notes VALUES ('on b only')");
-        cluster.wait_rounds("read_only", c.port, 2).await;
-        b.kill_all();
-        c.promote();
-        assert_eq!(
-            sql(c, "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)"),
-            "00000002"
-        );
-        cluster.wait_writer(c.port).await;
-        // Once `c` has written further than `b`, `b` streams from it for moments.
-        sql(
-            c,
-            "INSERT INTO notes SELECT 'on c' FROM generate_series(1, 5000)",
-        );
-        b.restart_as_standby_of(c);
-        assert_eq!(sql(b, "SELECT note FROM notes"), "on b only");
-        assert_unused(cluster, b, c).await;
-        cluster.wait_role(b.port, "quarantined diverged").await;
-        cluster.wait_alert("diverged").await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_standbys_promoted_from_one_point() {
+    let Lab { cluster, a, b, c } = &mut Lab::start().await;
+    read_from_writer_too(cluster).await;
+    a.shut_down(Signal::INT);
+    b.promote();
+    cluster.wait_writer(b.port).await;
+    sql(b, "INSERT INTO notes VALUES ('on b only')");
+    cluster.wait_rounds("read_only", c.port, 2).await;
+    b.kill_all();
+    c.promote();
+    assert_eq!(
+        sql(c, "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)"),
+        "00000002"
+    );
+    cluster.wait_writer(c.port).await;
+    // Once `c` has written further than `b`, `b` streams from `c` for moments.
+    sql(
+        c,
+        "INSERT INTO notes SELECT 'on c' FROM generate_series(1, 5000)",
+    );
+    b.restart_as_standby_of(c);
+    assert_eq!(sql(b, "SELECT note FROM notes"), "on b only");
+    assert_unused(cluster, b, c).await;
+    cluster.wait_role(b.port, "quarantined diverged").await;
+    cluster.wait_alert("diverged").await;
 
-        // `a` has nothing that `c` lacks.
-        a.restart_as_standby_of(c);
-        let ledger = Ledger::start(cluster);
-        cluster.wait_online(20, &[a.port, c.port]).await;
-        ledger.finish().await;
-    });
+    // `a` has nothing that `c` lacks.
+    a.restart_as_standby_of(c);
+    let ledger = Ledger::start(cluster);
+    cluster.wait_online(20, &[a.port, c.port]).await;
+    ledger.finish().await;
 }
 
 /// Nobody writes meanwhile, so the former primary never shows progress as a standby.
-#[test]
-fn a_quiet_database_is_switched_over_and_back() {
-    run(async {
-        let mut old = primary();
-        let mut new = old.standby();
-        let cluster = Cluster::start(3, "pgsql", &[old.port, new.port]);
-        cluster.wait_writer(old.port).await;
-        for _ in 0..2 {
-            cluster.wait_role(new.port, "reader").await;
-            old.shut_down(Signal::INT);
-            new.promote();
-            sql(&new, "CHECKPOINT");
-            cluster.wait_writer(new.port).await;
-            old.restart_as_standby_of(&new);
-            std::mem::swap(&mut old, &mut new);
-        }
-        let budget = "SELECT openings_in_window FROM failover_state WHERE protocol = 'pgsql'";
-        assert_eq!(cluster.ask(budget).await, "0");
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiet_database_is_switched_over_and_back() {
+    let mut old = primary();
+    let mut new = old.standby();
+    let cluster = Cluster::start(3, "pgsql", &[old.port, new.port]);
+    cluster.wait_writer(old.port).await;
+    for _ in 0..2 {
+        cluster.wait_role(new.port, "reader").await;
+        old.shut_down(Signal::INT);
+        new.promote();
+        sql(&new, "CHECKPOINT");
+        cluster.wait_writer(new.port).await;
+        old.restart_as_standby_of(&new);
+        std::mem::swap(&mut old, &mut new);
+    }
+    let budget = "SELECT openings_in_window FROM failover_state WHERE protocol = 'pgsql'";
+    assert_eq!(cluster.ask(budget).await, "0");
 }

@@ -1,36 +1,34 @@
-//! Standbys that lag, belong elsewhere, or are promoted while their primary lives.
+//! Standbys that lag, belong elsewhere, or are promoted while the primary lives.
 
 use quorumsql_harness::servers::Postgres;
 
 use super::{Lab, assert_unused, ledger_rows, read_from_writer_too, sql};
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, writers_in_turn};
-use crate::support::{Cluster, FENCING, full_length, run};
+use crate::support::{Cluster, FENCING, full_length};
 
 const LOAD: &str = "LOAD PGSQL SERVERS TO RUNTIME";
 
-#[test]
-fn only_healthy_standbys_of_the_primary_serve_reads() {
-    run(async {
-        let lab = Lab::start().await;
-        lab.cluster
-            .set(&[
-                "monitor_replication_lag_interval = 500",
-                "monitor_replication_lag_timeout = 2000",
-            ])
-            .await;
-        lab.cluster
-            .execute(&["UPDATE pgsql_servers SET max_replication_lag = 2", LOAD])
-            .await;
-        an_idle_primary_is_no_lag(&lab).await;
-        paused_replay_excludes_a_standby(&lab).await;
-        a_monitor_without_pg_monitor_works(&lab).await;
-        lab.cluster
-            .execute(&["UPDATE pgsql_servers SET max_replication_lag = 0", LOAD])
-            .await;
-        a_standby_of_another_cluster_is_quarantined(&lab).await;
-        a_standby_that_nobody_follows_is_quarantined(&lab).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_healthy_standbys_of_the_primary_serve_reads() {
+    let lab = Lab::start().await;
+    lab.cluster
+        .set(&[
+            "monitor_replication_lag_interval = 500",
+            "monitor_replication_lag_timeout = 2000",
+        ])
+        .await;
+    lab.cluster
+        .execute(&["UPDATE pgsql_servers SET max_replication_lag = 2", LOAD])
+        .await;
+    an_idle_primary_is_no_lag(&lab).await;
+    paused_replay_excludes_a_standby(&lab).await;
+    a_monitor_without_pg_monitor_works(&lab).await;
+    lab.cluster
+        .execute(&["UPDATE pgsql_servers SET max_replication_lag = 0", LOAD])
+        .await;
+    a_standby_of_another_cluster_is_quarantined(&lab).await;
+    a_standby_that_nobody_follows_is_quarantined(&lab).await;
 }
 
 async fn an_idle_primary_is_no_lag(Lab { cluster, a, b, c }: &Lab) {
@@ -104,35 +102,33 @@ async fn a_standby_that_nobody_follows_is_quarantined(Lab { cluster, a, b, .. }:
 }
 
 /// No manager promotes one standby and re-points the other in the same instant: the nodes see the first step alone.
-#[test]
-fn a_standby_that_the_other_follows_becomes_the_writer() {
-    run(async {
-        let Lab { cluster, a, b, c } = &Lab::start().await;
-        read_from_writer_too(cluster).await;
-        cluster.set_policy(FENCING).await;
-        // It must not receive what `b` never gets.
-        c.set("primary_conninfo", "");
-        c.wait_true("SELECT count(*) = 0 FROM pg_stat_wal_receiver");
-        b.catch_up(a);
-        b.promote();
-        cluster.wait_role(b.port, "quarantined two_writable").await;
-        let ledger = Ledger::start(cluster);
-        ledger.wait_acknowledged(&cluster.nodes).await;
-        c.follow(b);
-        cluster.wait_writer(b.port).await;
-        ledger.wait_acknowledged(&cluster.nodes).await;
-        assert_eq!(
-            writers_in_turn(&ledger.finish().await, &[a, b].map(ledger_rows).join("\n")),
-            [a.port, b.port]
-        );
-        cluster
-            .wait_role(a.port, "quarantined stale_timeline 1")
-            .await;
-        cluster.wait_alert("split_brain_database").await;
-        assert_unused(cluster, a, b).await;
-        a_standby_of_the_quarantined_primary_serves_no_reads(cluster, a, b).await;
-        assert_one_history(cluster).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_that_the_other_follows_becomes_the_writer() {
+    let Lab { cluster, a, b, c } = &Lab::start().await;
+    read_from_writer_too(cluster).await;
+    cluster.set_policy(FENCING).await;
+    // `c` must not receive WAL that `b` never gets.
+    c.set("primary_conninfo", "");
+    c.wait_true("SELECT count(*) = 0 FROM pg_stat_wal_receiver");
+    b.catch_up(a);
+    b.promote();
+    cluster.wait_role(b.port, "quarantined two_writable").await;
+    let ledger = Ledger::start(cluster);
+    ledger.wait_acknowledged(&cluster.nodes).await;
+    c.follow(b);
+    cluster.wait_writer(b.port).await;
+    ledger.wait_acknowledged(&cluster.nodes).await;
+    assert_eq!(
+        writers_in_turn(&ledger.finish().await, &[a, b].map(ledger_rows).join("\n")),
+        [a.port, b.port]
+    );
+    cluster
+        .wait_role(a.port, "quarantined stale_timeline 1")
+        .await;
+    cluster.wait_alert("split_brain_database").await;
+    assert_unused(cluster, a, b).await;
+    a_standby_of_the_quarantined_primary_serves_no_reads(cluster, a, b).await;
+    assert_one_history(cluster).await;
 }
 
 async fn a_standby_of_the_quarantined_primary_serves_no_reads(

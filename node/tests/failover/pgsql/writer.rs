@@ -8,23 +8,21 @@ use quorumsql_harness::servers::Postgres;
 
 use super::{primary, sql};
 use crate::ledger::{Ledger, assert_no_errors};
-use crate::support::{Cluster, run};
+use crate::support::Cluster;
 
-#[test]
-fn a_primary_that_cannot_write_is_recognised() {
-    run(async {
-        let mut server = primary();
-        let cluster = Cluster::start(3, "pgsql", &[server.port]);
-        cluster.set(&["connect_timeout_server_max = 60000"]).await;
-        cluster.wait_writer(server.port).await;
-        read_only_by_default_is_no_writer(&cluster, &server).await;
-        a_server_that_starts_is_waited_for(&cluster, &mut server).await;
-        a_hung_postmaster_is_down_although_old_connections_answer(&cluster, &server).await;
-        a_full_disk_is_an_alert_and_no_failover(&cluster, &server).await;
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_that_cannot_write_is_recognised() {
+    let mut server = primary();
+    let cluster = Cluster::start(3, "pgsql", &[server.port]);
+    cluster.set(&["connect_timeout_server_max = 60000"]).await;
+    cluster.wait_writer(server.port).await;
+    read_only_by_default_is_no_writer(&cluster, &server).await;
+    a_server_that_starts_is_waited_for(&cluster, &mut server).await;
+    a_hung_postmaster_is_down_although_old_connections_answer(&cluster, &server).await;
+    a_full_disk_is_an_alert_and_no_failover(&cluster, &server).await;
 }
 
-/// Writes that it refuses wait until there is a writer again.
+/// Writes that the server refuses wait until there is a writer again.
 async fn read_only_by_default_is_no_writer(cluster: &Cluster, server: &Postgres) {
     let ledger = Ledger::start(cluster);
     ledger.wait_acknowledged(&cluster.nodes).await;

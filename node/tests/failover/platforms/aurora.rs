@@ -1,5 +1,5 @@
-//! Aurora as its documentation describes it: instances without replication that can be seen, of
-//! which each lists all.
+//! Aurora according to the documentation: instances without visible replication, each of which
+//! lists all instances.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::Site;
-use crate::support::{LIMIT, eventually, mysql, one, pg_one, pgsql, run};
+use crate::support::{LIMIT, eventually, mysql, one, pg_one, pgsql};
 
 const FIRST: &str = "db1.rds.test";
 const SECOND: &str = "db2.rds.test";
@@ -30,7 +30,7 @@ const MYSQL_LIST: &str = "CREATE DATABASE aurora_information; USE aurora_informa
       FROM instances; \
     GRANT SELECT ON replica_host_status TO monitor@'%'; GRANT SLAVE MONITOR ON *.* TO monitor@'%'; \
     FLUSH TABLES";
-/// Aurora's own function, and its refusals of PostgreSQL's.
+/// Aurora's own function, and Aurora's refusals of PostgreSQL's functions.
 const PGSQL_FUNCTIONS: &str = "CREATE TABLE instances (id text, age int); \
     INSERT INTO instances VALUES ('db1', NULL), ('db2', 0), ('gone', 600); \
     CREATE FUNCTION pg_catalog.aurora_replica_status() RETURNS TABLE (server_id text, \
@@ -47,51 +47,49 @@ fn endpoint(server: usize) -> String {
     format!("db{server}.rds.test")
 }
 
-#[test]
-fn aurora_mysql_is_discovered_and_fails_over_there_and_back() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn aurora_mysql_is_discovered_and_fails_over_there_and_back() {
     // Each has GTIDs that the other lacks, which is no loss on shared storage.
     let [mut first, mut second] = [1, 2].map(|id| MariaDb::start(id, &["--log-bin=binlog"]));
     let _listed = [first.root(MYSQL_LIST), second.root(MYSQL_LIST)];
     stop(&mut second);
     second.restart_with(&["--innodb-read-only"]);
-    run(async {
-        let site = Site::start(1, "mysql").await;
-        site.publish(&[1, 2], endpoint);
-        renaming_relay(&site.address(1), site.port, first.address()).await;
-        renaming_relay(&site.address(2), site.port, second.address()).await;
-        let port = site.port;
-        site.cluster.execute(&[
-            &format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '{FIRST}', {port})"),
-            &format!(
-                "INSERT INTO mysql_aws_aurora_hostgroups (writer_hostgroup, reader_hostgroup, aurora_port, \
-                 domain_name, max_lag_ms, check_interval_ms, check_timeout_ms, new_reader_weight) \
-                 VALUES (10, 20, {port}, '.rds.test', 100, 100, 3000, 7)"
-            ),
-            "LOAD MYSQL SERVERS TO RUNTIME",
-        ])
-        .await;
-        site.wait_places(FIRST, &[SECOND]).await;
-        let rows = "SELECT hostname, weight FROM mysql_servers ORDER BY 1";
-        let expected = format!("{FIRST} 1; {SECOND} 7");
-        site.cluster.wait(rows, &expected).await;
+    let site = Site::start(1, "mysql").await;
+    site.publish(&[1, 2], endpoint);
+    renaming_relay(&site.address(1), site.port, first.address()).await;
+    renaming_relay(&site.address(2), site.port, second.address()).await;
+    let port = site.port;
+    site.cluster.execute(&[
+        &format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '{FIRST}', {port})"),
+        &format!(
+            "INSERT INTO mysql_aws_aurora_hostgroups (writer_hostgroup, reader_hostgroup, aurora_port, \
+             domain_name, max_lag_ms, check_interval_ms, check_timeout_ms, new_reader_weight) \
+             VALUES (10, 20, {port}, '.rds.test', 100, 100, 3000, 7)"
+        ),
+        "LOAD MYSQL SERVERS TO RUNTIME",
+    ])
+    .await;
+    site.wait_places(FIRST, &[SECOND]).await;
+    let rows = "SELECT hostname, weight FROM mysql_servers ORDER BY 1";
+    let expected = format!("{FIRST} 1; {SECOND} 7");
+    site.cluster.wait(rows, &expected).await;
 
-        // The lag is below the limit only without `add_lag_ms`.
-        let _lagging = second.root("UPDATE aurora_information.instances SET lag = 80");
-        site.wait_places(FIRST, &[FIRST]).await;
-        let _caught_up = second.root("UPDATE aurora_information.instances SET lag = 1");
-        site.wait_places(FIRST, &[SECOND]).await;
+    // The lag is below the limit only without `add_lag_ms`.
+    let _lagging = second.root("UPDATE aurora_information.instances SET lag = 80");
+    site.wait_places(FIRST, &[FIRST]).await;
+    let _caught_up = second.root("UPDATE aurora_information.instances SET lag = 1");
+    site.wait_places(FIRST, &[SECOND]).await;
 
-        fail_over(&site, &mut first, &mut second, [FIRST, SECOND]).await;
-        fail_over(&site, &mut second, &mut first, [SECOND, FIRST]).await;
-        let mut client = mysql(&site.cluster.demo.host(1)).await;
-        assert_eq!(one(&mut client, "SELECT @@server_id FOR UPDATE").await, "1");
+    fail_over(&site, &mut first, &mut second, [FIRST, SECOND]).await;
+    fail_over(&site, &mut second, &mut first, [SECOND, FIRST]).await;
+    let mut client = mysql(&site.cluster.demo.host(1)).await;
+    assert_eq!(one(&mut client, "SELECT @@server_id FOR UPDATE").await, "1");
 
-        // An absence takes 30 s here.
-        if depth(false, true) {
-            let _deleted = first.root("DELETE FROM aurora_information.instances WHERE id = 'db2'");
-            site.wait_rows(&[FIRST]).await;
-        }
-    });
+    // An absence takes 30 s here.
+    if depth(false, true) {
+        let _deleted = first.root("DELETE FROM aurora_information.instances WHERE id = 'db2'");
+        site.wait_rows(&[FIRST]).await;
+    }
 }
 
 /// The writer goes away, a reader restarts as the writer, and the former writer returns as a reader.
@@ -144,53 +142,51 @@ async fn pass_on(mut client: TcpStream, target: String) -> std::io::Result<()> {
     }
 }
 
-#[test]
-fn aurora_postgresql_is_discovered_and_fails_over_there_and_back() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn aurora_postgresql_is_discovered_and_fails_over_there_and_back() {
     let mut first = Postgres::start(&["wal_retrieve_retry_interval=100ms"]);
     let _created = first.root("postgres", PGSQL_FUNCTIONS);
     let mut second = first.standby();
-    run(async {
-        let site = Site::start(1, "pgsql").await;
-        site.publish(&[1, 2], endpoint);
-        let port = site.port;
-        let _relays = [(1, &first), (2, &second)]
-            .map(|(number, server)| Relay::start(&site.address(number), port, &server.address()));
-        let cluster = &site.cluster;
-        cluster
-            .set(&["monitor_writer_is_also_reader = 'false'"])
-            .await;
-        // Without the lag of Aurora's list, `max_replication_lag` would shun the reader.
-        cluster.execute(&[
-            &format!("INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (10, '{FIRST}', {port})"),
-            "INSERT INTO pgsql_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20)",
-            &format!(
-                "INSERT INTO discovery_sources (protocol, hostgroup_id, name, port, kind, check_interval_ms, \
-                 remove_after_ms, max_replication_lag) VALUES ('pgsql', 20, '.rds.test', {port}, 'aurora', 100, 1000, 5)"
-            ),
-            "LOAD ALL TO RUNTIME",
-        ])
+    let site = Site::start(1, "pgsql").await;
+    site.publish(&[1, 2], endpoint);
+    let port = site.port;
+    let _relays = [(1, &first), (2, &second)]
+        .map(|(number, server)| Relay::start(&site.address(number), port, &server.address()));
+    let cluster = &site.cluster;
+    cluster
+        .set(&["monitor_writer_is_also_reader = 'false'"])
         .await;
-        site.wait_places(FIRST, &[SECOND]).await;
-        site.wait_rows(&[FIRST, SECOND]).await;
+    // Without the lag of Aurora's list, `max_replication_lag` would shun the reader.
+    cluster.execute(&[
+        &format!("INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (10, '{FIRST}', {port})"),
+        "INSERT INTO pgsql_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20)",
+        &format!(
+            "INSERT INTO discovery_sources (protocol, hostgroup_id, name, port, kind, check_interval_ms, \
+             remove_after_ms, max_replication_lag) VALUES ('pgsql', 20, '.rds.test', {port}, 'aurora', 100, 1000, 5)"
+        ),
+        "LOAD ALL TO RUNTIME",
+    ])
+    .await;
+    site.wait_places(FIRST, &[SECOND]).await;
+    site.wait_rows(&[FIRST, SECOND]).await;
 
-        promote(&site, &mut first, &second, [FIRST, SECOND]).await;
-        promote(&site, &mut second, &first, [SECOND, FIRST]).await;
-        let client = pgsql(&cluster.demo.host(1)).await;
-        let written = pg_one(&client, "SELECT inet_server_port() FOR UPDATE").await;
-        assert_eq!(written, first.port.to_string());
-        // What Aurora does not offer is nothing that the operator could grant.
-        eventually("a status without alerts", LIMIT, async || {
-            let status = cluster.ask("SHOW FAILOVER STATUS PGSQL HOSTGROUP 10").await;
-            status.starts_with("pgsql") && !status.contains("up_unknown")
-        })
-        .await;
+    promote(&site, &mut first, &second, [FIRST, SECOND]).await;
+    promote(&site, &mut second, &first, [SECOND, FIRST]).await;
+    let client = pgsql(&cluster.demo.host(1)).await;
+    let written = pg_one(&client, "SELECT inet_server_port() FOR UPDATE").await;
+    assert_eq!(written, first.port.to_string());
+    // A feature that Aurora lacks raises no alert, since the operator cannot grant the feature.
+    eventually("a status without alerts", LIMIT, async || {
+        let status = cluster.ask("SHOW FAILOVER STATUS PGSQL HOSTGROUP 10").await;
+        status.starts_with("pgsql") && !status.contains("up_unknown")
+    })
+    .await;
 
-        let _deleted = first.root("postgres", "DELETE FROM instances WHERE id = 'db2'");
-        site.wait_rows(&[FIRST]).await;
-    });
+    let _deleted = first.root("postgres", "DELETE FROM instances WHERE id = 'db2'");
+    site.wait_rows(&[FIRST]).await;
 }
 
-/// As [`fail_over`]. The standby streams, but the monitor cannot see that.
+/// Like [`fail_over`]. The standby streams, but the monitor cannot see that.
 async fn promote(site: &Site, old: &mut Postgres, new: &Postgres, names: [&str; 2]) {
     // The old writer's WAL must have arrived, or it could not follow the new timeline.
     old.wait_true("SELECT count(*) = 1 FROM pg_stat_replication WHERE state = 'streaming'");

@@ -43,7 +43,7 @@ impl Site {
         format!("{}.2{server}", self.cluster.demo.net)
     }
 
-    /// Lets each of `servers` be found under its `name`, and no other.
+    /// Publishes exactly `servers`, each under the host name that `name` returns.
     fn publish(&self, servers: &[usize], name: fn(usize) -> String) {
         let line = |server: &usize| format!("{} {}\n", self.address(*server), name(*server));
         let lines: String = servers.iter().map(line).collect();

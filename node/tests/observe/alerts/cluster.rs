@@ -3,12 +3,14 @@
 use std::fs;
 use std::process::Command;
 
+use quorumsql_harness::admin;
+use quorumsql_harness::client::Client;
 use quorumsql_harness::cluster::binary;
 use quorumsql_harness::process::{run, try_output};
+use quorumsql_harness::wait::eventually;
 
 use super::replay::Recording;
-use crate::client::Client;
-use crate::lab::{Lab, PATIENT, eventually};
+use crate::lab::{Lab, PATIENT, POLLING};
 
 pub(super) const RULES: [&str; 11] = [
     "ConfigDiverged",
@@ -27,7 +29,7 @@ pub(super) const RULES: [&str; 11] = [
 #[tokio::test]
 async fn faults_of_members_fire_their_rules() {
     let mut lab = Lab::start(3, &[], &Vec::new());
-    lab.admin(
+    lab.sql(
         "REPLACE INTO failover_domains (protocol, writer_hostgroup, minority_policy) \
          VALUES ('mysql', 10, 'fence_writes'); LOAD FAILOVER TO RUNTIME",
     )
@@ -42,7 +44,7 @@ async fn faults_of_members_fire_their_rules() {
 
     lab.demo.kill(3);
     (recording.fires(&lab, &["NodeDown", "VoterUnreachable"])).await;
-    let (mut admin, mut entries) = (Client::admin(&lab.demo.host(1)).await, 0);
+    let (mut admin, mut entries) = (Client::Mysql(admin::admin(&lab.demo.host(1)).await), 0);
     while entries <= 1000 {
         let sql = format!(
             "REPLACE INTO scheduler (id, interval_ms, filename, active) VALUES (1, 100, '{entries}', 0)"
@@ -53,7 +55,7 @@ async fn faults_of_members_fire_their_rules() {
 
     lab.demo.kill(2);
     (recording.fires(&lab, &["NoQuorum", "NoFailoverHolder", "NodeFenced"])).await;
-    lab.admin("SET LOCAL OVERRIDE mysql-max_connections = 5000")
+    lab.sql("SET LOCAL OVERRIDE mysql-max_connections = 5000")
         .await;
     recording.fires(&lab, &["LocalOverride"]).await;
 
@@ -72,7 +74,7 @@ async fn faults_of_members_fire_their_rules() {
 
     // Node 2 omits changes of rules. Without node 3, no majority can send it away.
     lab.demo.kill(3);
-    let mut admin = Client::admin(&lab.demo.host(1)).await;
+    let mut admin = Client::Mysql(admin::admin(&lab.demo.host(1)).await);
     let change = async || {
         drop(
             admin
@@ -86,7 +88,7 @@ async fn faults_of_members_fire_their_rules() {
 
 async fn lead(lab: &Lab, node: usize) {
     let (endpoint, name) = (format!("{}:6034", lab.demo.host(1)), format!("node{node}"));
-    eventually("a change of leader", async || {
+    eventually("a change of leader", POLLING, async || {
         let mut ctl = Command::new(binary());
         ctl.args([
             "ctl",

@@ -1,15 +1,17 @@
-//! Faults of one node: its limits, logs, child process and disk.
+//! Faults of one node: limits, logs, the child process and the disk.
 
 use std::fs;
 use std::net::TcpListener;
 use std::process::Command;
 
+use quorumsql_harness::admin::admin;
 use quorumsql_harness::certificates::Files;
+use quorumsql_harness::client::Client;
+use quorumsql_harness::client::Protocol::Mysql;
 use quorumsql_harness::process::{free_port, run};
 
 use super::replay::Recording;
-use crate::client::Client;
-use crate::lab::{Lab, Protocol::Mysql};
+use crate::lab::Lab;
 
 pub(super) const RULES: [&str; 14] = [
     "ClientsNearLimit",
@@ -49,10 +51,10 @@ async fn faults_of_a_node_fire_their_rules() {
     agents(&lab, &mut recording).await;
     limits(&lab, &mut recording).await;
 
-    lab.admin("PROXYSQL PAUSE").await;
+    lab.sql("PROXYSQL PAUSE").await;
     recording.fires(&lab, &["NodeDegraded"]).await;
     fs::write(lab.demo.node_dir(1).join("data/raft/fault"), "errno 5").unwrap();
-    let mut admin = Client::admin(&lab.demo.host(1)).await;
+    let mut admin = Client::Mysql(admin(&lab.demo.host(1)).await);
     admin
         .query("SET mysql-wait_timeout = 1000")
         .await
@@ -73,13 +75,13 @@ async fn lost_records(lab: &Lab, recording: &mut Recording) {
 }
 
 async fn agents(lab: &Lab, recording: &mut Recording) {
-    lab.admin("UPDATE mcp_auth_profiles SET db_username = 'nobody'; LOAD MCP PROFILES TO RUNTIME")
+    lab.sql("UPDATE mcp_auth_profiles SET db_username = 'nobody'; LOAD MCP PROFILES TO RUNTIME")
         .await;
     (recording.fires(lab, &["McpTargetUnusable", "RetrievalSourceFails"])).await;
 
     let taken = TcpListener::bind((lab.demo.host(1), free_port())).unwrap();
     let port = taken.local_addr().unwrap().port();
-    lab.admin(&format!(
+    lab.sql(&format!(
         "SET mcp-port = {port}; LOAD MCP VARIABLES TO RUNTIME"
     ))
     .await;
@@ -92,7 +94,7 @@ async fn agents(lab: &Lab, recording: &mut Recording) {
         let _is_found = pkill.status().unwrap();
     };
     (recording.fires_while(lab, &["RetrievalDown"], kill_worker)).await;
-    lab.admin(
+    lab.sql(
         "SET mcp-enabled = false; SET genai-rag_enabled = false; \
          LOAD MCP VARIABLES TO RUNTIME; LOAD GENAI VARIABLES TO RUNTIME",
     )
@@ -101,7 +103,7 @@ async fn agents(lab: &Lab, recording: &mut Recording) {
 
 async fn limits(lab: &Lab, recording: &mut Recording) {
     lab.set(Mysql, "max_connections", "1").await;
-    lab.admin("UPDATE mysql_users SET max_connections = 1; LOAD MYSQL USERS TO RUNTIME")
+    lab.sql("UPDATE mysql_users SET max_connections = 1; LOAD MYSQL USERS TO RUNTIME")
         .await;
     let (host, mut clients) = (lab.demo.host(1), Vec::new());
     let log_in =
@@ -112,7 +114,7 @@ async fn limits(lab: &Lab, recording: &mut Recording) {
     let pid = lab.demo.pid(1).to_string();
     let set_limit = |limit: usize| run(&["prlimit", "--pid", &pid, &format!("--nofile={limit}:")]);
     // Idle connections take so many descriptors that the node can still serve at 90 %.
-    let idle: Vec<_> = futures::future::join_all((0..60).map(|_| Client::admin(&host))).await;
+    let idle: Vec<_> = futures::future::join_all((0..60).map(|_| admin(&host))).await;
     let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
     let _quiet = set_limit(open * 11 / 10);
     recording

@@ -1,4 +1,4 @@
-//! Records the nodes' series, and replays them through the shipped rules.
+//! Records the nodes' series for a replay through the shipped rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -6,9 +6,10 @@ use std::process::Command;
 use std::time::Instant;
 
 use quorumsql_harness::certificates::Files;
+use quorumsql_harness::wait::eventually;
 use serde_json::json;
 
-use crate::lab::{Lab, until};
+use crate::lab::{Lab, POLLING};
 use crate::prometheus::{read, shipped};
 
 pub(super) struct Rule {
@@ -92,7 +93,7 @@ impl Recording {
         let names = expected.join("|");
         let quiet = format!(r#"absent(count(ALERTS{{alertname=~"Quorumsql({names})"}}))"#);
         let all = rules();
-        until(async || {
+        eventually("quiet rules", POLLING, async || {
             recording.scrapes = vec![Scrape::of(lab, nodes)];
             recording.holds(&recording.series(&all, 30, 0), 30, &[(&quiet, 0)])
         })
@@ -131,7 +132,7 @@ impl Recording {
         let checks = [(&*quiet, 0), (&*firing, (past as u64 + 1 + held) * step)];
         let mut last = (String::new(), Err(String::new()));
         self.scrape(lab);
-        until(async || {
+        eventually(&format!("the alerts {names:?}"), POLLING, async || {
             provoke().await;
             self.scrape(lab);
             self.scrapes.drain(past..self.scrapes.len() - 2);
@@ -178,7 +179,7 @@ impl Recording {
         json!(series.collect::<Vec<_>>()).to_string()
     }
 
-    /// Whether each expression is 1 at its second.
+    /// Checks that each expression is 1 at the given second.
     fn holds(&self, series: &str, step: u64, checks: &[(&str, u64)]) -> Result<(), String> {
         let check = |(expression, second): &(&str, u64)| {
             let one = [json!({"labels": "{}", "value": 1})];

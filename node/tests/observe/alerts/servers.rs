@@ -1,10 +1,11 @@
-//! Faults of database servers and their pools.
+//! Faults of database servers and connection pools.
 
 use futures::future::join_all;
+use quorumsql_harness::client::Protocol::Pgsql;
 use quorumsql_harness::servers::Postgres;
 
 use super::replay::Recording;
-use crate::lab::{Lab, Protocol::Pgsql};
+use crate::lab::Lab;
 
 pub(super) const RULES: [&str; 13] = [
     "BreakerOpen",
@@ -33,7 +34,7 @@ async fn faults_of_servers_fire_their_rules() {
     lab.set(Pgsql, "connect_timeout_server_max", "500").await;
     lab.set(Pgsql, "monitor_replication_lag_interval", "500")
         .await;
-    lab.admin(
+    lab.sql(
         "UPDATE pgsql_servers SET max_connections = 1, max_replication_lag = 1; \
          LOAD PGSQL SERVERS TO RUNTIME; \
          INSERT INTO workload_breakers (breaker_id, protocol, protected_hostgroups, lag_limit_ms, \
@@ -71,7 +72,7 @@ async fn faults_of_servers_fire_their_rules() {
     let _resumed = standby.root("postgres", "SELECT pg_wal_replay_resume()");
     standby.catch_up(&primary);
 
-    lab.admin(&format!(
+    lab.sql(&format!(
         "INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (30, 'localhost', {}); \
          INSERT INTO pgsql_query_rules (rule_id, active, match_digest, destination_hostgroup) \
          VALUES (900, 1, 'reports', 30); \
@@ -83,7 +84,7 @@ async fn faults_of_servers_fire_their_rules() {
     recording.fires(&lab, &["NoWriter", "HostgroupEmpty"]).await;
     standby.promote();
     (recording.fires(&lab, &["WriterChanged", "ServerOutOfUse"])).await;
-    // The former primary comes back as it was.
+    // The former primary comes back unchanged.
     primary.restart();
     recording.fires(&lab, &["FailoverAlert"]).await;
     recording.finish();

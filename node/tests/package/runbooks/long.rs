@@ -4,6 +4,7 @@ use std::process::Command;
 use std::thread;
 
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::client::pgsql_login;
 use quorumsql_harness::own_file;
 use quorumsql_harness::servers::MariaDb;
 use quorumsql_store::tables::newest_level;
@@ -134,12 +135,7 @@ fn pgsql_client() -> impl FnMut(u64) -> Result<(), String> + Send {
             let url = format!("postgres://app:{PASSWORD}@{}:6133/postgres", address(id));
             let client = match kept.take() {
                 Some(client) => client,
-                None => {
-                    let (client, task) =
-                        tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
-                    tokio::spawn(task);
-                    client
-                }
+                None => pgsql_login(&url).await?,
             };
             let insert = format!("INSERT INTO ledger VALUES ({id})");
             client.batch_execute(&insert).await?;

@@ -1,4 +1,4 @@
-//! The features of a round, and random configurations of them as admin statements.
+//! The features of a round, and random configurations as admin statements.
 
 use quorumsql_harness::random::SeededRandom;
 
@@ -35,7 +35,7 @@ pub(super) const FEATURES: [Feature; 12] = [
     Feature::Switchover,
 ];
 
-/// The first value of a row of the module WORKLOAD is its protocol.
+/// The first value of each row in the module WORKLOAD is the protocol.
 fn workload_row(table: &str, columns: &str, values: &str) -> String {
     format!("INSERT INTO workload_{table} (protocol, {columns}) VALUES ('{{p}}', {values})")
 }
@@ -47,7 +47,7 @@ pub(super) fn rule(id: u32, pattern: &str, column: &str, value: impl std::fmt::D
 }
 
 impl Feature {
-    /// The module that configures the feature, and its rows there.
+    /// The module that configures the feature, and the feature's rows there.
     pub(super) fn rows(self) -> Option<(&'static str, &'static str)> {
         Some(match self {
             Self::Split => ("{p} QUERY RULES", "{p}_query_rules WHERE rule_id = 1"),
@@ -148,7 +148,7 @@ pub(super) fn variables(random: &mut SeededRandom) -> String {
     ])
 }
 
-/// One statement that sets variables, named without their protocol.
+/// A single statement that sets variables, named without the protocol prefix.
 pub(super) fn set(variables: &[(&str, &str)]) -> String {
     let row = |(name, value): &(&str, &str)| format!("('{{p}}-{name}', '{value}')");
     let rows: Vec<_> = variables.iter().map(row).collect();

@@ -1,15 +1,18 @@
 //! Three nodes in front of the servers. In admin statements, `{p}` stands for `mysql` or `pgsql`.
 
-use std::time::{Duration, Instant};
+use std::ops::Deref;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
+use quorumsql_harness::client::{Client, Protocol};
 use quorumsql_harness::cluster::{Demo, PATIENT};
+use quorumsql_harness::nodes::Nodes;
+use quorumsql_harness::wait::{Polling, try_eventually};
 
 use super::connection::{Connection, Form, Login};
 use super::features::{rule, set};
-use super::servers::{DATABASES, Protocol, Role, Servers, query};
+use super::servers::{DATABASES, Role, Servers, query};
 use super::steps;
-use crate::client::{Client, Rows};
 
 pub(super) const NODES: [usize; 3] = [1, 2, 3];
 pub(super) const WRITER: i32 = 10;
@@ -19,10 +22,11 @@ pub(super) const REPLICA_AGAIN: i32 = 30;
 pub(super) const PRIMARY_AGAIN: i32 = 40;
 pub(super) const SEPARATE: i32 = 50;
 
-/// Nothing takes longer unless it hangs.
+/// A time limit that only a hang exceeds.
 pub(super) const LIMIT: Duration = Duration::from_secs(90);
 /// The time between two looks at a condition.
 pub(super) const POLL: Duration = Duration::from_millis(20);
+pub(super) const POLLING: Polling = Polling::every_ms(20, LIMIT);
 
 /// No timeout ends a stall, or takes a busy server for a dead one.
 const VARIABLES: [(&str, &str); 11] = [
@@ -40,22 +44,17 @@ const VARIABLES: [(&str, &str); 11] = [
 ];
 
 pub(super) struct Lab {
-    /// First, so that the nodes end before their servers.
+    /// Declared first, so that the nodes end before the servers.
     pub(super) demo: Demo,
     pub(super) servers: Servers,
-    pub(super) protocol: Protocol,
+    nodes: Nodes,
 }
 
-/// Repeats `check` until it passes. After [`LIMIT`], returns its last error.
-pub(super) async fn eventually<T>(mut check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let started = Instant::now();
-    loop {
-        match check().await {
-            Err(_) if started.elapsed() < LIMIT => {
-                tokio::time::sleep(POLL + started.elapsed() / 16).await
-            }
-            outcome => return outcome,
-        }
+impl Deref for Lab {
+    type Target = Nodes;
+
+    fn deref(&self) -> &Nodes {
+        &self.nodes
     }
 }
 
@@ -70,10 +69,11 @@ impl Lab {
         ];
         let environment = [&PATIENT[..], &workers].concat();
         let demo = Demo::start_with(NODES.len(), &[&flag, &pair.join(",")], &environment);
+        let nodes = Nodes::of(&demo, protocol);
         let lab = Self {
             demo,
             servers,
-            protocol,
+            nodes,
         };
         let changes = [
             set(&VARIABLES),
@@ -109,7 +109,7 @@ impl Lab {
                 client.run(Form::Text, &["ROLLBACK".into()]).await;
             }
         }
-        eventually(async || self.admin(1, "LEARN {p} FIREWALL").await).await?;
+        self.insist("LEARN {p} FIREWALL").await?;
         let [north, south] = DATABASES;
         let for_all = format!(
             "REPLACE INTO {{p}}_firewall_whitelist_rules \
@@ -129,24 +129,6 @@ impl Lab {
         )
     }
 
-    pub(super) async fn admin(&self, node: usize, sql: &str) -> Result<Rows> {
-        self.admin_all(node, [sql]).await
-    }
-
-    /// Runs statements in one session, and returns the rows of the last.
-    async fn admin_all(
-        &self,
-        node: usize,
-        statements: impl IntoIterator<Item = &str>,
-    ) -> Result<Rows> {
-        let admin = Client::mysql((&self.demo.host(node), 6032), ("admin", "admin"), None).await;
-        let (mut admin, mut rows) = (admin.map_err(|error| anyhow!("{error:?}"))?, Vec::new());
-        for sql in statements {
-            rows = query(&mut admin, &sql.replace("{p}", self.protocol.name())).await?;
-        }
-        Ok(rows)
-    }
-
     /// Runs a command of PgBouncer's console.
     pub(super) async fn console(&self, command: &str) -> Result<()> {
         let console =
@@ -158,12 +140,14 @@ impl Lab {
     /// Runs `changes`, and puts `module` in force on all nodes. An election makes it start again.
     pub(super) async fn load(&self, module: &str, changes: &[String]) -> Result<()> {
         let load = format!("LOAD {module} TO RUNTIME FORCE WAIT ALL 60000");
-        let changes = changes.iter().map(String::as_str);
-        let statements = ["BEGIN"]
-            .into_iter()
-            .chain(changes)
-            .chain(["COMMIT", &load]);
-        eventually(async || self.admin_all(1, statements.clone()).await.map(drop)).await
+        let script = format!("BEGIN; {}; COMMIT; {load}", changes.join("; "));
+        self.insist(&script).await
+    }
+
+    /// Repeats an admin script on node 1 until it succeeds.
+    async fn insist(&self, script: &str) -> Result<()> {
+        let run = async || Ok(self.try_admin(1, script).await?);
+        try_eventually(script, POLLING, run).await.map(drop)
     }
 
     /// Statements that point the hostgroups outside the pair at the servers that now have their roles.
@@ -194,11 +178,11 @@ impl Lab {
         let right = [(WRITER, Role::Primary), (READER, Role::Replica)]
             .map(|(hostgroup, role)| [hostgroup.to_string(), self.servers.port(role).to_string()]);
         let mut primary = self.servers.connect(Role::Primary, DATABASES[0]).await?;
-        eventually(async || {
-            // A former writer serves reads only when it has replicated something.
+        try_eventually("the roles", POLLING, async || {
+            // A former writer serves reads only after replicating something.
             query(&mut primary, "INSERT INTO beats VALUES (1)").await?;
             for node in NODES {
-                let online = self.admin(node, &sql).await?;
+                let online = self.try_admin(node, &sql).await?;
                 ensure!(
                     online == right,
                     "node {node} uses {online:?}, not {right:?}"

@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Instant, UNIX_EPOCH};
 
 use anyhow::Result;
+use quorumsql_harness::client::Protocol;
 use quorumsql_harness::depth;
 use tokio::task::JoinSet;
 
@@ -24,14 +25,13 @@ use self::lab::Lab;
 use self::operator::Operator;
 use self::rest::Descriptors;
 use self::round::{CLIENTS, Round};
-use self::servers::Protocol;
 
 /// Counters of node 1 that show whether features have had an effect.
 const EFFECTS: &str = "SELECT Variable_Name, Variable_Value FROM stats_{p}_global WHERE Variable_Name IN \
     ('Query_Cache_count_GET_OK', 'Mirror_answered', 'Firewall_blocked', 'Reads_on_writer_session') \
     UNION ALL SELECT 'waits for a place', sum(waited) FROM stats_workload_classes \
     UNION ALL SELECT 'waits for a connection', sum(waits) FROM stats_{p}_connection_waits";
-/// By then, each of these counters has moved.
+/// The number of rounds after which every counter of effects has moved.
 const ROUNDS_FOR_EFFECTS: u64 = 33;
 
 fn variable(name: &str) -> Option<u64> {
@@ -84,10 +84,10 @@ async fn check(protocol: Protocol) -> Result<()> {
                 failed.is_empty(),
                 "the rounds with these seeds have faults: {failed:?}"
             );
-            let effects = lab.admin(1, EFFECTS).await?;
+            let effects = lab.try_admin(1, EFFECTS).await?;
             println!("{name}: {effects:?}");
             let has_moved = |row: &Vec<String>| row[1].parse().is_ok_and(|count: u64| count > 0);
-            // Whoever repeats a round has chosen its features.
+            // A run with a chosen seed repeats given features, and need not cover all effects.
             if chosen_seed.is_some() || effects.iter().all(has_moved) {
                 break;
             }
@@ -100,7 +100,7 @@ async fn check(protocol: Protocol) -> Result<()> {
     Ok(())
 }
 
-// The clients have a thread of their own: they go on while the operator waits for a server's program.
+// The clients have a separate thread, and so go on while the operator waits for a server's program.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn features_work_together_on_mariadb() -> Result<()> {
     check(Protocol::Mysql).await

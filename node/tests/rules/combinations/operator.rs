@@ -1,16 +1,18 @@
-//! Switches a round's features on and off while its clients run, and notices when they stall.
+//! Switches a round's features on and off while the clients run, and detects stalls.
 
 use std::sync::atomic::Ordering::SeqCst;
 
 use anyhow::{Result, anyhow, ensure};
+use quorumsql_harness::client::Protocol;
 use quorumsql_harness::depth;
 use quorumsql_harness::random::SeededRandom;
+use quorumsql_harness::wait::try_eventually;
 use tokio::time::sleep;
 
 use super::features::{self, FEATURES, Feature};
-use super::lab::{Lab, NODES, POLL, eventually};
+use super::lab::{Lab, NODES, POLL, POLLING};
 use super::round::{OPERATOR, Round};
-use super::servers::{DATABASES, Protocol, ROLES, Role};
+use super::servers::{DATABASES, ROLES, Role};
 
 /// The clients' steps between two of the operator's.
 const STEPS_BETWEEN: usize = 40;
@@ -115,7 +117,8 @@ impl<'a> Operator<'a> {
             _ => {
                 let flush = random.of(&["PROXYSQL FLUSH POOL", "PROXYSQL FLUSH QUERY CACHE"]);
                 self.log(flush);
-                return self.lab.admin(1, flush).await.map(drop);
+                self.lab.try_admin(1, flush).await?;
+                return Ok(());
             }
         };
         self.load(module, &[change]).await
@@ -152,7 +155,7 @@ impl<'a> Operator<'a> {
         let _closed = self.watch(self.round.ports.write()).await?;
         for command in ["PROXYSQL PAUSE", "PROXYSQL RESUME"] {
             self.log(command);
-            self.lab.admin(1, command).await?;
+            self.lab.try_admin(1, command).await?;
         }
         Ok(())
     }
@@ -161,8 +164,8 @@ impl<'a> Operator<'a> {
     async fn pause_database(&self, name: &str) -> Result<()> {
         let (lab, pause) = (&*self.lab, format!("PAUSE {name}"));
         self.log(&pause);
-        self.watch(eventually(async || lab.console(&pause).await))
-            .await??;
+        let paused = try_eventually(&pause, POLLING, async || lab.console(&pause).await);
+        self.watch(paused).await??;
         let database = if name.is_empty() { DATABASES[0] } else { name };
         let connections = format!(
             "SELECT usename, state, query FROM pg_stat_activity WHERE datname = '{database}' AND usename <> 'demo'"
@@ -174,8 +177,8 @@ impl<'a> Operator<'a> {
             }
             Ok(())
         };
-        // A server's process outlives its socket for a moment.
-        eventually(is_empty).await?;
+        // A server's process outlives the socket for a moment.
+        try_eventually("closed connections", POLLING, is_empty).await?;
         if !name.is_empty() {
             let written = async || {
                 lab.servers
@@ -187,7 +190,8 @@ impl<'a> Operator<'a> {
             ensure!(written().await? == before, "a write has run after {pause}");
         }
         self.log("RESUME");
-        eventually(async || lab.console(&format!("RESUME {name}")).await).await
+        let resume = format!("RESUME {name}");
+        try_eventually(&resume, POLLING, async || lab.console(&resume).await).await
     }
 
     async fn await_steps(&self, steps: usize) -> Result<()> {
@@ -243,14 +247,14 @@ impl<'a> Operator<'a> {
         for node in NODES {
             state += &format!(
                 "\nnode {node}: {:?}",
-                self.lab.admin(node, places).await?.concat()
+                self.lab.try_admin(node, places).await?.concat()
             );
         }
         let holders =
             "SELECT node, user, hostgroup, reason, info FROM stats_{p}_connection_holders";
         Ok(format!(
             "{state}\nholders: {:?}",
-            self.lab.admin(1, holders).await?
+            self.lab.try_admin(1, holders).await?
         ))
     }
 }

@@ -5,8 +5,9 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use quorumsql_harness::own_file;
+use quorumsql_harness::wait::try_eventually;
 
-use super::lab::{Lab, NODES, eventually};
+use super::lab::{Lab, NODES, POLLING};
 use super::servers::ROLES;
 
 /// Files and connections that a node opens at their first use: for SQLite, peers and health checks.
@@ -54,11 +55,11 @@ pub(super) fn descriptors(lab: &Lab) -> Result<Vec<Descriptors>> {
     NODES.into_iter().map(count).collect()
 }
 
-/// Waits until the nodes are at rest, and empties their pools and caches.
+/// Waits until the nodes are at rest, and empties the pools and caches.
 pub(super) async fn check(lab: &Lab, at_start: &[Descriptors]) -> Result<()> {
     for node in NODES {
-        eventually(async || {
-            let held = lab.admin(node, HELD).await?;
+        try_eventually("a node at rest", POLLING, async || {
+            let held = lab.try_admin(node, HELD).await?;
             ensure!(held.is_empty(), "node {node} still holds {held:?}");
             Ok(())
         })
@@ -74,9 +75,9 @@ pub(super) async fn check(lab: &Lab, at_start: &[Descriptors]) -> Result<()> {
     );
     let cached =
         "SELECT Variable_Value FROM stats_{p}_global WHERE Variable_Name = 'Query_Cache_Entries'";
-    eventually(async || {
-        lab.admin(1, "PROXYSQL FLUSH POOL").await?;
-        lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await?;
+    try_eventually("empty pools and caches", POLLING, async || {
+        lab.try_admin(1, "PROXYSQL FLUSH POOL").await?;
+        lab.try_admin(1, "PROXYSQL FLUSH QUERY CACHE").await?;
         for role in ROLES {
             let left = lab.servers.query(role, "demo", connections).await?;
             ensure!(
@@ -86,14 +87,14 @@ pub(super) async fn check(lab: &Lab, at_start: &[Descriptors]) -> Result<()> {
         }
         for node in NODES {
             ensure!(
-                lab.admin(node, cached).await? == [["0"]],
+                lab.try_admin(node, cached).await? == [["0"]],
                 "node {node} still has cached results"
             );
         }
         Ok(())
     })
     .await?;
-    eventually(async || {
+    try_eventually("closed descriptors", POLLING, async || {
         for ((now, before), node) in descriptors(lab)?.iter().zip(at_start).zip(NODES) {
             let is_level =
                 now.unconnected <= before.unconnected && now.all <= before.all + LATE_DESCRIPTORS;
@@ -107,7 +108,7 @@ pub(super) async fn check(lab: &Lab, at_start: &[Descriptors]) -> Result<()> {
     .await
 }
 
-/// Each node's allocated and resident memory, and its descriptors.
+/// Each node's allocated and resident memory, and open descriptors.
 pub(super) async fn usage(lab: &Lab) -> Result<String> {
     let sql = "SELECT printf('%.1f', Variable_Value / 1e6) FROM stats_memory_metrics \
         WHERE Variable_Name IN ('jemalloc_allocated', 'process_anonymous', 'process_resident') ORDER BY Variable_Name";
@@ -115,7 +116,7 @@ pub(super) async fn usage(lab: &Lab) -> Result<String> {
     for (node, descriptors) in NODES.into_iter().zip(descriptors(lab)?) {
         text += &format!(
             " {} ({})",
-            lab.admin(node, sql).await?.concat().join("/"),
+            lab.try_admin(node, sql).await?.concat().join("/"),
             descriptors.all
         );
     }

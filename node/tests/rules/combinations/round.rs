@@ -1,4 +1,4 @@
-//! What the clients and the operator of one round share.
+//! The state that the clients and the operator of one round share.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -6,16 +6,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use quorumsql_harness::client::Protocol;
 use quorumsql_harness::random::SeededRandom;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::RwLock;
 
 use super::features::{FEATURES, Feature};
 use super::lab::{Lab, NODES};
-use super::servers::{DATABASES, OWNERS, Protocol, Role};
+use super::servers::{DATABASES, OWNERS, Role};
 
 pub(super) const CLIENTS: usize = 12;
-/// The operator's number among the owners, for its log and its random numbers.
+/// The operator's number among the owners, for the log and the random numbers.
 pub(super) const OPERATOR: usize = OWNERS;
 /// A seed that is a multiple of this has all features.
 const ALL_FEATURES_EVERY: u64 = 16;
@@ -40,7 +41,7 @@ pub(super) struct Round {
     faults: Mutex<Vec<String>>,
 }
 
-/// What a session has done.
+/// The record of a session's steps.
 #[derive(Default)]
 pub(super) struct Record {
     log: Vec<String>,
@@ -54,7 +55,7 @@ pub(super) fn database_of(owner: usize) -> &'static str {
     DATABASES[usize::from(owner % CLIENTS >= CLIENTS * 2 / 3)]
 }
 
-/// Neighbouring seeds would begin with similar numbers, so they are hashed.
+/// The seed is hashed, because neighbouring seeds would begin with similar numbers.
 fn random(seed: u64, purpose: &str) -> SeededRandom {
     let hash = Sha256::digest(format!("{seed} {purpose}"));
     SeededRandom(u64::from_le_bytes(hash[..8].try_into().unwrap()))
@@ -132,7 +133,7 @@ impl Round {
         self.faults.lock().insert(0, text);
     }
 
-    /// Describes the round's faults, if it has any.
+    /// Describes the round's faults, if any.
     pub(super) fn report(&self) -> Option<String> {
         let faults = self.faults.lock();
         (!faults.is_empty()).then(|| {

@@ -1,33 +1,16 @@
-//! A primary, its replica, and a separate server. The separate server gets mirrored copies in
-//! databases of the same names, and direct clients in databases of their own.
+//! A primary, a replica, and a separate server. The separate server gets mirrored copies in
+//! databases of the same names, and direct clients in further databases.
 
 use anyhow::{Result, anyhow};
+use quorumsql_harness::client::{Client, Protocol, Rows};
 use quorumsql_harness::depth;
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::{MariaDb, Postgres};
-
-use crate::client::{Client, Rows};
 
 pub(super) const DATABASES: [&str; 2] = ["north", "south"];
 pub(super) const DIRECT_SUFFIX: &str = "_direct";
 /// The rows of `counters`: each session of a round owns one.
 pub(super) const OWNERS: usize = 3000;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Protocol {
-    Mysql,
-    Pgsql,
-}
-
-impl Protocol {
-    pub(super) fn pick<T>(self, mysql: T, pgsql: T) -> T {
-        if self == Self::Mysql { mysql } else { pgsql }
-    }
-
-    pub(super) fn name(self) -> &'static str {
-        self.pick("mysql", "pgsql")
-    }
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
@@ -44,7 +27,7 @@ pub(super) enum Servers {
     Postgres([Postgres; 3]),
 }
 
-/// Every database that takes writes, with its server.
+/// Every database that takes writes, with the server's role.
 pub(super) fn all_databases() -> Vec<(Role, String)> {
     let places = [
         (Role::Primary, ""),
@@ -55,8 +38,8 @@ pub(super) fn all_databases() -> Vec<(Role, String)> {
     places.into_iter().flat_map(databases).collect()
 }
 
-/// `entries` has no key that would refuse a second execution of a write. Its `settings` are those
-/// under which the write has run.
+/// `entries` has no key that would refuse a second execution of a write. The column `settings`
+/// records the settings under which the write has run.
 fn tables(protocol: Protocol, database: &str) -> String {
     let numbers = protocol.pick(
         format!("seq_0_to_{OWNERS}"),

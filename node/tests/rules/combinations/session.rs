@@ -16,7 +16,7 @@ use super::round::{CLIENTS, Round, database_of};
 use super::servers::{DIRECT_SUFFIX, OWNERS};
 use super::steps::{Action, FAILING, Script, Step};
 
-/// The errors of a session that loses its server, as docs/operate/failover.md#what-clients-see has them.
+/// The errors of a session whose server is lost, from docs/operate/failover.md#what-clients-see.
 const LOST: [&str; 8] = [
     "1213", "1290", "2013", "40001", "08006", "08007", "57P01", CLOSED,
 ];
@@ -42,7 +42,7 @@ struct Session<'a> {
     has_reached_server: bool,
 }
 
-/// Why a session ends before its last step.
+/// The reason why a session ends early.
 enum End {
     RolledBack,
     /// The writes since the session was last outside a transaction may be committed or not.
@@ -224,7 +224,7 @@ impl<'a> Session<'a> {
                 let _unread = timeout(patience, answer).await;
                 Ok(None)
             }
-            // A cancel that overtakes its statement has no effect, so it is repeated.
+            // A cancel that overtakes the statement has no effect, and so is repeated.
             Action::Cancel | Action::CancelLate => loop {
                 if let Ok(answer) = timeout(patience, &mut answer).await {
                     return Ok(Some(answer));

@@ -1,11 +1,11 @@
-//! What clients send. In a statement, `?` is the session's owner number and `#` a number that grows
-//! with each statement. Sessions change only their own rows, so no answer depends on timing.
-//! Rules find statements by the aliases `report` and `overdue`.
+//! The statements that clients send. `?` is the session's owner number, and `#` a number that grows
+//! with each statement. Sessions change only their own rows, so no answer depends on timing. Rules
+//! find statements by the aliases `report` and `overdue`.
 
+use quorumsql_harness::client::Protocol;
 use quorumsql_harness::random::SeededRandom;
 
 use super::connection::{Form, Transaction};
-use super::servers::Protocol;
 
 /// Statements of one kind.
 struct Group {
@@ -16,7 +16,7 @@ struct Group {
     pgsql: &'static [&'static str],
 }
 
-/// The same text for all sessions, so that one gets the result that another has cached.
+/// All sessions send this same text, so that a session gets results that another has cached.
 const ALL_COUNTERS: &str =
     "SELECT CONCAT('owner ', owner, ':', n) AS report FROM counters WHERE n > 0";
 const INCREMENT: &str = "UPDATE counters SET n = n + 1 WHERE owner = ?";
@@ -49,7 +49,7 @@ const READS: Group = Group {
     ],
 };
 
-/// Reads that last long enough for others to wait for them, and for a cancel to hit them.
+/// Reads that last long enough to make other sessions wait, and to be hit by a cancel.
 const SLOW_READS: Group = Group {
     weights: [5, 2, 0],
     both: &[
@@ -120,7 +120,8 @@ const SAVEPOINT_ENDS: Group = Group {
     pgsql: &[],
 };
 
-/// Fails when it has begun to read. A direct client sends it for a statement that a node has ended.
+/// A statement that fails during execution. A direct client sends this in place of a statement that
+/// a node has ended.
 pub(super) const FAILING: &str = "SELECT (SELECT id FROM items)";
 
 const ERRORS: Group = Group {

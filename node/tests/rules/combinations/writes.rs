@@ -7,15 +7,15 @@ use anyhow::{Result, ensure};
 use super::round::Round;
 use super::servers::{DATABASES, DIRECT_SUFFIX, Role, Servers, all_databases, query};
 
-/// What one session has written to one database.
+/// The writes of one session to one database.
 #[derive(Default, Debug)]
 struct Written {
-    /// The numbers of its inserts in order, with their settings.
+    /// The numbers of the inserts in order, each with the settings.
     entries: Vec<(usize, String)>,
     counter: usize,
 }
 
-/// Reads what each owner has written, and removes it for the next round.
+/// Reads each owner's writes, and empties the tables for the next round.
 async fn take(servers: &Servers, role: Role, database: &str) -> Result<BTreeMap<usize, Written>> {
     let client = &mut servers.connect(role, database).await?;
     let mut owners = BTreeMap::<usize, Written>::new();
@@ -96,7 +96,7 @@ fn compare(
     };
     ensure!(is_explained, "a write too many is committed");
     for (step, settings) in &copied.entries {
-        // A copy stays when its original is rolled back.
+        // A mirrored copy stays when the original is rolled back.
         let original = proxied.entries.iter().find(|entry| entry.0 == *step);
         ensure!(
             original.is_none_or(|entry| entry.1 == *settings),

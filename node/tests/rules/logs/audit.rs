@@ -1,10 +1,11 @@
 //! The client audit log.
 
+use quorumsql_harness::client::{Client, Form};
+use quorumsql_harness::wait::{PATIENCE, eventually};
 use serde_json::Value;
 
 use super::{NODE, summary, take};
-use crate::client::{Client, Form};
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 
 pub(super) async fn check(lab: &Lab) {
     lab.rules(&[]).await;
@@ -37,7 +38,7 @@ pub(super) async fn check(lab: &Lab) {
                 && login["client_addr"] == record["client_addr"]
         })
     };
-    eventually("the end of the session", async || {
+    eventually("the end of the session", PATIENCE, async || {
         records.extend(take(lab, "audit").await);
         let is_close = |record: &Value| record["duration"].is_string() && is_own(&records, record);
         records.iter().any(is_close)

@@ -1,12 +1,13 @@
-//! Which statements are events, and what the files say of them.
+//! The choice of statements for the event log, and the fields of each event.
 
 use std::process::Command;
 
+use quorumsql_harness::client::{Client, FORMS, Form};
 use quorumsql_harness::cluster::binary;
+use quorumsql_harness::wait::{PATIENCE, eventually};
 
 use super::{NODE, counter, files, set, summary, take};
-use crate::client::{Client, FORMS, Form};
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 
 pub(super) async fn check(lab: &Lab) {
     let variables = [
@@ -34,7 +35,7 @@ pub(super) async fn check(lab: &Lab) {
     .await;
 }
 
-/// One line for each event since the last call.
+/// Returns a line for each event since the last call.
 async fn events(lab: &Lab, keys: &[&str]) -> Vec<String> {
     let mut records = take(lab, "queries").await;
     records.sort_by_key(|record| record["endtime_timestamp_us"].as_u64());
@@ -179,7 +180,7 @@ async fn a_batch_is_logged_statement_by_statement(lab: &Lab, client: &mut tokio_
 }
 
 async fn passwords_are_left_out(lab: &Lab, client: &mut Client) {
-    // Both are wrong, so that the server quotes them in its error.
+    // Each statement has a syntax error, so that the server quotes the text in the error.
     let sql = lab.pick(
         "CREATE USER x IDENTIFIED 'hunter2'",
         "CREATE ROLE x PASSWORD = 'hunter2'",
@@ -200,7 +201,7 @@ async fn a_statement_whose_session_ends_is_logged(lab: &Lab) {
     let find =
         "SELECT SessionID FROM stats_{p}_processlist WHERE srv_port > 0 AND command <> 'Sleep'";
     let mut id = String::new();
-    eventually("the statement to run", async || {
+    eventually("the statement to run", PATIENCE, async || {
         id = lab.admin(NODE, find).await.concat().concat();
         !id.is_empty()
     })

@@ -23,7 +23,7 @@ pub(crate) async fn check(lab: &Lab) {
     audit::check(lab).await;
 }
 
-/// Sets variables, which are named without their protocol.
+/// Sets variables, named without the protocol prefix.
 async fn set(lab: &Lab, variables: &[(&str, &str)]) -> String {
     let set = |(name, value): &(&str, &str)| format!("SET {{p}}-{name} = '{value}'");
     let changes: Vec<_> = variables.iter().map(set).collect();
@@ -31,7 +31,7 @@ async fn set(lab: &Lab, variables: &[(&str, &str)]) -> String {
     lab.load("VARIABLES", &changes).await
 }
 
-/// The files of a log, once all records so far are in them.
+/// The files of a log, once all records so far are written.
 async fn files(lab: &Lab, name: &str) -> Vec<PathBuf> {
     lab.admin(NODE, "PROXYSQL FLUSH LOGS").await;
     let entries = std::fs::read_dir(lab.demo.node_dir(NODE).join("data")).unwrap();
@@ -41,7 +41,7 @@ async fn files(lab: &Lab, name: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Removes the files of a log, and returns their records.
+/// Removes the files of a log, and returns the records.
 async fn take(lab: &Lab, name: &str) -> Vec<Value> {
     let mut records = Vec::new();
     for file in files(lab, name).await {
@@ -52,7 +52,7 @@ async fn take(lab: &Lab, name: &str) -> Vec<Value> {
     records
 }
 
-/// The values of these keys, with `-` for those that are absent.
+/// The values of these keys, with `-` for an absent key.
 fn summary(record: &Value, keys: &[&str]) -> String {
     let text = |key: &&str| match &record[key] {
         Value::Null => "-".to_owned(),

@@ -2,11 +2,12 @@
 
 use futures::TryStreamExt as _;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::client::{Client, FORMS, Form};
+use quorumsql_harness::wait::{PATIENCE, eventually};
 use serde_json::Value;
 
 use super::{NODE, counter, set, take};
-use crate::client::{Client, FORMS, Form};
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 use crate::relay::{LATENCY, SlowRelay};
 
 /// A hostgroup with one connection, behind a slow relay.
@@ -73,7 +74,10 @@ async fn a_full_pool_is_the_queue(lab: &Lab, holder: &mut Client) {
     let mut waiter = lab.client(NODE).await;
     let hold = async {
         let sql = "SELECT 1 FROM stats_{p}_processlist WHERE command = 'Connect'";
-        eventually("a wait", async || !lab.admin(NODE, sql).await.is_empty()).await;
+        eventually("a wait", PATIENCE, async || {
+            !lab.admin(NODE, sql).await.is_empty()
+        })
+        .await;
         holder.values(Form::Text, sleep(lab)).await;
         holder.values(Form::Text, "COMMIT").await;
     };
@@ -102,7 +106,7 @@ async fn a_client_that_does_not_read_is_named(lab: &Lab, client: &mut Client) {
         lab.admin(NODE, "SELECT 1 FROM stats_{p}_processlist").await;
         server_waits && sent > at_start + 100_000 && bytes_sent().await == sent
     };
-    let stuck = eventually("the sockets to be full", is_stuck);
+    let stuck = eventually("the sockets to be full", PATIENCE, is_stuck);
     match client {
         Client::Mysql(conn) => {
             let result = conn.query_iter(rows).await.unwrap();
@@ -120,7 +124,7 @@ async fn a_client_that_does_not_read_is_named(lab: &Lab, client: &mut Client) {
 
 async fn the_rate_is_limited(lab: &Lab, client: &mut Client) {
     lab.set("slowlog_rate", "1").await;
-    eventually("a record to be dropped", async || {
+    eventually("a record to be dropped", PATIENCE, async || {
         client.values(Form::Text, "SELECT 1").await;
         counter(lab, "Slowlog_dropped").await > 0
     })

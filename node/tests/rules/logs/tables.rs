@@ -1,8 +1,10 @@
 //! The event buffer, `DUMP EVENTSLOG`, and who may read the tables.
 
+use quorumsql_harness::client::{Client, Form};
+use quorumsql_harness::wait::{PATIENCE, eventually};
+
 use super::{NODE, counter, set};
-use crate::client::{Client, Form};
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 
 pub(super) async fn check(lab: &Lab) {
     let variables = [
@@ -27,7 +29,7 @@ pub(super) async fn check(lab: &Lab) {
     lab.set("eventslog_sync_buffer_to_disk", "1").await;
     client.values(Form::Text, "SELECT 'five'").await;
     let is_saved = async || words(lab, "history").await.ends_with("'four' 'five'");
-    eventually("a dump without a command", is_saved).await;
+    eventually("a dump without a command", PATIENCE, is_saved).await;
     let variables = ["default_log", "buffer_history_size", "sync_buffer_to_disk"]
         .map(|name| format!("eventslog_{name}"));
     set(lab, &variables.each_ref().map(|name| (&**name, "0"))).await;

@@ -42,7 +42,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Runs statements as root. Returns their results, or the error.
+    /// Runs statements as root. Returns the results, or the error.
     pub(super) fn query(&self, sql: &str) -> Result<String, String> {
         let client = [
             "30",
@@ -156,7 +156,7 @@ impl<'a> Client<'a> {
         let folder = self.server.path("overlay/include");
         fs::create_dir_all(&folder).expect("the directory is ours");
         for (script, text) in [
-            // A pool keeps server connections when their clients have left.
+            // A pool keeps server connections after the clients have left.
             ("wait_until_count_sessions", "let $wait_timeout= 0;\n"),
             // The original waits for 30 s and then goes on, often to further timeouts.
             ("wait_condition", &wait),

@@ -9,7 +9,8 @@ use std::fs;
 use std::time::Duration;
 
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{free_port, wait_for};
+use quorumsql_harness::process::free_port;
+use quorumsql_harness::wait::wait_for;
 
 use self::client::{Client, Endpoint, Protocol};
 use self::server::Server;
@@ -32,7 +33,7 @@ fn main_suite_of_mariadb_prepared() {
 fn run_suite(protocol: Protocol, label: &str) {
     let mut report = Report::new(&["mariadb", label]);
     let mut lab = Lab::start();
-    // Tests would see the node's connections on its server.
+    // The direct run has a separate server, or tests would see the node's connections.
     let mut direct = Server::start();
     let mut tests = selection().unwrap_or_else(all_tests);
     tests.retain(|test| can_run(test));
@@ -88,8 +89,8 @@ impl Lab {
             .iter()
             .map(|(user, password)| format!("('{user}', '{password}', 10)"))
             .collect();
-        // Tests list the server's accounts, so the monitor has none of its own.
-        node.administer(&format!(
+        // Tests list the server's accounts, so the monitor gets no account of its own.
+        let script = format!(
             "INSERT OR REPLACE INTO mysql_users (username, password, default_hostgroup) VALUES {};
              LOAD MYSQL USERS TO RUNTIME;
              SET mysql-monitor_username = 'root'; SET mysql-monitor_password = '';
@@ -98,7 +99,8 @@ impl Lab {
             users.join(", "),
             endpoint.port,
             endpoint.socket,
-        ));
+        );
+        node.demo.admin(1, &script);
         let mut lab = Self {
             node,
             server,
@@ -117,16 +119,17 @@ impl Lab {
             self.reads_catalog = reads_catalog;
             let always = r#"{"sharing": "always"}"#;
             let attributes = if reads_catalog { "" } else { always };
-            self.node.administer(&format!(
+            let script = format!(
                 "UPDATE mysql_users SET attributes = '{attributes}'; LOAD MYSQL USERS TO RUNTIME"
-            ));
+            );
+            self.node.demo.admin(1, &script);
         }
     }
 
     /// Removes what a test has left on the server and in the pools.
     fn clean_up(&mut self, must_restart: bool) {
         let has_restarted = self.server.clean_up(must_restart);
-        self.node.administer("PROXYSQL FLUSH MYSQL POOL");
+        self.node.demo.admin(1, "PROXYSQL FLUSH MYSQL POOL");
         if has_restarted {
             wait_for(
                 "the node to reach its server",

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 use super::client::Endpoint;
 use super::{SUITES, read};
 
-/// Makes the system tables in `$0/initial`, and gives the tests their own copy of the sample data.
-/// The schema `sys` stays empty: the server would parse its routines at each read of the catalog.
+/// Makes the system tables in `$0/initial`, and copies the sample data for the tests. The schema
+/// `sys` stays empty, or the server would parse the routines of `sys` at each read of the catalog.
 const INITIALISE: &str = r#"cd /usr/share/mysql
     mkdir -p "$0/initial/mysql" "$0/mysqld.1"
     cp -rL mysql-test/std_data "$0/"
@@ -29,7 +29,7 @@ const INITIALISE: &str = r#"cd /usr/share/mysql
         --tmpdir="$0" --default-storage-engine=myisam --innodb-log-file-size=10M
     chown -R mysql:mysql "$0""#;
 
-/// Shows what a test can change for later ones.
+/// Shows the state that a test can change for later tests.
 const STATE: &str = "SHOW GLOBAL VARIABLES WHERE variable_name NOT LIKE 'gtid%';
     SELECT * FROM information_schema.schemata ORDER BY schema_name;
     SHOW TABLES FROM test; SHOW TABLES FROM mysql; SHOW PLUGINS; XA RECOVER;

@@ -44,7 +44,7 @@ async fn assert_contradicted(mut node: Node, table: &str) {
     );
     assert!(leave.reason.contains(table), "{}", leave.reason);
     let status = node
-        .until("stopped", |status| status.consensus_stopped.is_some())
+        .await_status("stopped", |status| status.consensus_stopped.is_some())
         .await;
     assert!(status.config_diverged);
     assert_eq!(
@@ -105,7 +105,7 @@ async fn a_follower_that_differs_stops_and_the_others_go_on() {
     let last = insert_somewhere(&mut nodes, "c").await;
     for node in &nodes {
         let status = node
-            .until("level", |status| status.applied_index >= last.index)
+            .await_status("level", |status| status.applied_index >= last.index)
             .await;
         assert_eq!(
             (status.consensus_stopped, status.config_diverged),
@@ -133,7 +133,7 @@ async fn a_leader_that_a_majority_contradicts_is_the_minority() {
     let last = insert_somewhere(&mut nodes, "b").await;
     for node in &nodes {
         let status = node
-            .until("level", |status| status.applied_index >= last.index)
+            .await_status("level", |status| status.applied_index >= last.index)
             .await;
         assert_eq!(
             (status.consensus_stopped, status.config_diverged),
@@ -160,7 +160,7 @@ async fn rows_changed_behind_the_back_are_found_by_the_next_change_of_them() {
     let first = nodes[leader].insert("a").await;
     let altered = nodes.remove((leader + 1) % 3);
     altered
-        .until("level", |status| status.applied_index >= first.index)
+        .await_status("level", |status| status.applied_index >= first.index)
         .await;
     altered.on().core().state.on_writer(|connection| {
         connection
@@ -192,7 +192,7 @@ async fn without_a_majority_consensus_stops_everywhere() {
     );
     for node in &nodes {
         let status = node
-            .until("stopped", |status| status.consensus_stopped.is_some())
+            .await_status("stopped", |status| status.consensus_stopped.is_some())
             .await;
         assert!(status.config_diverged);
         let reason = status.consensus_stopped.unwrap();
@@ -264,6 +264,6 @@ async fn an_entry_of_a_newer_level_ends_the_process_with_78() {
         leave.reason
     );
     nodes[0]
-        .until("stopped", |status| status.consensus_stopped.is_some())
+        .await_status("stopped", |status| status.consensus_stopped.is_some())
         .await;
 }

@@ -9,12 +9,12 @@ async fn a_leader_is_not_confirmed_once_it_begins_to_hand_over() {
     let (nodes, term, refusal) = loop {
         let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
         let leader = nodes[0]
-            .until("led", |status| status.leader_id.is_some())
+            .await_status("led", |status| status.leader_id.is_some())
             .await
             .leader_id;
         nodes.sort_by_key(|node| Some(node.on().identity().node_id) != leader);
         let term = nodes[0]
-            .until("confirmed", |status| {
+            .await_status("confirmed", |status| {
                 nodes[0].on().confirmed_leader(status.term).is_some()
             })
             .await
@@ -48,7 +48,7 @@ async fn a_leader_is_not_confirmed_once_it_begins_to_hand_over() {
             .any(|node| node.on().confirmed_leader(term).is_some())
     };
     nodes[0]
-        .until("led again after the failed transfer", |status| {
+        .await_status("led again after the failed transfer", |status| {
             confirmed(status.term)
         })
         .await;

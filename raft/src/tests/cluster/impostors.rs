@@ -143,7 +143,7 @@ async fn a_removed_voter_that_signs_its_own_certificates_controls_nothing() {
     });
     assert!(told, "{:?}", done.warnings);
     nodes[0]
-        .until("two", |status| {
+        .await_status("two", |status| {
             status.voters == 2 && status.voters_reachable == 2
         })
         .await;
@@ -187,7 +187,7 @@ async fn a_removed_voter_that_signs_its_own_certificates_controls_nothing() {
     }
     let last = nodes[0].insert("10.0.0.1").await;
     fresh
-        .until("caught up", |status| {
+        .await_status("caught up", |status| {
             status.applied_index >= last.index && status.term < 1_000_000
         })
         .await;
@@ -269,7 +269,9 @@ async fn a_voter_that_slept_takes_a_leader_of_whom_it_never_heard() {
         .await
         .unwrap();
     newcomer.start().await;
-    newcomer.until("a voter", |status| status.voters == 4).await;
+    newcomer
+        .await_status("a voter", |status| status.voters == 4)
+        .await;
     let begin = Instant::now();
     while newcomer.on().status().leader_id != Some(report.node_id) {
         assert!(begin.elapsed() < PATIENCE, "it does not lead");
@@ -284,7 +286,7 @@ async fn a_voter_that_slept_takes_a_leader_of_whom_it_never_heard() {
     let last = newcomer.insert("10.0.0.1").await;
     sleeper.start().await;
     sleeper
-        .until("caught up", |status| status.applied_index >= last.index)
+        .await_status("caught up", |status| status.applied_index >= last.index)
         .await;
 }
 
@@ -324,7 +326,7 @@ async fn members_of_an_earlier_build_go_on_and_their_keys_are_recorded() {
     // The third node was down. Its certificate still admits the node, and then its key is recorded too.
     nodes[2].start().await;
     for node in &nodes {
-        node.until("complete", |status| {
+        node.await_status("complete", |status| {
             status.voters_reachable == 3 && status.read_only_reason.is_none()
         })
         .await;

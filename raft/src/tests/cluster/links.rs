@@ -42,11 +42,12 @@ async fn every_member_knows_why_a_voter_or_a_learner_is_lost() {
             .count()
     };
     for node in &nodes[..2] {
-        node.until("told why", |status| refusing(status) == 2).await;
+        node.await_status("told why", |status| refusing(status) == 2)
+            .await;
     }
     learner.start().await;
     nodes[1]
-        .until("answered", |status| refusing(status) == 1)
+        .await_status("answered", |status| refusing(status) == 1)
         .await;
 }
 
@@ -89,7 +90,7 @@ async fn a_member_behind_a_slow_link_gets_the_snapshot_and_a_large_entry() {
         .unwrap();
     learner.start().await;
     learner
-        .until("sent the snapshot", |status| status.applied_index > 0)
+        .await_status("sent the snapshot", |status| status.applied_index > 0)
         .await;
 
     let (rows, each) = (10, rate / 4);
@@ -101,7 +102,7 @@ async fn a_member_behind_a_slow_link_gets_the_snapshot_and_a_large_entry() {
         panic!("not committed");
     };
     learner
-        .until("sent the entry", |status| {
+        .await_status("sent the entry", |status| {
             status.applied_index >= large.index
         })
         .await;

@@ -35,7 +35,7 @@ fn id(node: &Node) -> u64 {
 
 async fn leader(nodes: &[Node]) -> usize {
     let status = nodes[0]
-        .until("led", |status| status.leader_id.is_some())
+        .await_status("led", |status| status.leader_id.is_some())
         .await;
     nodes
         .iter()
@@ -128,7 +128,7 @@ async fn a_dead_voter_is_replaced_in_one_change_and_does_not_come_back() {
         status.voters == 3 && status.members.iter().all(|member| member.node_id != old)
     };
     for node in nodes.iter().chain([&heir]) {
-        node.until("without the old one", is_gone).await;
+        node.await_status("without the old one", is_gone).await;
     }
 
     let (three, after): (BTreeSet<u64>, BTreeSet<u64>) = (
@@ -180,7 +180,7 @@ async fn members_are_removed_dead_and_alive_until_one_is_left() {
     .unwrap();
     committed(remove(&nodes[1], report.node_id, false).await);
     nodes[0]
-        .until("without it", |status| status.members.len() == 3)
+        .await_status("without it", |status| status.members.len() == 3)
         .await;
 
     // Removes the leader through itself. The node transfers leadership, learns of the removal, and serves on without
@@ -188,7 +188,7 @@ async fn members_are_removed_dead_and_alive_until_one_is_left() {
     let first = nodes.remove(leader(&nodes).await);
     let removed = committed(remove(&first, id(&first), false).await);
     let stopped = first
-        .until("out", |status| status.consensus_stopped.is_some())
+        .await_status("out", |status| status.consensus_stopped.is_some())
         .await;
     let text = format!(
         "node {} was removed from cluster {} at index {}",
@@ -212,9 +212,9 @@ async fn members_are_removed_dead_and_alive_until_one_is_left() {
     let other = nodes.remove(0);
     committed(remove(&other, id(&other), false).await);
     other
-        .until("out", |status| status.consensus_stopped.is_some())
+        .await_status("out", |status| status.consensus_stopped.is_some())
         .await;
-    last.until("alone", |status| {
+    last.await_status("alone", |status| {
         status.voters == 1 && status.members.len() == 1
     })
     .await;
@@ -250,7 +250,7 @@ async fn a_removal_that_would_cost_the_quorum_is_refused() {
     let (gone, other) = (id(&dead), id(&nodes[0]));
     dead.kill();
     survivor
-        .until("missing it", |status| status.voters_reachable == 2)
+        .await_status("missing it", |status| status.voters_reachable == 2)
         .await;
     let text = rejected(remove(&survivor, other, false).await);
     assert!(
@@ -259,7 +259,7 @@ async fn a_removal_that_would_cost_the_quorum_is_refused() {
     );
     committed(remove(&survivor, gone, false).await);
     survivor
-        .until("two", |status| {
+        .await_status("two", |status| {
             status.voters == 2 && status.voters_reachable == 2
         })
         .await;
@@ -342,7 +342,7 @@ async fn leadership_goes_where_it_is_asked_to() {
         .unwrap();
     assert_eq!(done.new_leader, id(&nodes[to]));
     nodes[through]
-        .until("following", |status| {
+        .await_status("following", |status| {
             status.leader_id == Some(done.new_leader)
         })
         .await;
@@ -411,5 +411,7 @@ async fn a_node_that_lost_its_log_takes_its_place_as_the_error_says() {
         status.voters == 3
             && status.members.iter().map(|member| member.node_id).max() == Some(report.node_id)
     };
-    wiped.until("in the old one's place", in_its_place).await;
+    wiped
+        .await_status("in the old one's place", in_its_place)
+        .await;
 }

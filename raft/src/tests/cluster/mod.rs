@@ -7,6 +7,7 @@ use std::{
 };
 
 use quorumsql_harness::process::free_port;
+use quorumsql_harness::wait::{Polling, eventually};
 use quorumsql_proto::peer as pb;
 use quorumsql_store::command::{
     AcceptAll, Channel, Committed, Op, Origin, Outcome, ReadLevel, Request, RequestId,
@@ -85,24 +86,21 @@ impl Node {
         self.consensus = None;
     }
 
-    pub(crate) async fn until(
+    pub(crate) async fn await_status(
         &self,
         what: &str,
         condition: impl Fn(&ClusterStatus) -> bool,
     ) -> ClusterStatus {
-        let begin = Instant::now();
-        loop {
+        let what = format!("{} to be {what}", self.options.name);
+        eventually(&what, Polling::every_ms(10, PATIENCE), async || {
             let status = self.on().status();
             if condition(&status) {
-                return status;
+                Ok(status)
+            } else {
+                Err(format!("{status:?}"))
             }
-            assert!(
-                begin.elapsed() < PATIENCE,
-                "{}: not {what}: {status:?}",
-                self.options.name
-            );
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        })
+        .await
     }
 
     pub(crate) async fn submit(&mut self, sql: String) -> Outcome {
@@ -195,7 +193,7 @@ pub(crate) async fn snapshot_and_purge(node: &Consensus, applied: u64, purged: u
 
 async fn leader_of(nodes: &[Node]) -> usize {
     let status = nodes[0]
-        .until("led", |status| status.leader_id.is_some())
+        .await_status("led", |status| status.leader_id.is_some())
         .await;
     position_of(nodes, status.leader_id.unwrap())
 }
@@ -225,7 +223,7 @@ pub(crate) async fn cluster(n: usize, log_store: LogStoreKind) -> Vec<Node> {
         .first_token;
     nodes[0].start().await;
     nodes[0]
-        .until("leading", |status| status.leader_id == Some(1))
+        .await_status("leading", |status| status.leader_id == Some(1))
         .await;
     for position in 1..n {
         let mut node = Node::new(&format!("n{}", position + 1), log_store);
@@ -239,7 +237,7 @@ pub(crate) async fn cluster(n: usize, log_store: LogStoreKind) -> Vec<Node> {
         .unwrap();
         assert_eq!(usize::from(report.slot), position + 1);
         node.start().await;
-        node.until("a voter", |status| {
+        node.await_status("a voter", |status| {
             status
                 .members
                 .iter()
@@ -250,7 +248,7 @@ pub(crate) async fn cluster(n: usize, log_store: LogStoreKind) -> Vec<Node> {
         nodes.push(node);
     }
     for node in &nodes {
-        node.until("complete", |status| {
+        node.await_status("complete", |status| {
             status.voters == n && status.voters_reachable == n && status.read_only_reason.is_none()
         })
         .await;
@@ -276,7 +274,7 @@ async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
     }
     // Followers know all members.
     let status = nodes[1]
-        .until("told of all", |status| {
+        .await_status("told of all", |status| {
             status.members.iter().all(|member| member.build == "test")
         })
         .await;
@@ -309,14 +307,14 @@ async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
     let third = nodes[1].insert("10.0.0.3").await;
     // The node must have applied this entry before the quorum is lost, or the row would rightly be missing below.
     nodes[0]
-        .until("told of it", |status| status.applied_index >= third.index)
+        .await_status("told of it", |status| status.applied_index >= third.index)
         .await;
 
     // A second node dies: writes are refused with the reason, and pre-vote keeps the term from rising.
     dead.push(nodes.remove(1));
     dead[1].kill();
     let alone = nodes[0]
-        .until("without a quorum", |status| {
+        .await_status("without a quorum", |status| {
             status.read_only_reason.is_some()
         })
         .await;
@@ -339,7 +337,7 @@ async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
     assert!(mark.warning.is_some());
     assert_eq!(nodes[0].hosts(), ["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     let silent = nodes[0]
-        .until("silent", |status| {
+        .await_status("silent", |status| {
             status.leader_contact_ms.is_some_and(|ms| ms > 4_000)
         })
         .await;
@@ -351,20 +349,20 @@ async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
         nodes.push(node);
     }
     nodes[0]
-        .until("writable", |status| {
+        .await_status("writable", |status| {
             status.read_only_reason.is_none() && status.leader_id.is_some()
         })
         .await;
     let last = nodes[0].insert("10.0.0.4").await;
     for node in &nodes {
-        node.until("caught up", |status| status.applied_index >= last.index)
+        node.await_status("caught up", |status| status.applied_index >= last.index)
             .await;
         assert_eq!(node.hosts().len(), 4);
     }
 
     // A planned end hands leadership over.
     let leader = nodes[0]
-        .until("led", |status| status.leader_id.is_some())
+        .await_status("led", |status| status.leader_id.is_some())
         .await
         .leader_id
         .unwrap();
@@ -376,7 +374,7 @@ async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
     old.on().shutdown().await;
     nodes[0].insert("10.0.0.5").await;
     nodes[1]
-        .until("led by another", |status| {
+        .await_status("led by another", |status| {
             status.leader_id.is_some_and(|now| now != leader)
         })
         .await;
@@ -436,7 +434,7 @@ async fn a_node_that_needs_purged_entries_joins_by_snapshot() {
             .any(|member| member.name == "n2" && member.role == "learner" && !member.voter)
     };
     learner
-        .until("caught up as a learner", |status| {
+        .await_status("caught up as a learner", |status| {
             status.applied_index >= last.index && learns(status)
         })
         .await;
@@ -459,7 +457,7 @@ async fn strangers_are_refused() {
     ));
     let mut node = node;
     node.start().await;
-    node.until("leading", |status| status.leader_id == Some(1))
+    node.await_status("leading", |status| status.leader_id == Some(1))
         .await;
     let peer = node.options.advertise.clone();
 

@@ -121,7 +121,7 @@ async fn only_certificates_of_members_speak_and_each_refusal_is_in_the_log() {
     let mut node = Node::new("n1", LogStoreKind::Sqlite);
     let first = init(&node.options, Vec::new()).await.unwrap();
     node.start().await;
-    node.until("leading", |status| status.leader_id == Some(1))
+    node.await_status("leading", |status| status.leader_id == Some(1))
         .await;
     let (cluster, incarnation) = (first.cluster_id.clone(), node.on().identity().incarnation);
     let other_cluster = "0b0e7a52-0000-4000-8000-000000000001";

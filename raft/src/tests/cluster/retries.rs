@@ -118,7 +118,7 @@ async fn a_read_that_waits_for_a_frozen_leader_turns_to_its_successor() {
         };
         let is_agreed = |leader| nodes.iter().all(|node| is_led_by(leader, node));
         let status = nodes[0]
-            .until("led like the others", |status| {
+            .await_status("led like the others", |status| {
                 status.leader_id.is_some_and(is_agreed)
             })
             .await;

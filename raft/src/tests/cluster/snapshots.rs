@@ -59,7 +59,7 @@ async fn a_learner_of_a_large_cluster_ends_equal_although_writes_go_on() {
     let learner = nodes[0].add_learner("n2").await;
     let target = nodes[0].on().status().applied_index;
     learner
-        .until("caught up", |status| status.applied_index >= target)
+        .await_status("caught up", |status| status.applied_index >= target)
         .await;
     stop.store(true, Ordering::Relaxed);
     let written = writer.await.unwrap();
@@ -78,7 +78,7 @@ async fn a_learner_of_a_large_cluster_ends_equal_although_writes_go_on() {
     );
     let last = nodes[0].insert("the last one").await;
     learner
-        .until("equal", |status| status.applied_index >= last.index)
+        .await_status("equal", |status| status.applied_index >= last.index)
         .await;
     let hash = |node: &Node| root_hash(&node.on().reader().unwrap()).unwrap();
     assert_eq!(hash(&learner), hash(&nodes[0]));

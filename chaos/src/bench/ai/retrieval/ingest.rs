@@ -1,8 +1,9 @@
-//! Ingest without a model: its speed beside that of reading the rows, and what it does to point
+//! Ingest without a model: the speed compared with only reading the rows, and the effect on point
 //! selects.
 
 use std::time::Instant;
 
+use quorumsql_harness::client::pgsql_login;
 use quorumsql_harness::servers::Postgres;
 use serde_json::json;
 use tokio::runtime::Runtime;
@@ -80,8 +81,7 @@ fn speeds(stand: &mut Stand<'_>, way: &Way, rows: usize) -> anyhow::Result<Table
 /// The seconds that it takes to read all rows in pages, as ingest does.
 async fn read_all(way: &Way) -> anyhow::Result<f64> {
     let address = format!("postgres://demo:demo@{}:{}/demo", way.host, way.port);
-    let (client, connection) = tokio_postgres::connect(&address, tokio_postgres::NoTls).await?;
-    tokio::spawn(connection);
+    let client = pgsql_login(&address).await?;
     let sql = format!("SELECT id, title, body FROM notes WHERE id > $1 ORDER BY id LIMIT {PAGE}");
     let (started, mut after) = (Instant::now(), 0_i32);
     while let Some(last) = client.query(&sql, &[&after]).await?.last() {

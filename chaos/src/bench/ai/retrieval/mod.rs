@@ -1,5 +1,5 @@
-//! Retrieval over rows of PostgreSQL: how good its answers are, what a scan costs, and what ingest
-//! costs. Each part has a server and a node of its own.
+//! Retrieval over rows of PostgreSQL: the quality of answers, and the costs of a scan and of
+//! ingest. Each part starts a new server and a new node.
 
 pub(crate) mod ingest;
 pub(crate) mod scan;
@@ -11,18 +11,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::client::{Client, Endpoint};
 use super::servers;
-use crate::bench::clients::{admin, execute};
 
 /// The longest time for indexing a source.
 const INDEXING_TIME: Duration = Duration::from_secs(3600);
-/// Between two looks at a source's size, each of which counts its chunks.
+/// The pause between two checks of a source's size. Each check counts the source's chunks.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 /// A node with retrieval, in front of the database `demo`.
@@ -52,22 +51,11 @@ impl<'a> Stand<'a> {
             client,
             demo,
         };
-        stand.admin(&[
-            "UPDATE mcp_users SET scopes = 'rag rag:admin'",
-            "LOAD MCP USERS TO RUNTIME",
-            "SET genai-rag_enabled = true",
-            "SET genai-rag_timeout_ms = 20000",
-            "LOAD GENAI VARIABLES TO RUNTIME",
-        ])?;
+        let script = "UPDATE mcp_users SET scopes = 'rag rag:admin'; LOAD MCP USERS TO RUNTIME; \
+            SET genai-rag_enabled = true; SET genai-rag_timeout_ms = 20000; \
+            LOAD GENAI VARIABLES TO RUNTIME";
+        stand.demo.try_admin(1, script)?;
         Ok(stand)
-    }
-
-    fn admin(&self, statements: &[&str]) -> anyhow::Result<()> {
-        let statements: Vec<_> = statements.iter().map(|sql| (*sql).to_owned()).collect();
-        self.runtime.block_on(async {
-            execute(&mut admin(&self.demo.host(1)).await?, &statements).await?;
-            Ok(())
-        })
     }
 
     /// Has a table with the columns `id`, `title` and `body` indexed, as the source `s<id>`.
@@ -90,12 +78,16 @@ impl<'a> Stand<'a> {
              VALUES ({id}, 's{id}', 'demo', '{table}', 'id', '{map}', '{embedding}', \
              '{{\"mode\": \"pk\"}}', 3600)"
         );
-        self.admin(&[&insert, "LOAD RAG TO RUNTIME"])
+        self.demo
+            .try_admin(1, &format!("{insert}; LOAD RAG TO RUNTIME"))?;
+        Ok(())
     }
 
     fn remove_source(&self, id: usize) -> anyhow::Result<()> {
         let delete = format!("DELETE FROM rag_sources WHERE source_id = {id}");
-        self.admin(&[&delete, "LOAD RAG TO RUNTIME FORCE"])
+        self.demo
+            .try_admin(1, &format!("{delete}; LOAD RAG TO RUNTIME FORCE"))?;
+        Ok(())
     }
 
     fn reconnect(&mut self) -> anyhow::Result<()> {
@@ -108,7 +100,7 @@ impl<'a> Stand<'a> {
         Ok(self.client.request("tools/call", &call)?["structuredContent"].take())
     }
 
-    /// What `rag.admin.stats` says of a source.
+    /// The entry of a source in `rag.admin.stats`.
     fn stats(&mut self, id: usize) -> anyhow::Result<Value> {
         let stats = self.call("rag.admin.stats", json!({}))?;
         let mut sources = stats["sources"].as_array().into_iter().flatten();

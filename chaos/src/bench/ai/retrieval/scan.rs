@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorumsql_harness::process::{signal_pid, wait_for};
+use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::wait_for;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -17,7 +18,7 @@ use crate::bench::report::{Table, figure, fine, median};
 const DIM: usize = 384;
 /// The queries to the node for each filter.
 const QUERIES: usize = 40;
-/// So many of the queries also go to pgvector, whose exact answers give the recall.
+/// The number of queries that also go to pgvector, whose exact answers give the recall.
 const CHECKED_QUERIES: usize = 10;
 
 /// A condition, for the node and in SQL.
@@ -39,7 +40,7 @@ fn filters() -> [Filter; 4] {
 }
 
 pub(crate) fn run(runtime: &Runtime, rows: usize) -> anyhow::Result<()> {
-    // Both tables are to be in the server's own memory, as the node's vectors are.
+    // Both tables must fit into the server's buffers, since the node's vectors are in memory too.
     let buffers = format!("shared_buffers={}MB", 64 + rows / 500);
     let postgres = Postgres::start_with_pgvector(&[&buffers]);
     let _quiet = postgres.root("demo", "CREATE EXTENSION IF NOT EXISTS vector");
@@ -65,7 +66,7 @@ pub(crate) fn run(runtime: &Runtime, rows: usize) -> anyhow::Result<()> {
     );
     for (id, size) in (1..).zip(sizes) {
         indexes.row(index(&mut stand, id, size)?);
-        // The first search of a new worker pays for more than its filter.
+        // The first search of a new worker includes start-up costs, and is not measured.
         search(&mut stand, &query(QUERIES), &json!({}))?;
         for row in measure(&mut stand, &client, size)? {
             searches.row(row);

@@ -17,7 +17,8 @@ use crate::bench::report::{Table, fine, median};
 
 const K: usize = 10;
 
-/// `model` is the `base_url` of all-MiniLM-L6-v2. Without it, only words are measured.
+/// `model` is the `base_url` of all-MiniLM-L6-v2. Without a model, only the search by words is
+/// measured.
 pub(crate) fn run(runtime: &Runtime, folder: &Path, model: Option<&str>) -> anyhow::Result<()> {
     let claims = read_lines(&folder.join("scifact-queries.jsonl"))?;
     let cited: HashSet<_> = claims.iter().flat_map(relevant).collect();
@@ -39,11 +40,12 @@ pub(crate) fn run(runtime: &Runtime, folder: &Path, model: Option<&str>) -> anyh
     let mut stand = Stand::start(runtime, &postgres)?;
     let mut embedding = json!({"enabled": false});
     if let Some(url) = model {
-        stand.admin(&[&format!(
+        let insert = format!(
             "INSERT INTO genai_endpoints (endpoint_id, base_url, model, is_cloud, max_rps, timeout_ms) \
              VALUES ('minilm', {}, 'all-MiniLM-L6-v2', 0, 10000, 120000)",
             quote::string(url)
-        )])?;
+        );
+        stand.demo.try_admin(1, &insert)?;
         embedding = json!({"enabled": true, "endpoint": "minilm", "dim": 384});
     }
     let started = Instant::now();

@@ -1,4 +1,5 @@
-//! What the account may no longer read is not found: denials, and rows that were made private.
+//! Rows that the account may no longer read are not found, whether access is denied or a row was
+//! made private.
 
 use quorumsql_harness::depth;
 use serde_json::{Value, json};

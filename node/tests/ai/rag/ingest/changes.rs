@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_harness::depth;
-use quorumsql_harness::process::{signal_pid, wait_for};
+use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::Embeddings;
+use quorumsql_harness::wait::wait_for;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -17,7 +18,7 @@ use crate::lab::{Lab, NODES, PATIENCE};
 
 const COLUMNS: &str = "id INT PRIMARY KEY, body TEXT, team TEXT, is_gone INT, version BIGINT";
 const KEYS: usize = 16;
-/// Added to a source's id, it gives that of its twin, which is built from scratch.
+/// The offset from a source's id to the id of the twin source, which is built from scratch.
 const TWIN: i64 = 10;
 
 /// Id, target, table, and `mode` and `column` of the watermark.
@@ -42,13 +43,13 @@ struct Row {
     is_gone: bool,
 }
 
-/// What both servers hold.
+/// The rows that both servers hold.
 struct Tables {
     random: SeededRandom,
     rows: BTreeMap<(&'static str, usize), Row>,
     /// Grows with each row and paragraph that is written.
     version: usize,
-    /// The paragraphs that have left the indexes in this round. Their vectors have left with them.
+    /// The paragraphs that have left the indexes in this round, together with their vectors.
     hidden: BTreeSet<String>,
 }
 
@@ -83,9 +84,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
         tables.change(lab, 10);
         // The first kill ends the first pass. The others come while a batch is being embedded.
         if round == 0 || tables.random.below(3) > 0 {
-            wait_for("a new text", PATIENCE, || {
-                (model.texts().len() > sent).then_some(())
-            });
+            wait_for("a new text", PATIENCE, || model.texts().len() > sent);
             kill_leading_worker(lab);
         }
         tables.change(lab, 10);

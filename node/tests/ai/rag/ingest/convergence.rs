@@ -2,15 +2,16 @@
 //! equal to its table.
 //!
 //! MariaDB and PostgreSQL each have a primary and a replica. One hostgroup lists both servers, and
-//! another has them behind one load balancer. Keys and versions come from the table `clock`, so a
-//! promoted replica gives those of lost rows to new ones.
+//! another has a load balancer in front of both. Keys and versions come from the table `clock`, so
+//! a promoted replica reuses the keys and versions of lost rows.
 
 use std::collections::BTreeMap;
 
 use quorumsql_harness::depth;
-use quorumsql_harness::process::{Signal, free_port, signal_pid, wait_for};
+use quorumsql_harness::process::{Signal, free_port, signal_pid};
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::{MariaDb, Postgres, Relay};
+use quorumsql_harness::wait::wait_for;
 use serde_json::json;
 
 use super::super::lab::insert;
@@ -43,7 +44,7 @@ enum Fault {
     Lag,
     Promotion,
     Restart,
-    /// The leader's worker is killed; with `--long`, its whole node.
+    /// The leader's worker is killed; with `--long`, the whole node.
     Leader,
 }
 
@@ -366,7 +367,7 @@ impl Server {
         }
     }
 
-    /// Kills the server and starts it again. `options` are for MariaDB.
+    /// Kills and restarts the server. `options` are for MariaDB.
     fn restart(&mut self, options: &[&str]) {
         self.kill();
         match self {

@@ -1,7 +1,7 @@
 //! An endpoint as Azure has it, behind a proxy, that fails for one text.
 
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Embeddings;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::super::control::ctl;
@@ -9,7 +9,7 @@ use super::super::lab::insert;
 use super::{CLEAR, Content, await_content, await_error, source, stats};
 use crate::lab::{Lab, PATIENCE};
 
-/// A source with the default chunks, and one that states their size.
+/// A source with the default chunks, and a source that sets the size of chunks.
 const FITTED: i64 = 72;
 const STATED: i64 = 73;
 
@@ -72,7 +72,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
     let run = ctl(&lab.demo, 2, "ingest --full");
     assert_eq!(run.code, 0, "{}", run.error);
     wait_for("all vectors", PATIENCE, || {
-        (search(lab, "pets")["degraded"] == false).then_some(())
+        search(lab, "pets")["degraded"] == false
     });
     assert!(model.was_proxy());
     assert_eq!(stats(lab, FITTED)["refused_chunks"], json!([]));
@@ -83,7 +83,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
 }
 
 fn a_model_that_refuses_all_replaces_nothing(lab: &Lab, model: &Embeddings) {
-    // Both texts have this letter. The probe and the prefix do not.
+    // The two texts have this letter. The probe and the prefix do not.
     model.fail_for(Some("i"));
     lab.load_rag(&format!(
         "DELETE FROM rag_sources WHERE source_id = {FITTED}; \

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Instant;
 
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Embeddings;
+use quorumsql_harness::wait::wait_for;
 use rusqlite::{Connection, OpenFlags};
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ use crate::lab::{Lab, PATIENCE};
 
 const CLEAR: &str = "DELETE FROM rag_sources; DELETE FROM genai_endpoints";
 
-/// What a store holds, without what depends on its history.
+/// The content of a store, without anything that depends on the store's history.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Content {
     /// By key.
@@ -84,7 +84,7 @@ impl Content {
         Ok(content)
     }
 
-    /// How many vectors it has of each model.
+    /// The number of vectors of each model.
     fn vector_counts(&self) -> Vec<usize> {
         self.vectors.values().map(BTreeMap::len).collect()
     }
@@ -109,7 +109,7 @@ fn await_content<T: PartialEq + Debug>(
     })
 }
 
-/// What `rag.admin.stats` says of a source.
+/// The entry of a source in `rag.admin.stats`.
 fn stats(lab: &Lab, source: i64) -> Value {
     let all = lab.call(1, &lab.ann, "rag.admin.stats", json!({}));
     let all = all.unwrap_or_default();
@@ -143,7 +143,7 @@ fn sync(lab: &Lab, source: i64) -> Value {
     })
 }
 
-/// Adds the targets `ACCOUNT_my` and `ACCOUNT_pg`. The account's password is its name.
+/// Adds the targets `ACCOUNT_my` and `ACCOUNT_pg`. The password is the account's name.
 fn add_targets(lab: &Lab, account: &str) {
     lab.admin(1, &format!(
         "INSERT INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) \

@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::symlink;
 
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Embeddings;
+use quorumsql_harness::wait::wait_for;
 use serde_json::json;
 
 use super::super::lab::insert;
@@ -48,7 +48,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
             assert!(difference(vector, &new.vectors[&id][text]) < ROUNDING);
         }
     }
-    // A node that does not lead embeds its queries itself.
+    // A follower embeds queries locally.
     let node = lab.leader(1) % NODES.len() + 1;
     let found = wait_for("the model", PATIENCE, || {
         nearest(lab, node, "no space left").ok()

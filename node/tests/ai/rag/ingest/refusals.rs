@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Embeddings;
+use quorumsql_harness::wait::wait_for;
 use serde_json::json;
 
 use super::{CLEAR, Content, await_content, await_error, endpoint, source, stats};
@@ -124,6 +124,6 @@ fn an_emptied_table_does_not_empty_the_index(lab: &Lab) {
     wait_for("the end of the error", PATIENCE, || {
         let stats = stats(lab, 66);
         let error = stats["last_error"].as_str().unwrap_or_default();
-        (stats["docs"] == 1 && error.is_empty()).then_some(())
+        stats["docs"] == 1 && error.is_empty()
     });
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::super::lab::insert;
@@ -124,7 +124,7 @@ fn logins_fail_and_work_again(lab: &Lab, leader: usize, follower: usize) {
         let ids = "SELECT id FROM information_schema.processlist WHERE user = 'teller'";
         let left = lab.postgres.root("demo", pids) + &lab.mariadb.root(ids);
         lab.on_mariadb("KILL SOFT USER teller");
-        left.is_empty().then_some(())
+        left.is_empty()
     });
     for target in TARGETS {
         wait_for("a refused login", PATIENCE, || {

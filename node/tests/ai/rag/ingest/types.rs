@@ -40,7 +40,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
         if table == "visits" {
             columns["doc_map_json"]["title"] = json!({"concat": [{"col": "at"}]});
             columns["doc_map_json"]["metadata"] = json!({"pick": ["at"], "rename": {"at": "created_at"}});
-            // In UTC, no row would meet it.
+            // In UTC, no row would meet this condition.
             columns["where_sql"] = "wall > LOCALTIMESTAMP - INTERVAL '3' HOUR".into();
         }
         source(id, target, table, &columns)

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::Result;
+use quorumsql_harness::client::Protocol;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 
-use super::servers::{DIRECT_SUFFIX, Protocol};
+use super::servers::DIRECT_SUFFIX;
 
-/// Longer rows are compared by their hash.
+/// Longer rows are compared by hash.
 const LONGEST_SHOWN_ROW: usize = 200;
 
 #[derive(Clone, Debug)]
@@ -51,7 +52,7 @@ pub(super) enum Transaction {
 
 #[derive(PartialEq, Eq, Debug, Default)]
 pub(super) struct Answer {
-    /// Columns, rows, counts, notices and error messages, in their order.
+    /// Columns, rows, counts, notices and error messages, in order of arrival.
     pub(super) lines: Vec<String>,
     /// Error codes, and [`CLOSED`].
     pub(super) errors: Vec<String>,

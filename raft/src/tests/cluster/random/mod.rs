@@ -307,7 +307,7 @@ async fn one_seed(seed: u64, log_store: LogStoreKind) {
     absent.start().await;
     nodes.push(absent);
     nodes[2]
-        .until("caught up", |status| {
+        .await_status("caught up", |status| {
             status.applied_index >= before && status.read_only_reason.is_none()
         })
         .await;
@@ -319,7 +319,7 @@ async fn one_seed(seed: u64, log_store: LogStoreKind) {
     nodes[again].kill();
     nodes[again].start().await;
     nodes[again]
-        .until("back", |status| {
+        .await_status("back", |status| {
             status.applied_index >= before && status.read_only_reason.is_none()
         })
         .await;
