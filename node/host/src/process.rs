@@ -5,7 +5,6 @@ use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
@@ -86,19 +85,10 @@ pub fn memory_bytes(key: &str) -> Option<u64> {
     Some(kibibytes << 10)
 }
 
-static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-
-/// Makes [`own_program`] start `binary`. Unit tests need this, because a test binary has no hidden
-/// commands.
-pub fn set_own_program(binary: PathBuf) {
-    PROGRAM.get_or_init(|| binary);
-}
-
 /// A command that runs this binary with the hidden command `verb`, even if the binary's file has
 /// been replaced.
 pub fn own_program(verb: &str) -> Command {
-    let own = Path::new("/proc/self/exe");
-    let mut command = Command::new(PROGRAM.get().map_or(own, PathBuf::as_path));
+    let mut command = Command::new("/proc/self/exe");
     command.arg0("quorumsql").arg(verb);
     command
 }

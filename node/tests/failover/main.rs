@@ -18,6 +18,7 @@ mod lossless;
 mod managed;
 mod mariadb;
 mod mistakes;
+mod monitor;
 mod monitoring;
 mod names;
 mod operator;
@@ -25,5 +26,7 @@ mod partitions;
 mod pgsql;
 mod platforms;
 mod restored;
+#[path = "../cluster/sandbox.rs"]
+mod sandbox;
 mod sessions;
 mod support;

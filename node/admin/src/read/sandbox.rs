@@ -9,7 +9,7 @@
 //! Each message is a line of JSON. The process ends after answering, and is killed when the statement is interrupted.
 
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -118,6 +118,14 @@ impl Job {
     }
 }
 
+/// The argument that makes this program a sandbox. A test binary has no commands, so a test stands
+/// in.
+const COMMAND: &str = if cfg!(test) {
+    "the_sandbox_fails_without_a_job"
+} else {
+    "stats-query"
+};
+
 /// The node's handle of the process. Dropping the handle kills the process.
 struct Sandbox {
     child: Child,
@@ -129,10 +137,9 @@ impl Sandbox {
         let spawn = || {
             let (ours, theirs) = UnixStream::pair()?;
             ours.set_read_timeout(Some(LOOK))?;
-            let (input, output) = (OwnedFd::from(theirs.try_clone()?), OwnedFd::from(theirs));
-            let child = process::own_program("stats-query")
-                .stdin(input)
-                .stdout(output)
+            let child = process::own_program(COMMAND)
+                .stdin(OwnedFd::from(theirs))
+                .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .spawn()?;
             Ok(Self {
@@ -191,7 +198,10 @@ pub fn serve() -> anyhow::Result<()> {
     process::limit_memory(MAX_MEMORY_MIB << 20)?;
     match answer(read_line()?) {
         Err(error) if matches!(error.downcast_ref(), Some(EngineError::OutOfMemory)) => Err(error),
-        Err(error) => Ok(write_line(io::stdout(), &Err::<(), _>(error.to_string()))?),
+        Err(error) => Ok(write_line(
+            node_socket()?,
+            &Err::<(), _>(error.to_string()),
+        )?),
         Ok(()) => Ok(()),
     }
 }
@@ -256,8 +266,13 @@ fn answer(
     ))
 }
 
+/// The sandbox's standard input, a socket that also takes the answers.
+fn node_socket() -> io::Result<UnixStream> {
+    Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
+}
+
 fn reply(message: &impl Serialize) -> anyhow::Result<()> {
-    Ok(write_line(io::stdout(), &Ok::<_, String>(message))?)
+    Ok(write_line(node_socket()?, &Ok::<_, String>(message))?)
 }
 
 fn read_line<T: DeserializeOwned>() -> io::Result<T> {
@@ -292,4 +307,18 @@ fn values(row: Vec<Cell>) -> Vec<Value> {
         Cell::Blob(bytes) => Value::Blob(bytes),
     };
     row.into_iter().map(value).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sandbox_fails_without_a_job() {
+        if std::env::args().next().as_deref() == Some("quorumsql") {
+            std::process::exit(serve().is_err().into());
+        }
+        let ended = process::own_program(COMMAND).output().unwrap();
+        assert_eq!(ended.status.code(), Some(1));
+    }
 }

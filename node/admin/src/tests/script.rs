@@ -61,7 +61,6 @@ pub(crate) struct SingleNode {
 }
 
 pub(crate) async fn single_node() -> SingleNode {
-    quorumsql_host::process::set_own_program(quorumsql_harness::cluster::binary());
     let directory = tempfile::tempdir().unwrap();
     let address = format!("127.0.0.1:{}", free_port());
     let options = RaftOptions {

@@ -7,12 +7,12 @@ use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use quorumsql_harness::wait::{PATIENCE, wait_for};
+use quorumsql_monitor::Monitor;
 use quorumsql_runtime::{MonitorSettings, RoleCheck, Target, Targets};
 use quorumsql_topology::{CheckType, Observation, ServerFacts, Vote};
 use tokio::sync::watch;
 
-use super::scripted::targets;
-use crate::Monitor;
+use super::targets;
 
 const PAIR: RoleCheck = RoleCheck::ReadOnly(CheckType::ReadOnly);
 

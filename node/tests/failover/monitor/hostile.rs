@@ -4,7 +4,6 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -14,6 +13,8 @@ use quorumsql_config::tls::{ClientTls, Connector, ServerTls, TlsIdentity, Trust}
 use quorumsql_config::{Protocol, RuntimeState, ServerAddress, TlsMode};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::certificates::{Authority, Validity};
+use quorumsql_harness::process::run;
+use quorumsql_monitor::Monitor;
 use quorumsql_runtime::{MonitorSettings, Target};
 use quorumsql_servers::known_servers::Fingerprint;
 use quorumsql_topology::Observations;
@@ -26,8 +27,8 @@ use rustls::{NoKeyLog, ServerConfig, ServerConnection, StreamOwned};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::scripted::targets;
-use crate::Monitor;
+use super::targets;
+use crate::sandbox::sandboxed;
 
 const PASSWORD: &str = "what nobody may read";
 /// An address outside loopback, because PostgreSQL's passwords may go to loopback in plain text.
@@ -151,38 +152,6 @@ fn send(
     socket.flush()
 }
 
-/// Whether this process has its own network namespace with [`REMOTE`]. If not, runs the calling
-/// test in such a process.
-fn is_in_own_network() -> bool {
-    const MARK: &str = "QUORUMSQL_OWN_NETWORK";
-    if std::env::var_os(MARK).is_some() {
-        return true;
-    }
-    let set_up = format!(
-        r#"ip link set lo up && ip address add {REMOTE}/32 dev lo && exec "$0" --exact "$1""#
-    );
-    let mut command = Command::new("unshare");
-    command
-        .args(["--net", "sh", "-c", &set_up])
-        .arg(std::env::current_exe().expect("a path"))
-        .env(MARK, "1");
-    let output = command
-        .arg(
-            thread::current()
-                .name()
-                .expect("a test's thread has its name"),
-        )
-        .output()
-        .expect("unshare runs");
-    let [out, errors] =
-        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    assert!(
-        output.status.success() && out.contains(" 1 passed"),
-        "{out}{errors}"
-    );
-    false
-}
-
 /// Lets the monitor probe such a server. Returns the bytes that the server received, and the error
 /// that the monitor logged.
 async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
@@ -298,11 +267,16 @@ async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
     (heard, error.clone())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_server_does_not_get_the_monitors_password() {
-    if !is_in_own_network() {
-        return;
-    }
+#[test]
+fn an_unknown_server_does_not_get_the_monitors_password() {
+    sandboxed(|| {
+        let _quiet = run(&["ip", "address", "add", REMOTE, "dev", "lo"]);
+        let runtime = tokio::runtime::Runtime::new().expect("threads");
+        runtime.block_on(each_request_is_refused());
+    });
+}
+
+async fn each_request_is_refused() {
     for (request, encrypted, reason) in [
         (Request::Sha2, false, "quorumsql accept-server"),
         (Request::Sha2, true, "quorumsql accept-server"),

@@ -23,7 +23,7 @@ use crate::task::AbortOnDrop;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) fn targets(all: impl IntoIterator<Item = Target>) -> Arc<Targets> {
+fn targets(all: impl IntoIterator<Item = Target>) -> Arc<Targets> {
     Arc::new(
         all.into_iter()
             .map(|target| (target.server.clone(), Arc::new(target)))
