@@ -538,13 +538,23 @@ pub fn gone(pid: u32) -> bool {
             .map_or(true, |threads| threads.count() <= 1)
 }
 
+/// The processes whose command line names a node's file below the demo's directory `dir`.
+fn nodes_in(dir: &Path) -> Vec<u32> {
+    let mark = dir.join("d/node").display().to_string();
+    let is_node = |pid: &u32| {
+        own_file::read_to_string(format!("/proc/{pid}/cmdline"))
+            .is_ok_and(|words| words.contains(&mark))
+    };
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(is_node).collect()
+}
+
 impl Drop for Demo {
     fn drop(&mut self) {
-        // All at once: each takes a moment to end.
-        for (_, process) in &mut self.restarted {
-            if process.running() {
-                process.signal(Signal::TERM);
-            }
+        // An orderly stop of a whole cluster takes seconds, and the data is thrown away.
+        for pid in nodes_in(self.dir.path()) {
+            signal_pid(pid, Signal::KILL);
         }
         self.restarted.clear();
         let _code = self.interrupt();

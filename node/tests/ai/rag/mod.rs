@@ -26,11 +26,14 @@ const BASIC_PARTS: &[Part] = &[
     ("rag_control", control::check),
 ];
 
-const FURTHER_PARTS: &[Part] = &[
+const DATABASE_PARTS: &[Part] = &[
     ("rag_binlog", binlog::check),
     ("rag_sink", sink::check),
     ("rag_distance", distance::check),
     ("rag_access", ingest::access::check),
+];
+
+const FURTHER_PARTS: &[Part] = &[
     ("rag_types", ingest::types::check),
     ("rag_refusals", ingest::refusals::check),
     #[cfg(feature = "local-model")]
@@ -58,6 +61,11 @@ fn indexes_converge_and_failures_are_shown() {
 #[test]
 fn rows_are_found_through_three_nodes() {
     run_parts(BASIC_PARTS, || lab::start(&PATIENT));
+}
+
+#[test]
+fn binlogs_sinks_distance_and_access_checks_work() {
+    run_parts(DATABASE_PARTS, || lab::start(&PATIENT));
 }
 
 #[test]

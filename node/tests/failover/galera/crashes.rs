@@ -6,6 +6,13 @@ use rustix::process::Signal;
 use super::{A, B, C, Site};
 use crate::support::{FENCING, LIMIT, MYSQL, SERVING, eventually, try_mysql};
 
+pub(super) async fn basic(site: &mut Site) {
+    site.cluster.set_policy(FENCING).await;
+    an_isolated_writer_is_replaced_from_the_majority(site).await;
+    site.cluster.set_policy(SERVING).await;
+    a_killed_writer_is_replaced(site).await;
+}
+
 pub(super) async fn all(site: &mut Site) {
     site.cluster.set_policy(FENCING).await;
     an_isolated_writer_is_replaced_from_the_majority(site).await;

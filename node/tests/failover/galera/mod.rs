@@ -32,6 +32,17 @@ async fn a_galera_cluster_has_one_writer_through_switchovers_and_crashes() {
     assert_one_history(&site.cluster).await;
 }
 
+/// The short form of the test above, which runs only with `--long`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_galera_writer_that_is_cut_off_or_killed_is_replaced() {
+    let mut site = Site::start().await;
+    site.cluster
+        .assert_setup_finds(site.ports, "galera", site.ports[A]);
+    states::the_heaviest_member_writes(&site).await;
+    crashes::basic(&mut site).await;
+    assert_one_history(&site.cluster).await;
+}
+
 struct Site {
     cluster: Cluster,
     galera: Galera,

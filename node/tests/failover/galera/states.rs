@@ -44,7 +44,7 @@ async fn equal_weights_are_ordered_by_address(site: &Site) {
     assert_eq!(site.writers_in_turn(&ledger.finish().await), [last]);
 }
 
-async fn the_heaviest_member_writes(site: &Site) {
+pub(super) async fn the_heaviest_member_writes(site: &Site) {
     site.create_domain([3, 2, 1]).await;
     let placement = "SELECT hostgroup_id, weight, status FROM runtime_mysql_servers ORDER BY hostgroup_id, weight DESC";
     site.cluster.wait(placement, "10 3 ONLINE; 10 2 SHUNNED; 10 1 SHUNNED; 20 2 ONLINE; 20 1 ONLINE; 30 2 ONLINE; 30 1 ONLINE").await;

@@ -1,6 +1,7 @@
-//! Real Patroni with etcd moves the primary under clients that write through three nodes. Only
-//! `./deploy/test --long` installs them and runs this test.
+//! Real Patroni with etcd moves the primary under clients that write through three nodes. Crashes
+//! wait for Patroni's lease, so only the long form has them.
 
+use quorumsql_harness::depth;
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::Patroni;
 
@@ -18,7 +19,7 @@ async fn patroni_switches_over_and_back_and_replaces_killed_and_frozen_primaries
     cluster.set(&["connect_timeout_server_max = 60000"]).await;
     wait_settled(&cluster, &ports, first).await;
     let second = (first + 1) % 3;
-    for candidate in [second, first] {
+    for candidate in depth(vec![], vec![second, first]) {
         patroni.switch_over(candidate);
         wait_settled(&cluster, &ports, candidate).await;
     }
@@ -38,19 +39,22 @@ async fn patroni_switches_over_and_back_and_replaces_killed_and_frozen_primaries
     let budget = "SELECT openings_in_window FROM failover_state WHERE protocol = 'pgsql'";
     assert_eq!(cluster.ask(budget).await, "0", "{}", cluster.report().await);
 
-    patroni.wait_synchronous();
-    patroni.kill(first);
-    let third = patroni.wait_primary(Some(first));
-    follow(third).await;
-    patroni.restart(first);
-    wait_settled(&cluster, &ports, third).await;
+    let mut last = first;
+    if depth(false, true) {
+        patroni.wait_synchronous();
+        patroni.kill(first);
+        let third = patroni.wait_primary(Some(first));
+        follow(third).await;
+        patroni.restart(first);
+        wait_settled(&cluster, &ports, third).await;
 
-    patroni.wait_synchronous();
-    patroni.signal(third, Signal::STOP);
-    let last = patroni.wait_primary(Some(third));
-    follow(last).await;
-    patroni.signal(third, Signal::CONT);
-    wait_settled(&cluster, &ports, last).await;
+        patroni.wait_synchronous();
+        patroni.signal(third, Signal::STOP);
+        last = patroni.wait_primary(Some(third));
+        follow(last).await;
+        patroni.signal(third, Signal::CONT);
+        wait_settled(&cluster, &ports, last).await;
+    }
 
     let writes = ledger.finish().await;
     let rows = patroni.root(last, "demo", "SELECT id, port FROM ledger");
