@@ -1,84 +1,35 @@
-# Sourced by deploy/demo and deploy/test: installs what is missing on Debian 12. Each function says what it
+# Sourced by deploy/demo and deploy/test: installs what is missing. Each function says what it
 # does before it does it, and does nothing when the thing is there.
 
 say() { printf '\033[1m== %s\033[0m\n' "$*"; }
 die() { printf 'error: %s\n' "$*" | tee -a "${errors_file:-/dev/null}" >&2; exit 1; }
 
-[ "$(id -u)" = 0 ] || die "run as root: packages are installed and databases are started under their own accounts"
+programs=$PWD/target/deploy
 
 # shellcheck source=deploy/programs/registries.sh
 . deploy/programs/registries.sh
-
-# Runs a function that uses apt. Installers run side by side, and apt refuses a second user.
-with_apt() {
-    ( flock 9 && "$@" 9>&- ) 9>/var/lock/quorumsql-apt || exit 1
-}
-
-apt_update() { fetch_from Debian "the list of packages" apt-get update -qq; }
-
-# Packages of the distribution. Options such as --no-install-recommends go to apt-get.
-packages() { with_apt install_missing "$@"; }
-
-install_missing() {
-    local options=() missing=() word
-    for word in "$@"; do
-        if [[ $word == --* ]]; then options+=("$word"); else dpkg -s "$word" >/dev/null 2>&1 || missing+=("$word"); fi
-    done
-    [ ${#missing[@]} -eq 0 ] && return
-    apt_update
-    apt_install "${options[@]}" "${missing[@]}"
-}
-
-# A policy-rc.d keeps the packages' services from being started: tests start their own.
-apt_install() {
-    say "installing $*"
-    local ours=
-    if [ ! -e /usr/sbin/policy-rc.d ]; then
-        printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
-        chmod 755 /usr/sbin/policy-rc.d
-        ours=yes
-    fi
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq -o Dpkg::Options::=--force-confold "$@" >/tmp/quorumsql-apt.log 2>&1
-    local installed=$?
-    [ -z "$ours" ] || rm -f /usr/sbin/policy-rc.d
-    [ "$installed" = 0 ] && return
-    tail -3 /tmp/quorumsql-apt.log >&2
-    cannot_get Debian "$*"
-}
-
-# rustc and cargo >= 1.90 with clippy and rustfmt; Debian's own are too old.
-rust() {
-    export PATH="$HOME/.cargo/bin:$PATH"
-    local minor
-    minor=$(cargo --version 2>/dev/null | sed -n 's/^cargo 1\.\([0-9]*\).*/\1/p')
-    if [ "${minor:-0}" -lt 90 ]; then
-        packages curl ca-certificates
-        say "installing Rust: curl https://sh.rustup.rs | sh -s -- -y --profile default"
-        curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile default ||
-            die "cannot get Rust from rustup.rs. Install Rust 1.90 or newer, with clippy and rustfmt."
-    fi
-    packages build-essential
-}
+# shellcheck source=deploy/programs/apt.sh
+. deploy/programs/apt.sh
+# shellcheck source=deploy/programs/toolchain.sh
+. deploy/programs/toolchain.sh
 
 # MySQL 9 exists in Debian sid only: a chroot keeps it away from the host. `testing` on a day when sid cannot be installed.
 mysql9() {
-    [ -x "$QUORUMSQL_SID/usr/sbin/mysqld" ] && return
-    packages debootstrap
+    [ -e "$QUORUMSQL_SID/installed" ] && return
     local suite
     for suite in sid testing; do
         say "installing MySQL 9 from $suite into $QUORUMSQL_SID"
-        rm -rf "$QUORUMSQL_SID"
-        debootstrap --variant=minbase --include=mysql-server-core,mysql-client-core "$suite" "$QUORUMSQL_SID" >/tmp/quorumsql-sid.log 2>&1 && return
-        say "$suite cannot be installed today: $(tail -1 /tmp/quorumsql-sid.log)"
+        bootstrap "$suite" "$QUORUMSQL_SID" mysql-server-core,mysql-client-core && return
+        say "$suite cannot be installed today: $(tail -1 "$QUORUMSQL_SID.log")"
     done
-    cannot_get Debian "MySQL 9 of sid or testing (log: /tmp/quorumsql-sid.log)"
+    cannot_get Debian "MySQL 9 of sid or testing (log: $QUORUMSQL_SID.log)"
 }
 
 # pip_install PYTHON ARG...: installs into the virtual environment of that interpreter, and makes it if need be.
 pip_install() {
     local python=$1; shift
     if [ ! -x "${python%/*}/pip" ]; then
-        packages python3 python3-venv
+        python3 -c 'import ensurepip' 2>/dev/null || packages python3 python3-venv
         python3 -m venv "${python%/bin/python}" || die "python3 -m venv failed"
     fi
     fetch_from PyPI "$*" "$python" -m pip -q --disable-pip-version-check install "$@"
@@ -122,14 +73,13 @@ dolphie() {
     pip_install "$own/bin/python" --no-compile dolphie==6.18.0
 }
 
-# Go >= 1.23; Debian's own is too old.
-golang() { command -v go >/dev/null || with_apt install_backported_go; }
-
-install_backported_go() {
-    grep -rqs bookworm-backports /etc/apt/sources.list /etc/apt/sources.list.d ||
-        echo 'deb http://deb.debian.org/debian bookworm-backports main' >/etc/apt/sources.list.d/backports.list
-    apt_update
-    apt_install -t bookworm-backports golang-go
+# Go 1.21 and later fetch a newer Go where a module needs one. Debian 12 has 1.19, but that of Debian 13 runs there.
+golang() {
+    [[ $(go env GOVERSION 2>/dev/null) > go1.21 ]] && return
+    from_sources "deb $(debian_mirror) trixie main" unpack "$programs/go" golang-1.24-{go,src}
+    mkdir -p "$programs/bin"
+    ln -sfn ../go/usr/lib/go-1.24/bin/go "$programs/bin/go"
+    hash -r
 }
 
 # grpcurl, built by Go.

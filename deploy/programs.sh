@@ -2,16 +2,17 @@
 # Sourced by deploy/test after deploy/install.sh: where the programs of the tests are, and the
 # installers of those that conda-forge has. Without micromamba they take longer ways.
 
-programs=$PWD/target/deploy
-# The newest servers are outside target/, which their accounts may be unable to read.
-newer_servers=${TMPDIR:-/tmp}/quorumsql-newer
+: "${programs:?}"
 
+# shellcheck source=deploy/programs/servers.sh
+. deploy/programs/servers.sh
 # shellcheck source=deploy/programs/mysql-protocol.sh
 . deploy/programs/mysql-protocol.sh
 
 # Tells the tests where an earlier run has installed their programs. Installs nothing.
 locate_programs() {
-    export PATH="$programs/bin:$HOME/.cargo/bin:$PATH"
+    locate_debian_servers
+    export PATH="$programs/bin:$PATH"
     export QUORUMSQL_BIN="$PWD/target/debug/quorumsql"
     export QUORUMSQL_PYTHON="$programs/venv/bin/python"
     export QUORUMSQL_GRPCURL="$programs/bin/grpcurl"
@@ -23,23 +24,22 @@ locate_programs() {
     export QUORUMSQL_GRAPHILE_MODULES="$programs/graphile/node_modules"
     export QUORUMSQL_BROWSER_MODULES="$programs/browser/node_modules"
     export QUORUMSQL_MCP="$programs/mcp"
-    export QUORUMSQL_NEWER_MARIADB_ROOT="$newer_servers/mariadb"
-    export QUORUMSQL_POSTGRES_SUITE="$newer_servers/postgres-suite"
-    export QUORUMSQL_PGVECTOR=/usr/lib/postgresql/15/bin
-    if has_micromamba; then QUORUMSQL_PGVECTOR="$newer_servers/postgres/bin"; fi
+    export QUORUMSQL_NEWER_MARIADB_ROOT="$servers/mariadb"
+    export QUORUMSQL_POSTGRES_SUITE="$servers/postgres-suite"
+    export QUORUMSQL_PGVECTOR=$debian_postgres/bin
+    if has_micromamba; then QUORUMSQL_PGVECTOR="$servers/postgres/bin"; fi
     export QUORUMSQL_OTLP_PYTHON="$programs/otlp/bin/python"
     export QUORUMSQL_RELEASE="${QUORUMSQL_RELEASE:-$PWD/target/dist}"
     export QUORUMSQL_TOOLCHAIN="${QUORUMSQL_TOOLCHAIN:-$PWD/target/toolchain}"
     export QUORUMSQL_MODEL="$programs/model"
-    export QUORUMSQL_SID="${QUORUMSQL_SID:-${TMPDIR:-/tmp}/sid}"
-    # Patroni runs as `postgres`, which may not be able to enter the repository.
-    export QUORUMSQL_PATRONI="${QUORUMSQL_PATRONI:-${TMPDIR:-/tmp}/quorumsql-patroni}"
+    export QUORUMSQL_SID=$servers/sid
+    export QUORUMSQL_PATRONI=$servers/patroni
     if [ -x "$programs/mysql/bin/mysqld" ]; then
         export QUORUMSQL_MYSQL9="$programs/mysql"
     fi
     export QUORUMSQL_OLDER_MYSQL="$programs/older-mysql"
     export QUORUMSQL_KUBERNETES="$programs/kubernetes"
-    export QUORUMSQL_PSQL_DIRS=/usr/lib/postgresql/15/bin
+    export QUORUMSQL_PSQL_DIRS=$debian_postgres/bin
     local directory
     for directory in "$programs"/psql-*/bin; do
         if [ -x "$directory/psql" ]; then QUORUMSQL_PSQL_DIRS+=":$directory"; fi
@@ -59,7 +59,7 @@ conda_forge() {
     say "installing $* from conda-forge"
     rm -rf "$prefix"
     # One at a time: all share a cache of packages.
-    fetch_from conda-forge "$*" flock /var/lock/quorumsql-conda \
+    fetch_from conda-forge "$*" flock target/deploy/conda.lock \
         micromamba create -q -y -p "$prefix" --override-channels -c conda-forge "$@" >/dev/null
     echo "$*" >"$prefix/installed"
 }
@@ -120,43 +120,45 @@ install_newer_psql() {
 }
 
 install_newer_postgres() {
-    mkdir -p "$newer_servers"
-    programs=$newer_servers conda_forge postgres postgresql=18.6 pgvector=0.8.1
+    programs=$servers conda_forge postgres postgresql=18.6 pgvector=0.8.1
 }
 
-# Debian 12 has no pgvector. Without micromamba, the source in Debian 13 is built for PostgreSQL 15.
 install_pgvector() {
-    if has_micromamba; then install_newer_postgres; return; fi
-    [ -e /usr/share/postgresql/15/extension/vector.control ] && return
-    packages postgresql-server-dev-15 make
+    if has_micromamba; then
+        install_newer_postgres
+    elif [ "$debian_release" = bookworm ]; then
+        build_pgvector
+    else
+        server_packages "postgresql-$postgres_major-pgvector"
+    fi
+}
+
+# Debian 12 has no pgvector, so the source in Debian 13 is built for PostgreSQL 15.
+build_pgvector() {
+    local source=$servers/pgvector
+    [ -e "$source/installed" ] && return
+    unpack "$debian_root" postgresql-server-dev-15
     say "building pgvector"
-    local root=$newer_servers/mariadb source=$newer_servers/pgvector
-    sed -n 's/^deb /deb-src /p' "$root/etc/apt/sources.list" >"$root/etc/apt/sources.list.d/source.list"
-    fetch_from Debian "the source of pgvector" \
-        chroot "$root" sh -c 'cd /tmp && apt-get -qq update && apt-get -qq source --download-only pgvector'
-    mkdir -p "$source"
-    tar -xf "$root"/tmp/pgvector_*.orig.tar.* -C "$source" --strip-components=1 || die "cannot unpack pgvector"
-    make -s -C "$source" install with_llvm=no PG_CONFIG=/usr/lib/postgresql/15/bin/pg_config ||
+    from_sources "deb-src $(debian_mirror) trixie main" with_apt download_source pgvector "$source"
+    tar -xf "$source"/pgvector_*.orig.tar.* -C "$source" --strip-components=1 || die "cannot unpack pgvector"
+    make -s -C "$source" install with_llvm=no PG_CONFIG="$debian_postgres/bin/pg_config" ||
         die "pgvector does not build"
+    touch "$source/installed"
 }
 
 install_newer_mariadb() {
-    mkdir -p "$newer_servers"
-    [ -e "$newer_servers/mariadb/installed" ] && return
-    packages debootstrap
-    say "installing MariaDB 11.8 from Debian 13 into $newer_servers/mariadb"
-    rm -rf "$newer_servers/mariadb"
-    debootstrap --variant=minbase --include=mariadb-server-core,mariadb-client-core trixie \
-        "$newer_servers/mariadb" >"$newer_servers/debootstrap.log" 2>&1 ||
-        cannot_get Debian "MariaDB 11.8 ($(tail -1 "$newer_servers/debootstrap.log"))"
-    touch "$newer_servers/mariadb/installed"
+    [ -e "$servers/mariadb/installed" ] && return
+    say "installing MariaDB 11.8 from Debian 13 into $servers/mariadb"
+    bootstrap trixie "$servers/mariadb" mariadb-server-core,mariadb-client-core ||
+        cannot_get Debian "MariaDB 11.8 ($(tail -1 "$servers/mariadb.log"))"
 }
 
 # shellcheck source=deploy/programs/plugins.sh
 . deploy/programs/plugins.sh
 
 install_patroni() {
-    packages etcd-server python3 python3-venv
+    server_packages etcd-server
+    packages python3 python3-venv
     [ -x "$QUORUMSQL_PATRONI/bin/patroni" ] && return
     say "installing Patroni 4.1.5"
     /usr/bin/python3 -m venv "$QUORUMSQL_PATRONI" || die "python3 -m venv failed"
@@ -245,7 +247,8 @@ install_mcp_hosts() {
 
 # The applications of node/tests/compatibility/applications/long.rs.
 install_long_applications() {
-    packages --no-install-recommends mediawiki php-cli php-intl php-mysql php-pgsql
+    server_packages mediawiki mediawiki-classes
+    packages php-cli php-intl php-mbstring php-mysql php-pgsql php-xml
     npm_install graphile-worker node/tests/compatibility/applications/graphile "$programs/graphile"
 }
 
@@ -262,23 +265,23 @@ install_linters() {
         conda_program ruff "$ruff"
         return
     fi
-    packages shellcheck
+    mkdir -p "$programs/bin"
+    if ! command -v shellcheck >/dev/null; then
+        unpack_with_libraries "$programs/shellcheck" shellcheck
+        ln -sfn ../shellcheck/usr/bin/shellcheck "$programs/bin/shellcheck"
+    fi
     [ -x "$programs/bin/ruff" ] && return
     say "installing ruff $ruff"
     pip_install "$programs/ruff/bin/python" "ruff==$ruff"
-    mkdir -p "$programs/bin"
     ln -sfn ../ruff/bin/ruff "$programs/bin/ruff"
 }
 
-# Installs Debian packages, or upgrades them if they are there. An old client would hide what the
-# tests find on a machine that is up to date.
-newest_packages() { with_apt install_or_upgrade "$@"; }
-
-install_or_upgrade() {
-    apt_update
-    local plan
-    plan=$(apt-get install --simulate "$@") || cannot_get Debian "$*"
-    if grep -q '^Inst ' <<<"$plan"; then apt_install "$@"; fi
+install_actionlint() {
+    if has_micromamba; then
+        conda_program actionlint 1.7.12
+    else
+        go_program actionlint github.com/rhysd/actionlint/cmd/actionlint v1.7.7
+    fi
 }
 
 # shellcheck source=deploy/programs/tiers.sh

@@ -9,5 +9,5 @@ install_console_tools() {
 
 install_browser() {
     install_console_tools
-    packages --no-install-recommends chromium fonts-dejavu-core
+    packages chromium fonts-dejavu-core
 }

@@ -3,7 +3,8 @@
 
 # Prometheus with promtool, and the official OpenTelemetry protocol packages for a collector.
 install_observers() {
-    packages --no-install-recommends prometheus procps
+    server_packages prometheus
+    [ "${debian_release:?}" = bookworm ] || server_packages promtool
     "$QUORUMSQL_OTLP_PYTHON" -c 'import grpc, opentelemetry.proto' 2>/dev/null && return
     say "installing grpcio and opentelemetry-proto"
     pip_install "$QUORUMSQL_OTLP_PYTHON" --no-compile \

@@ -15,7 +15,8 @@ go_program() {
 }
 
 install_package_judges() {
-    packages --no-install-recommends lintian systemd procps
+    packages systemd dpkg-dev
+    if [ -n "${QUORUMSQL_LONG:-}" ]; then packages lintian; fi
     local helm=4.2.0 compose=5.5.1
     if has_micromamba; then
         conda_program docker-compose "$compose"

@@ -21,7 +21,7 @@ side_by_side() {
     return "$status"
 }
 
-first_tier_lanes=(debian_servers vector_servers toxiproxy test_tools install_browser install_embedding_model)
+first_tier_lanes=(debian_servers install_newer_mariadb toxiproxy test_tools install_browser install_embedding_model)
 
 install_first_tier() { side_by_side "${first_tier_lanes[@]}"; }
 
@@ -30,20 +30,14 @@ install_all_tiers() {
         side_by_side debian_programs other_servers_and_clients python_programs go_clients java_programs node_programs \
             install_unigram_tokenizer &&
         if [ -n "${QUORUMSQL_LONG:-}" ]; then
-            side_by_side install_patroni install_long_applications install_mcp_conformance install_multilingual_model \
-                install_older_mysql install_server_suites install_kubernetes install_mcp_hosts
+            side_by_side install_long_applications install_mcp_conformance install_multilingual_model \
+                install_older_mysql install_server_suites install_kubernetes install_mcp_hosts install_server_units
         fi
 }
 
 debian_servers() {
-    # The versioned packages are named too: an upgrade of `postgresql-client` leaves psql as it is.
-    newest_packages mariadb-server mariadb-client postgresql-15 postgresql-client postgresql-client-15 libpq5 \
-        curl ca-certificates iproute2 util-linux nftables libfaketime openssl xz-utils
-}
-
-# Workload control and retrieval need servers with a vector type.
-vector_servers() {
-    install_newer_mariadb
+    packages curl ca-certificates git iproute2 util-linux nftables libfaketime lsof openssl procps rsync tzdata xz-utils
+    install_mariadb_and_postgres
     install_pgvector
 }
 
@@ -53,9 +47,11 @@ test_tools() {
 }
 
 debian_programs() {
-    newest_packages galera-4 rsync lsof haproxy sysbench gdb libdbd-mariadb-perl pgbouncer prometheus-pgbouncer-exporter slapd
+    packages gdb
+    server_packages haproxy sysbench libdbd-mariadb-perl pgbouncer prometheus-pgbouncer-exporter slapd
     install_package_judges
     install_observers
+    install_patroni
 }
 
 other_servers_and_clients() {
@@ -63,6 +59,7 @@ other_servers_and_clients() {
     install_newer_psql
     install_grpcurl
     install_cargo_deny
+    install_actionlint
     install_newer_mariadb_plugins
 }
 

@@ -11,7 +11,7 @@ use rcgen::{
 };
 use tempfile::TempDir;
 
-use crate::process::run;
+use crate::installed::give_to_server;
 
 /// An authority that certifies whatever a test asks for.
 pub struct Authority {
@@ -171,13 +171,13 @@ impl Files {
         format!("/tmp/{directory}/{name}")
     }
 
-    /// Makes `account` the owner and only reader of a file, as PostgreSQL demands of a key.
+    /// Makes the servers the owner and only reader of a file, as PostgreSQL demands of a key.
     ///
     /// # Panics
-    /// When there is no such account.
-    pub fn give(&self, name: &str, account: &str) {
+    /// Without root.
+    pub fn give_to_server(&self, name: &str) {
         let path = self.path().join(name);
-        let _chown = run(&["chown", account, &path.display().to_string()]);
+        give_to_server(&path.display().to_string());
         fs::set_permissions(path, Permissions::from_mode(0o600)).expect("we are root");
     }
 

@@ -12,6 +12,7 @@ pub mod certificates;
 pub mod client;
 pub mod cluster;
 mod depth;
+pub mod installed;
 pub mod network;
 pub mod nodes;
 pub mod own_file;

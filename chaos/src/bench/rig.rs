@@ -241,7 +241,7 @@ fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, u32, 
                     format!("--ssl-ca={}", files.path().join("cacert.pem").display()),
                 ],
             );
-            files.give("server-key.pem", "mysql");
+            files.give_to_server("server-key.pem");
             let server = MariaDb::start(1, &Vec::from_iter(options.iter().map(String::as_str)));
             (server.port, server.process.pid(), Box::new(server))
         }
@@ -252,7 +252,7 @@ fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, u32, 
                 format!("ssl_key_file={key}"),
             ];
             let options = with_tls(&["max_connections=2000"], &tls);
-            files.give("server-key.pem", "postgres");
+            files.give_to_server("server-key.pem");
             let server = Postgres::start(&Vec::from_iter(options.iter().map(String::as_str)));
             (server.port, server.process.pid(), Box::new(server))
         }

@@ -174,7 +174,7 @@ fn mariadb(authority: &Authority, files: &Files) -> (MariaDb, String) {
 /// PostgreSQL with a certificate for `localhost`.
 fn postgres(authority: &Authority, files: &Files) -> (Postgres, String) {
     let ([cert, key], crl) = certify(authority, files);
-    files.give("key.pem", "postgres");
+    files.give_to_server("key.pem");
     let server = Postgres::start(&[
         "ssl=on",
         &format!("ssl_cert_file={cert}"),

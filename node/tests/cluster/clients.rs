@@ -262,7 +262,7 @@ fn psql_works(host: &str) {
 fn pgbench_works(host: &str) {
     let pgbench = |arguments: &[&str]| {
         let base = ["-h", host, "-p", &PGSQL.to_string(), "-U", "demo"];
-        let output = Command::new("/usr/lib/postgresql/15/bin/pgbench")
+        let output = Command::new("pgbench")
             .env("PGPASSWORD", "demo")
             .args(base)
             .args(arguments)

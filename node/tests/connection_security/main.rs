@@ -30,7 +30,7 @@ fn check_all(server: Server, nodes: usize, pki: &Pki) {
 
 #[test]
 fn certificates_and_addresses_count_with_mariadb() {
-    let pki = Pki::new("mysql");
+    let pki = Pki::new();
     let options = [
         &*format!("--ssl-ca={}", pki.path("ca.pem")),
         &format!("--ssl-cert={}", pki.path("server.pem")),
@@ -41,7 +41,7 @@ fn certificates_and_addresses_count_with_mariadb() {
 
 #[test]
 fn certificates_and_addresses_count_with_postgresql() {
-    let pki = Pki::new("postgres");
+    let pki = Pki::new();
     let settings = [
         "ssl=on",
         &format!("ssl_ca_file={}", pki.path("ca.pem")),

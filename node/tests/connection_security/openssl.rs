@@ -10,8 +10,7 @@ const NEW_KEY: &str = "-nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256";
 pub(crate) struct Pki(Files);
 
 impl Pki {
-    /// `account` is the server's.
-    pub(crate) fn new(account: &str) -> Self {
+    pub(crate) fn new() -> Self {
         let pki = Self(Files::default());
         for name in ["ca", "forged"] {
             pki.shell(&format!(
@@ -19,7 +18,7 @@ impl Pki {
             ));
         }
         pki.issue_with("-nodes -newkey rsa:2048", "server", "ca", "");
-        pki.0.give("server.key", account);
+        pki.0.give_to_server("server.key");
         let text = pki.shell("openssl x509 -in server.pem -noout -text");
         assert!(text.contains("Version: 1 "), "{text}");
         let settings = "[ca]\ndefault_ca = own\n[own]\ndatabase = index\ncrlnumber = number\n\

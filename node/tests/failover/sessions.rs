@@ -1,4 +1,4 @@
-//! The effect of traffic on the monitor and on failover decisions. `dataplane/tests/failover` tests
+//! The effect of traffic on the monitor and on failover decisions. `dataplane/tests/switchover` tests
 //! the sessions' view.
 
 use mysql_async::prelude::Queryable as _;

@@ -116,6 +116,7 @@ fn seconds(value: &Value) -> Duration {
 #[test]
 fn the_services_of_the_lab_form_a_working_cluster() {
     on_own_machine(|workspace| {
+        workspace.shell(&script("servers"));
         let file = repository().join("deploy/compose/compose.yaml");
         let file = file.display().to_string();
         let project = run(&["docker-compose", "-f", &file, "config", "--format", "json"]);
@@ -141,7 +142,7 @@ fn the_services_of_the_lab_form_a_working_cluster() {
         assert!(drain + Duration::from_secs(15) <= seconds(&node["stop_grace_period"]));
 
         workspace.shell(
-            r#"cp "$QUORUMSQL_TOXIPROXY" /usr/local/bin/toxiproxy; cp "$(command -v prometheus)" /usr/local/bin"#,
+            r#"cp "$QUORUMSQL_TOXIPROXY" /usr/local/bin/toxiproxy; cp "$QUORUMSQL_DEBIAN_ROOT/usr/bin/prometheus" /usr/local/bin"#,
         );
         for name in ["prometheus", "haproxy"] {
             lab.up(name);

@@ -8,6 +8,7 @@ mod containers;
 mod debian;
 #[path = "../cluster/manual/hosts.rs"]
 mod hosts;
+mod installers;
 mod ledger;
 mod machine;
 #[path = "../cluster/manual/pages.rs"]

@@ -88,6 +88,7 @@ mod long {
     #[test]
     fn former_primaries_return_under_debians_own_units() {
         on_own_machine(|workspace| {
+            workspace.shell(&script("servers"));
             workspace.shell(&install());
             Systemd::boot(workspace, &[]).run(workspace, &script("rejoin"));
         });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorumsql_harness::installed::debian_path;
 use quorumsql_harness::process::{Process, connects, free_port, run};
 use quorumsql_harness::servers::PgBouncer;
 use quorumsql_harness::wait::wait_for;
@@ -220,8 +221,10 @@ pub(crate) fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &L
 pub(crate) async fn debians_exporter_works(lab: &Lab) {
     let _clients = [lab.client(1, "demo").await, lab.client(3, "demo").await];
     let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
+    let modules = debian_path("/usr/lib/python3/dist-packages");
     let command = format!(
-        "env PGPASSWORD=stats prometheus-pgbouncer-exporter --host 127.0.0.1 --port {port} \
+        "env PGPASSWORD=stats PYTHONPATH={modules} \
+         prometheus-pgbouncer-exporter --host 127.0.0.1 --port {port} \
          --pgbouncer-host {} --pgbouncer-port 6132 --pgbouncer-user stats",
         lab.demo.host(2)
     );

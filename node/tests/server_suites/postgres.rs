@@ -10,14 +10,13 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Command;
 
+use quorumsql_harness::installed::postgres_programs;
 use quorumsql_harness::own_file;
 use quorumsql_harness::servers::Postgres;
 use tempfile::TempDir;
 
 use crate::node::Node;
 use crate::report::{Report, selection};
-
-const INSTALLATION: &str = "/usr/lib/postgresql/15";
 
 /// The results of `pg_regress`.
 struct Run {
@@ -41,9 +40,10 @@ impl Run {
             let expected = output.path().join("expected");
             symlink(earlier.output.path().join("results"), expected).expect("it is ours");
         }
-        let program = format!("{INSTALLATION}/lib/pgxs/src/test/regress/pg_regress");
+        let programs = postgres_programs();
+        let program = format!("{programs}/../lib/pgxs/src/test/regress/pg_regress");
         let printed = Command::new(program)
-            .args(["--bindir", &format!("{INSTALLATION}/bin")])
+            .args(["--bindir", &programs])
             .args(["--inputdir", &suite, "--dlpath", &suite, "--outputdir"])
             .arg(output.path())
             .args(["--host", host, "--port", &port.to_string()])

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::MariaDb;
 use crate::cluster::own_net;
+use crate::installed::debian_path;
 use crate::process::free_port;
 use crate::wait::wait_for;
 
@@ -39,7 +40,7 @@ impl Galera {
                 "--innodb-autoinc-lock-mode=2",
                 "--innodb-log-file-size=8M",
                 "--wsrep-on=ON",
-                "--wsrep-provider=/usr/lib/galera/libgalera_smm.so",
+                &format!("--wsrep-provider={}", debian_path("/usr/lib/galera/libgalera_smm.so")),
                 "--wsrep-sst-method=rsync",
                 &format!("--wsrep-node-name=n{id}"),
                 &format!("--wsrep-node-address={host}"),

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::{MariaDb, Mysql9, Postgres};
+use crate::installed::SERVER_ACCOUNT;
 use crate::process::{Signal, run, signal_pid};
 
 const POSTGRES_ACCOUNT: &str = "\
@@ -268,15 +269,14 @@ impl ManagedServer {
     /// For MySQL, which runs as root like the nodes.
     #[must_use]
     pub fn block_replicas(&self) -> ReplicaBlock {
-        let user = match self {
-            Self::Postgres(_) => "postgres",
-            Self::MariaDb(_) => "mysql",
-            Self::Mysql(_) => panic!("MySQL's packets cannot be told from the nodes'"),
-        };
+        assert!(
+            !matches!(self, Self::Mysql(_)),
+            "MySQL's packets cannot be told from the nodes'"
+        );
         let (port, table) = (self.port(), block_table(self.port()));
         let rules = format!(
             "add table ip {table}; add chain ip {table} block {{ type filter hook output priority 0; }}; \
-             add rule ip {table} block meta skuid {user} ip daddr 127.0.0.1 tcp dport {port} \
+             add rule ip {table} block meta skuid {SERVER_ACCOUNT} ip daddr 127.0.0.1 tcp dport {port} \
              tcp flags syn reject with tcp reset"
         );
         let _quiet = run(&["nft", &rules]);

@@ -1,4 +1,4 @@
-//! MariaDB 10.11 of Debian, or that of a newer Debian whose root directory is `QUORUMSQL_MARIADB_ROOT`.
+//! MariaDB of this Debian, or that of a newer Debian whose root directory is `QUORUMSQL_MARIADB_ROOT`.
 
 use std::env::{self, consts::ARCH, temp_dir};
 use std::path::PathBuf;
@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, directory, greets, with_own_hosts, words};
+use crate::installed::{SERVER_ACCOUNT, debian_path, give_to_server};
 use crate::process::{Process, Signal, free_port, run, try_run};
 use crate::wait::{equal, wait_for};
 
@@ -46,7 +47,7 @@ impl MariaDb {
         let dir = directory("mariadb");
         copy_data(
             &temp_dir(),
-            format!("{}{PROGRAM}", root.unwrap_or_default()).as_ref(),
+            path_in(root, PROGRAM).as_ref(),
             &[MYSQL_ACCOUNTS],
             &dir.path().join("data"),
             || Self::initialise(root),
@@ -134,15 +135,13 @@ impl MariaDb {
     fn initialise(root: Option<&str>) -> TempDir {
         let dir = directory("mariadb");
         let base = dir.path().display().to_string();
-        let _chown = run(&["chown", "mysql:mysql", &base]);
         match root {
-            None => install(&[], "mysql", &base),
+            None => install(&[], &debian_path("/usr"), &base),
             Some(root) => {
                 let inside = TempDir::new_in(format!("{root}/tmp")).expect("a temporary directory");
                 let made = inside.path().display().to_string();
-                install(&["chroot", root], "root", &made[root.len()..]);
+                install(&["chroot", root], "/usr", &made[root.len()..]);
                 let _moved = run(&["mv", &format!("{made}/data"), &base]);
-                let _chown = run(&["chown", "-R", "mysql:mysql", &base]);
             }
         }
         let mut server = Self::boot(root, dir, 1, &[]);
@@ -154,12 +153,16 @@ impl MariaDb {
     /// Starts a server on the data in `dir`.
     fn boot(root: Option<&str>, dir: TempDir, server_id: u32, extra: &[&str]) -> Self {
         let base = dir.path().display().to_string();
-        let _chown = run(&["chown", "mysql:mysql", &base]);
+        give_to_server(&base);
         let port = free_port();
         // A starting server cleans its temporary directory, so servers must not share that
         // directory.
         let mut argv = command(root);
-        argv.extend(words(&["--user=mysql", "--bind-address=127.0.0.1"]));
+        argv.extend(words(&[
+            "--user",
+            SERVER_ACCOUNT,
+            "--bind-address=127.0.0.1",
+        ]));
         argv.extend([
             format!("--datadir={base}/data"),
             format!("--tmpdir={base}"),
@@ -256,28 +259,34 @@ fn other_root() -> Option<String> {
 /// The server program and the first options. A server from another `root` uses that root's
 /// libraries but no chroot, so the paths that tests pass are valid.
 fn command(root: Option<&str>) -> Vec<String> {
-    let Some(root) = root else {
-        return words(&[PROGRAM, "--no-defaults"]);
-    };
-    let libraries = format!("{root}/usr/lib/{ARCH}-linux-gnu");
-    words(&[
-        &format!("{root}/usr/bin/ld.so"),
-        "--library-path",
-        &libraries,
-        &format!("{root}{PROGRAM}"),
-        "--no-defaults",
-        &format!("--basedir={root}/usr"),
-        &format!("--plugin-dir={root}/usr/lib/mysql/plugin"),
-    ])
+    let mut command = Vec::new();
+    if let Some(root) = root {
+        command.extend([
+            format!("{root}/usr/bin/ld.so"),
+            "--library-path".to_owned(),
+            format!("{root}/usr/lib/{ARCH}-linux-gnu"),
+        ]);
+    }
+    command.extend([
+        path_in(root, PROGRAM),
+        "--no-defaults".to_owned(),
+        format!("--basedir={}", path_in(root, "/usr")),
+        format!("--plugin-dir={}", path_in(root, "/usr/lib/mysql/plugin")),
+    ]);
+    command
+}
+
+fn path_in(root: Option<&str>, path: &str) -> String {
+    root.map_or_else(|| debian_path(path), |root| format!("{root}{path}"))
 }
 
 /// Makes the system tables in `base`/data; `runner` is what starts the program.
-fn install(runner: &[&str], user: &str, base: &str) {
+fn install(runner: &[&str], basedir: &str, base: &str) {
     let command = [
         "mariadb-install-db",
         "--no-defaults",
         "--force",
-        &format!("--user={user}"),
+        &format!("--basedir={basedir}"),
         &format!("--datadir={base}/data"),
         &format!("--tmpdir={base}"),
         "--skip-test-db",

@@ -1,4 +1,4 @@
-//! PostgreSQL 15 under Patroni, with one etcd and synchronous replication. `deploy/test --long`
+//! PostgreSQL 15 under Patroni, with one etcd and synchronous replication. `deploy/test --full`
 //! installs etcd, and Patroni in the virtual environment `QUORUMSQL_PATRONI`.
 
 use std::path::PathBuf;
@@ -9,10 +9,10 @@ use tempfile::TempDir;
 
 use super::postgres::{ACCOUNTS, processes_in};
 use super::{directory, words};
+use crate::installed::{SERVER_ACCOUNT, give_to_server, postgres_programs};
 use crate::process::{Process, Signal, connects, free_port, run, signal_pid, try_run};
 use crate::wait::wait_for;
 
-const BIN: &str = "/usr/lib/postgresql/15/bin";
 /// For a failover, which begins when the leader's key of 20 s has expired.
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -170,6 +170,7 @@ impl Member {
         timings: &[&str],
     ) -> Self {
         let (port, rest_port, base) = (free_port(), free_port(), dir.display());
+        let programs = postgres_programs();
         let config = format!(
             "scope: lab
 name: m{number}
@@ -187,7 +188,7 @@ bootstrap:
 postgresql:
   listen: '127.0.0.1:{port}'
   connect_address: '127.0.0.1:{port}'
-  bin_dir: {BIN}
+  bin_dir: {programs}
   data_dir: {base}/data
   pgpass: {base}/pgpass
   basebackup: [no-sync, {{checkpoint: fast}}]
@@ -205,7 +206,7 @@ postgresql:
         );
         fs::create_dir(&dir).expect("the directory is ours");
         fs::write(dir.join("patroni.yml"), config).expect("the directory is ours");
-        let _chown = run(&["chown", "-R", "postgres:postgres", &base.to_string()]);
+        give_to_server(&base.to_string());
         Self {
             port,
             rest_port,
@@ -269,10 +270,10 @@ fn spawn(dir: &std::path::Path) -> Process {
         format!("{environment}/bin/patroni"),
         dir.display().to_string(),
     );
-    // The account `postgres` may not be able to enter the working and home directories of the tests.
+    // The servers' account may not be able to enter the working and home directories of the tests.
     let home = format!("HOME={base}");
     let argv = words(&["env", "--chdir", &base, &home, &program, "patroni.yml"]);
-    Process::start("patroni", Some("postgres"), &argv, &dir.join("log"))
+    Process::start("patroni", Some(SERVER_ACCOUNT), &argv, &dir.join("log"))
 }
 
 /// Returns the process and the client port.

@@ -5,6 +5,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::{PeerOptions, directory, start_listener};
+use crate::installed::{SERVER_ACCOUNT, give_to_server};
 use crate::process::{Process, free_port, run};
 
 /// A running PgBouncer.
@@ -79,9 +80,9 @@ impl PgBouncer {
         let base = dir.path().display().to_string();
         let file = dir.path().join("pgbouncer.ini");
         fs::write(&file, config).expect("the directory is ours");
-        let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
+        give_to_server(&base);
         let argv = ["pgbouncer", "-q", &file.display().to_string()];
-        let process = start_listener(&argv, Some("postgres"), &dir, port);
+        let process = start_listener(&argv, Some(SERVER_ACCOUNT), &dir, port);
         Self {
             port,
             process,

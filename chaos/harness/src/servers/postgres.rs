@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use super::prepared::copy_data;
 use super::{directory, with_own_hosts, words};
 use crate::cluster::binary;
+use crate::installed::{SERVER_ACCOUNT, give_to_server, postgres_programs};
 use crate::process::{Process, Signal, connects, free_port, run, signal_pid, try_output};
 use crate::wait::{equal, wait_for};
 
@@ -36,7 +37,7 @@ impl Postgres {
     /// When PostgreSQL is not installed.
     #[must_use]
     pub fn start(extra: &[&str]) -> Self {
-        Self::start_from(&default_programs(), extra)
+        Self::start_from(&postgres_programs(), extra)
     }
 
     /// Like [`Self::start`], with a server that can `CREATE EXTENSION vector`.
@@ -59,7 +60,7 @@ impl Postgres {
     /// identifier.
     #[must_use]
     pub fn start_unrelated() -> Self {
-        let programs = default_programs();
+        let programs = postgres_programs();
         Self::boot(&programs, Self::initialise(&programs), &[])
     }
 
@@ -69,11 +70,12 @@ impl Postgres {
         let base = dir.path().display().to_string();
         let password = format!("{base}/password");
         fs::write(&password, "postgres\n").expect("the directory is ours");
-        let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
+        give_to_server(&base);
         let (data, initdb) = (format!("{base}/data"), format!("{programs}/initdb"));
         let pwfile = format!("--pwfile={password}");
-        let as_postgres = ["runuser", "-u", "postgres", "--", &initdb, "-D", &data];
+        let as_server = ["runuser", "-u", SERVER_ACCOUNT, "--", &initdb, "-D", &data];
         let options = [
+            "--username=postgres",
             "--auth-host=scram-sha-256",
             "--auth-local=trust",
             &pwfile,
@@ -82,7 +84,7 @@ impl Postgres {
             "--locale=C.UTF-8",
             "--no-sync",
         ];
-        let _init = run(&[&as_postgres[..], &options].concat());
+        let _init = run(&[&as_server[..], &options].concat());
         let mut server = Self::boot(programs, dir, &[]);
         let _accounts = server.root("postgres", ACCOUNTS);
         let _demo = server.root("postgres", "CREATE DATABASE demo OWNER demo");
@@ -94,7 +96,7 @@ impl Postgres {
     /// Starts a server on the data in `dir`.
     fn boot(programs: &str, dir: TempDir, extra: &[&str]) -> Self {
         let base = dir.path().display().to_string();
-        let _chown = run(&["chown", "postgres:postgres", &base]);
+        give_to_server(&base);
         let port = free_port();
         let mut argv = vec![format!("{programs}/postgres")];
         argv.extend(words(&[
@@ -134,13 +136,13 @@ impl Postgres {
     pub fn standby(&self) -> Self {
         let dir = directory("standby");
         let base = dir.path().display().to_string();
-        let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
+        give_to_server(&base);
         let (data, backup) = (format!("{base}/data"), self.program("pg_basebackup"));
         let source = self.conninfo();
         let _copied = run(&[
             "runuser",
             "-u",
-            "postgres",
+            SERVER_ACCOUNT,
             "--",
             &backup,
             "-d",
@@ -194,7 +196,15 @@ impl Postgres {
             self.dir.path().join("data").display().to_string(),
         );
         let _promoted = run(&[
-            "runuser", "-u", "postgres", "--", &control, "promote", "--wait", "-D", &data,
+            "runuser",
+            "-u",
+            SERVER_ACCOUNT,
+            "--",
+            &control,
+            "promote",
+            "--wait",
+            "-D",
+            &data,
         ]);
     }
 
@@ -258,7 +268,7 @@ impl Postgres {
         let [program, data] = [binary(), self.data()].map(|path| path.display().to_string());
         let mut argv = words(&[&program, "rejoin", "--pgdata", &data, "--source", source]);
         argv.extend(words(&["--bindir", &self.programs, "--user", "executor"]));
-        let argv = with_own_hosts(self.dir.path(), Some("postgres"), &argv);
+        let argv = with_own_hosts(self.dir.path(), Some(SERVER_ACCOUNT), &argv);
         let mut command = Command::new(&argv[0]);
         command.args(&argv[1..]).current_dir("/");
         try_output(command.env("PGPASSWORD", "executor"))
@@ -362,7 +372,7 @@ impl Postgres {
     /// The path of a program such as `pg_basebackup`, of the version that [`Self::start`] starts.
     #[must_use]
     pub fn client_program(name: &str) -> String {
-        format!("{}/{name}", default_programs())
+        format!("{}/{name}", postgres_programs())
     }
 
     /// The path of one of this server's programs.
@@ -389,13 +399,9 @@ impl Postgres {
     }
 }
 
-fn default_programs() -> String {
-    env::var("QUORUMSQL_POSTGRES").unwrap_or_else(|_| "/usr/lib/postgresql/15/bin".to_owned())
-}
-
 /// The server is not ended by SIGTERM, which would wait for all clients to leave.
 fn spawn(argv: &[String], dir: &TempDir) -> Process {
-    let argv = with_own_hosts(dir.path(), Some("postgres"), argv);
+    let argv = with_own_hosts(dir.path(), Some(SERVER_ACCOUNT), argv);
     Process::start("postgres", None, &argv, &dir.path().join("log")).ended_by(Signal::QUIT)
 }
 

@@ -5,6 +5,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::{directory, start_listener};
+use crate::installed::debian_path;
 use crate::process::{Process, free_port, run};
 
 /// A running slapd.
@@ -26,8 +27,9 @@ impl Slapd {
         let (dir, port) = (directory("slapd"), free_port());
         let base = dir.path().display();
         let (config, entries) = (format!("{base}/slapd.conf"), format!("{base}/entries"));
+        let schemas = debian_path("/etc/ldap/schema");
         let settings = format!(
-            "include /etc/ldap/schema/core.schema\ninclude /etc/ldap/schema/cosine.schema\n\
+            "include {schemas}/core.schema\ninclude {schemas}/cosine.schema\n\
              database ldif\nsuffix o=test\ndirectory {base}\n"
         );
         let people = format!(
@@ -37,9 +39,9 @@ impl Slapd {
         );
         fs::write(&config, settings).expect("the directory is ours");
         fs::write(&entries, people).expect("the directory is ours");
-        let _added = run(&["/usr/sbin/slapadd", "-f", &config, "-l", &entries]);
+        let _added = run(&["slapadd", "-f", &config, "-l", &entries]);
         let url = format!("ldap://127.0.0.1:{port}/");
-        let argv = ["/usr/sbin/slapd", "-d", "0", "-f", &config, "-h", &url];
+        let argv = ["slapd", "-d", "0", "-f", &config, "-h", &url];
         let process = start_listener(&argv, None, &dir, port);
         Self {
             port,

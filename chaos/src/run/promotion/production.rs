@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use quorumsql_harness::certificates::{Authority, Files, Validity};
+use quorumsql_harness::installed::give_to_server;
 use quorumsql_harness::own_file;
 use quorumsql_harness::servers::{ManagedServer, Product};
 
@@ -25,10 +26,10 @@ impl Production {
         files.write("cert.pem", &certified.certificate);
         files.write("key.pem", &certified.key);
         if product == Product::Postgres {
-            files.give("key.pem", "postgres");
+            files.give_to_server("key.pem");
             fs::create_dir(files.path().join("archive"))?;
             let archive = files.path().join("archive").display().to_string();
-            let _quiet = quorumsql_harness::process::run(&["chown", "postgres", &archive]);
+            give_to_server(&archive);
         }
         let production = Self { product, files };
         production.set_archive_delay(Duration::ZERO);

@@ -17,15 +17,15 @@ fail() {
     exit 1
 }
 
-# Debian keeps the server's programs out of PATH.
-bindir=$(printf '%s\n' /usr/lib/postgresql/*/bin/initdb | sort -V | tail -n 1)
-[ -x "$bindir" ] || bindir=$(command -v initdb) || fail "--managed needs the server of PostgreSQL 15 or later; on Debian: apt-get install postgresql"
+# Debian and RHEL keep the server's programs out of PATH.
+bindir=$(command -v initdb || (shopt -s nullglob; printf '%s\n' /usr/{lib/postgresql/,pgsql-}*/bin/initdb | sort -V | tail -n 1))
+[ -x "$bindir" ] || fail "--managed needs the server of PostgreSQL 15 or later; on Debian: apt-get install postgresql"
 bindir=$(dirname "$(readlink -f "$bindir")")
 
 # PostgreSQL refuses to run as root. The user's PG* variables are about other servers.
 as_owner() {
     local owner=()
-    if [ "$(id -u)" = 0 ]; then owner=(setpriv --reuid postgres --regid postgres --clear-groups); fi
+    if [ "$(id -u)" = 0 ]; then owner=(setpriv --reuid daemon --regid daemon --clear-groups); fi
     "${owner[@]}" env -i PATH="$bindir:$PATH" PGPASSWORD=executor "$@"
 }
 
@@ -100,7 +100,7 @@ case "${1:-} $#" in
     "run 1")
         trap remove_all EXIT
         install -d -m 700 "$data"
-        if [ "$(id -u)" = 0 ]; then chown postgres: "$data"; fi
+        if [ "$(id -u)" = 0 ]; then chown daemon: "$data"; fi
         create_primary "${ports[0]}"
         for port in "${ports[@]:1}"; do create_standby "$port"; done
         echo started

@@ -2,15 +2,15 @@
 
 use std::fs;
 
+use quorumsql_harness::installed::debian_path;
 use tempfile::TempDir;
 
 use super::{MYSQL, PGSQL, Site, node_js, program};
 
-const MEDIAWIKI: &str = "/usr/share/mediawiki/maintenance";
-
 #[test]
 fn mediawiki_is_installed_and_edited() {
     let site = Site::start();
+    let scripts = debian_path("/usr/share/mediawiki/maintenance");
     for (kind, port) in [("mysql", MYSQL), ("postgres", PGSQL)] {
         let folder = TempDir::with_prefix("quorumsql-wiki-").expect("a temporary directory");
         let path = |name: &str| folder.path().join(name).display().to_string();
@@ -23,7 +23,7 @@ fn mediawiki_is_installed_and_edited() {
         };
         program(&[
             "php",
-            &format!("{MEDIAWIKI}/install.php"),
+            &format!("{scripts}/install.php"),
             &format!("--confpath={}", path("")),
             &format!("--dbtype={kind}"),
             &format!("--dbserver={server}"),
@@ -38,7 +38,7 @@ fn mediawiki_is_installed_and_edited() {
         let settings = format!("--conf={}", path("LocalSettings.php"));
         fs::write(path("text"), "The first edit.").expect("the directory is ours");
         let edit = format!(
-            "php {MEDIAWIKI}/edit.php {settings} -u Admin Notes < {}",
+            "php {scripts}/edit.php {settings} -u Admin Notes < {}",
             path("text")
         );
         program(&["sh", "-c", &edit]);

@@ -3,7 +3,8 @@
 use std::fs;
 
 use quorumsql_harness::cluster::SmallDisk;
-use quorumsql_harness::process::{self, Signal};
+use quorumsql_harness::installed::give_to_server;
+use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::Postgres;
 
 use super::{primary, sql};
@@ -85,7 +86,7 @@ async fn a_full_disk_is_an_alert_and_no_failover(cluster: &Cluster, server: &Pos
         directory.path().display().to_string(),
         directory.path().join("ballast"),
     );
-    let _owned = process::run(&["chown", "postgres", &path]);
+    give_to_server(&path);
     sql(
         server,
         &format!("CREATE TABLESPACE small LOCATION '{path}'"),

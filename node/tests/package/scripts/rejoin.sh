@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # The steps of docs/operate/promotion-recovery.md, with Debian's own units for the first server of each domain.
+PATH=/usr/sbin:/usr/bin
 admin() { quorumsql ctl sql -e "$1"; }
 state_is() { admin "SELECT 'yes' || 'yes' FROM failover_state WHERE protocol = '$1' AND step IS NULL AND protected AND instr(ackers, ':$2')" | grep -q yesyes; }
 has_logged() { journalctl --unit "$1" | grep -q "$2"; }

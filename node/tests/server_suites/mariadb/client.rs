@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use quorumsql_harness::cluster::gone;
+use quorumsql_harness::installed::{SERVER_ACCOUNT, debian_path};
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, try_output};
 
@@ -98,15 +99,16 @@ impl<'a> Client<'a> {
         self.write_options();
         self.write_overlay();
         let dir = self.server.dir();
-        let mut argv = vec!["env".to_owned(), "-i".to_owned(), format!("-C{SUITES}")];
+        let suites = debian_path(SUITES);
+        let mut argv = vec!["env".to_owned(), "-i".to_owned(), format!("-C{suites}")];
         argv.extend(self.environment());
         argv.extend([
             "mariadb-test".to_owned(),
             format!("--defaults-file={dir}/my.cnf"),
             format!("--overlay-dir={dir}/overlay/"),
-            format!("--suite-dir={SUITES}/main/"),
-            format!("--test-file={SUITES}/main/{test}.test"),
-            format!("--result-file={SUITES}/main/{test}.result"),
+            format!("--suite-dir={suites}/main/"),
+            format!("--test-file={suites}/main/{test}.test"),
+            format!("--result-file={suites}/main/{test}.result"),
         ]);
         if matches!(self.protocol, Protocol::Prepared) {
             argv.push("--ps-protocol".to_owned());
@@ -114,7 +116,7 @@ impl<'a> Client<'a> {
         let log = Path::new(&dir).join("client.log");
         let _absent = fs::remove_file(&log);
         // Tests run shell commands, so they get no more rights than the server has.
-        let mut process = Process::start("mariadb-test", Some("mysql"), &argv, &log);
+        let mut process = Process::start("mariadb-test", Some(SERVER_ACCOUNT), &argv, &log);
         let exit_code = wait_while_active(&mut process, self.server.pid());
         process.kill();
         let mut output = own_file::read(&log).expect("the client's output");
@@ -128,7 +130,8 @@ impl<'a> Client<'a> {
 
     fn write_options(&self) {
         let (dir, Endpoint { port, socket }) = (self.server.dir(), self.endpoint);
-        let defaults = read("include/default_client.cnf").replace("@ENV.MYSQL_TEST_DIR", SUITES);
+        let defaults =
+            read("include/default_client.cnf").replace("@ENV.MYSQL_TEST_DIR", &debian_path(SUITES));
         let options = format!(
             "{defaults}
             [client]
@@ -167,16 +170,17 @@ impl<'a> Client<'a> {
 
     fn environment(&self) -> Vec<String> {
         let (dir, Endpoint { port, socket }) = (self.server.dir(), self.endpoint);
+        let (suites, usr) = (debian_path(SUITES), debian_path("/usr"));
         let mut variables = vec![
-            "PATH=/usr/bin:/bin".to_owned(),
+            format!("PATH={usr}/bin:/usr/bin:/bin"),
             "LC_ALL=C".to_owned(),
             "STAGING_RUN=0".to_owned(),
             "USE_RUNNING_SERVER=1".to_owned(),
-            "MYSQL_SHAREDIR=/usr/share/mysql".to_owned(),
-            "MYSQL_CHARSETSDIR=/usr/share/mysql/charsets".to_owned(),
+            format!("MYSQL_SHAREDIR={usr}/share/mysql"),
+            format!("MYSQL_CHARSETSDIR={usr}/share/mysql/charsets"),
             "MYISAMCHK=myisamchk".to_owned(),
             "MYISAMPACK=myisampack".to_owned(),
-            format!("MYSQL_TEST_DIR={SUITES}"),
+            format!("MYSQL_TEST_DIR={suites}"),
             format!("MYSQLTEST_VARDIR={dir}"),
             format!("MYSQLTEST_REAL_VARDIR={dir}"),
             format!("MYSQL_TMP_DIR={dir}/tmp"),

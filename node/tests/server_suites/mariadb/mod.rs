@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
+use quorumsql_harness::installed::debian_path;
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::free_port;
 use quorumsql_harness::wait::wait_for;
@@ -147,7 +148,7 @@ fn all_tests() -> Vec<String> {
         .lines()
         .filter_map(|line| Some(line.split_once(':')?.0.trim()))
         .collect();
-    let files = fs::read_dir(format!("{SUITES}/main")).expect("the main suite");
+    let files = fs::read_dir(debian_path(&format!("{SUITES}/main"))).expect("the main suite");
     let mut tests: Vec<String> = files
         .flatten()
         .filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".test")?.to_owned()))
@@ -183,7 +184,8 @@ fn can_run(test: &str) -> bool {
 
 /// Whether a test creates a trigger, routine or sequence. Its result has the included files too.
 fn has_stored_code(test: &str) -> bool {
-    let result = own_file::read(format!("{SUITES}/main/{test}.result")).unwrap_or_default();
+    let result =
+        own_file::read(debian_path(&format!("{SUITES}/main/{test}.result"))).unwrap_or_default();
     let result = String::from_utf8_lossy(&result).to_ascii_lowercase();
     let kinds = [" trigger ", " function ", " procedure ", " sequence "];
     let mut definitions = result.lines().filter(|line| line.starts_with("create "));
@@ -223,6 +225,6 @@ fn login(line: &str) -> Option<(&str, &str)> {
 
 /// A file of the suites. Tests are in many character sets.
 fn read(file: &str) -> String {
-    let bytes = own_file::read(format!("{SUITES}/{file}"));
+    let bytes = own_file::read(debian_path(&format!("{SUITES}/{file}")));
     String::from_utf8_lossy(&bytes.expect("deploy/test --long installs mariadb-test")).into_owned()
 }

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
+use quorumsql_harness::installed::{SERVER_ACCOUNT, debian_path, give_to_server};
 use quorumsql_harness::process::{Process, connects, free_port, run};
 use tempfile::TempDir;
 
@@ -13,7 +14,7 @@ use super::{SUITES, read};
 
 /// Makes the system tables in `$0/initial`, and copies the sample data for the tests. The schema
 /// `sys` stays empty, or the server would parse the routines of `sys` at each read of the catalog.
-const INITIALISE: &str = r#"cd /usr/share/mysql
+const INITIALISE: &str = r#"cd "$QUORUMSQL_DEBIAN_ROOT/usr/share/mysql"
     mkdir -p "$0/initial/mysql" "$0/mysqld.1"
     cp -rL mysql-test/std_data "$0/"
     {
@@ -25,9 +26,8 @@ const INITIALISE: &str = r#"cd /usr/share/mysql
         echo "DELETE FROM mysql.global_priv WHERE user = '';"
         echo "CREATE DATABASE mtr CHARSET latin1;"
         echo "CREATE DEFINER = root@localhost PROCEDURE mtr.add_suppression(pattern TEXT) BEGIN END;"
-    } | /usr/sbin/mariadbd --no-defaults --bootstrap --user=root --datadir="$0/initial" \
-        --tmpdir="$0" --default-storage-engine=myisam --innodb-log-file-size=10M
-    chown -R mysql:mysql "$0""#;
+    } | mariadbd --no-defaults --lc-messages-dir="$PWD" --bootstrap --user=root --datadir="$0/initial" \
+        --tmpdir="$0" --default-storage-engine=myisam --innodb-log-file-size=10M"#;
 
 /// Shows the state that a test can change for later tests.
 const STATE: &str = "SHOW GLOBAL VARIABLES WHERE variable_name NOT LIKE 'gtid%';
@@ -94,11 +94,14 @@ impl Server {
 fn options(base: &str, endpoint: &Endpoint) -> String {
     let defaults = read("include/default_mysqld.cnf")
         .replace("@ENV.MYSQLTEST_VARDIR", base)
-        .replace("@ENV.MYSQL_TEST_DIR", SUITES);
+        .replace("@ENV.MYSQL_TEST_DIR", &debian_path(SUITES));
+    let usr = debian_path("/usr");
     let Endpoint { port, socket } = endpoint;
     format!(
         "{defaults}
         [mysqld]
+        basedir={usr}
+        plugin-dir={usr}/lib/mysql/plugin
         datadir={base}/mysqld.1/data
         tmpdir={base}/tmp
         bind-address=127.0.0.1
@@ -112,12 +115,13 @@ fn options(base: &str, endpoint: &Endpoint) -> String {
 
 fn boot(base: &str, endpoint: &Endpoint) -> Process {
     let reset = r#"cd "$0"; rm -rf mysqld.1/data tmp log; cp -a initial mysqld.1/data
-        install -d -o mysql tmp log"#;
+        mkdir tmp log"#;
     let _reset = run(&["sh", "-ec", reset, base]);
+    give_to_server(base);
     let defaults = format!("--defaults-file={base}/server.cnf");
-    let argv = ["/usr/sbin/mariadbd".to_owned(), defaults];
+    let argv = ["mariadbd".to_owned(), defaults];
     let log = Path::new(base).join("log/mysqld.1.err");
-    let mut process = Process::start("mariadbd", Some("mysql"), &argv, &log);
+    let mut process = Process::start("mariadbd", Some(SERVER_ACCOUNT), &argv, &log);
     process.wait_ready(Duration::from_secs(120), || {
         connects(&format!("127.0.0.1:{}", endpoint.port)) && endpoint.query("DO 1").is_ok()
     });

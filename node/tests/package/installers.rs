@@ -1,0 +1,54 @@
+//! What `deploy/demo` and `deploy/test` do to the machine that runs them.
+
+use quorumsql_harness::cluster::binary;
+use quorumsql_harness::process::run;
+
+use crate::machine::{Workspace, quote, script};
+use crate::pages::repository;
+use crate::sandbox::sandboxed;
+
+/// Runs a script of the folder `scripts` in a sandbox, beside a copy of `deploy`.
+fn run_beside_deploy(name: &str) {
+    sandboxed(|| {
+        let workspace = Workspace::new();
+        let [deploy, program] =
+            [repository().join("deploy"), binary()].map(|path| quote(&path.to_string_lossy()));
+        workspace.shell(&script("overlays"));
+        workspace.shell(&format!(
+            "cp -a {deploy} .; program={program}\n{}",
+            script(name)
+        ));
+    });
+}
+
+#[test]
+fn packages_are_only_added_and_their_services_stay_off() {
+    run_beside_deploy("apt");
+}
+
+#[test]
+fn an_ordinary_user_runs_the_demo_and_reads_the_help() {
+    run_beside_deploy("ordinary-user");
+}
+
+#[test]
+fn quick_builds_only_the_binaries_that_a_filter_can_match() {
+    let program = repository().join("deploy/test-targets");
+    let own = "--package=quorumsql-node --test=package";
+    for (arguments, expected) in [
+        ("installers::quick_builds --no-capture", own),
+        ("-E binary(package)&test(quick_builds)", own),
+        (
+            "-E package(quorumsql-raft)",
+            "--lib --package=quorumsql-raft",
+        ),
+        // No answer stands for all binaries.
+        ("-E !binary(package)", ""),
+        ("-j 4", ""),
+    ] {
+        let mut argv = vec![program.to_str().expect("a path")];
+        argv.extend(arguments.split(' '));
+        let options = run(&argv).trim().replace('\n', " ");
+        assert_eq!(options, expected, "{arguments}");
+    }
+}
