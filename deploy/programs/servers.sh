@@ -15,7 +15,8 @@ locate_debian_servers() {
     export QUORUMSQL_DEBIAN_ROOT=$debian_root
     export QUORUMSQL_POSTGRES=${QUORUMSQL_POSTGRES:-$debian_postgres/bin}
     export PATH=$debian_postgres/bin:$debian_root/usr/bin:$debian_root/usr/sbin:$PATH:/usr/sbin
-    export LD_LIBRARY_PATH=$libraries MARIADB_PLUGIN_DIR=$libraries/libmariadb3/plugin PERL5LIB=${modules[0]}
+    export LD_LIBRARY_PATH=$libraries${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}
+    export MARIADB_PLUGIN_DIR=$libraries/libmariadb3/plugin PERL5LIB=${modules[0]}
 }
 
 server_packages() { unpack_with_libraries "$debian_root" "$@"; }

@@ -41,7 +41,7 @@ groups:
       - alert: QuorumsqlNodeDegraded
         expr: >-
           max by (job, severity, kind, subject) (quorumsql_problem{kind="node_not_serving"}
-          or quorumsql_problem{name="config_not_in_force"}) > 0
+          or quorumsql_problem{name=~"config_not_in_force|interfaces_unbound"}) > 0
         for: 5m
         annotations:
           summary: "{{ $labels.subject }} takes no new clients, or has an outdated configuration."

@@ -1,5 +1,7 @@
 # shellcheck shell=bash
 # The real apt and dpkg, with an archive of made-up packages that have the relations of real ones.
+# Only for a machine of overlays.sh.
+[ -d /run/layers ] || exit
 
 # offer NAME VERSION [FIELD]: builds the folder NAME into the archive.
 offer() {
