@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_ai_retrieval::config::Source;
 use quorumsql_ai_tool::{Arguments, ErrorCode, ToolError};
 use quorumsql_proto::ai;
 use serde_json::json;
@@ -54,6 +55,8 @@ pub(crate) struct Call {
     pub(crate) tool: &'static str,
     pub(crate) matched_rules: Vec<i64>,
     pub(crate) target: Option<Arc<ai::Target>>,
+    /// The retrieval sources that the caller's targets and the rules open to this call.
+    pub(crate) sources: Vec<Arc<Source>>,
     pub(crate) notes: Mutex<AuditNotes>,
 }
 
@@ -80,7 +83,11 @@ impl Call {
         schema: Option<&str>,
         table: &str,
     ) -> Result<(), ToolError> {
-        if self.verdict_with(schema, Some(table))?.matched == self.matched_rules {
+        if self
+            .verdict_with(self.target.as_deref(), schema, Some(table))?
+            .matched
+            == self.matched_rules
+        {
             return Ok(());
         }
         let expected = "a plain name, with its schema in the argument schema: rules depend on them";
@@ -90,13 +97,22 @@ impl Call {
     /// Whether the rules would run this call unchanged if it named `schema`. A result must not name
     /// the tables of a schema that the rules close.
     pub(crate) fn rules_admit(&self, schema: &str) -> bool {
-        let verdict = self.verdict_with(Some(schema), None);
+        let verdict = self.verdict_with(self.target.as_deref(), Some(schema), None);
         verdict.is_ok_and(|it| it.action == Action::Run && it.rewritten.is_none())
     }
 
-    /// The rules' verdict on this call with other values for `schema` and `table`.
+    /// Whether the rules would run this call on every target, the caller's or not.
+    pub(crate) fn rules_admit_all_targets(&self) -> bool {
+        self.config.targets.iter().all(|target| {
+            let verdict = self.verdict_with(Some(target), None, None);
+            verdict.is_ok_and(|it| it.action == Action::Run)
+        })
+    }
+
+    /// The rules' verdict on this call on `target`, with other values for `schema` and `table`.
     fn verdict_with(
         &self,
+        target: Option<&ai::Target>,
         schema: Option<&str>,
         table: Option<&str>,
     ) -> Result<Verdict, ToolError> {
@@ -109,7 +125,7 @@ impl Call {
         let input = RuleInput {
             user: self.user.name(),
             tool: self.tool,
-            target: self.target.as_deref(),
+            target,
             schema,
             subject: Subject::Arguments(&arguments.to_string()),
         };

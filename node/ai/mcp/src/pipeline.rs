@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
+use quorumsql_ai_retrieval::config::Source;
 use quorumsql_ai_sql::skip::SkipReason;
 use quorumsql_ai_tool::{Arguments, ErrorCode, Marker, ToolError, cut, now_us};
 use quorumsql_proto::ai;
@@ -26,7 +27,7 @@ use crate::request::Request;
 use crate::rules::{Action, RuleInput, Subject, Verdict};
 use crate::scope::Scope;
 use crate::tool::{TARGET_ID, TargetUse, Tool};
-use crate::tools::rag::target_of_documents;
+use crate::tools::rag::{SourceVerdicts, target_of_documents};
 use crate::tools::sql::curated::RUNNER;
 
 /// The limits of a call without a target.
@@ -170,27 +171,11 @@ async fn steps(
         Callee::Curated(curated) => (&RUNNER, curated.bind(given, &request.caller.claims)?),
     };
     let arguments = Arguments::check(&tool.all_parameters(), given)?;
-    let target = match (tool.target, arguments.text(TARGET_ID.name)) {
-        (TargetUse::None, _) => None,
-        (_, None) if tool.scope == Scope::Rag => {
-            let id = target_of_documents(
-                &request.server.services.rag,
-                &request.caller.user,
-                &arguments,
-            )
-            .await?;
-            Some(find_target(request, Some(&id))?)
-        }
-        (_, id) => Some(find_target(request, id)?),
-    };
-    let verdict = apply_rules(
-        request,
-        callee.name(),
-        tool,
-        target.as_deref(),
-        &arguments,
-        &mut audit.record,
-    )?;
+    let Ruling {
+        target,
+        sources,
+        verdict,
+    } = apply_rules(request, callee.name(), tool, &arguments, &mut audit.record).await?;
     match &verdict.action {
         Action::Run => {}
         Action::Answer(text) => {
@@ -223,6 +208,7 @@ async fn steps(
         tool: tool.name,
         matched_rules: verdict.matched,
         target,
+        sources,
         notes: Mutex::default(),
     };
     audit.write(ai::Phase::Begin);
@@ -259,20 +245,26 @@ fn find_target(request: &Request, id: Option<&str>) -> Result<Arc<ai::Target>, T
     Ok(Arc::clone(found))
 }
 
-/// Evaluates the rules, and notes the call and the verdict in `record`.
-fn apply_rules(
+/// The data that a call reads, and the rules' verdict on reading it.
+struct Ruling {
+    target: Option<Arc<ai::Target>>,
+    sources: Vec<Arc<Source>>,
+    verdict: Verdict,
+}
+
+/// Finds the call's target and sources, evaluates the rules, and notes the result in `record`.
+async fn apply_rules(
     request: &Request,
     name: &str,
     tool: &Tool,
-    target: Option<&ai::Target>,
     arguments: &Arguments,
     record: &mut ai::Record,
-) -> Result<Verdict, ToolError> {
+) -> Result<Ruling, ToolError> {
     let json;
-    let input = RuleInput {
+    let mut input = RuleInput {
         user: request.caller.user.name(),
         tool: name,
-        target,
+        target: None,
         schema: arguments.text("schema"),
         subject: match arguments.text("sql") {
             Some(sql) => Subject::Sql(sql),
@@ -285,11 +277,31 @@ fn apply_rules(
     let Config {
         rules, settings, ..
     } = &*request.config;
-    let verdict = rules
-        .as_ref()
-        .map_err(ToolError::internal)?
-        .evaluate(&input, settings.block_by_default);
-    record.target_id = target.map(|target| target.id.clone()).unwrap_or_default();
+    let rules = rules.as_ref().map_err(ToolError::internal)?;
+    let mut sources = SourceVerdicts::new(request, tool, rules, &input);
+    let target = match (tool.target, arguments.text(TARGET_ID.name)) {
+        (TargetUse::None, _) => None,
+        (_, None) if tool.scope == Scope::Rag => {
+            let id = target_of_documents(&request.server.services.rag, &sources, arguments).await?;
+            Some(find_target(request, Some(&id))?)
+        }
+        (_, id) => Some(find_target(request, id)?),
+    };
+    if let Some(target) = &target {
+        sources.keep_target(&target.id);
+        input.target = Some(target);
+    }
+    let without_sources = || {
+        (
+            rules.evaluate(&input, settings.block_by_default),
+            Vec::new(),
+        )
+    };
+    let (verdict, sources) = sources.decide(arguments).unwrap_or_else(without_sources);
+    record.target_id = input
+        .target
+        .map(|target| target.id.clone())
+        .unwrap_or_default();
     record.schema = input.effective_schema().into();
     record.rules.clone_from(&verdict.matched);
     record.verdict = verdict.word().into();
@@ -300,7 +312,11 @@ fn apply_rules(
     };
 
     describe_arguments(record, tool, input.dialect(), arguments.all(), detail);
-    Ok(verdict)
+    Ok(Ruling {
+        target,
+        sources,
+        verdict,
+    })
 }
 
 /// The arguments as a rule has rewritten them. They and their SQL pass the same checks as a

@@ -35,6 +35,7 @@ pub(super) fn check(lab: &mut Lab) {
     add_sources(lab, &model);
     let expected = all_nodes_agree(lab);
     callers_find_only_their_targets(lab);
+    rules_on_a_target_hold_for_its_sources(lab);
     rows_are_fetched_as_they_are_now(lab);
     the_catalog_is_searched_by_meaning(lab);
     an_8_bit_copy_gives_the_same_scores(lab, &expected);
@@ -161,6 +162,89 @@ fn callers_find_only_their_targets(lab: &Lab) {
     assert!(names.len() == 6 && names.iter().all(is_search), "{names:?}");
 }
 
+/// Runs `check` while only this rule is in force.
+fn with_rule(lab: &Lab, mut rule: Value, check: impl FnOnce()) {
+    (rule["rule_id"], rule["active"]) = (21.into(), 1.into());
+    let load = "LOAD MCP QUERY RULES TO RUNTIME FORCE WAIT ALL";
+    lab.admin(1, &format!("{}; {load}", insert("mcp_query_rules", &rule)));
+    check();
+    lab.admin(1, &format!("DELETE FROM mcp_query_rules; {load}"));
+}
+
+fn rules_on_a_target_hold_for_its_sources(lab: &Lab) {
+    let call = |tool: &str, arguments| lab.call(2, &lab.ann, tool, arguments);
+    let only = |source: &str| json!({"query": "disk", "filters": {"source_names": [source]}});
+    let hits = |arguments| call("rag.search_fts", arguments).unwrap()["results"].take();
+    let (disk, both) = (json!({"query": "disk"}), [DISK_FULL, "payroll:o'hara"]);
+    for (column, value, closed, open) in [
+        ("target_id", "pg", "payroll", "guides"),
+        ("target_id", "my", "guides", "payroll"),
+        ("schemaname", "public", "payroll", "guides"),
+    ] {
+        with_rule(lab, json!({column: value, "error_msg": "closed"}), || {
+            for (tool, arguments, list) in [
+                ("rag.search_fts", disk.clone(), "results"),
+                ("rag.search_hybrid", disk.clone(), "results"),
+                (
+                    "rag.search_vector",
+                    json!({"query_text": "disk"}),
+                    "results",
+                ),
+                ("rag.get_docs", json!({"doc_ids": both}), "docs"),
+                (
+                    "rag.get_chunks",
+                    json!({"chunk_ids": both.map(|id| format!("{id}#0"))}),
+                    "chunks",
+                ),
+                ("rag.fetch_from_source", json!({"doc_ids": both}), "rows"),
+                ("rag.admin.stats", json!({}), "sources"),
+            ] {
+                let found = call(tool, arguments).unwrap()[list].to_string();
+                assert!(found.contains(open) && !found.contains(closed), "{found}");
+            }
+            let present = both.iter().find(|id| id.starts_with(closed));
+            for (tool, arguments) in [
+                ("rag.search_fts", only(closed)),
+                ("rag.admin.sync", json!({"name": closed})),
+                ("rag.fetch_from_source", json!({"doc_ids": [present]})),
+                ("rag.fetch_from_source", json!({"doc_ids": ["absent"]})),
+            ] {
+                assert_eq!(call(tool, arguments), Err("BLOCKED_BY_RULE: closed".into()));
+            }
+        });
+    }
+    with_rule(lab, json!({"db_username": "agent", "OK_msg": "no"}), || {
+        assert_eq!(
+            call("rag.search_fts", disk.clone()).unwrap()["message"],
+            "no"
+        );
+    });
+    with_rule(
+        lab,
+        json!({"target_id": "pg", "attributes": {"max_rows": 1}}),
+        || {
+            assert_eq!(doc_ids(&hits(disk.clone())).len(), 1);
+            let others = json!({"query": "disk replica", "filters": {"source_ids": [21]}});
+            assert_eq!(doc_ids(&hits(others)).len(), 2);
+        },
+    );
+    let rewrite = json!({"target_id": "my", "match_pattern": "disk", "replace_pattern": "renew"});
+    with_rule(lab, rewrite, || {
+        assert_eq!(doc_ids(&hits(disk.clone())), ["payroll:o'hara"]);
+        assert_eq!(doc_ids(&hits(only("guides"))), ["guides:3"]);
+    });
+
+    let policy = |word: &str| {
+        let load = "LOAD MCP VARIABLES TO RUNTIME WAIT ALL";
+        lab.admin(1, &format!("SET mcp-default_policy = '{word}'; {load}"));
+    };
+    with_rule(lab, json!({"target_id": "my"}), || {
+        policy("block");
+        assert_eq!(doc_ids(&hits(disk.clone())), [DISK_FULL]);
+        policy("allow");
+    });
+}
+
 fn rows_are_fetched_as_they_are_now(lab: &Lab) {
     let fetch = |arguments| lab.call(2, &lab.ann, "rag.fetch_from_source", arguments);
     lab.on_mariadb(
@@ -182,15 +266,11 @@ fn rows_are_fetched_as_they_are_now(lab: &Lab) {
     );
     let of_postgres = json!({"doc_ids": ["payroll:o'hara"]});
     assert_eq!(
-        fetch(of_postgres.clone()).unwrap()["rows"][0]["row"],
+        fetch(of_postgres).unwrap()["rows"][0]["row"],
         json!({"team": "hr"})
     );
 
-    let rule = json!({"rule_id": 21, "active": 1, "target_id": "pg", "error_msg": "closed"});
-    let load = "LOAD MCP QUERY RULES TO RUNTIME FORCE WAIT ALL";
-    lab.admin(1, &format!("{}; {load}", insert("mcp_query_rules", &rule)));
     for (arguments, expected) in [
-        (of_postgres, "BLOCKED_BY_RULE: closed"),
         (
             json!({"doc_ids": [DISK_FULL], "columns": ["pin"]}),
             "FORBIDDEN",
@@ -203,10 +283,6 @@ fn rows_are_fetched_as_they_are_now(lab: &Lab) {
         let refusal = fetch(arguments).unwrap_err();
         assert!(refusal.starts_with(expected), "{refusal}");
     }
-    lab.admin(
-        1,
-        &format!("DELETE FROM mcp_query_rules WHERE rule_id = 21; {load}"),
-    );
 }
 
 fn the_catalog_is_searched_by_meaning(lab: &Lab) {

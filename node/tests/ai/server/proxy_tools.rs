@@ -75,6 +75,16 @@ fn values_of_clients(lab: &Lab) {
         &[("stats_enable_debug_tools", "true", "false")],
         || {
             showing(lab, "show_errors", &json!({}), "hush");
+            let load = "LOAD MCP QUERY RULES TO RUNTIME FORCE WAIT ALL";
+            let close = "INSERT INTO mcp_query_rules (rule_id, active, target_id, error_msg) \
+                         VALUES (77, 1, 'my', 'closed')";
+            lab.admin(1, &format!("{close}; {load}"));
+            let shown = call(lab, "show_errors", json!({})).to_string();
+            assert!(!shown.contains("hush"), "{shown}");
+            lab.admin(
+                1,
+                &format!("DELETE FROM mcp_query_rules WHERE rule_id = 77; {load}"),
+            );
         },
     );
     let session = &call(lab, "show_processlist", json!({"username": "demo"}))["sessions"][0];

@@ -35,9 +35,9 @@ pub(crate) struct RuleInput<'a> {
     pub user: &'a str,
     /// The tool's name, with dots or without.
     pub tool: &'a str,
-    /// The target, if the tool has one.
+    /// The target of the tool, or of a retrieval source.
     pub target: Option<&'a ai::Target>,
-    /// The argument `schema`.
+    /// The argument `schema`, or the schema of a retrieval source.
     pub schema: Option<&'a str>,
     pub subject: Subject<'a>,
 }
@@ -95,12 +95,35 @@ impl Verdict {
         }
     }
 
-    fn lower_limits(&mut self, rule: &ai::Rule) {
+    /// Adds the verdict on another part of the same call. Returns whether that part runs with this
+    /// verdict's arguments; only then do its limits count.
+    pub(crate) fn merge(&mut self, other: &Self) -> bool {
+        self.matched.extend(&other.matched);
+        self.matched.sort_unstable();
+        self.matched.dedup();
+        self.log = self.log.into_iter().chain(other.log).min();
+        let runs = other.action == Action::Run && other.new_subject() == self.new_subject();
+        if runs {
+            self.lower_limits([
+                other.timeout_ms,
+                other.max_rows,
+                other.max_bytes,
+                other.max_cost,
+            ]);
+        }
+        runs
+    }
+
+    fn new_subject(&self) -> Option<&str> {
+        self.rewritten.as_ref().map(|(_, subject)| subject.as_str())
+    }
+
+    fn lower_limits(&mut self, [timeout_ms, max_rows, max_bytes, max_cost]: [Option<u64>; 4]) {
         for (limit, given) in [
-            (&mut self.timeout_ms, rule.timeout_ms),
-            (&mut self.max_rows, rule.max_rows),
-            (&mut self.max_bytes, rule.max_bytes),
-            (&mut self.max_cost, rule.max_cost),
+            (&mut self.timeout_ms, timeout_ms),
+            (&mut self.max_rows, max_rows),
+            (&mut self.max_bytes, max_bytes),
+            (&mut self.max_cost, max_cost),
         ] {
             *limit = limit.iter().copied().chain(given.filter(|&n| n > 0)).min();
         }
@@ -187,7 +210,12 @@ fn act(
     verdict: &mut Verdict,
 ) -> Action {
     let block = |text: &str| Action::Block(Some(rule.rule_id), text.into());
-    verdict.lower_limits(rule);
+    verdict.lower_limits([
+        rule.timeout_ms,
+        rule.max_rows,
+        rule.max_bytes,
+        rule.max_cost,
+    ]);
     verdict.log = rule.log.or(verdict.log);
     if let Some(text) = &rule.error_msg {
         return block(text);

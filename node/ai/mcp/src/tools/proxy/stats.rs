@@ -311,8 +311,8 @@ async fn errors(call: &Call) -> Result<Output, ToolError> {
             format!("left out: this db_type has {code}"),
         ));
     }
-    // A server's message quotes the values of the statement that failed.
-    let text = if call.config.settings.stats_enable_debug_tools {
+    // A server's message quotes the values of the statement that failed, and rows of any target.
+    let text = if call.config.settings.stats_enable_debug_tools && call.rules_admit_all_targets() {
         ", last_error"
     } else {
         ""

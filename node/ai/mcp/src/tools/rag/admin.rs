@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_ai_retrieval::config::{RagConfig, Source};
+use quorumsql_ai_retrieval::config::Source;
 use quorumsql_ai_retrieval::control;
 use quorumsql_ai_retrieval::query::enabled;
 use quorumsql_ai_tool::{ErrorCode, Kind, Parameter, ToolError, now_ms};
@@ -10,7 +10,7 @@ use quorumsql_proto::admin::{SourceStatus, StartIngestRequest};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use super::{is_visible, searchable, tool};
+use super::{searchable, tool};
 use crate::call::Call;
 use crate::output::{OFFSET, Output};
 use crate::scope::Scope;
@@ -46,8 +46,8 @@ pub(super) const SYNC: Tool = Tool {
 };
 
 async fn stats(call: &Call) -> Result<Output, ToolError> {
-    let config = enabled(&call.services.rag)?;
-    let is_shown = |source: &Source| is_visible(&config, &call.user, source);
+    enabled(&call.services.rag)?;
+    let is_shown = |source: &Source| call.sources.iter().any(|it| **it == *source);
     let sources = control::sources(&call.services.rag, is_shown).await?;
     let now_ms = now_ms();
     let show = |source: &SourceStatus| {
@@ -61,14 +61,15 @@ async fn stats(call: &Call) -> Result<Output, ToolError> {
 }
 
 async fn sync(call: &Call) -> Result<Output, ToolError> {
-    let (config, rag) = (enabled(&call.services.rag)?, &call.services.rag);
+    let rag = &call.services.rag;
+    enabled(rag)?;
     // The caller needs the run's id before its time is up.
     let until = Instant::now() + RUN_TIME.min(call.limits.time / 2);
     let mut run = match call.arguments.text("run_id") {
         Some(run_id) => control::follow_at_leader(rag, run_id).await?,
-        None => control::start_at_leader(rag, &request(call, &config)?).await?,
+        None => control::start_at_leader(rag, &request(call)?).await?,
     };
-    let sources = searchable(&config, &call.user);
+    let sources = searchable(call);
     if sources.iter().all(|source| source.name != run.source) {
         return Err(ToolError::new(ErrorCode::NotFound, "the run is unknown"));
     }
@@ -80,7 +81,7 @@ async fn sync(call: &Call) -> Result<Output, ToolError> {
     Ok(Output::data(json!(run)))
 }
 
-fn request(call: &Call, config: &RagConfig) -> Result<StartIngestRequest, ToolError> {
+fn request(call: &Call) -> Result<StartIngestRequest, ToolError> {
     let (id, name) = (
         call.arguments.integer("source_id"),
         call.arguments.text("name"),
@@ -91,7 +92,7 @@ fn request(call: &Call, config: &RagConfig) -> Result<StartIngestRequest, ToolEr
     let is_meant = |source: &&Source| {
         id.is_none_or(|id| id == source.id) && name.is_none_or(|name| name == source.name)
     };
-    let source = searchable(config, &call.user).into_iter().find(is_meant);
+    let source = searchable(call).into_iter().find(is_meant);
     let source = source.ok_or_else(|| {
         let error = ToolError::new(ErrorCode::NotFound, "there is no such enabled source");
         error.hint("rag.admin.stats lists the sources")

@@ -7,11 +7,10 @@ use quorumsql_ai_tool::{Arguments, ErrorCode, Kind, Parameter, ToolError};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use super::searchable;
+use super::{SourceVerdicts, searchable};
 use crate::call::Call;
 use crate::output::Output;
 use crate::tools::sql::{KeyedTable, RowReader};
-use crate::user::User;
 
 pub(super) const LIMITS: &[Parameter] = &[
     Parameter::optional("max_rows", Kind::Integer(1, MAX_IDS as i64)).about("default 10"),
@@ -20,23 +19,22 @@ pub(super) const LIMITS: &[Parameter] = &[
 const DEFAULT_ROWS: usize = 10;
 const DEFAULT_BYTES: usize = 200_000;
 
-/// The target of the documents in a call that names no target. The pipeline needs the target before
-/// it applies rules and limits.
+/// The target of the documents in a call that names no target. Closed sources are not read, so
+/// that the rule's refusal does not tell whether a document exists.
 pub(crate) async fn target_of_documents(
     rag: &RagContext,
-    user: &User,
+    sources: &SourceVerdicts,
     arguments: &Arguments,
 ) -> Result<String, ToolError> {
     let config = enabled(rag)?;
-    let (sources, deadline) = (
-        searchable(&config, user),
-        Instant::now() + config.limits.timeout,
-    );
-    let found = timeout_at(deadline, origins(rag, &sources, arguments, deadline)).await;
+    let (open, closed) = sources.open_and_closed();
+    let deadline = Instant::now() + config.limits.timeout;
+    let found = timeout_at(deadline, origins(rag, &open, arguments, deadline)).await;
     let found = found.map_err(|_| ToolError::timeout(config.limits.timeout))??;
     let mut targets = found.iter().map(|(source, _)| &source.target_id);
     let none = || ToolError::new(ErrorCode::NotFound, "no source has any of these documents");
-    let first = targets.next().ok_or_else(none)?;
+    let first = targets.next().or(closed.first().map(|it| &it.target_id));
+    let first = first.ok_or_else(none)?;
     match targets.find(|other| *other != first) {
         None => Ok(first.clone()),
         Some(other) => Err(ToolError::argument(
@@ -47,12 +45,11 @@ pub(crate) async fn target_of_documents(
 }
 
 pub(super) async fn rows(call: &Call) -> Result<Output, ToolError> {
-    let (config, target) = (enabled(&call.services.rag)?, call.target()?);
+    let config = enabled(&call.services.rag)?;
     let limits = call.arguments.members("limits", LIMITS)?;
     let max_rows = limits.count("max_rows").unwrap_or(DEFAULT_ROWS);
     let max_bytes = limits.count("max_bytes").unwrap_or(DEFAULT_BYTES);
-    let mut sources = searchable(&config, &call.user);
-    sources.retain(|source| source.target_id == target.id);
+    let sources = searchable(call);
     let origins = origins(&call.services.rag, &sources, &call.arguments, call.deadline).await?;
     let tables = origins
         .iter()

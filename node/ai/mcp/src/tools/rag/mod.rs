@@ -1,25 +1,25 @@
-//! The tools of the group `rag`. They decide which sources the caller may see; the searches
+//! The tools of the group `rag`. `access` decides which sources the caller may see; the searches
 //! themselves are in `quorumsql_ai_retrieval::query`.
 
+mod access;
 mod admin;
 mod fetch;
 
 use std::sync::Arc;
 
-use quorumsql_ai_retrieval::config::{RagConfig, Source};
+use quorumsql_ai_retrieval::config::Source;
 use quorumsql_ai_retrieval::query::{
     self, DOC_IDS, GET_CHUNKS, GET_DOCS, Operation, SEARCH_FTS, SEARCH_HYBRID, SEARCH_VECTOR,
     enabled,
 };
-use quorumsql_ai_sql::skip::SkipReason;
 use quorumsql_ai_tool::{Kind, Parameter, ToolError};
 
 use crate::call::Call;
 use crate::output::Output;
 use crate::scope::Scope;
 use crate::tool::{Handler, TargetUse, Tool};
-use crate::user::User;
 
+pub(crate) use self::access::SourceVerdicts;
 pub(crate) use self::fetch::target_of_documents;
 
 const fn tool(
@@ -79,24 +79,16 @@ pub(crate) const TOOLS: &[Tool] = &[
     admin::SYNC,
 ];
 
-/// Whether `user` may see a source. An index stays searchable while its target has no server, but
-/// not after an admin sets `active = 0`.
-fn is_visible(config: &RagConfig, user: &User, source: &Source) -> bool {
-    let target = config.target(&source.target_id);
-    user.has_target(&source.target_id)
-        && target.is_ok_and(|it| SkipReason::parse(&it.skip_reason) != Some(SkipReason::Inactive))
-}
-
-/// The sources that `user` may search, by id.
-fn searchable<'a>(config: &'a RagConfig, user: &User) -> Vec<&'a Source> {
-    let sources = config.active().map(Arc::as_ref);
-    sources.filter(|it| is_visible(config, user, it)).collect()
+/// The enabled sources that the call may read, by id.
+fn searchable(call: &Call) -> Vec<&Source> {
+    let sources = call.sources.iter().map(Arc::as_ref);
+    sources.filter(|it| it.is_enabled).collect()
 }
 
 async fn read(call: &Call, operation: Operation) -> Result<Output, ToolError> {
     let (rag, caps) = (&call.services.rag, (call.limits.rows, call.limits.bytes));
     let config = enabled(rag)?;
-    let sources = searchable(&config, &call.user);
+    let sources = searchable(call);
     let (result, rows) = query::run(
         rag,
         &config,
