@@ -254,6 +254,9 @@ pub(crate) struct RunArgs {
     /// Takes the place of the node that has started it.
     #[arg(long, hide = true)]
     pub(crate) take_over: bool,
+    /// Takes the bootstrap settings from the node that has started it, and not from the file.
+    #[arg(long, hide = true)]
+    pub(crate) inherit_config: bool,
 }
 
 /// `join`

@@ -1,7 +1,10 @@
 //! The traffic listeners. Both `[listen]` and `SET mysql-interfaces` set the addresses, and the
 //! later change wins: the node's row of `node_overrides` applies, unless the file was edited since
 //! the last start.
+//!
+//! Only a running node can change its row, so a row that cannot be bound never stops a start.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,15 +18,33 @@ use quorumsql_host::lifecycle::{Lifecycle, Stage};
 use quorumsql_host::own_file;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::Runtime;
+use quorumsql_stats::Statistics;
 use quorumsql_store::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
+use tokio::sync::watch;
 
-use crate::handover::Sockets;
+use crate::handover::{Sockets, Wanted};
 
 /// The time between two attempts to write a row.
 const SEED_INTERVAL: Duration = Duration::from_secs(1);
 
+/// This node's `*-interfaces` in `node_overrides`, by name.
+pub(crate) type Rows = BTreeMap<String, String>;
+
+/// The handling of an address in a row that cannot be bound.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnUnbound {
+    /// Open no listener.
+    Fail,
+    /// Report a problem. If no address of the row is left, use `[listen]`.
+    FallBack,
+}
+
 /// The client listeners of MySQL, PostgreSQL and MCP.
-pub(crate) struct Interfaces([Interface; 3]);
+pub(crate) struct Interfaces {
+    all: [Interface; 3],
+    /// Whether the start has bound the listeners of MySQL and PostgreSQL.
+    is_bound: watch::Sender<bool>,
+}
 
 /// The client listeners of one protocol.
 struct Interface {
@@ -45,7 +66,7 @@ impl Interfaces {
             ("pgsql", &config.listen.pgsql),
             ("mcp", &config.listen.mcp),
         ];
-        Self(all.map(|(key, configured)| {
+        let all = all.map(|(key, configured)| {
             let record = config.node.data_dir.join(format!("listen-{key}"));
             let is_edited = own_file::read_to_string(&record).is_ok_and(|last| {
                 last.strip_suffix('\n')
@@ -57,24 +78,34 @@ impl Interfaces {
                 record,
                 is_edited: AtomicBool::new(reset || is_edited),
             }
-        }))
+        });
+        Self {
+            all,
+            is_bound: watch::Sender::new(false),
+        }
     }
 
     /// Opens the listeners once there is a configuration, enters `Serving` once every member of a
     /// domain has been probed, and writes the rows.
-    pub(crate) async fn open(self: Arc<Self>, node: Operator, life: Arc<Lifecycle>) {
+    pub(crate) async fn open(
+        self: Arc<Self>,
+        node: Operator,
+        life: Arc<Lifecycle>,
+        statistics: Arc<Statistics>,
+    ) {
         if replay_own_join(&node).await.is_none() {
             return;
         }
         if life.stage() == Stage::Starting {
-            if let Err(error) = self.listen(&node, &mut Sockets::default()) {
+            let sockets = &mut Sockets::default();
+            if let Err(error) = self.listen(&node, &statistics, sockets, OnUnbound::FallBack) {
                 return life.fail(error);
             }
             let mut changes = node.runtime.watch();
             drop(changes.wait_for(|_| node.runtime.unready().is_none()).await);
             self.announce(&node, &life);
         }
-        let [mysql, pgsql, mcp] = &self.0;
+        let [mysql, pgsql, mcp] = &self.all;
         // MCP gets a row only after an operator has set one, because the cluster may not know the
         // variable yet.
         let has_mcp_row = row(&node.runtime, &mcp.variable()).is_some();
@@ -86,9 +117,39 @@ impl Interfaces {
     }
 
     /// The addresses of the MCP server, separated by `;`.
-    pub(crate) fn of_mcp(&self, runtime: &Runtime) -> String {
-        let [.., mcp] = &self.0;
-        mcp.addresses(runtime)
+    pub(crate) fn of_mcp(&self, rows: &Rows) -> String {
+        let [.., mcp] = &self.all;
+        mcp.addresses(rows).into()
+    }
+
+    /// The addresses for MySQL and PostgreSQL clients.
+    pub(crate) fn of_clients(&self, rows: &Rows) -> Vec<Wanted> {
+        let mut wanted = Vec::new();
+        for (one, _) in self.with_protocols() {
+            let setting = match one.is_overruled(rows) {
+                true => one.variable(),
+                false => format!("listen.{}", one.key),
+            };
+            wanted.extend(split(one.addresses(rows)).map(|address| Wanted::new(&setting, address)));
+        }
+        wanted
+    }
+
+    /// Delays `task`, which binds a port that a variable names, so that the task cannot take a
+    /// port that the start needs.
+    pub(crate) async fn once_bound(self: Arc<Self>, task: impl Future<Output = ()>) {
+        drop(
+            self.is_bound
+                .subscribe()
+                .wait_for(|is_bound| *is_bound)
+                .await,
+        );
+        task.await;
+    }
+
+    fn with_protocols(&self) -> [(&Interface, Protocol); 2] {
+        let [mysql, pgsql, _] = &self.all;
+        [(mysql, Protocol::Mysql), (pgsql, Protocol::Pgsql)]
     }
 
     /// Opens the listeners of a node that is ready: after a pause, or in place of an old process.
@@ -96,25 +157,48 @@ impl Interfaces {
         &self,
         node: &Operator,
         life: &Lifecycle,
+        statistics: &Statistics,
         sockets: &mut Sockets,
+        on_unbound: OnUnbound,
     ) -> Result<(), String> {
-        self.listen(node, sockets)?;
+        self.listen(node, statistics, sockets, on_unbound)?;
         self.announce(node, life);
         Ok(())
     }
 
     fn announce(&self, node: &Operator, life: &Lifecycle) {
         life.enter(Stage::Serving);
-        let [mysql, pgsql, _] = self.0.each_ref().map(|one| one.addresses(&node.runtime));
+        let rows = rows(&node.runtime);
+        let [mysql, pgsql, _] = self.all.each_ref().map(|one| one.addresses(&rows));
         tracing::info!(mysql, pgsql, "in service");
     }
 
-    fn listen(&self, node: &Operator, sockets: &mut Sockets) -> Result<(), String> {
-        self.0
-            .iter()
-            .zip([Protocol::Mysql, Protocol::Pgsql])
-            .try_for_each(|(one, protocol)| one.listen(protocol, node, sockets))
-            .inspect_err(|_| node.dataplane.stop_listening())
+    fn listen(
+        &self,
+        node: &Operator,
+        statistics: &Statistics,
+        sockets: &mut Sockets,
+        on_unbound: OnUnbound,
+    ) -> Result<(), String> {
+        let (rows, mut all) = (rows(&node.runtime), self.with_protocols());
+        // A row must not take the address that the file gives to the other protocol.
+        all.sort_by_key(|(one, _)| one.is_overruled(&rows));
+        let mut faults = Vec::new();
+        for (one, protocol) in all {
+            let bind = |address: &str| {
+                let bound = node
+                    .dataplane
+                    .listen_with(protocol, address, sockets.take(address));
+                bound
+                    .map(drop)
+                    .map_err(|error| format!("cannot listen for clients on {address}: {error}"))
+            };
+            let fault = one.listen(&rows, on_unbound, bind);
+            faults.extend(fault.inspect_err(|_| node.dataplane.stop_listening())?);
+        }
+        *statistics.interfaces_error.lock() = (!faults.is_empty()).then(|| faults.join(" "));
+        self.is_bound.send_replace(true);
+        Ok(())
     }
 }
 
@@ -124,36 +208,52 @@ impl Interface {
     }
 
     /// The value of the node's row, unless an edit of `[listen]` overrules the row.
-    fn ruling_row(&self, runtime: &Runtime) -> Option<String> {
-        row(runtime, &self.variable()).filter(|_| !self.is_edited.load(Ordering::Relaxed))
+    fn ruling_row<'a>(&self, rows: &'a Rows) -> Option<&'a String> {
+        rows.get(&self.variable())
+            .filter(|_| !self.is_edited.load(Ordering::Relaxed))
     }
 
-    fn addresses(&self, runtime: &Runtime) -> String {
-        self.ruling_row(runtime)
-            .unwrap_or_else(|| self.configured.clone())
+    fn addresses<'a>(&'a self, rows: &'a Rows) -> &'a str {
+        self.ruling_row(rows).unwrap_or(&self.configured)
     }
 
+    fn is_overruled(&self, rows: &Rows) -> bool {
+        self.addresses(rows) != self.configured
+    }
+
+    /// Binds the addresses, and returns the fault that a fallback has passed over.
     fn listen(
         &self,
-        protocol: Protocol,
-        node: &Operator,
-        sockets: &mut Sockets,
-    ) -> Result<(), String> {
-        let list = self.addresses(&node.runtime);
-        let conflict = self.conflict(&list);
-        if let Some(conflict) = &conflict {
-            tracing::warn!("{conflict}");
+        rows: &Rows,
+        on_unbound: OnUnbound,
+        mut bind: impl FnMut(&str) -> Result<(), String>,
+    ) -> Result<Option<String>, String> {
+        let list = self.addresses(rows);
+        let of_file = |error| format!("{error}; see [listen] {}", self.key);
+        let Some(conflict) = self.conflict(list) else {
+            split(list).try_for_each(bind).map_err(of_file)?;
+            return Ok(None);
+        };
+        tracing::warn!("{conflict}");
+        let errors: Vec<_> = split(list).filter_map(|one| bind(one).err()).collect();
+        if errors.is_empty() {
+            return Ok(None);
         }
-        for address in list.split(';').map(str::trim).filter(|one| !one.is_empty()) {
-            node.dataplane
-                .listen_with(protocol, address, sockets.take(address))
-                .map_err(|error| {
-                    let origin = conflict.clone();
-                    let origin = origin.unwrap_or_else(|| format!("see [listen] {}", self.key));
-                    format!("cannot listen for clients on {address}: {error}; {origin}")
-                })?;
+        let mut fault = format!("{}: {}.", self.variable(), errors.join("; "));
+        if on_unbound == OnUnbound::Fail {
+            return Err(fault);
         }
-        Ok(())
+        if errors.len() == split(list).count() {
+            split(&self.configured)
+                .try_for_each(bind)
+                .map_err(|error| format!("{fault} The node also {}", of_file(error)))?;
+            fault += &format!(
+                " The node uses [listen] {} = '{}'.",
+                self.key, self.configured
+            );
+        }
+        tracing::error!("{fault}");
+        Ok(Some(fault))
     }
 
     /// If the addresses in use differ from the file's, a message that names both values and the
@@ -171,7 +271,7 @@ impl Interface {
 
     /// Writes the row if `[listen]` is new or edited, and records `[listen]`.
     async fn reconcile(&self, node: &Operator, wants_row: bool) {
-        if wants_row && self.ruling_row(&node.runtime).is_none() {
+        if wants_row && self.ruling_row(&rows(&node.runtime)).is_none() {
             seed(&node.consensus, &self.variable(), &self.configured).await;
             node.runtime.current().await;
         }
@@ -196,6 +296,19 @@ async fn replay_own_join(node: &Operator) -> Option<()> {
             && now.states.index >= joined.failover_index
     });
     in_force.await.ok().map(drop)
+}
+
+/// The addresses of a list that is separated by `;`.
+pub(crate) fn split(list: &str) -> impl Iterator<Item = &str> {
+    list.split(';').map(str::trim).filter(|one| !one.is_empty())
+}
+
+pub(crate) fn rows(runtime: &Runtime) -> Rows {
+    let effective = runtime.effective();
+    let all = effective.committed.overrides.iter();
+    all.filter(|(name, _)| name.ends_with("-interfaces"))
+        .cloned()
+        .collect()
 }
 
 /// This node's row of `node_overrides`.

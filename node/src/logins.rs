@@ -6,6 +6,7 @@ use quorumsql_host::config::NodeConfig;
 use quorumsql_host::user_file;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::tls::Certificates;
+use quorumsql_wire::mysql::server_auth::ServerKey;
 
 /// The path, under the data directory, of an optional RSA key from the operator, for clients that
 /// already have the public key.
@@ -26,14 +27,23 @@ pub(crate) fn set_secrets(
             dataplane.hide_users_with(certificates.secret()?);
         }
     }
-    let path = config.node.data_dir.join(RSA_KEY);
-    if path.exists() {
-        let pem = user_file::read(&path, 1 << 20).with_context(|| path.display().to_string())?;
-        ensure!(
-            dataplane.use_rsa_key(&pem),
-            "{}: expected an RSA private key of 2048 to 4096 bits, as PEM without a passphrase",
-            path.display()
-        );
+    if let Some(pem) = read_rsa_key(config)? {
+        ensure!(dataplane.use_rsa_key(&pem), "another RSA key is in use");
     }
     Ok(())
+}
+
+/// The operator's RSA key as PEM, if there is one.
+pub(crate) fn read_rsa_key(config: &NodeConfig) -> anyhow::Result<Option<String>> {
+    let path = config.node.data_dir.join(RSA_KEY);
+    if !path.exists() {
+        return Ok(None);
+    }
+    let pem = user_file::read(&path, 1 << 20).with_context(|| path.display().to_string())?;
+    ensure!(
+        ServerKey::from_pem(&pem).is_some(),
+        "{}: expected an RSA private key of 2048 to 4096 bits, as PEM without a passphrase",
+        path.display()
+    );
+    Ok(Some(pem))
 }

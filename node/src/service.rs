@@ -10,10 +10,11 @@ use quorumsql_host::config::NodeConfig;
 use quorumsql_host::lifecycle::{Lifecycle, ProcessCommand, Stage};
 use quorumsql_host::process::PidFile;
 use quorumsql_host::systemd::{self, Notice};
+use quorumsql_stats::Statistics;
 use tokio::task::JoinSet;
 
 use crate::handover::{Sockets, Successor};
-use crate::interfaces::Interfaces;
+use crate::interfaces::{Interfaces, OnUnbound};
 use crate::shutdown;
 
 /// The time for answers on the admin ports to be sent before their sessions end.
@@ -27,6 +28,7 @@ pub(crate) struct Service<'a> {
     pub(crate) config: &'a NodeConfig,
     pub(crate) life: &'a Lifecycle,
     pub(crate) interfaces: &'a Interfaces,
+    pub(crate) statistics: &'a Statistics,
     pub(crate) node: Operator,
     pub(crate) sockets: Sockets,
     /// The tasks that need consensus. These tasks end when another process takes over.
@@ -104,7 +106,10 @@ impl Service<'_> {
                 tokio::time::sleep(LAST_ANSWERS)
             );
             self.tasks.shutdown().await;
-            match successor.install(&self.node, &mut self.sockets).await {
+            match successor
+                .install(&self.node, self.config, &mut self.sockets)
+                .await
+            {
                 Ok(successor) => return Some(successor),
                 Err(error) => tracing::error!(
                     "restart failed ({error:#}): this process serves clients on, without consensus and admin ports; \
@@ -131,11 +136,20 @@ impl Service<'_> {
                 }
             }
             (ProcessCommand::Resume | ProcessCommand::Start, Stage::Paused) => {
-                self.interfaces
-                    .serve(&self.node, life, &mut Sockets::default())?;
+                self.interfaces.serve(
+                    &self.node,
+                    life,
+                    self.statistics,
+                    &mut Sockets::default(),
+                    OnUnbound::Fail,
+                )?;
             }
             (ProcessCommand::Restart, Stage::Serving) => {
-                return Successor::start(&self.node)
+                // The new process could not write the file either.
+                if let Some(file) = self.pid_file {
+                    file.renew().map_err(|why| format!("{why:#}"))?;
+                }
+                return Successor::start(&self.node, self.config, self.interfaces, &self.sockets)
                     .await
                     .map(Some)
                     .map_err(|why| format!("{why:#}"));

@@ -112,11 +112,22 @@ impl WebPort {
 
 /// The address on which the console should listen; `None` if the console is off.
 fn wanted(listen: &ListenSection, effective: &Effective) -> Option<SocketAddr> {
+    address(listen, port(effective)?)
+}
+
+/// `admin-web_port`; `None` if the console is off.
+pub(crate) fn port(effective: &Effective) -> Option<u16> {
     let variable = |name| effective.committed.variables.get(name);
-    let mut address: SocketAddr = listen.web.parse().ok()?;
     let port = variable("admin-web_port").and_then(|text| text.parse().ok());
-    if let Some(port) = port.filter(|port| *port != DEFAULT_PORT) {
+    matches!(variable("admin-web_enabled"), Some("true" | "1"))
+        .then_some(port.unwrap_or(DEFAULT_PORT))
+}
+
+/// The address in the bootstrap file, with `admin-web_port` applied.
+pub(crate) fn address(listen: &ListenSection, port: u16) -> Option<SocketAddr> {
+    let mut address: SocketAddr = listen.web.parse().ok()?;
+    if port != DEFAULT_PORT {
         address.set_port(port);
     }
-    matches!(variable("admin-web_enabled"), Some("true" | "1")).then_some(address)
+    Some(address)
 }

@@ -12,10 +12,12 @@ use quorumsql_failover::operator::Operator;
 use quorumsql_host::admin_password;
 use quorumsql_host::config::{LogStore, NodeConfig};
 use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_host::own_file;
 use quorumsql_host::process::PidFile;
 use quorumsql_host::programs::Programs;
 use quorumsql_host::telemetry::Telemetry;
 use quorumsql_monitor::Monitor;
+use quorumsql_raft::error::StartError;
 use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_runtime::{LocalOverrides, Runtime};
@@ -32,8 +34,8 @@ use crate::cli::RunArgs;
 use crate::control_ports::{serve_admin, serve_grpc, serve_http, variable};
 use crate::discovery::Discovery;
 use crate::formation;
-use crate::handover::{Predecessor, Sockets};
-use crate::interfaces::Interfaces;
+use crate::handover::{Predecessor, Sockets, hold_listeners};
+use crate::interfaces::{Interfaces, OnUnbound};
 use crate::kill;
 use crate::local::NodeFacts;
 use crate::logs;
@@ -70,12 +72,13 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     }
     let mut sockets = Sockets::default();
     let predecessor = if args.take_over {
-        Some(Predecessor::meet(&mut sockets).await?)
+        check_files(&config, &raft)?;
+        Some(Predecessor::meet(&config, &interfaces, &mut sockets).await?)
     } else {
         None
     };
     let pid_file = args.pid_file.as_deref().map(PidFile::write).transpose()?;
-    let consensus = start_consensus(&config, raft, &telemetry).await?;
+    let consensus = start_consensus(&config, raft, &telemetry, &mut sockets).await?;
     let (runtime, dataplane) = start_dataplane(&config, &consensus, &certificates)?;
     // Keep this task out of the tasks that end with a restart: draining sessions still need their
     // passwords.
@@ -103,9 +106,6 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     if let Some(predecessor) = &predecessor {
         tasks.spawn(predecessor.clone().inform(operator.clone()));
         Predecessor::catch_up(&operator).await?;
-        interfaces
-            .serve(&operator, &life, &mut sockets)
-            .map_err(anyhow::Error::msg)?;
     }
 
     let statistics = Statistics::start(
@@ -115,6 +115,18 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         life.clone(),
         &config.node.data_dir,
     );
+    if predecessor.is_some() {
+        hold_listeners(&config.listen, &interfaces, &runtime, &mut sockets);
+        interfaces
+            .serve(
+                &operator,
+                &life,
+                &statistics,
+                &mut sockets,
+                OnUnbound::FallBack,
+            )
+            .map_err(anyhow::Error::msg)?;
+    }
     tasks.spawn(quorumsql_stats::sampler::run(
         statistics.clone(),
         runtime.clone(),
@@ -177,7 +189,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         &mut tasks,
     )?;
     let web = Web::new(services, operator.clone(), statistics.clone(), life.clone());
-    tasks.spawn(WebPort::new(&config.listen, web, &runtime, &certificates, &mut sockets).run());
+    let web = WebPort::new(&config.listen, web, &runtime, &certificates, &mut sockets);
+    tasks.spawn(interfaces.clone().once_bound(web.run()));
     let feeds = ai::Feeds::start(consensus.clone(), &link, &config.node.data_dir);
     tasks.spawn(feeds.clone().sweep());
     let parts = ai::Parts {
@@ -185,21 +198,28 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         link,
         node: operator.clone(),
         admin: admin.clone(),
-        statistics,
+        statistics: statistics.clone(),
         certificates: certificates.clone(),
         interfaces: interfaces.clone(),
         data_dir: std::path::absolute(&config.node.data_dir)?,
         log_level: config.log.level.clone(),
     };
-    tasks.spawn(ai::Supervisor::new(parts, &mut sockets).run());
-    tasks.spawn(interfaces.clone().open(operator.clone(), life.clone()));
+    let supervisor = ai::Supervisor::new(parts, &mut sockets);
+    tasks.spawn(interfaces.clone().once_bound(supervisor.run()));
+    // The ports of the bootstrap file are bound before those that variables name.
     serve_admin(&config, admin, &certificates, &mut sockets, &mut tasks)?;
+    tasks.spawn(
+        interfaces
+            .clone()
+            .open(operator.clone(), life.clone(), statistics.clone()),
+    );
 
     predecessor.inspect(|predecessor| predecessor.relieve(&mut sockets));
     Service {
         config: &config,
         life: &life,
         interfaces: &interfaces,
+        statistics: &statistics,
         node: operator,
         sockets,
         tasks,
@@ -218,12 +238,32 @@ pub(crate) fn load_certificates(config: &NodeConfig) -> anyhow::Result<Arc<Certi
         .context("the certificate that clients are shown ([tls] server_cert, server_key)")
 }
 
+/// Reads the files on which the rest of the start can fail, before an old process gives up anything.
+fn check_files(config: &NodeConfig, raft: &RaftOptions) -> anyhow::Result<()> {
+    Consensus::check_files(raft)?;
+    LocalOverrides::load(&config.node.data_dir)?;
+    crate::logins::read_rsa_key(config)?;
+    let known = known_servers(config);
+    if known.exists() {
+        own_file::read_to_string(&known).with_context(|| known.display().to_string())?;
+    }
+    Ok(())
+}
+
 async fn start_consensus(
     config: &NodeConfig,
     options: RaftOptions,
     telemetry: &Arc<Telemetry>,
+    sockets: &mut Sockets,
 ) -> anyhow::Result<Consensus> {
-    let consensus = Consensus::start(options, Arc::new(ai::NodeValidator)).await?;
+    let address = &config.listen.peer;
+    let port = sockets
+        .listen(address)
+        .map_err(|error| StartError::Listen {
+            address: address.clone(),
+            reason: error.to_string(),
+        })?;
+    let consensus = Consensus::start_on(Some(port), options, Arc::new(ai::NodeValidator)).await?;
     {
         let (consensus, telemetry) = (consensus.clone(), telemetry.clone());
         tokio::spawn(async move { leave(&consensus, &telemetry).await });

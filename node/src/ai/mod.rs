@@ -19,7 +19,7 @@ pub(crate) mod child;
 mod feeds;
 mod link;
 mod nearest;
-mod port;
+pub(crate) mod port;
 mod process;
 mod rag;
 mod retrieval;
@@ -52,6 +52,15 @@ impl Validator for NodeValidator {
         check_access(tables)?;
         quorumsql_ai_retrieval::config::check(&mcp::rag(tables)?)?;
         Ok(warnings)
+    }
+
+    fn check_user_changes(
+        &self,
+        before: &TableRows,
+        after: &TableRows,
+        is_forced: bool,
+    ) -> Result<Vec<String>, String> {
+        RowValidator.check_user_changes(before, after, is_forced)
     }
 
     fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {

@@ -9,10 +9,9 @@ use quorumsql_runtime::mcp::McpSettings;
 use crate::handover::LentSockets;
 
 /// The addresses of `list`, with `mcp-port` applied.
-pub(super) fn addresses(list: &str, settings: &McpSettings) -> Vec<String> {
-    let all = list.split(';').map(str::trim).filter(|one| !one.is_empty());
-    let mut all: Vec<String> = all.map(str::to_owned).collect();
-    if let (Some(first), Some(port)) = (all.first_mut(), settings.port) {
+pub(crate) fn addresses(list: &str, port: Option<u16>) -> Vec<String> {
+    let mut all: Vec<String> = crate::interfaces::split(list).map(str::to_owned).collect();
+    if let (Some(first), Some(port)) = (all.first_mut(), port) {
         first.replace_range(first.rfind(':').unwrap_or(0).., &format!(":{port}"));
     }
     all

@@ -22,7 +22,7 @@ use super::service::{self, PrivateSockets, Shared};
 use super::targets::{Resolved, Versions};
 use super::{Link, config_of, port, rag};
 use crate::handover::{LentSockets, Sockets};
-use crate::interfaces::Interfaces;
+use crate::interfaces::{self, Interfaces};
 
 pub(super) const STARTING: &str = "starting";
 pub(super) const RUNNING: &str = "running";
@@ -95,7 +95,8 @@ impl Supervisor {
     pub(crate) fn new(parts: Parts, sockets: &mut Sockets) -> Self {
         let runtime = &parts.node.runtime;
         let mcp = Arc::clone(&runtime.effective().committed.mcp);
-        let addresses = port::addresses(&parts.interfaces.of_mcp(runtime), &mcp.settings);
+        let list = parts.interfaces.of_mcp(&interfaces::rows(runtime));
+        let addresses = port::addresses(&list, mcp.settings.port);
         let shared = Shared {
             admin: parts.admin.clone(),
             statistics: Arc::clone(&parts.statistics),
@@ -372,8 +373,8 @@ impl Supervisor {
             self.listeners.lock().clear();
             return Ok(Vec::new());
         }
-        let list = self.parts.interfaces.of_mcp(&self.parts.node.runtime);
-        let addresses = port::addresses(&list, settings);
+        let rows = interfaces::rows(&self.parts.node.runtime);
+        let addresses = port::addresses(&self.parts.interfaces.of_mcp(&rows), settings.port);
         // Listening blocks, because host names are resolved.
         block_in_place(|| port::listen(&self.listeners, &addresses, settings)).map(|()| addresses)
     }

@@ -94,3 +94,10 @@ impl Channel {
         Ok((serde_json::from_slice(&bytes[..length])?, descriptors))
     }
 }
+
+/// Reads a message that the parent has sent before it started this process. Needs no runtime.
+pub(crate) fn first_message<T: DeserializeOwned>() -> anyhow::Result<T> {
+    let mut bytes = vec![0; MAX_MESSAGE];
+    let length = rustix::io::read(io::stdin(), &mut bytes[..])?;
+    Ok(serde_json::from_slice(&bytes[..length])?)
+}

@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorumsql_failover::operator::Operator;
+use quorumsql_host::config::NodeConfig;
 use quorumsql_store::command::{Applied, ReadLevel};
 use quorumsql_store::tables::newest_level;
 use rustix::process::{Pid, Signal, getppid, kill_process};
 use tokio::time::error::Elapsed;
 
 use super::channel::{Channel, SILENCE};
-use super::{Hello, InForce, Inheritance, Sockets, Update};
+use super::{Hello, InForce, Inheritance, Prepared, Sockets, Update};
 use crate::BUILD;
+use crate::interfaces::Interfaces;
 
 /// The time between two updates while nothing is applied.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -28,25 +30,40 @@ pub(crate) struct Predecessor {
 }
 
 impl Predecessor {
-    /// Waits until the data directory is free, and puts the inherited listeners into `sockets`.
-    pub(crate) async fn meet(sockets: &mut Sockets) -> anyhow::Result<Arc<Self>> {
+    /// Puts the inherited and the new listeners into `sockets`, and waits until the data directory
+    /// is free.
+    pub(crate) async fn meet(
+        config: &NodeConfig,
+        interfaces: &Interfaces,
+        sockets: &mut Sockets,
+    ) -> anyhow::Result<Arc<Self>> {
         let (channel, pid) = (Channel::from_stdin()?, getppid());
         channel
             .send(
                 &Hello {
                     build: BUILD.into(),
                     level: newest_level(),
+                    prepares: true,
                 },
                 &[],
             )
             .context("the old process")?;
-        let (Inheritance { addresses }, listeners) = channel
-            .receive(Duration::MAX)
-            .await
-            .context("the old process")?;
-        sockets
-            .inherited
-            .extend(addresses.into_iter().zip(listeners));
+        loop {
+            let (Inheritance { addresses, offer }, listeners) = channel
+                .receive(Duration::MAX)
+                .await
+                .context("the old process")?;
+            sockets
+                .inherited
+                .extend(addresses.into_iter().zip(listeners));
+            let Some(offer) = offer else { break };
+            let outcome = offer.prepare(config, interfaces, sockets);
+            // After a refusal, the old process kills this process.
+            channel.send(
+                &Prepared(outcome.map_err(|error| format!("{error:#}"))),
+                &[],
+            )?;
+        }
         Ok(Arc::new(Self {
             channel,
             pid,

@@ -2,16 +2,18 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use quorumsql_failover::operator::Operator;
+use quorumsql_host::config::NodeConfig;
 use quorumsql_host::systemd::Notice;
 use tokio::process::{Child, Command};
 
 use super::channel::{Channel, SILENCE};
-use super::{Hello, InForce, Inheritance, Sockets, Update};
+use super::{Hello, InForce, Inheritance, Offer, Prepared, Sockets, Update};
+use crate::interfaces::Interfaces;
 
 /// The time that the new process has to open the data directory and start serving.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -20,11 +22,19 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 pub(crate) struct Successor {
     channel: Channel,
     child: Child,
+    /// See [`Hello::prepares`].
+    prepares: bool,
 }
 
 impl Successor {
-    /// Starts the binary at the path by which this process was started. An error changes nothing.
-    pub(crate) async fn start(node: &Operator) -> anyhow::Result<Self> {
+    /// Starts the binary at the path by which this process was started, and waits until the new
+    /// process holds its listeners. An error changes nothing.
+    pub(crate) async fn start(
+        node: &Operator,
+        config: &NodeConfig,
+        interfaces: &Interfaces,
+        sockets: &Sockets,
+    ) -> anyhow::Result<Self> {
         anyhow::ensure!(
             !node.runtime.has_predecessor(),
             "the old process of the last restart still drains; try again when it has ended"
@@ -40,55 +50,123 @@ impl Successor {
             "systemd would stop the service: it needs NotifyAccess=main"
         );
         let program = env::args_os().next().unwrap_or_default();
-        Self::start_program(&program, node).await.with_context(|| {
+        let started = Self::start_program(&program, None, node).await;
+        let mut successor = started.with_context(|| {
             format!(
                 "{} does not start (see its standard error)",
                 program.display()
             )
-        })
+        })?;
+        let offer = Offer::new(config, interfaces, &node.runtime, sockets);
+        if successor.prepares
+            && let Err(error) = successor.prepare(node, sockets, offer).await
+        {
+            let _gone = successor.child.kill().await;
+            return Err(
+                error.context("nothing has changed, because the new process cannot take over")
+            );
+        }
+        Ok(successor)
     }
 
-    async fn start_program(program: &OsStr, node: &Operator) -> anyhow::Result<Self> {
+    async fn prepare(
+        &self,
+        node: &Operator,
+        sockets: &Sockets,
+        offer: Offer,
+    ) -> anyhow::Result<()> {
+        self.send_sockets(node, sockets, Some(offer))?;
+        let (Prepared(outcome), _) = self.channel.receive(SILENCE).await?;
+        outcome.map_err(anyhow::Error::msg)
+    }
+
+    fn send_sockets(
+        &self,
+        node: &Operator,
+        sockets: &Sockets,
+        offer: Option<Offer>,
+    ) -> anyhow::Result<()> {
+        let listeners = [node.dataplane.listeners()?, sockets.share()?];
+        let (addresses, descriptors): (_, Vec<_>) = listeners
+            .iter()
+            .flatten()
+            .map(|(address, socket)| (address.clone(), socket.as_fd()))
+            .unzip();
+        self.channel
+            .send(&Inheritance { addresses, offer }, &descriptors)
+    }
+
+    /// With `config`, the new process does not read the bootstrap file.
+    async fn start_program(
+        program: &OsStr,
+        config: Option<&NodeConfig>,
+        node: &Operator,
+    ) -> anyhow::Result<Self> {
         let (channel, stdin) = Channel::pair()?;
-        let for_one_start = ["--take-over", "--stop-with-parent", "--reset-interfaces"];
+        if let Some(config) = config {
+            channel.send(config, &[])?;
+        }
+        let for_one_start = [
+            "--take-over",
+            "--inherit-config",
+            "--stop-with-parent",
+            "--reset-interfaces",
+        ];
         let mut arguments =
             env::args_os().filter(|argument| for_one_start.iter().all(|flag| argument != flag));
         let child = Command::new(program)
             .arg0(arguments.next().unwrap_or_default())
             .args(arguments)
             .arg("--take-over")
+            .args(config.map(|_| "--inherit-config"))
             .stdin(stdin)
             .spawn()?;
         // After an error here, the new process finds the channel closed and ends.
-        let (Hello { build, level }, _) = channel.receive(SILENCE).await?;
+        let (
+            Hello {
+                build,
+                level,
+                prepares,
+            },
+            _,
+        ) = channel.receive(SILENCE).await?;
         let needed = node.consensus.watch().borrow().feature_level;
         anyhow::ensure!(
             level >= needed,
             "build {build} knows feature level {level}, and the cluster has {needed}"
         );
         tracing::info!(build, pid = child.id(), "restart: a new process takes over");
-        Ok(Self { channel, child })
+        Ok(Self {
+            channel,
+            child,
+            prepares,
+        })
     }
 
     /// Hands the data directory and the sockets to the new process, and returns the process that
-    /// serves. If the new process fails, the present build is started in its place.
+    /// serves. If the new process fails, the present build is started in its place, with the
+    /// present `config`.
     pub(crate) async fn install(
         mut self,
         node: &Operator,
+        config: &NodeConfig,
         sockets: &mut Sockets,
     ) -> anyhow::Result<Self> {
         node.consensus.release().await;
         for lent in &sockets.lent {
             sockets.kept.append(&mut lent.lock());
         }
-        let traffic = node.dataplane.listeners()?;
-        let listeners: Vec<_> = traffic.iter().chain(&sockets.kept).collect();
-        if let Err(error) = self.pass_on(node, &listeners).await {
+        if !self.prepares {
+            sockets
+                .kept
+                .retain(|(address, _)| *address != config.listen.peer);
+        }
+        if let Err(error) = self.pass_on(node, sockets).await {
             tracing::error!(
-                "restart: the new process failed ({error:#}); the present build is started in its place"
+                "restart: the new process failed ({error:#}); the present build is started in its place, with the present bootstrap settings"
             );
-            self = Self::start_program("/proc/self/exe".as_ref(), node).await?;
-            self.pass_on(node, &listeners).await?;
+            self = Self::start_program("/proc/self/exe".as_ref(), Some(config), node).await?;
+            self.pass_on(node, sockets).await?;
         }
         sockets.kept.clear();
         if let Some(pid) = self.child.id() {
@@ -97,18 +175,9 @@ impl Successor {
         Ok(self)
     }
 
-    async fn pass_on(
-        &mut self,
-        node: &Operator,
-        listeners: &[&(String, OwnedFd)],
-    ) -> anyhow::Result<()> {
-        let (addresses, descriptors): (_, Vec<_>) = listeners
-            .iter()
-            .map(|(address, socket)| (address.clone(), socket.as_fd()))
-            .unzip();
+    async fn pass_on(&mut self, node: &Operator, sockets: &Sockets) -> anyhow::Result<()> {
         let serves = async {
-            self.channel
-                .send(&Inheritance { addresses }, &descriptors)?;
+            self.send_sockets(node, sockets, None)?;
             while !self.follow_once(node, START_LIMIT).await? {}
             Ok(())
         };

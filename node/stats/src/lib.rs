@@ -76,6 +76,8 @@ pub struct Statistics {
     pub mcp: mcp::McpStats,
     /// The sources of retrieval.
     pub rag: rag::RagStats,
+    /// Why the node does not listen on all addresses of its `*-interfaces`.
+    pub interfaces_error: Mutex<Option<String>>,
     problems: problems::Board,
     /// Builds this node's rows for the web console.
     views: std::sync::OnceLock<views::ViewSource>,
@@ -112,6 +114,7 @@ impl Statistics {
             audit: Audit::default(),
             mcp: mcp::McpStats::default(),
             rag: rag::RagStats::default(),
+            interfaces_error: Mutex::default(),
             problems: Default::default(),
             views: Default::default(),
             pgbouncer: std::sync::OnceLock::new(),

@@ -89,7 +89,7 @@ fn start(demo: &Demo, port: u16, flags: &[&str]) -> Process {
 }
 
 #[test]
-fn the_later_of_listen_and_interfaces_wins_and_a_taken_port_is_an_error() {
+fn the_later_of_listen_and_interfaces_wins_and_only_the_file_can_stop_a_start() {
     let mut demo = Demo::start(1, &[]);
     let (host, record) = (demo.host(1), demo.node_dir(1).join("data/listen-mysql"));
     let serves = |node: &mut Process, port: u16| {
@@ -105,6 +105,7 @@ fn the_later_of_listen_and_interfaces_wins_and_a_taken_port_is_an_error() {
         });
     };
     is_recorded(6033);
+    demo.admin(1, "SET mcp-enabled = true; LOAD MCP VARIABLES TO RUNTIME");
     demo.kill(1);
 
     let mut edited = start(&demo, 7001, &[]);
@@ -116,24 +117,52 @@ fn the_later_of_listen_and_interfaces_wins_and_a_taken_port_is_an_error() {
         assert_eq!(row, format!("{host}:7001"));
         execute(
             &mut operator,
-            &[&format!("SET mysql-interfaces = '{host}:7002'")],
+            &[
+                &format!("SET mysql-interfaces = '{host}:7002'"),
+                &format!("SET pgsql-interfaces = '{host}:{ADMIN_MYSQL};{host}:7003'"),
+                &format!("SET mcp-interfaces = '{host}:7001'"),
+            ],
         )
         .await;
     });
     edited.kill();
 
-    let _taken = TcpListener::bind(format!("{host}:7002")).expect("the port is free");
-    let mut refused = start(&demo, 7001, &[]);
+    let taken = TcpListener::bind(format!("{host}:7002")).expect("the port is free");
+    let mut fallen_back = start(&demo, 7001, &[]);
+    serves(&mut fallen_back, 7001);
+    serves(&mut fallen_back, 7003);
+    assert!(!connects(&format!("{host}:6133")));
+    let problem = || {
+        let sql = "SELECT cause FROM stats_problems WHERE name = 'interfaces_unbound'";
+        demo.admin(1, sql).concat().concat()
+    };
+    let cause = format!("mysql-interfaces: cannot listen for clients on {host}:7002");
+    wait_for("the problem", PATIENCE, || problem().contains(&cause));
+    wait_for("the pause", PATIENCE, || {
+        demo.try_admin(1, "PROXYSQL PAUSE").is_ok()
+    });
+    let refusal = demo.try_admin(1, "PROXYSQL RESUME").expect_err("taken");
+    assert!(refusal.to_string().contains(&cause), "{refusal}");
+    drop(taken);
+    demo.admin(
+        1,
+        &format!("SET pgsql-interfaces = '{host}:7003'; PROXYSQL RESUME"),
+    );
+    serves(&mut fallen_back, 7002);
+    wait_for("the problem's end", PATIENCE, || problem().is_empty());
+    fallen_back.kill();
+
+    let _taken = TcpListener::bind(format!("{host}:7004")).expect("the port is free");
+    let mut refused = start(&demo, 7004, &[]);
     assert_eq!(refused.wait_exit(PATIENCE), Some(1));
-    let said = refused.output();
-    for part in [
-        format!("error: cannot listen for clients on {host}:7002"),
-        format!("[listen] mysql = '{host}:7001'"),
-        "--reset-interfaces".into(),
-    ] {
-        assert!(said.contains(&part), "{part} is not in {said}");
-    }
-    serves(&mut start(&demo, 7001, &["--reset-interfaces"]), 7001);
+    let (said, error) = (
+        refused.output(),
+        format!("error: cannot listen for clients on {host}:7004"),
+    );
+    assert!(said.contains(&error), "{said}");
+    let mut reset = start(&demo, 7001, &["--reset-interfaces"]);
+    serves(&mut reset, 6133);
+    assert!(!connects(&format!("{host}:7002")));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! A node hands the sockets to a new process, and pauses and resumes.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -10,8 +11,10 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::{Demo, binary, gone};
+use quorumsql_harness::own_file;
 use quorumsql_harness::ports::Ports;
-use quorumsql_harness::process::{Process, Signal, connects};
+use quorumsql_harness::process::{Process, Signal, connects, free_port};
+use quorumsql_harness::wait::wait_for;
 
 use super::support::{admin, eventually, execute, leader, mysql, one, pg_one, pgsql, refusal_of};
 
@@ -98,6 +101,78 @@ async fn a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
     eventually("the old process to end", PATIENCE, async || gone(old)).await;
 }
 
+/// Restarts node 1, and commits a change on the new process.
+fn restart_fully(demo: &Demo) {
+    let restarts = || demo.logs(1).matches("restart complete").count();
+    let before = restarts();
+    demo.admin(1, "PROXYSQL RESTART");
+    wait_for("the restart", PATIENCE, || restarts() > before);
+    demo.admin(1, "UPDATE mysql_servers SET weight = weight + 1");
+}
+
+#[test]
+fn a_restart_moves_all_listeners_or_changes_nothing() {
+    let demo = Demo::start_with(1, &[], &[("QUORUMSQL_DRAIN__INITIAL_WAIT", "0s")]);
+    let (host, old, directory) = (demo.host(1), demo.pid(1), demo.node_dir(1));
+    let file = directory.join("quorumsql.toml");
+    let first = own_file::read_to_string(&file).expect("the file is ours");
+    let edit = |section: &str, values: &[(&str, String)]| {
+        let mut config: toml::Table = toml::from_str(&first).expect("TOML");
+        for (key, value) in values {
+            config[section][*key] = value.as_str().into();
+        }
+        config["cluster"]["advertise"] = format!("{host}:6035").into();
+        fs::write(&file, config.to_string()).expect("the file is ours");
+    };
+    let is_refused = |why: &str| {
+        let refusal = demo.try_admin(1, "PROXYSQL RESTART").expect_err(why);
+        assert!(refusal.to_string().contains(why), "{refusal}");
+        demo.admin(1, "UPDATE mysql_servers SET weight = weight + 1");
+        assert_eq!(demo.pid(1), old);
+    };
+    wait_for("the record of [listen]", PATIENCE, || {
+        let is_recorded = |key| directory.join(format!("data/listen-{key}")).exists();
+        ["mysql", "pgsql", "mcp"].into_iter().all(is_recorded)
+    });
+
+    demo.admin(1, "SET mcp-enabled = true; LOAD MCP VARIABLES TO RUNTIME");
+    let taken = format!("{host}:7000");
+    let _taken = TcpListener::bind(&taken).expect("the port is free");
+    for key in "mysql pgsql admin_mysql admin_pgsql grpc peer http web mcp".split(' ') {
+        edit("listen", &[(key, taken.clone())]);
+        is_refused(&format!("listen.{key}: cannot listen on {taken}"));
+    }
+    demo.admin(1, "SET mcp-enabled = false; LOAD MCP VARIABLES TO RUNTIME");
+    edit("raft", &[("log_store", "sqlite".into())]);
+    is_refused("raft.log_store");
+    edit("listen", &[]);
+    for (port, why) in [(7000, "pgsql-interfaces: cannot"), (6032, "both name")] {
+        demo.admin(1, &format!("SET pgsql-interfaces = '{host}:{port}'"));
+        is_refused(why);
+    }
+    demo.admin(1, &format!("SET pgsql-interfaces = '{host}:6133'"));
+    for name in ["local-overrides.json", "tls/mysql-rsa-key.pem"] {
+        let damaged = directory.join("data").join(name);
+        fs::write(&damaged, "damaged").expect("the directory is ours");
+        is_refused("does not start");
+        fs::remove_file(damaged).expect("it is there");
+    }
+
+    let ports = ["pgsql", "admin_pgsql", "peer", "http", "web"].map(|key| (key, free_port()));
+    for (ip, is_open) in [(&*host, false), ("0.0.0.0", true), (&*host, false)] {
+        edit(
+            "listen",
+            &ports.map(|(key, port)| (key, format!("{ip}:{port}"))),
+        );
+        restart_fully(&demo);
+        for (key, port) in ports {
+            assert!(connects(&format!("{host}:{port}")), "{key} on {ip}");
+            let elsewhere = format!("{}:{port}", demo.host(2));
+            wait_for(key, PATIENCE, || connects(&elsewhere) == is_open);
+        }
+    }
+}
+
 fn install(program: &Path, script: &str) {
     fs::write(program, format!("#!/bin/bash\n{script}\n")).expect("the directory is ours");
     fs::set_permissions(program, fs::Permissions::from_mode(0o755)).expect("the file is ours");
@@ -150,6 +225,7 @@ async fn a_new_binary_that_fails_costs_no_session() {
         assert!(refusal.contains(why), "{refusal}");
     }
     install(&program, r#"echo '{"build":"broken","level":99}' >&0"#);
+    fs::write(directory.join("quorumsql.toml"), "[of_a_later_build]").expect("the file is ours");
     demo.signal(1, Signal::USR2);
     logged(&demo, 1, "the present build is started in its place", 1).await;
     logged(&demo, 1, "node drains", 1).await;

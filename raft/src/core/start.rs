@@ -37,20 +37,16 @@ use super::{
 pub(crate) type ServePeers = fn(Arc<Core>, TcpListener) -> JoinHandle<()>;
 
 impl Core {
-    /// Opens storage in the order of rules R1–R4 and starts everything. Without `serve` the peer port stays closed, as
+    /// Opens storage in the order of rules R1–R4 and starts everything. Without `port` the peer port stays closed, as
     /// is required while a new cluster is created.
     pub(crate) async fn start(
         options: RaftOptions,
         identity: Identity,
         validator: Arc<dyn Validator>,
-        serve: Option<ServePeers>,
+        port: Option<(ServePeers, TcpListener)>,
     ) -> Result<Arc<Self>, StartError> {
         let layout = Layout::new(&options.data_dir);
         let tls = PeerTls::load(&layout, &identity.cluster_id)?;
-        let port = match serve {
-            Some(serve) => Some((serve, listen(&options.peer_listen).await?)),
-            None => None,
-        };
         let (log, state, snapshots) = open_storage(&layout, &options, &identity).await?;
         let (divergence, doubts) = Divergence::new();
         let machine = Machine::new(state.clone(), snapshots.clone(), Some(log.progress()))

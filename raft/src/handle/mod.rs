@@ -17,6 +17,7 @@ use quorumsql_store::command::{
 };
 use quorumsql_store::tables::Schema;
 use tokio::{
+    net::TcpListener,
     runtime::{Handle, Runtime},
     sync::watch,
     task::JoinHandle,
@@ -28,6 +29,7 @@ use crate::{
     error::StartError,
     identity::{Identity, Layout},
     membership::JoinToken,
+    network::credentials::PeerTls,
     options::RaftOptions,
     peer_port,
     runtime::own_runtime,
@@ -57,6 +59,21 @@ impl Consensus {
         options: RaftOptions,
         validator: Arc<dyn Validator>,
     ) -> Result<Self, StartError> {
+        Self::start_on(None, options, validator).await
+    }
+
+    /// Reads the identity and the peer certificates as a start would. The node may be running.
+    pub fn check_files(options: &RaftOptions) -> Result<(), StartError> {
+        let layout = Layout::new(&options.data_dir);
+        PeerTls::load(&layout, &Identity::read(&layout)?.cluster_id).map(drop)
+    }
+
+    /// Like [`Self::start`], but with the caller's non-blocking `listener` as the peer port.
+    pub async fn start_on(
+        listener: Option<std::net::TcpListener>,
+        options: RaftOptions,
+        validator: Arc<dyn Validator>,
+    ) -> Result<Self, StartError> {
         let layout = Layout::new(&options.data_dir);
         let identity = Identity::read(&layout)?;
         if layout.make_private().map_err(|error| {
@@ -66,15 +83,25 @@ impl Consensus {
         }
         let runtime = own_runtime()?;
         let handle = runtime.handle().clone();
-        match handle
-            .spawn(Core::start(
+        let start = async move {
+            let listener = match listener {
+                Some(listener) => {
+                    TcpListener::from_std(listener).map_err(|error| StartError::Listen {
+                        address: options.peer_listen.clone(),
+                        reason: error.to_string(),
+                    })?
+                }
+                None => core::listen(&options.peer_listen).await?,
+            };
+            Core::start(
                 options,
                 identity,
                 validator,
-                Some(peer_port::serve),
-            ))
+                Some((peer_port::serve, listener)),
+            )
             .await
-        {
+        };
+        match handle.spawn(start).await {
             Ok(Ok(core)) => Ok(Self {
                 inner: Arc::new(Inner {
                     core,

@@ -10,6 +10,7 @@ use quorumsql_observe::stats::{LimitRow, LoginFailure};
 use quorumsql_proto::admin::Alert;
 use quorumsql_raft::MemberStatus;
 use quorumsql_runtime::DiscoveryFault;
+use quorumsql_servers::consistency::UnprovenReplica;
 use quorumsql_servers::passwords::UnreadablePassword;
 use quorumsql_topology::discovery::Source;
 use quorumsql_topology::{DomainId, DomainKind};
@@ -35,6 +36,7 @@ pub(super) struct Observations {
     /// The hostgroups that have no server for new statements on this node.
     pub(super) empty_hostgroups: Vec<EmptyHostgroup>,
     pub(super) servers: Vec<ServerState>,
+    pub(super) unproven_replicas: Vec<UnprovenReplica>,
     pub(super) pools: Vec<PoolState>,
     pub(super) limits: Vec<LimitState>,
     /// The clients' activity for each protocol.
@@ -88,6 +90,8 @@ pub(super) struct NodeState {
     pub(super) config_diverged: bool,
     /// Why the newest configuration is not in force.
     pub(super) config_error: Option<String>,
+    /// Why an address of `*-interfaces` is not bound.
+    pub(super) interfaces_error: Option<String>,
     /// The authors of the local overrides.
     pub(super) overrides: Vec<String>,
     /// The build knows a higher feature level than the cluster has.

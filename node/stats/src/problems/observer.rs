@@ -140,6 +140,7 @@ impl Observer {
             discovery_faults: self.runtime.discovery_faults(),
             empty_hostgroups: Vec::new(),
             servers: self.statistics.servers(&effective),
+            unproven_replicas: self.statistics.dataplane.unproven_replicas(),
             pools: self.pools(window),
             limits: window.limits(),
             clients: PROTOCOLS.map(|protocol| self.clients(protocol, window)),
@@ -234,6 +235,7 @@ impl Observer {
             consensus_stopped: cluster.consensus_stopped,
             config_diverged: cluster.config_diverged,
             config_error: self.runtime.trouble(),
+            interfaces_error: self.statistics.interfaces_error.lock().clone(),
             overrides: authors.collect(),
             awaits_finalize: (1..newest_level()).contains(&cluster.feature_level),
         }

@@ -137,6 +137,12 @@ fn troubles(node: &NodeState) -> impl Iterator<Item = Finding> {
             node.config_error.clone(),
             "Correct the row or file that the cause names, and LOAD the module again.",
         ),
+        (
+            "interfaces_unbound",
+            "does not listen where its clients expect it",
+            node.interfaces_error.clone(),
+            "Free the address or correct the variable, then run PROXYSQL PAUSE and PROXYSQL RESUME.",
+        ),
     ];
     all.into_iter().filter_map(|(name, harm, cause, action)| {
         Some(Finding {
