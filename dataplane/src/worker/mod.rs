@@ -87,6 +87,8 @@ pub struct WorkerContext {
     pub(crate) mover: moves::Mover,
     /// The tick at which this worker learned that the node is draining.
     draining_since: Cell<Option<u64>>,
+    /// The revision for which pinned sessions were last told to review their mapping.
+    reviewed: Cell<u64>,
     statements: [RefCell<StatementCache>; 2],
     rules: [RefCell<RuleCache>; 2],
     digests: [RefCell<Digests>; 2],
@@ -141,6 +143,7 @@ impl WorkerContext {
             resources,
             sessions,
             draining_since: Cell::new(None),
+            reviewed: Cell::new(0),
             statements: [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| RefCell::new(StatementCache::new(protocol))),
             rules: Default::default(),

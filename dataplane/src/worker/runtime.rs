@@ -361,7 +361,12 @@ impl WorkerContext {
             self.sweep_caches();
             self.sessions.sweep();
             self.end_long_transactions();
-            (self.sessions).signal_active(Signal::Review, |entry| entry.is_dedicated.get());
+            let revision = self.config().revision;
+            let is_new = self.reviewed.replace(revision) != revision;
+            self.sessions.signal_active(Signal::Review, |entry| {
+                let may_listen = entry.protocol() == Protocol::Pgsql && entry.holder().row() != 0;
+                entry.is_dedicated.get() || is_new && may_listen
+            });
         }
     }
 

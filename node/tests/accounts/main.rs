@@ -15,6 +15,7 @@ mod mapping;
 mod pass_through;
 mod raw;
 mod references;
+mod rotation;
 mod tokens;
 
 use lab::Lab;
@@ -56,9 +57,11 @@ fn create(lab: &Lab, name: &str, password: &str) {
 #[tokio::test]
 async fn accounts_on_postgresql() {
     let lab = &Lab::start(Server::Postgres(Postgres::start(&[]))).await;
+    Box::pin(rotation::check(lab)).await;
     Box::pin(hashes::verifiers_pass_through(lab)).await;
     Box::pin(hashes::clients_are_asked_by_the_method(lab)).await;
     Box::pin(mapping::users(lab)).await;
+    Box::pin(mapping::sessions_follow_the_default_hostgroup(lab)).await;
     Box::pin(mapping::databases(lab)).await;
     Box::pin(auth_query::check(lab)).await;
 }
@@ -66,8 +69,10 @@ async fn accounts_on_postgresql() {
 #[tokio::test]
 async fn accounts_on_mysql_9() {
     let lab = &mut Lab::start(Server::Mysql9(Mysql9::start(1, &[]))).await;
+    Box::pin(rotation::check(lab)).await;
     Box::pin(hashes::sha2_needs_no_tls(lab)).await;
     Box::pin(mapping::users(lab)).await;
+    Box::pin(mapping::sessions_follow_the_default_hostgroup(lab)).await;
     Box::pin(pass_through::check(lab)).await;
     Box::pin(hashes::the_key_can_be_the_servers(lab)).await;
 }
@@ -75,6 +80,7 @@ async fn accounts_on_mysql_9() {
 #[tokio::test]
 async fn accounts_on_mariadb() {
     let lab = &Lab::start(Server::MariaDb(MariaDb::start(1, &[]))).await;
+    Box::pin(rotation::check(lab)).await;
     Box::pin(pass_through::check(lab)).await;
 }
 

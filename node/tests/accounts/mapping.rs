@@ -79,6 +79,8 @@ pub(crate) async fn users(lab: &Lab) {
 
     // A user does not get the cached results of the former account either.
     assert_eq!(set_backend(lab, "ann", "stock").await, Ok(String::new()));
+    let ended = ann.query(price).await.unwrap_err();
+    assert_eq!(ended.code, lab.pick("1053", "57P01"), "{ended:?}");
     let mut again = lab.login(1, ("ann", "hers"), "demo").await.unwrap();
     assert_eq!(value(&mut again, price).await, "2");
     assert_eq!(seen(lab, 1, ("ann", "hers"), "demo").await, "stock/demo");
@@ -97,6 +99,35 @@ pub(crate) async fn users(lab: &Lab) {
         "{refusal}"
     );
     set_backend(lab, "ann", "stock").await.unwrap();
+}
+
+pub(crate) async fn sessions_follow_the_default_hostgroup(lab: &Lab) {
+    let move_to = async |hostgroup| {
+        let update = format!(
+            "UPDATE {{p}}_users SET default_hostgroup = {hostgroup} WHERE username = 'demo'"
+        );
+        lab.load("USERS", &[&update]).await;
+    };
+    let session = async |sql| {
+        let mut client = lab.client(2).await;
+        client.query(sql).await.unwrap();
+        client
+    };
+    let write = "INSERT INTO followed (n) VALUES (1)";
+    session("CREATE TABLE followed (id SERIAL, n INT)").await;
+    let mut pinned = session("CREATE TEMPORARY TABLE own (n INT)").await;
+    let (mut open, mut recent) = (session("BEGIN").await, session(write).await);
+    move_to(OTHER).await;
+    open.query(write).await.unwrap();
+    open.query("COMMIT").await.unwrap();
+    assert_eq!(lab.hostgroups_of(2, "followed").await, [HOME]);
+    for client in [&mut open, &mut recent] {
+        client.query(write).await.unwrap();
+    }
+    assert_eq!(lab.hostgroups_of(2, "followed").await, [OTHER]);
+    pinned.query("BEGIN").await.unwrap_err();
+    move_to(HOME).await;
+    pinned.query("SELECT 1").await.unwrap_err();
 }
 
 /// Runs after [`users`], and reuses that case's accounts.
@@ -176,7 +207,7 @@ pub(crate) async fn databases(lab: &Lab) {
     );
     assert_eq!(
         value(&mut before, "SELECT current_database()").await,
-        "demo"
+        "sbtest"
     );
     lab.rules(&[]).await;
 

@@ -10,6 +10,7 @@ mod compare;
 mod import;
 mod lab;
 mod lists;
+mod moves;
 mod pause;
 mod pools;
 
@@ -27,6 +28,7 @@ async fn pgbouncers_users_feel_at_home() {
     commands::wait_close_waits_for_a_server_that_is_replaced(lab).await;
     commands::pause_waits_for_transactions_and_clients_wait_for_resume(lab).await;
     pause::nothing_is_left_in_a_paused_database(lab).await;
+    Box::pin(moves::no_write_goes_to_the_old_place(lab)).await;
     commands::a_node_that_was_down_joins_the_pause(lab).await;
     pools::minimum_and_reserve_hold_after_reload(lab).await;
     import::aliases_forced_users_and_lookups_work(lab).await;

@@ -143,12 +143,11 @@ pub trait SessionFacts {
 
     /// For a `fast_forward` session, the statement's destination, or the local answer to give
     /// instead. `None` for other sessions.
-    fn fast_forward(&self, _config: &RuntimeConfig) -> Option<Result<Destination, Self::Local>> {
+    fn fast_forward(&self) -> Option<Result<Destination, Self::Local>> {
         None
     }
 
-    /// The user's workload class, if one is set. The pipeline calls this after
-    /// [`Self::route_input`].
+    /// The user's workload class, if one is set.
     fn workload_class(&self) -> Option<Class>;
 
     /// The `flagIN` at which rule evaluation starts.
@@ -278,7 +277,7 @@ pub fn plan<S: SessionFacts>(
         return Plan::with_defaults(facts, Action::Local(local), session.flag());
     }
     if session.is_private() {
-        if let Some(destination) = session.fast_forward(config) {
+        if let Some(destination) = session.fast_forward() {
             let action = fast_forward::plan(session, sql, &facts, destination);
             return Plan::with_defaults(facts, action, 0);
         }

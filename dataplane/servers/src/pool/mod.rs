@@ -33,6 +33,7 @@
 //! | `limits` | Permits, slots, and the queues in which the sessions of all workers wait |
 //! | `connection` | A connection while a session holds it, and its release |
 //! | `idle` | One worker's idle connections, and their upkeep |
+//! | `rotation` | Keeps and shares the connections of a referenced password that no longer logs in |
 //! | `rows` | The state of servers and databases that all workers share |
 //!
 //! Hostgroups share the idle connections to a server only if they have the same `init_connect`.
@@ -48,6 +49,7 @@ mod key;
 mod limits;
 mod logins;
 mod resources;
+mod rotation;
 mod rows;
 pub mod snapshot;
 #[cfg(test)]
@@ -59,7 +61,7 @@ use std::io;
 use std::rc::Rc;
 
 use quorumsql_config::intern::Interner;
-use quorumsql_config::{Protocol, Server};
+use quorumsql_config::{PasswordRef, Protocol, Server};
 use quorumsql_io::{Chunk, Link};
 
 use crate::machine::Machine;
@@ -77,6 +79,7 @@ pub use connection::moving::PoolShare;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
 pub use idle::upkeep::Upkeep;
 pub use key::{KeyParts, PoolKey};
+pub(crate) use limits::permits::Limit;
 pub use limits::scopes::Scope;
 pub use resources::WorkerResources;
 pub use rows::ServerRows;
@@ -110,6 +113,11 @@ pub trait Dialect: Sized + 'static {
         key: &PoolKey,
         login: &Self::Login,
     ) -> impl Future<Output = Result<Self::Backend, ConnectError>>;
+
+    /// The reference whose password the login follows.
+    fn reference(_login: &Self::Login) -> Option<&PasswordRef> {
+        None
+    }
 
     /// The backend's socket.
     fn link(backend: &mut Self::Backend) -> &mut Link;
@@ -239,6 +247,7 @@ pub struct Pool<D: Dialect> {
     pacing: logins::pacing::Pacing,
     keys: RefCell<Interner<HashedParts>>,
     demands: RefCell<idle::minimum::Demands<D>>,
+    renewals: RefCell<rotation::Renewals<D>>,
     /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
     max_age: Cell<u64>,
 }
@@ -255,6 +264,7 @@ impl<D: Dialect> Pool<D> {
             pacing: logins::pacing::Pacing::default(),
             keys: RefCell::default(),
             demands: RefCell::default(),
+            renewals: RefCell::default(),
             max_age: Cell::new(u64::MAX),
         }
     }
@@ -271,8 +281,11 @@ impl<D: Dialect> Pool<D> {
         &self.worker.rows.limits[D::PROTOCOL.index()]
     }
 
-    /// Whether an operator has paused the database of `key`.
+    /// Whether an operator has paused the database of `key`. The gate opens just before the resumed
+    /// configuration is published, and that configuration may also move the database.
     fn is_paused(&self, key: &PoolKey) -> bool {
-        self.worker.rows.gate(D::PROTOCOL).is_paused(key.client().1)
+        let (worker, database) = (&self.worker, key.client().1);
+        worker.rows.gate(D::PROTOCOL).is_paused(database)
+            || (worker.config().variables(D::PROTOCOL).paused).covers(database)
     }
 }

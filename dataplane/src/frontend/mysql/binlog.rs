@@ -33,7 +33,7 @@ impl MysqlSession {
         }
         let hostgroup = match &self.held {
             Some(held) => held.hostgroup(),
-            None => self.core.default_hostgroup(&self.core.ctx.config()),
+            None => self.core.default_hostgroup.get(),
         };
         if let Some(refusal) =
             ending::refusal::<Mysql>(&self.core.ctx, &self.core.origin, hostgroup)

@@ -1,5 +1,6 @@
 //! Dispatches a client's commands: answers them locally, or starts a request for a server.
 
+use std::ops::ControlFlow::{Break, Continue};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
@@ -26,10 +27,20 @@ impl MysqlSession {
             .as_ref()
             .filter(|_| self.link.unsent() <= BACKLOG)?;
         let config = self.core.ctx.config();
+        let mut obstacle = None;
+        if self.core.default_hostgroup.is_behind(&config) {
+            match self.follow_mapping(&config) {
+                Continue(found) => obstacle = found,
+                Break(next) => return Some(next),
+            }
+        }
         let limit = max_packet(&self.core.ctx, &config);
         match self.input.next(limit, self.core.ctx.chunks()) {
             Ok(None) => None,
-            Ok(Some(packet)) => Some(self.begin_command(packet, config)),
+            Ok(Some(packet)) => Some(match &obstacle {
+                None => self.begin_command(packet, config),
+                Some(why) => self.end_at_command(why, packet, config),
+            }),
             Err(WireError::TooLong { .. }) => Some(self.refuse_packet()),
             Err(_) => Some(self.end()),
         }
@@ -116,7 +127,9 @@ impl MysqlSession {
                 self.end()
             }
             // A client that holds a lock pings to keep it, and to learn of its loss.
-            Command::Ping if self.state.affinity.pins.is_hard() || self.core.has_own_token() => {
+            Command::Ping
+                if self.state.affinity.pins.is_hard() || self.core.has_doubtful_password() =>
+            {
                 let facts = StatementFacts {
                     class: StatementClass::Neutral,
                     ..StatementFacts::new()

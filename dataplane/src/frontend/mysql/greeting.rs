@@ -222,8 +222,8 @@ fn default_collation(variables: &Variables) -> u8 {
 impl MysqlCore {
     /// The version in the last greeting of a server of the session's default hostgroup.
     pub(super) fn server_version(&self) -> Option<String> {
-        let (config, candidates) = (self.ctx.config(), self.ctx.candidates());
-        let servers = candidates.of(Protocol::Mysql, self.default_hostgroup(&config));
+        let candidates = self.ctx.candidates();
+        let servers = candidates.of(Protocol::Mysql, self.default_hostgroup.get());
         let mut open = servers.iter().filter(|candidate| candidate.is_open());
         let version = open.find_map(|open| self.ctx.dialer.versions.of(&open.server.address));
         version.map(|version| version.text)

@@ -75,7 +75,7 @@ impl Inspect for MysqlSession {
             self.state.affinity.pins.is_hard() || server.is_reserved()
         };
         let reserved = || {
-            let hostgroup = || self.core.default_hostgroup(&self.core.ctx.config());
+            let hostgroup = || self.core.default_hostgroup.get();
             self.core
                 .account
                 .pool

@@ -30,6 +30,7 @@ mod local;
 mod log;
 mod login;
 mod lost;
+mod mapping;
 mod mirror;
 mod nearest;
 mod packet;

@@ -233,7 +233,7 @@ impl MysqlSession {
             }
             _ => held,
         };
-        let hostgroup = hostgroup.unwrap_or_else(|| self.core.default_hostgroup(&config));
+        let hostgroup = hostgroup.unwrap_or_else(|| self.core.default_hostgroup.get());
         let (traits, on_held) = (StatementTraits::new(&facts, None), held == Some(hostgroup));
         let mut request = Request {
             command,

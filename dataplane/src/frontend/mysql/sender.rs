@@ -172,9 +172,9 @@ impl Sender<'_> {
 
     /// The destination of a `fast_forward` session's next statement, or the reason to end the
     /// session.
-    fn fast_forward_destination(&self, config: &RuntimeConfig) -> Result<Destination, Ending> {
+    fn fast_forward_destination(&self) -> Result<Destination, Ending> {
         let held = self.session.held.as_ref().map(PooledConnection::hostgroup);
-        let hostgroup = held.unwrap_or_else(|| self.session.core.default_hostgroup(config));
+        let hostgroup = held.unwrap_or_else(|| self.session.core.default_hostgroup.get());
         let ending = match held {
             Some(_) => reason_to_end(self.session),
             None => ending::refusal::<Mysql>(
@@ -216,9 +216,9 @@ impl SessionFacts for Sender<'_> {
         self.session.core.default_hostgroup.is_fixed()
     }
 
-    fn fast_forward(&self, config: &RuntimeConfig) -> Option<Result<Destination, LocalAnswer>> {
-        let destination = (self.session.entry.is_fast_forward())
-            .then(|| self.fast_forward_destination(config))?;
+    fn fast_forward(&self) -> Option<Result<Destination, LocalAnswer>> {
+        let destination =
+            (self.session.entry.is_fast_forward()).then(|| self.fast_forward_destination())?;
         Some(destination.map_err(|ending| LocalAnswer::Ended(ending.into())))
     }
 
@@ -282,7 +282,7 @@ impl SessionFacts for Sender<'_> {
         let wanted = || {
             rules
                 .destination
-                .unwrap_or_else(|| session.core.default_hostgroup(config))
+                .unwrap_or_else(|| session.core.default_hostgroup.get())
         };
         let asks = || {
             affinity.concerns(&traits)
@@ -325,7 +325,7 @@ impl SessionFacts for Sender<'_> {
             set_is_tracked: *set != MysqlSet::Untracked,
             read_opens_transaction: !session.state.settings.autocommit,
             functions_may_write: traits.is_opaque() && !facts.calls_only_vectors,
-            ..RouteInput::new(side, facts, rules, session.core.default_hostgroup(config))
+            ..RouteInput::new(side, facts, rules, session.core.default_hostgroup.get())
         };
         if session.state.may_begin_implicitly(facts) {
             input.class = StatementClass::Transaction(Transaction::Begin { read_only: false });

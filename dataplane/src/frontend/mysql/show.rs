@@ -161,7 +161,7 @@ pub(super) fn internal_session(session: &MysqlSession) -> String {
             "thread": session.core.ctx.index,
             "thread_session_id": session.entry.id(),
             "autocommit": state.settings.autocommit,
-            "default_hostgroup": session.core.default_hostgroup(&session.core.ctx.config()).0,
+            "default_hostgroup": session.core.default_hostgroup.get().0,
             "locked_on_hostgroup": session.held.as_ref().filter(|_| affinity.has_untracked_state() || affinity.pins.has(Pin::Rule)).map_or(-1, |held| i64::from(held.hostgroup().0)),
             "last_insert_id": state.known_insert_id(),
             "active_transactions": u8::from(affinity.pins.in_transaction()),

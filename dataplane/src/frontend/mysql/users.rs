@@ -181,7 +181,7 @@ impl MysqlCore {
     ) -> Option<Vec<u8>> {
         let facts = KnownStatement::new(use_facts(schema.to_owned()));
         let hostgroup = destination_for(&config.mysql, &self.origin, b"", &facts)
-            .unwrap_or_else(|| self.default_hostgroup(config));
+            .unwrap_or_else(|| self.default_hostgroup.get());
         let mut server = match self
             .account
             .pool

@@ -88,12 +88,17 @@ impl PgsqlSession {
                 &mut request.admission,
                 None,
             ));
+            let acquire = self.core.unless_outdated(&config, acquire);
             // Requests before a Terminate run even if the client is gone.
             if has_said_goodbye {
                 Ok(acquire.await)
             } else {
                 self.entry.watch(&mut self.link, acquire).await
             }
+        };
+        // An outdated request is planned again when its message is read next.
+        let Some(acquired) = acquired.transpose() else {
+            return Ok(());
         };
         match acquired
             .map_err(NoConnection::from)
@@ -106,7 +111,7 @@ impl PgsqlSession {
             }
             Err(mut error) => {
                 let cure = self.core.on_no_connection(&mut error);
-                if self.core.has_expired(&error) {
+                if matches!(&error, NoConnection::Unavailable(error) if error.is_denial()) {
                     return Err(End::Fatal(ErrorFields {
                         severity: Severity::Fatal,
                         ..acquire_error(&error)

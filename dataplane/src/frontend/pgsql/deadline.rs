@@ -184,8 +184,9 @@ impl PgsqlSession {
                     server.explain_stall(&self.core);
                 }
             }
+            Signal::Review => self.review_mapping()?,
             // `advance` checks the connection after each event.
-            Signal::ServerGone | Signal::Review => {}
+            Signal::ServerGone => {}
         }
         Ok(())
     }

@@ -197,8 +197,12 @@ impl PgsqlSession {
     }
 
     /// Handles a message about a statement. All decisions about the message use one configuration,
-    /// however long it waits for a connection.
+    /// however long it waits for a connection. After a pause, they may all be made again.
     fn on_statement_message(&mut self, header: Header, input: &[u8]) -> Handled {
+        if self.has_outdated_plan() {
+            self.drop_plan();
+            return Break(MessageStep::Pass(Passing::default()));
+        }
         if self.core.hold.is_active() {
             self.follow_verdict();
             // The message is read again, after the loss of the connection has been handled.

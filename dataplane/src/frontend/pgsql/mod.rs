@@ -27,6 +27,7 @@ mod local;
 mod log;
 mod login;
 mod lost;
+mod mapping;
 mod messages;
 mod mirror;
 mod names;
@@ -166,8 +167,8 @@ struct PgsqlIdentity {
     start: Settings,
     /// The settings of the role or database turn `standard_conforming_strings` off.
     has_legacy_strings: bool,
-    /// No server was available at login, so the parameters reported to the client are guesses that
-    /// no server has corrected yet.
+    /// No server was available at login, or the database has moved. The parameters reported to the
+    /// client are guesses that no server has corrected yet.
     is_welcome_guessed: bool,
     /// Set if the client gets a tunnel in place of a session.
     tunnel: Option<tunnel::TunnelKind>,

@@ -1,7 +1,7 @@
 //! The plan step: the facts that a PostgreSQL session gives the pipeline, and the client's error
 //! for a refused statement.
 
-use std::ops::ControlFlow::{self, Continue};
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ impl PgsqlCore {
     /// A request without a text: a FunctionCall, or a statement that only the server knows. Such a
     /// request goes to the writer.
     pub(super) fn unknown_request(&self, config: &Snapshot) -> Request {
-        let hostgroup = config.pgsql.writer_of(self.default_hostgroup(config));
+        let hostgroup = config.pgsql.writer_of(self.default_hostgroup.get());
         let class = self.default_hostgroup.workload_class().unwrap_or_default();
         let facts = StatementFacts {
             class: StatementClass::Other,
@@ -88,6 +88,11 @@ impl PgsqlSession {
         header: Header,
         source: Source<'_>,
     ) -> ControlFlow<MessageStep, Request> {
+        if self.core.default_hostgroup.is_behind(config)
+            && let Err(why) = self.follow_mapping(config)
+        {
+            return Break(MessageStep::End(why.into()));
+        }
         let upcoming = &mut self.core.account.login.upcoming;
         if !upcoming.is_empty() {
             std::mem::take(upcoming);
@@ -216,7 +221,7 @@ impl SessionFacts for Sender<'_> {
         };
         let held = session.server.as_ref().map(|server| {
             let held = server.held();
-            let default = || session.core.default_hostgroup(config);
+            let default = || session.core.default_hostgroup.get();
             let wanted = || rules.destination.unwrap_or_else(default);
             held.for_routing(|| held.may_park(&config.pgsql, class, wanted()), || false)
         });
@@ -227,7 +232,7 @@ impl SessionFacts for Sender<'_> {
             &config.pgsql,
             facts,
             rules,
-            session.core.default_hostgroup(config),
+            session.core.default_hostgroup.get(),
         );
         RouteInput {
             held,
@@ -357,7 +362,7 @@ impl Sender<'_> {
     fn local_result(&self, facts: &KnownStatement) -> Option<LocalResult> {
         let is_free = self.session.server.is_none() && self.session.begin.is_none();
         if facts.statements != 1 || self.session.status() == TransactionStatus::Failed {
-            let is_empty = facts.statements == 0 && !self.session.core.has_own_token();
+            let is_empty = facts.statements == 0 && !self.session.core.has_doubtful_password();
             return (is_empty && is_free).then_some(LocalResult::Empty);
         }
         match &facts.changes[..] {

@@ -29,7 +29,7 @@ use super::{PgsqlIdentity, PgsqlSession};
 use crate::session::parts::{ServerAccount, retry_after};
 
 /// The OIDs from here on belong to objects that users and extensions have made.
-const FIRST_USER_OID: u32 = 16384;
+pub(super) const FIRST_USER_OID: u32 = 16384;
 
 /// The OIDs of the large-object functions, from PostgreSQL's `pg_proc.dat`. Clients call them with
 /// FunctionCall.

@@ -60,8 +60,9 @@ pub(super) async fn welcome(
             }
         }
     };
-    let refusal = match ctx.ticker().guard(PROBE_LIMIT, Box::pin(probe)).await {
-        Ok(Ok((server, Ok(())))) => {
+    let probe = core.unless_outdated(&config, Box::pin(probe));
+    let refusal = match ctx.ticker().guard(PROBE_LIMIT, probe).await.ok().flatten() {
+        Some(Ok((server, Ok(())))) => {
             let mut messages = Vec::with_capacity(512);
             server.state.welcome(&mut messages);
             // In session mode, a client gets its connection only with its first statement.
@@ -72,12 +73,14 @@ pub(super) async fn welcome(
             return Ok(false);
         }
         // Pass a server's refusal of a parameter, or of the login, on to the client.
-        Ok(Ok((_, Err(BackendError::Server(fields))))) => *fields,
-        Ok(Err(NoConnection::Unavailable(AcquireError::Refused(error)))) => {
+        Some(Ok((_, Err(BackendError::Server(fields))))) => *fields,
+        Some(Err(NoConnection::Unavailable(AcquireError::Refused(error)))) => {
             ErrorFields::decode(&error.raw)?
         }
-        Ok(Err(NoConnection::Interrupted(Interruption::ClientGone))) => return Err(Refused::Quiet),
-        Ok(Err(NoConnection::Interrupted(Interruption::Signal(_)))) => {
+        Some(Err(NoConnection::Interrupted(Interruption::ClientGone))) => {
+            return Err(Refused::Quiet);
+        }
+        Some(Err(NoConnection::Interrupted(Interruption::Signal(_)))) => {
             return Err(shutdown().into());
         }
         failed => {

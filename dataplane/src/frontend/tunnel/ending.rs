@@ -4,6 +4,7 @@ use quorumsql_config::HostgroupId;
 use quorumsql_config::origin::Origin;
 use quorumsql_servers::pool::{Dialect, PooledConnection};
 
+use crate::session::parts::CannotFollow;
 use crate::worker::WorkerContext;
 
 /// The current activity of a session with a dedicated connection.
@@ -31,6 +32,8 @@ pub(crate) enum Ending {
     WriterChanged(HostgroupId),
     #[error("the server was taken out of service; reconnect")]
     OutOfService,
+    #[error(transparent)]
+    Moved(#[from] CannotFollow),
     #[error("{0}")]
     Fenced(String),
     #[error(

@@ -47,6 +47,11 @@ pub(super) trait Stream {
         false
     }
 
+    /// Ends an idle tunnel whose database has moved. A replication stream is never idle.
+    fn follow_mapping(&mut self, _server: &PooledConnection<Self::Dialect>) -> Result<(), Ending> {
+        Ok(())
+    }
+
     /// How the tunnel watches the client now.
     fn poll_listening(&mut self, _cx: &mut Context<'_>) -> Listening {
         Listening::Bytes
@@ -257,7 +262,10 @@ impl<S: Stream> Tunnel<'_, S> {
         passed.ending.map_or(Ok(()), Err)
     }
 
-    fn review(&self) -> Result<(), Ending> {
+    fn review(&mut self) -> Result<(), Ending> {
+        if self.stream.activity() == Activity::Idle {
+            self.stream.follow_mapping(&self.server)?;
+        }
         let Client { ctx, origin, .. } = &self.client;
         ending::review(ctx, origin, &self.server, self.stream.activity()).map_or(Ok(()), Err)
     }

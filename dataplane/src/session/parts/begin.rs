@@ -79,6 +79,11 @@ impl DeferredBegin {
         }))
     }
 
+    /// Takes the route from a plan of the BEGIN under a newer configuration.
+    pub(crate) fn reroute(&mut self, run: &Run) {
+        self.route = Route::planned(run).without_rerun();
+    }
+
     /// The connection that routing assumes for the first statement, as if the transaction had one
     /// already.
     pub(crate) fn as_held(&self) -> HeldConnection {

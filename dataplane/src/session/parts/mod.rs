@@ -11,6 +11,7 @@
 //! | Part | Belongs to | Steps |
 //! |---|---|---|
 //! | [`SessionCore`] | the session | all; it owns the account, the catalog and the last write |
+//! | [`mapping`] | the session | before the plan, between transactions |
 //! | [`Route`] | the request | plan; judge, admit and acquire may change the hostgroup |
 //! | [`Attempts`] | the request | plan, delay, acquire, send; relay after a failure |
 //! | [`DeferredBegin`] | the transaction | plan, acquire |
@@ -65,6 +66,7 @@ mod failover;
 mod inspect;
 mod log;
 mod loss;
+mod mapping;
 mod mirror;
 mod reader;
 mod rejection;
@@ -85,6 +87,7 @@ pub(crate) use failover::{
 pub(crate) use inspect::HeldServer;
 pub(crate) use log::{Log, SESSION_ENDED};
 pub(crate) use loss::{EndCause, Loss, LossOutcome, LostRequest, Stake};
+pub(crate) use mapping::{CannotFollow, Followed};
 pub(crate) use mirror::Mirror;
 pub(crate) use reader::Route;
 pub(crate) use rejection::{Rejection, RejectionOutcome};

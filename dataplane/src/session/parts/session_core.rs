@@ -10,7 +10,7 @@ use quorumsql_observe::stats::ProtocolCells;
 use quorumsql_policy::pipeline::firewall::judge_command;
 use quorumsql_policy::pipeline::reader::ReaderFacts;
 use quorumsql_policy::pipeline::route::RouteError;
-use quorumsql_servers::pool::{AcquireError, Dialect};
+use quorumsql_servers::pool::Dialect;
 use quorumsql_servers::sharing::Hold;
 
 use super::account::{DetachedAccount, ServerAccount, SessionDialect};
@@ -96,13 +96,6 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         self.ctx.origin_in(&self.origin, schema)
     }
 
-    /// The hostgroup for statements that no rule routes.
-    #[inline]
-    pub(crate) fn default_hostgroup(&self, config: &RuntimeConfig) -> HostgroupId {
-        self.default_hostgroup
-            .under(config, D::PROTOCOL, &self.origin.user)
-    }
-
     /// The facts by which the plan chooses between readers and the writer.
     #[inline]
     pub(crate) fn reader_facts(
@@ -162,19 +155,13 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         (self.ctx.shared().pins).explain(D::PROTOCOL, &self.origin, error)
     }
 
-    /// Whether the session logs in to servers with a looked-up user's own password. That may be a
-    /// token, which expires while the session lasts, so only a server can answer the session's ping.
-    pub(crate) fn has_own_token(&self) -> bool {
-        self.origin.is_looked_up && self.account.key.parts().user == *self.origin.user
-    }
-
-    /// Whether a server no longer takes the session's own token. The session cannot get another, so
-    /// it must end, and the application's pool replaces it.
-    pub(crate) fn has_expired(&self, reason: &NoConnection) -> bool {
-        let NoConnection::Unavailable(AcquireError::Refused(error)) = reason else {
-            return false;
-        };
-        error.is_refusal() && self.has_own_token()
+    /// Whether only a server can answer the session's ping. A looked-up user's password may be a
+    /// token that expires, and a row's password may have been replaced since the login.
+    pub(crate) fn has_doubtful_password(&self) -> bool {
+        let (key, config) = (self.account.key.parts(), self.ctx.config());
+        let rows = &config.side(D::PROTOCOL).accounts.backends;
+        self.origin.is_looked_up && key.user == *self.origin.user
+            || key.stored.is_some() && key.stored.as_ref() != rows.get(&key.user)
     }
 
     /// Whether an operator has paused the client's database.

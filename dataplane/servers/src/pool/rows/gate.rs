@@ -22,6 +22,7 @@ const MAX_RETIRED: usize = 1024;
 pub struct Gate {
     /// Counts retirements. A connection remembers the count at which it was opened.
     epoch: AtomicU64,
+    changed_at: AtomicU64,
     state: Mutex<State>,
     /// Notified on each `PAUSE` and `RESUME`.
     changed: Notify,
@@ -80,6 +81,12 @@ impl Gate {
         self.epoch.load(Ordering::Relaxed)
     }
 
+    /// The log index of the last configuration that began or ended a pause.
+    #[inline]
+    pub fn changed_at(&self) -> u64 {
+        self.changed_at.load(Ordering::Relaxed)
+    }
+
     /// The databases that are paused.
     pub fn paused(&self) -> Paused {
         self.state.lock().paused.clone()
@@ -128,14 +135,16 @@ impl Gate {
         }
     }
 
-    /// Applies a configuration's pauses, and retires the connections of newly paused databases.
-    pub(crate) fn follow(&self, paused: &Paused) {
+    /// Applies the pauses of the configuration at the log `index`, and retires the connections of
+    /// newly paused databases.
+    pub(crate) fn follow(&self, paused: &Paused, index: u64) {
         let state = &mut *self.state.lock();
         if state.paused == *paused {
             return;
         }
         tracing::warn!(all = paused.all, databases = ?paused.databases, "PAUSE or RESUME: the paused databases have changed");
         let before = std::mem::replace(&mut state.paused, paused.clone());
+        self.changed_at.store(index, Ordering::Relaxed);
         self.changed.notify_waiters();
         if paused.all && !before.all {
             self.retire_in(state, None);

@@ -189,7 +189,8 @@ impl ServerRows {
             .collect();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let side = state.config.side(protocol);
-            self.gate(protocol).follow(&side.variables.paused);
+            self.gate(protocol)
+                .follow(&side.variables.paused, state.config.index);
             self.limits[protocol.index()].apply(&side.accounts.pools);
             for server in state.placement.servers(protocol) {
                 let row = self.find(&mut all, protocol, server);

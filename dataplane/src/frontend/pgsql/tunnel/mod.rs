@@ -74,21 +74,27 @@ pub(super) fn choose(
 pub(super) async fn serve(
     mut link: Link,
     session: SessionGuard,
-    core: PgsqlCore,
+    mut core: PgsqlCore,
     identity: PgsqlIdentity,
     kind: TunnelKind,
 ) {
     let ctx = Rc::clone(&core.ctx);
-    let reason = match open(&mut link, &session, &core, &identity, kind).await {
+    let opened = loop {
+        let attempt = open(&mut link, &session, &mut core, &identity, kind).await;
+        if let Some(opened) = attempt.transpose() {
+            break opened;
+        }
+    };
+    let reason = match opened {
         Ok(server) => {
-            let (config, origin) = (ctx.config(), &core.origin);
+            let (config, origin) = (ctx.config(), Arc::clone(&core.origin));
             let observed = config.pgsql.variables.options.observed_length;
             let observer = observed
                 .filter(|_| kind == TunnelKind::FastForward)
                 .map(|length| {
                     Observer::new(
                         Rc::clone(&ctx),
-                        Arc::clone(origin),
+                        Arc::clone(&origin),
                         server.hostgroup(),
                         length,
                     )
@@ -96,7 +102,7 @@ pub(super) async fn serve(
             drop(config);
             let stream = PgsqlStream {
                 kind,
-                core: &core,
+                core: &mut core,
                 session: &session,
                 dialogue: Default::default(),
                 observer,
@@ -107,7 +113,7 @@ pub(super) async fn serve(
                 link: &mut link,
                 entry: &session,
                 ctx: &ctx,
-                origin: Arc::clone(origin),
+                origin,
             };
             match tunnel::run(client, server, stream).await {
                 Ending::ClientGone | Ending::Finished => String::new(),
@@ -134,16 +140,18 @@ pub(super) async fn serve(
 }
 
 /// Opens the server connection with the client's own parameters, and ends the client's login with
-/// the server's.
+/// the server's. Returns `None` if the database may have moved during a pause.
 async fn open(
     link: &mut Link,
     session: &SessionGuard,
-    core: &PgsqlCore,
+    core: &mut PgsqlCore,
     identity: &PgsqlIdentity,
     kind: TunnelKind,
-) -> Result<PooledConnection<Pgsql>, ErrorFields> {
-    let (ctx, config, origin) = (&core.ctx, core.ctx.config(), &core.origin);
-    let hostgroup = core.default_hostgroup(&config);
+) -> Result<Option<PooledConnection<Pgsql>>, ErrorFields> {
+    let config = core.ctx.config();
+    core.follow_mapping(session, &config, None)?;
+    let (ctx, origin) = (&core.ctx, &core.origin);
+    let hostgroup = core.default_hostgroup.get();
     if let Some(refusal) = ending::refusal::<Pgsql>(ctx, origin, hostgroup) {
         let code = match refusal {
             Ending::Protected => sqlstate::INSUFFICIENT_PRIVILEGE,
@@ -176,9 +184,12 @@ async fn open(
     };
     let acquired = async {
         let acquire = pin!(core.account.pool.acquire(&config, request));
-        Ok(session.watch(link, acquire).await??)
+        let acquire = core.unless_outdated(&config, acquire);
+        Ok(session.watch(link, acquire).await?.transpose()?)
     };
-    let server = acquired.await.map_err(no_connection)?;
+    let Some(server) = acquired.await.map_err(no_connection)? else {
+        return Ok(None);
+    };
     let key = new_key(session)
         .map_err(|error| ErrorFields::fatal(sqlstate::UNABLE_TO_CONNECT, error.to_string()))?;
     let mut out = Vec::with_capacity(512);
@@ -186,7 +197,7 @@ async fn open(
     backend::backend_key_data(&mut out, session.id(), &key);
     backend::ready_for_query(&mut out, TransactionStatus::Idle);
     link.send_bytes(&out);
-    Ok(server)
+    Ok(Some(server))
 }
 
 /// The error for a client that gets no connection. A server's refusal is passed on unchanged.

@@ -26,7 +26,7 @@ pub(super) struct PgsqlStream<'a> {
     pub(super) kind: TunnelKind,
 
     pub(super) session: &'a SessionGuard,
-    pub(super) core: &'a PgsqlCore,
+    pub(super) core: &'a mut PgsqlCore,
     pub(super) dialogue: Dialogue,
     pub(super) observer: Option<Observer>,
     /// A cancel request on its way. The client's next messages wait, because the request would hit
@@ -61,6 +61,14 @@ impl Stream for PgsqlStream<'_> {
     /// The transaction in which a subscriber copies its tables has no time limit.
     fn in_transaction(&self) -> bool {
         self.kind == TunnelKind::FastForward && self.dialogue.in_transaction
+    }
+
+    fn follow_mapping(&mut self, server: &PooledConnection<Pgsql>) -> Result<(), Ending> {
+        let (config, held) = (self.core.ctx.config(), Some(server.hostgroup()));
+        if self.core.default_hostgroup.is_behind(&config) {
+            self.core.follow_mapping(self.session, &config, held)?;
+        }
+        Ok(())
     }
 
     fn poll_listening(&mut self, cx: &mut Context<'_>) -> Listening {

@@ -1,0 +1,62 @@
+//! Moves a MySQL session to its user's new default hostgroup, or ends the session.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::rc::Rc;
+
+use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_wire::mysql::command::{byte, has_no_response};
+use quorumsql_wire::mysql::error_code;
+
+use super::MysqlSession;
+use super::packet::CommandPacket;
+use crate::frontend::drive::Next;
+use crate::session::parts::CannotFollow;
+
+impl MysqlSession {
+    /// Adopts the mapping of `config` before the next command, unless a transaction must finish
+    /// first. Breaks to give back a connection that only soft pins keep at the old place.
+    #[cold]
+    pub(super) fn follow_mapping(
+        &mut self,
+        config: &Snapshot,
+    ) -> ControlFlow<Next, Option<CannotFollow>> {
+        let pins = self.state.affinity.pins;
+        if self.state.is_in_transaction() || pins.has(Pin::Uncommitted) {
+            return Continue(None);
+        }
+        let held = self.held.as_ref().map(PooledConnection::hostgroup);
+        let obstacle = self.core.follow_mapping(&self.entry, config, held).err();
+        if obstacle == Some(CannotFollow::Pinned)
+            && let Some(held) = self.held.take_if(|_| !pins.is_hard())
+        {
+            self.state.affinity.pins.expire();
+            return Break(self.keep_or_release(held));
+        }
+        Continue(obstacle)
+    }
+
+    /// Ends a session that cannot follow, unless its command discards the session's state anyway or
+    /// has no answer that could carry the error.
+    #[cold]
+    pub(super) fn end_at_command(
+        &mut self,
+        why: &CannotFollow,
+        packet: CommandPacket,
+        config: Rc<Snapshot>,
+    ) -> Next {
+        let may_run = |command: &u8| {
+            matches!(
+                *command,
+                byte::QUIT | byte::RESET_CONNECTION | byte::CHANGE_USER
+            ) || has_no_response(*command)
+        };
+        if packet.payload().first().is_some_and(may_run) {
+            return self.begin_command(packet, config);
+        }
+        let code = error_code::SERVER_SHUTDOWN;
+        let _told = self.reply().error(packet.sequence, code, why.to_string());
+        self.end()
+    }
+}
