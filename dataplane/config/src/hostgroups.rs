@@ -54,6 +54,8 @@ pub struct HostgroupAttributes {
     pub emulates_distance: bool,
     /// `balance`, `zones` and `slow_start_ms`; `None` chooses servers by weight alone.
     pub choice: Option<Arc<ServerChoice>>,
+    /// `vouched_replicas`: the `host:port` of each replica whose position counts despite filters.
+    pub vouched_replicas: Vec<String>,
 }
 
 impl Default for HostgroupAttributes {
@@ -71,6 +73,7 @@ impl Default for HostgroupAttributes {
             handle_warnings: true,
             emulates_distance: false,
             choice: None,
+            vouched_replicas: Vec::new(),
         }
     }
 }

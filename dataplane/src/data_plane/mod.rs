@@ -24,6 +24,7 @@ use quorumsql_observe::stats::Stats;
 use quorumsql_policy::explain::{self, ExplainQuery, ExplainStep};
 use quorumsql_policy::vector::VectorIndex;
 use quorumsql_policy::workload::{BreakerInputs, Workload};
+use quorumsql_servers::consistency::UnprovenReplica;
 use quorumsql_servers::fence::Fence;
 use quorumsql_servers::pool::WriteStall;
 use quorumsql_servers::probe::Prober;
@@ -274,6 +275,11 @@ impl DataPlane {
     /// [`ProtocolConfig::monitor`]: quorumsql_config::ProtocolConfig::monitor
     pub fn watch_positions(&self) {
         self.plane.shared.domains.start_watching();
+    }
+
+    /// The replicas that reads have lately avoided because their positions prove nothing.
+    pub fn unproven_replicas(&self) -> Vec<UnprovenReplica> {
+        self.plane.shared.domains.unproven_replicas()
     }
 
     /// Sets how KILL and cancel requests reach the sessions of other nodes. Only the first call has

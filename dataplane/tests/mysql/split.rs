@@ -10,6 +10,7 @@ use quorumsql_config::{
     RuntimeState, Server, ServerAddress,
 };
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_harness::wait::{PATIENCE, eventually};
 use quorumsql_observe::stats::SessionStats;
 use quorumsql_wire::mysql::Status;
 
@@ -90,7 +91,8 @@ async fn until_on(client: &mut Conn, sql: &str, server_id: &str) {
 
 #[test]
 fn to_its_client_the_proxy_is_one_server() {
-    let [source, replica, slow] = &MariaDb::replicated();
+    let mut servers = MariaDb::replicated();
+    let [source, replica, slow] = &servers;
     let _made = source.root(SCHEMA);
     replica.catch_up(source);
     slow.catch_up(source);
@@ -108,8 +110,18 @@ fn to_its_client_the_proxy_is_one_server() {
         an_early_answer_is_discarded_unless_the_replica_had_all_writes(&proxy, source, replica)
             .await;
         only_replicas_that_have_the_write_are_used(source, replica, slow).await;
-        without_positions_time_decides(source, replica).await;
+        is_avoided(&start(&[source, replica], "wrong"), "no position").await;
+        a_write_with_another_server_id_moves_the_position(&proxy, source, replica).await;
+        filters_count_on_the_whole_way(source, replica, slow).await;
         positions_follow_a_switchover(&proxy, source, replica).await;
+        a_reset_writer_begins_another_history(&proxy, replica).await;
+    });
+    let [replica, source, _] = &mut servers;
+    source.restart_with(&["--binlog-ignore-db=demo"]);
+    let _reset =
+        replica.root("STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = ''; START SLAVE");
+    block_on(async {
+        is_avoided(&start(&[source, replica], "monitor"), "binlog_ignore_db").await;
     });
 }
 
@@ -379,15 +391,67 @@ async fn only_replicas_that_have_the_write_are_used(
     until_on(&mut other, SERVER, "3").await;
 }
 
-async fn without_positions_time_decides(source: &MariaDb, replica: &MariaDb) {
-    let proxy = start(&[source, replica], "wrong");
+/// Reads see each write, until the node gives `reason` for avoiding a replica.
+async fn is_avoided(proxy: &Proxy, reason: &str) {
+    let (mut client, mut other) = (proxy.client().await, proxy.client().await);
+    eventually(reason, PATIENCE, async || {
+        run(&mut client, &["UPDATE t SET v = v + 1"]).await;
+        let written = text(&mut client, "SELECT MAX(v) FROM t FOR UPDATE").await;
+        assert_eq!(
+            text(&mut other, "SELECT MAX(v) AS strong FROM t").await,
+            written
+        );
+        assert_eq!(text(&mut client, "SELECT MAX(v) FROM t").await, written);
+        let unproven = proxy.plane.unproven_replicas();
+        let is_named = unproven
+            .iter()
+            .any(|it| it.doubt.to_string().contains(reason));
+        is_named.then_some(()).ok_or(format!("{unproven:?}"))
+    })
+    .await;
+}
+
+async fn a_write_with_another_server_id_moves_the_position(
+    proxy: &Proxy,
+    source: &MariaDb,
+    replica: &MariaDb,
+) {
     let mut client = proxy.client().await;
-    run(&mut client, &["UPDATE t SET v = 0"]).await;
-    while text(&mut client, SERVER).await != "2" {
-        run(&mut client, &["SELECT SLEEP(0.1)"]).await;
-    }
-    assert!(counters(&proxy).session_reads_on_writer > 0);
-    assert_eq!(text(&mut client, "SELECT @@server_id AS strong").await, "1");
+    let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+    let _written = source.root("SET server_id = 77; UPDATE demo.t SET v = 77");
+    assert_eq!(
+        text(&mut client, "SELECT MAX(v) AS strong FROM t").await,
+        "77"
+    );
+    let _started = replica.root("START SLAVE");
+    until_on(&mut client, "SELECT @@server_id AS strong", "2").await;
+}
+
+async fn filters_count_on_the_whole_way(source: &MariaDb, relay: &MariaDb, last: &MariaDb) {
+    last.follow(relay);
+    is_avoided(&start(&[source, last], "monitor"), "another source").await;
+    let proxy = start(&[source, relay, last], "monitor");
+    until_on(
+        &mut proxy.client().await,
+        "SELECT @@server_id AS strong",
+        "3",
+    )
+    .await;
+    let filter = |table| {
+        relay.root(&format!(
+            "STOP SLAVE; SET GLOBAL replicate_ignore_table = '{table}'; START SLAVE"
+        ))
+    };
+    filter("demo.t");
+    is_avoided(&proxy, "the replica has the replication filter").await;
+    is_avoided(&proxy, "an intermediate source has the replication filter").await;
+    filter("");
+    let _stopped = last.root("STOP SLAVE");
+}
+
+async fn a_reset_writer_begins_another_history(proxy: &Proxy, writer: &MariaDb) {
+    let _reset = writer.root("RESET MASTER; SET GLOBAL gtid_slave_pos = ''");
+    is_avoided(proxy, "another branch of history").await;
 }
 
 async fn positions_follow_a_switchover(proxy: &Proxy, source: &MariaDb, replica: &MariaDb) {

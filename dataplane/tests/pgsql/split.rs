@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_config::{HostgroupId, Protocol, ReadConsistency, User, Variables};
+use quorumsql_harness::process::{Signal, signal_pid};
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{PATIENCE, eventually};
 use quorumsql_observe::stats::SessionStats;
 use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
@@ -350,6 +352,48 @@ async fn reads_see_what_their_consistency_promises() {
     hints_bound_the_lag(&pair, &plane).await;
     a_session_returns_when_the_standby_has_its_write(&pair, &plane).await;
     an_early_answer_is_discarded_unless_the_standby_had_all_writes(&pair, &plane).await;
+    an_unflushed_commit_is_seen(&pair, &plane).await;
+    the_standby_of_a_copy_proves_nothing(&pair).await;
+}
+
+async fn an_unflushed_commit_is_seen(pair: &Pair, plane: &Plane) {
+    let sql = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'";
+    let wal_writer = pair.primary.root("demo", sql).trim().parse().unwrap();
+    let client = login(plane, "strong").await;
+    run(&client, "SET synchronous_commit = off").await;
+    pair.until_on_standby(&client).await;
+    signal_pid(wal_writer, Signal::STOP);
+    // The commit stays unflushed for many times this delay.
+    pair.primary.set("wal_writer_delay", "1ms");
+    run(&client, "INSERT INTO notes VALUES (3000)").await;
+    let mut seen = Vec::new();
+    for _ in 0..1000 {
+        seen.push(one(&client, NEWEST).await);
+    }
+    signal_pid(wal_writer, Signal::CONT);
+    assert!(seen.iter().all(|newest| newest == "3000"));
+    pair.until_on_standby(&client).await;
+}
+
+/// The copy has the system identifier and the timeline of the pair, and a lower LSN.
+async fn the_standby_of_a_copy_proves_nothing(pair: &Pair) {
+    let copy = Postgres::start(&[]);
+    let variables = Variables {
+        read_consistency: ReadConsistency::Strong,
+        ..quick()
+    };
+    let setup = Setup::writer(&copy, 5).reader(&pair.standby, 5);
+    let plane = setup.rule(to_reader()).variables(variables).start();
+    plane.plane.watch_positions();
+    let client = plane.client().await;
+    eventually("a doubt", PATIENCE, async || {
+        assert!(!pair.is_on_standby(&client, PORT).await);
+        let unproven = plane.plane.unproven_replicas();
+        unproven
+            .iter()
+            .any(|it| it.doubt.to_string().contains("ahead of the writer"))
+    })
+    .await;
 }
 
 async fn hints_bound_the_lag(pair: &Pair, plane: &Plane) {

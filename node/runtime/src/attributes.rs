@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorumsql_config::{ConnectionSetup, HostgroupAttributes, HostgroupId, Hostgroups, Protocol};
 use quorumsql_store::command::TableRows;
+use quorumsql_topology::proof::VOUCHED_REPLICAS;
 use quorumsql_wire::sql::{
     Effects, ScanOptions, SessionChange, SettingValue, StatementClass, StatementFacts,
     optional_setting, scan_mysql, scan_pgsql,
@@ -20,6 +21,8 @@ use crate::variable_map::Prefixed;
 const SETTINGS: &str = "hostgroup_settings";
 const DEFAULTS: &str = "servers_defaults";
 const OBJECT: &str = "must be a JSON object";
+/// The most entries of `vouched_replicas`.
+const MAX_VOUCHED: usize = 1000;
 
 type JsonObject = BTreeMap<String, serde_json::Value>;
 
@@ -101,6 +104,7 @@ pub(super) fn parse(
                 return Err(row.error(SETTINGS, why));
             }
         };
+        let vouched_replicas = vouched_replicas(&row, &mut settings)?;
         warnings.extend(unknown_keys(&row, SETTINGS, &settings));
         let keys = [
             ("weight", 0..=10_000_000),
@@ -131,6 +135,7 @@ pub(super) fn parse(
                 query_timeout: timeout.map(|millis| Duration::from_millis(millis.into())),
                 emulates_distance,
                 choice,
+                vouched_replicas,
                 min_pool_size: min_pool_size.unwrap_or(0),
                 reserve_pool_size: reserve_pool_size.unwrap_or(0),
                 reserve_pool_timeout: reserve_timeout
@@ -143,6 +148,28 @@ pub(super) fn parse(
         Ok((HostgroupId(row.number("hostgroup_id")?), attributes))
     })?;
     Ok(rows.into_iter().collect())
+}
+
+/// Removes `vouched_replicas` from `settings` and parses the list.
+fn vouched_replicas(row: &Row<'_>, settings: &mut JsonObject) -> Result<Vec<String>, String> {
+    let has_port = |server: &String| {
+        server
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+    };
+    match settings
+        .remove(VOUCHED_REPLICAS)
+        .map(serde_json::from_value::<Vec<String>>)
+    {
+        None => Ok(Vec::new()),
+        Some(Ok(list)) if list.len() <= MAX_VOUCHED && list.iter().all(has_port) => Ok(list),
+        Some(_) => {
+            let form = r#"such as ["db2:3306"]"#;
+            let why =
+                format!("key {VOUCHED_REPLICAS} must list up to {MAX_VOUCHED} servers, {form}");
+            Err(row.error(SETTINGS, &why))
+        }
+    }
 }
 
 /// Combines the rows with the variables. A row's value wins.

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use quorumsql_topology::ServerFacts;
+use quorumsql_topology::proof::Report;
 use serde::{Deserialize, Serialize};
 
 use crate::bypass::Bypass;
@@ -152,9 +153,9 @@ pub(crate) struct Traits {
     pub(crate) shares_storage: bool,
     /// The schema in a GRANT is a plain name, not a pattern.
     pub(crate) has_partial_revokes: bool,
-    /// The monitor can read the replication position that read consistency needs; `None` if
-    /// unknown.
-    pub(crate) has_position: Option<bool>,
+    /// The position that read consistency needs, as the monitor sees it; `None` if unknown.
+    #[serde(default)]
+    pub(crate) report: Option<Report>,
     /// The server's answer to the read of a [`crate::Trial`].
     pub(crate) identity: Option<String>,
     pub(crate) capacity: Option<Capacity>,

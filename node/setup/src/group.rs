@@ -7,6 +7,7 @@ use std::fmt;
 use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_documents::Row;
 use quorumsql_runtime::Effective;
+use quorumsql_topology::proof::VOUCHED_REPLICAS;
 use quorumsql_topology::{Domain, DomainKind};
 use quorumsql_wire::{mysql, pgsql};
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,9 @@ pub(crate) struct Group {
     /// The operator has chosen TLS, so a new server never goes without it.
     pub(crate) demands_tls: bool,
     pub(crate) servers: Vec<Server>,
+    /// The `vouched_replicas` of the readers' hostgroup.
+    #[serde(skip)]
+    pub(crate) vouched: Vec<String>,
     pub(crate) monitor: Account,
     /// The executor's account, if the domain is managed or is to become managed.
     pub(crate) executor: Option<Account>,
@@ -175,6 +179,7 @@ impl Group {
             decided_writer: None,
             demands_tls: false,
             servers: Vec::new(),
+            vouched: Vec::new(),
             monitor: monitor.clone(),
             executor: None,
             users: Vec::new(),
@@ -204,6 +209,7 @@ impl Group {
             }
         }
         for group in &mut groups {
+            group.vouched = group.vouched_replicas(tables).unwrap_or_default();
             // The operator has taken offline servers out of service, and may have stopped them.
             let in_service = rows
                 .iter()
@@ -231,6 +237,14 @@ impl Group {
             decided_writer: writer.map(ToString::to_string),
             ..Self::new(domain.id.protocol, kind, hostgroups, monitor)
         }
+    }
+
+    fn vouched_replicas(&self, tables: Tables<'_>) -> Option<Vec<String>> {
+        let readers = *self.hostgroups.get(2).or(self.hostgroups.last())?;
+        let mut rows = tables.rows("hostgroup_attributes").iter();
+        let row = rows.find(|row| number(row, "hostgroup_id") == Some(readers))?;
+        let settings: serde_json::Value = text(row, "hostgroup_settings").parse().ok()?;
+        Vec::deserialize(settings.get(VOUCHED_REPLICAS)?).ok()
     }
 
     fn add_server(&mut self, row: &Row) {

@@ -132,20 +132,21 @@ fn without_positions(protocol: Protocol, layout: &Layout, user: &str) -> Finding
     let alternative = match protocol {
         _ if layout.shares_storage => "",
         Protocol::Mysql => {
-            " To keep strong, set gtid_mode = ON on all servers, or log_bin on MariaDB's writer."
+            " To keep strong, set log_bin on the writer, and on MySQL gtid_mode = ON everywhere."
         }
         Protocol::Pgsql => " To keep strong, let the monitor call the functions for WAL positions.",
     };
     Finding::warning(Check::Replication, message).action(format!(
         "Run ctl setup with --split --read-consistency session: a session then reads on the \
-         replicas, except after its own writes.{alternative}"
+         replicas until its first write.{alternative}"
     ))
 }
 
 /// Whether the reads of `user` can be expected on the replicas.
 pub(crate) fn moves_reads(tables: Tables<'_>, user: &str, layout: &Layout) -> bool {
     let rule = rule(tables, user).filter(|rule| text(rule, "active") == "1");
-    rule.is_some_and(|rule| !layout.lacks_positions || consistency(tables, rule) != "strong")
+    let has_proof = !layout.lacks_positions && layout.doubt.is_none();
+    rule.is_some_and(|rule| has_proof || consistency(tables, rule) != "strong")
 }
 
 /// Describes where the reads of `user` run, which writes they see, and the cost.
@@ -158,14 +159,20 @@ pub(crate) fn describe(tables: Tables<'_>, user: &str, layout: &Layout) -> Strin
     } else {
         format!("There is no replica yet. Reads of {user} will go to those that you add")
     };
-    match consistency(tables, rule).as_str() {
+    let level = consistency(tables, rule);
+    if let Some(doubt) = layout.doubt.as_ref().filter(|_| !layout.lacks_positions)
+        && level != "eventual"
+    {
+        return format!("Reads of {user} that must see a write run on the writer: {doubt}.");
+    }
+    match level.as_str() {
         "strong" if layout.lacks_positions => format!(
             "All reads of {user} run on the writer: {CONSISTENCY} strong needs replication \
              positions. With --read-consistency session, they go to the replicas."
         ),
         "session" if layout.lacks_positions => format!(
             "{place}, with {CONSISTENCY} session. There are no replication positions, so a session \
-             reads on the writer for at least 5 s after its own write. Another connection of a pool \
+             reads on the writer from its first write on. Another connection of a pool \
              may not see that write at once."
         ),
         "strong" => format!(

@@ -2,7 +2,7 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_runtime::RoleCheck;
-use quorumsql_servers::consistency::has_position;
+use quorumsql_servers::consistency::read_report;
 use quorumsql_servers::probe::ProbeConnection;
 use quorumsql_topology::{CheckType, ServerFacts};
 
@@ -89,8 +89,9 @@ impl Visitor<'_> {
                 Protocol::Pgsql => is_aurora,
             },
             has_partial_revokes: value("partial_revokes") == "ON",
-            has_position: if is_from_monitor && kind == Kind::Replication && facts.is_some() {
-                has_position(connection, protocol, is_writable).await
+            report: if is_from_monitor && kind != Kind::Hostgroup && facts.is_some() {
+                // A Galera writer's query would wait for the cluster.
+                read_report(connection, protocol, is_writable && kind != Kind::Galera).await
             } else {
                 None
             },

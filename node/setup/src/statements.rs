@@ -177,7 +177,7 @@ impl Product {
     pub(crate) fn grant_replica_status(self, account: &str) -> String {
         let privilege = match self {
             Self::Postgresql => return format!("GRANT pg_monitor TO {account};"),
-            Self::Mariadb => "REPLICA MONITOR",
+            Self::Mariadb => "REPLICA MONITOR, BINLOG MONITOR",
             Self::Mysql5 | Self::Mysql | Self::MariadbOrMysql => "REPLICATION CLIENT",
         };
         format!("GRANT {privilege} ON *.* TO {account};")

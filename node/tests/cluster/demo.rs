@@ -60,6 +60,7 @@ fn the_demo_serves_replicates_follows_its_writer_and_stops() {
         );
         a_rule_is_replicated(&demo).await;
         the_advice_shows_a_rewritten_and_a_cached_statement(&demo);
+        sessions_return_to_the_replicas(&demo).await;
         the_writer_is_followed(&demo).await;
         grpc_answers(&demo);
     });
@@ -133,6 +134,26 @@ fn the_printed_mcp_settings_work(demo: &Demo) {
         let answer = quorumsql_harness::process::run(&["env", "no_proxy=*", "sh", "-c", command]);
         assert!(answer.contains(r#""row_count":3"#), "{command}: {answer}");
     }
+}
+
+async fn sessions_return_to_the_replicas(demo: &Demo) {
+    const WRITE: &str = "UPDATE visits SET who = who";
+    let (mut my, pg) = (mysql(&demo.host(1)).await, pgsql(&demo.host(1)).await);
+    execute(&mut my, &[WRITE]).await;
+    pg.batch_execute(WRITE).await.expect("a write");
+    let on_writer = |sql| format!("/* hostgroup=10 */ {sql}");
+    let sql = "SELECT @@port";
+    let writer = one(&mut my, &on_writer(sql)).await;
+    eventually("a replica", PATIENCE, async || {
+        one(&mut my, sql).await != writer
+    })
+    .await;
+    let sql = "SELECT current_setting('port')";
+    let writer = pg_one(&pg, &on_writer(sql)).await;
+    eventually("a standby", PATIENCE, async || {
+        pg_one(&pg, sql).await != writer
+    })
+    .await;
 }
 
 async fn a_rule_is_replicated(demo: &Demo) {

@@ -338,19 +338,14 @@ impl MysqlFacts {
                 .as_ref()
                 .is_some_and(|own| own.contains(position));
         }
-        position.gtids().all(|wanted| {
-            let reaches = |list: &Option<Position>, origin: Option<u64>| {
-                list.iter().flat_map(Position::gtids).any(|gtid| {
-                    gtid.domain == wanted.domain
-                        && gtid.sequence >= wanted.sequence
-                        && origin.is_none_or(|origin| origin == gtid.server_id)
-                })
-            };
-            let is_own = wanted.server_id == self.server_id;
-            reaches(&self.replicated, None)
-                || reaches(&self.logged, Some(wanted.server_id))
-                || is_own && reaches(&self.position, None)
-                || self.replicated.is_none() && reaches(&self.position, Some(wanted.server_id))
+        position.parts().all(|wanted| {
+            let reaches = |list: &Option<Position>| list.iter().any(|it| it.contains(&wanted));
+            let includes = |list: &Option<Position>| list.iter().any(|it| it.includes(&wanted));
+            let is_own = wanted.gtids().all(|gtid| gtid.server_id == self.server_id);
+            reaches(&self.replicated)
+                || includes(&self.logged)
+                || is_own && reaches(&self.position)
+                || self.replicated.is_none() && includes(&self.position)
         })
     }
 

@@ -3,7 +3,7 @@
 //!
 //! `domain` holds the operator's configuration, `facts` and `vote` hold one node's observations,
 //! and `roles` holds the cluster's decisions. [`decide`] assigns roles, and [`promotion`] promotes
-//! replicas.
+//! replicas. [`proof`] decides whether a replica's position counts, also for the data plane.
 //!
 //! # Terms
 //!
@@ -40,6 +40,7 @@ mod facts;
 mod fault;
 mod position;
 pub mod promotion;
+pub mod proof;
 pub mod rejoin;
 mod roles;
 pub mod verdict;

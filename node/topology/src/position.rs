@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A server's replication position. GTIDs stay text until they are compared, which is rare.
+/// A server's replication position. GTIDs stay text until they are compared.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Position {
@@ -34,6 +34,13 @@ type Runs<'a> = BTreeMap<(&'a str, &'a str), Vec<(u64, u64)>>;
 impl Position {
     /// Whether this position is at least as far as `other` in every origin of `other`.
     pub fn contains(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Lsn(own), Self::Lsn(other)) | (Self::Seqno(own), Self::Seqno(other)) => {
+                return own >= other;
+            }
+            _ if self == other => return true,
+            _ => {}
+        }
         let own = self.runs();
         let has = |origin, (first, last): (u64, u64)| {
             own.get(origin)
@@ -106,6 +113,17 @@ impl Position {
             .map(|gtid| format!("{}-{}-{}", gtid.domain, gtid.server_id, gtid.sequence))
             .collect();
         (!texts.is_empty()).then(|| Self::GtidList(texts.join(",")))
+    }
+
+    /// The GTIDs of each origin, as positions of their own; none for the other kinds.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = Self> {
+        let (text, kind): (&str, fn(String) -> Self) = match self {
+            Self::GtidSet(text) => (text, Self::GtidSet),
+            Self::GtidList(text) => (text, Self::GtidList),
+            Self::Seqno(_) | Self::Lsn(_) => ("", Self::GtidSet),
+        };
+        let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+        parts.map(move |part| kind(part.into()))
     }
 
     /// The entries of a MariaDB position; none for the other kinds.

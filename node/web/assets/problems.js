@@ -24,6 +24,7 @@ const KINDS = {
     "pool_full",
     "server_logins_refused",
     "replica_lagging",
+    "replica_unproven",
     "replica_stopped",
   ],
   sessions: ["logins_refused", "password_unreadable"],

@@ -4,10 +4,8 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::position::Position;
+use quorumsql_topology::proof::Report;
 
-/// The replication lag that is assumed when positions cannot be compared.
-const ASSUMED_LAG: u64 = 5_000_000;
 /// Reads do not wait for a reader that lags by more than this.
 const LONGEST_WAIT: u64 = 50_000;
 /// The bounds of [`Pause::most`].
@@ -25,15 +23,13 @@ const MAX_SAMPLES: usize = 256;
 pub(super) struct WriterSample {
     /// The time just before the writers were queried.
     pub(super) time: u64,
-    /// One position for each writer.
-    pub(super) positions: Rc<[Position]>,
+    /// One report for each writer.
+    pub(super) reports: Rc<[Report]>,
 }
 
 impl WriterSample {
-    /// Whether `reader` has applied all these positions; `None` if they cannot be compared.
-    fn is_applied_by(&self, reader: &Position) -> Option<bool> {
-        let mut writers = self.positions.iter();
-        writers.try_fold(true, |all, writer| Some(reader.contains(writer)? && all))
+    fn is_applied_by(&self, reader: &Report) -> bool {
+        self.reports.iter().all(|writer| reader.has_reached(writer))
     }
 }
 
@@ -45,8 +41,6 @@ pub(super) struct ReaderStatus {
     pub(super) applied: u64,
     /// Reads should not wait for this reader.
     pub(super) is_late: bool,
-    /// `applied` follows from [`ASSUMED_LAG`], not from positions.
-    pub(super) is_assumed: bool,
     /// The reader's position at the start of its epoch does not prove `applied`.
     pub(super) begins_epoch: bool,
 }
@@ -79,50 +73,48 @@ impl Backlog {
         self.0.is_empty()
     }
 
+    pub(super) fn newest(&self) -> Option<&WriterSample> {
+        self.0.back()
+    }
+
     /// Whether a reader at this position has reached all samples.
-    pub(super) fn is_met_by(&self, reader: &Position) -> bool {
-        self.0
-            .back()
-            .and_then(|sample| sample.is_applied_by(reader))
-            == Some(true)
+    pub(super) fn is_met_by(&self, reader: &Report) -> bool {
+        self.newest()
+            .is_some_and(|sample| sample.is_applied_by(reader))
     }
 
     /// Whether the newest sample has a position for every writer. If not, polling the reader is
     /// useless.
     pub(super) fn has_positions(&self) -> bool {
-        let is_whole = |sample: &WriterSample| !sample.positions.contains(&Position::Absent);
+        let is_whole =
+            |sample: &WriterSample| sample.reports.iter().all(|it| it.position.is_some());
         self.0.back().is_some_and(is_whole)
     }
 
     /// Drops the samples that a reader at this position has reached, and reports how current it is.
     /// `epoch_start` is the reader's position at the start of its epoch.
+    /// The reports of the reader's `relays` must have reached a sample too, or the filters in those
+    /// reports may be outdated.
     pub(super) fn settle(
         &mut self,
-        reader: &Position,
-        epoch_start: &Position,
+        reader: &Report,
+        relays: &[Rc<Report>],
+        epoch_start: &Report,
         now: u64,
     ) -> ReaderStatus {
-        let is_assumed = self
-            .0
-            .back()
-            .is_some_and(|sample| sample.is_applied_by(reader).is_none());
-        let (applied, begins_epoch) = if is_assumed {
-            (now.saturating_sub(ASSUMED_LAG), true)
-        } else {
-            let newest = self
-                .0
-                .iter()
-                .rfind(|sample| sample.is_applied_by(reader) == Some(true));
-            newest.map_or((0, false), |sample| {
-                (sample.time, sample.is_applied_by(epoch_start) != Some(true))
-            })
+        let is_applied = |sample: &&WriterSample| {
+            sample.is_applied_by(reader) && relays.iter().all(|relay| sample.is_applied_by(relay))
         };
+        let newest = (self.newest().filter(is_applied))
+            .or_else(|| self.0.iter().take_while(is_applied).last());
+        let (applied, begins_epoch) = newest.map_or((0, false), |sample| {
+            (sample.time, !sample.is_applied_by(epoch_start))
+        });
         self.0.retain(|sample| sample.time > applied);
         let is_old = |sample: &WriterSample| now.saturating_sub(sample.time) >= LONGEST_WAIT;
         ReaderStatus {
             applied,
-            is_late: is_assumed || self.0.front().is_some_and(is_old),
-            is_assumed,
+            is_late: self.0.front().is_some_and(is_old),
             begins_epoch,
         }
     }
@@ -144,17 +136,17 @@ mod tests {
 
     const START: u64 = 100_000_000;
 
-    fn at(lsn: u64) -> Position {
-        Position::Lsn {
-            timeline: Some(1),
-            lsn,
+    fn at(lsn: u64) -> Report {
+        Report {
+            position: Some(quorumsql_topology::Position::Lsn(lsn)),
+            ..Report::default()
         }
     }
 
-    fn sample(time: u64, positions: &[Position]) -> WriterSample {
+    fn sample(time: u64, reports: &[Report]) -> WriterSample {
         WriterSample {
             time: START + time,
-            positions: positions.into(),
+            reports: reports.into(),
         }
     }
 
@@ -165,17 +157,13 @@ mod tests {
             backlog.push(sample(time, &[at(lsn)]));
         }
         let mut settle = |lsn, now| {
-            let status = backlog.settle(&at(lsn), &at(0), START + now);
+            let status = backlog.settle(&at(lsn), &[], &at(0), START + now);
             (status.applied, status.is_late)
         };
         assert_eq!(settle(9, 4), (0, false));
         assert_eq!(settle(29, 5), (START + 2, false));
-        assert_eq!(
-            settle(29, 2 * ASSUMED_LAG),
-            (0, true),
-            "time is no position"
-        );
-        assert_eq!(settle(30, 2 * ASSUMED_LAG), (START + 3, false));
+        assert_eq!(settle(29, START), (0, true), "time is no position");
+        assert_eq!(settle(30, START), (START + 3, false));
         assert!(backlog.is_empty());
     }
 
@@ -187,17 +175,6 @@ mod tests {
     }
 
     #[test]
-    fn without_positions_time_decides() {
-        let mut backlog = Backlog::default();
-        backlog.push(sample(0, &[Position::Absent]));
-        assert!(!backlog.has_positions());
-        let early = backlog.settle(&Position::Absent, &at(0), START + ASSUMED_LAG - 1);
-        assert!(early.applied < START && early.is_late && !backlog.is_empty());
-        let due = backlog.settle(&Position::Absent, &at(0), START + ASSUMED_LAG);
-        assert!(due.applied == START && due.is_late && backlog.is_empty());
-    }
-
-    #[test]
     fn a_sample_that_only_a_newer_position_contains_begins_an_epoch() {
         for (needed, expected) in [
             (10, (true, false)),
@@ -206,7 +183,7 @@ mod tests {
         ] {
             let mut backlog = Backlog::default();
             backlog.push(sample(1, &[at(needed)]));
-            let status = backlog.settle(&at(20), &at(10), START);
+            let status = backlog.settle(&at(20), &[], &at(10), START);
             assert_eq!((status.applied > 0, status.begins_epoch), expected);
         }
     }
@@ -217,7 +194,7 @@ mod tests {
         (1..=10_000).for_each(|millis| backlog.push(sample(millis * 1000, &[at(millis)])));
         assert!(backlog.0.len() < MAX_SAMPLES);
         for millis in [5, 700, 6_000, 10_000] {
-            let applied = backlog.settle(&at(millis), &at(0), START).applied;
+            let applied = backlog.settle(&at(millis), &[], &at(0), START).applied;
             let lost = millis - (applied - START) / 1000;
             assert!(lost <= 2 * millis / RESOLUTION, "{lost} of {millis} ms");
         }
@@ -230,7 +207,7 @@ mod tests {
         (1..=100_000).for_each(|step| backlog.push(sample(step, &[at(step)])));
         assert_eq!(backlog.0.len(), MAX_SAMPLES);
         for step in [5, 100_000] {
-            let status = backlog.settle(&at(step), &at(0), START);
+            let status = backlog.settle(&at(step), &[], &at(0), START);
             assert_eq!(status.applied, START + step);
         }
     }

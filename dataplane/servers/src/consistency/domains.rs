@@ -9,10 +9,11 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorumsql_config::{
     HostgroupId, ProbeAccount, Protocol, ReadConsistency, ReplicationPair, RuntimeState, Server,
-    ServerStatus,
+    ServerAddress, ServerStatus,
 };
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
+use quorumsql_topology::proof::Doubt;
 use tokio::sync::{Notify, watch};
 
 use super::followers;
@@ -37,6 +38,17 @@ pub struct Domains {
     survey_due: [AtomicU64; 2],
 }
 
+/// A replica whose position proves nothing, although reads need that proof.
+#[derive(Clone, Debug)]
+pub struct UnprovenReplica {
+    /// The replica's protocol.
+    pub protocol: Protocol,
+    /// The replica's address.
+    pub address: ServerAddress,
+    /// Why the position proves nothing.
+    pub doubt: Doubt,
+}
+
 /// The data from which the domains are derived.
 #[derive(Debug, Default)]
 struct Inputs {
@@ -55,6 +67,8 @@ pub(super) struct Domain {
     /// The rows of `members.writers`.
     pub(super) writer_rows: Vec<Arc<ServerRow>>,
     pub(super) signals: Signals,
+    /// By the id of a reader's row: why a machine behind that row proves nothing.
+    pub(super) doubts: Mutex<BTreeMap<u64, Doubt>>,
     /// Becomes `true` when the domain is replaced, which ends its watcher tasks.
     pub(super) is_replaced: watch::Sender<bool>,
 }
@@ -70,6 +84,8 @@ pub(super) struct Members {
     /// The readers, each with its hostgroup. A sole writer that is also listed as a reader is left
     /// out, because it cannot lag.
     pub(super) readers: Vec<(HostgroupId, ProbedServer)>,
+    /// The ids of the rows of the readers in `vouched_replicas`.
+    pub(super) vouched: BTreeSet<u64>,
     pub(super) account: Option<Arc<ProbeAccount>>,
 }
 
@@ -100,6 +116,27 @@ impl Domains {
     pub fn start_watching(&self) {
         self.is_watched.store(true, Ordering::Release);
         self.changed.notify_one();
+    }
+
+    /// The replicas that reads have lately avoided for lack of proof. The watcher looks at these
+    /// replicas again, so that a later call notices a repair even without reads.
+    pub fn unproven_replicas(&self) -> Vec<UnprovenReplica> {
+        let mut found = BTreeMap::new();
+        for domain in self.all.load().iter().filter(|it| it.signals.is_needed()) {
+            let doubts = domain.doubts.lock().clone();
+            for ((_, server), row) in domain.members.readers.iter().zip(&domain.rows) {
+                if let Some(doubt) = doubts.get(&row.id) {
+                    found.insert((server.protocol, server.address.clone()), doubt.clone());
+                    domain.signals.demand(Demand::Soon);
+                }
+            }
+        }
+        let replica = |((protocol, address), doubt)| UnprovenReplica {
+            protocol,
+            address,
+            doubt,
+        };
+        found.into_iter().map(replica).collect()
     }
 
     /// Rebuilds the domains with newly surveyed server identities.
@@ -291,6 +328,7 @@ impl Domain {
         let writers: Vec<_> = online(state, protocol, hostgroup).map(probed).collect();
         let pairs = side.pairs.iter().filter(|pair| pair.writer == hostgroup);
         let (mut readers, mut readers_rows) = (Vec::new(), Vec::new());
+        let mut vouched = BTreeSet::new();
         let hostgroups = pairs
             .map(|pair| pair.reader)
             .chain(followers.iter().copied());
@@ -304,6 +342,13 @@ impl Domain {
             if let Some(machine) = as_writer {
                 readers_on_writer.push((row.id, machine));
             } else {
+                if server
+                    .attributes
+                    .vouched_replicas
+                    .contains(&server.address.to_string())
+                {
+                    vouched.insert(row.id);
+                }
                 readers.push((server.hostgroup, probed(server)));
                 readers_rows.push(row);
             }
@@ -320,6 +365,7 @@ impl Domain {
                 hostgroup,
                 writers,
                 readers,
+                vouched,
                 account: side.monitor.clone(),
             },
             rows: readers_rows,
@@ -327,6 +373,7 @@ impl Domain {
                 .map(|server| rows.row(protocol, server)))
             .collect(),
             signals,
+            doubts: Mutex::default(),
             is_replaced: watch::Sender::new(false),
         }
     }

@@ -22,9 +22,9 @@ use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::driver;
+use quorumsql_topology::proof::Report;
 
 use super::backlog::WriterSample;
-use super::position::Position;
 use super::signals::{Hints, Signals};
 use super::{ReaderChoice, Readers};
 use crate::pool::snapshot::Snapshot;
@@ -51,8 +51,8 @@ pub struct EarlyRead {
 /// Predicts from past samples whether the next will find the writer's position unchanged.
 #[derive(Debug)]
 pub(super) struct Forecast {
-    positions: Rc<[Position]>,
-    /// The time of the first sample with `positions`.
+    reports: Rc<[Report]>,
+    /// The time of the first sample with the positions of `reports`.
     moved: u64,
     /// The number of samples that must yet find the writer still.
     doubt: u32,
@@ -63,7 +63,7 @@ pub(super) struct Forecast {
 impl Default for Forecast {
     fn default() -> Self {
         Self {
-            positions: Rc::new([]),
+            reports: Rc::new([]),
             moved: 0,
             doubt: PENALTY,
             has_foreign_writes: false,
@@ -74,7 +74,9 @@ impl Default for Forecast {
 impl Forecast {
     /// Learns from a sample, and from the hints that were taken at its start.
     pub(super) fn learn(&mut self, sample: &WriterSample, hints: Hints) {
-        let has_moved = self.positions != sample.positions;
+        let [before, now] =
+            [&self.reports, &sample.reports].map(|all| all.iter().map(|it| &it.position));
+        let has_moved = before.ne(now);
         self.has_foreign_writes = has_moved && !hints.has_write;
         if self.has_foreign_writes || hints.has_discard {
             self.doubt = (self.doubt + PENALTY).min(MAX_DOUBT);
@@ -82,7 +84,7 @@ impl Forecast {
             self.doubt = self.doubt.saturating_sub(1);
         }
         if has_moved {
-            (self.positions, self.moved) = (Rc::clone(&sample.positions), sample.time);
+            (self.reports, self.moved) = (Rc::clone(&sample.reports), sample.time);
         }
     }
 
@@ -185,13 +187,15 @@ mod tests {
         let (mut forecast, mut time) = (Forecast::default(), 0);
         let mut learn = |lsn, has_write, has_discard| {
             time += 1;
-            let timeline = Some(1);
-            let positions = Rc::from([Position::Lsn { timeline, lsn }]);
+            let reports = Rc::from([Report {
+                position: Some(quorumsql_topology::Position::Lsn(lsn)),
+                ..Report::default()
+            }]);
             let hints = Hints {
                 has_write,
                 has_discard,
             };
-            forecast.learn(&WriterSample { time, positions }, hints);
+            forecast.learn(&WriterSample { time, reports }, hints);
             forecast.still_since().map(|since| time - since)
         };
         for (lsn, has_write, has_discard) in [(1, true, false), (3, false, false), (5, true, true)]

@@ -14,22 +14,38 @@
 //!
 //! 1. A read must see the commits that were acknowledged before a time t. With `session`, t is when
 //!    the node got the answer to the session's last write. With `strong`, t is when the node plans
-//!    the read, which is after its client has sent it.
-//! 2. A sample's time T is taken before its query is sent, and a server's position includes a
-//!    commit before the server acknowledges that commit. So a sample with T ≥ t contains every
-//!    commit acknowledged before t, to whichever client and through whichever node.
-//! 3. A machine gets `applied = T` only after it has itself reported a position that contains the
-//!    sample, in the same history (`position`). A machine does not lose commits while it runs, and
-//!    a restart makes another [`Machine`]. So an earlier report counts too, and a replica is queried
-//!    only if its last report is not enough or is a second old.
-//! 4. A read is sent on a connection whose machine has `applied ≥ t`, so its snapshot is later than
+//!    the read, which is after its client has sent it; a hint may ask for an earlier t.
+//! 2. A sample's time T is taken before its query is sent, and a writer's position includes a
+//!    commit before the writer acknowledges that commit. So a sample with T ≥ t contains every
+//!    commit acknowledged before t, to whichever client and through whichever node. A writer whose
+//!    writes move no position reports none (`inquiry`). PostgreSQL's position is the insert LSN,
+//!    less the header of an empty page. An earlier LSN is reused only while the transaction snapshot
+//!    is the same, which shows that no transaction has ended.
+//! 3. A replica's report counts only if [`check`](quorumsql_topology::proof::check) finds the same
+//!    cluster and timeline, a source that has accepted the replica's history, and no filter on the
+//!    way from the writer. A channel's filters come in the same answer as the position; a binary
+//!    log's filters change only with a restart. An intermediate source must report the sample too.
+//! 4. A report that is past a sole writer's history counts only once a later sample has contained
+//!    such a report of the machine (`branch`). A machine that stays past is on another branch.
+//! 5. A machine gets `applied = T` only after a report of its own that counts has reached the sample
+//!    of every writer. A machine does not lose commits while it runs, and a restart makes another
+//!    [`Machine`]. So an earlier report counts too, and a replica is queried only if its last report
+//!    is not enough or is a second old. A sample that is dropped (`backlog`) only delays `applied`.
+//! 6. A read is sent on a connection whose machine has `applied ≥ t`, so its snapshot is later than
 //!    that report. The exception is an `early` read, whose answer is held back until the report is
-//!    proven to have come before the read was sent.
-//! 5. A change of the writer replaces the domain before any statement goes to the new writer, and a
-//!    replaced domain publishes no further sample.
+//!    proven to have come before the read was sent. A cached result keeps its machine's `applied`.
+//! 7. The writer needs no report as a reader. The writer is known by its address, or by the machine
+//!    that the `survey` has found; so is a server outside the pairs that replicates from no other.
+//! 8. A change of the writer replaces the domain before any statement goes to the new writer, and a
+//!    replaced domain publishes no further sample. If the writer's address leads the pools to
+//!    another machine, the watcher reconnects before its next sample.
 //!
-//! Servers without positions are outside this argument: a lag is assumed for them, which serves
-//! `session` reads but no `strong` read.
+//! Nothing else raises `applied`: time only makes evidence expire. Without proof a read uses the
+//! writer, and [`Domains::unproven_replicas`] says why.
+//!
+//! The argument takes the operator's word for `vouched_replicas`. It also assumes that a position
+//! which both servers have stands for the same data. No server reports a breach of that, such as a
+//! write with `sql_log_bin = 0`, a skipped transaction, or a filter that has been removed.
 //!
 //! # Addresses and hostgroups
 //!
@@ -42,11 +58,12 @@
 
 mod acquire;
 mod backlog;
+mod branch;
 mod domains;
 mod early;
 mod followers;
+mod inquiry;
 mod last_write;
-mod position;
 mod refusals;
 mod replicas;
 mod signals;
@@ -67,11 +84,11 @@ use crate::pool::{MachineProgress, Progress, ServerRow, WorkerResources};
 use signals::Demand;
 
 pub use acquire::ReadRoute;
-pub use domains::Domains;
+pub use domains::{Domains, UnprovenReplica};
 pub use early::EarlyRead;
+pub use inquiry::read_report;
 pub use last_write::LastWrite;
 pub use refusals::Refusals;
-pub use source::has_position;
 
 /// Where a read can run and still see the commits that it must.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

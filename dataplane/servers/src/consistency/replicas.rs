@@ -7,6 +7,7 @@
 //! and a later sample starts the next attempt.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,11 +15,13 @@ use std::time::{Duration, Instant};
 
 use quorumsql_io::driver::sleep;
 use quorumsql_io::ticker::micros;
+use quorumsql_topology::proof::{self, Doubt, Report};
 use tokio::sync::Notify;
 
 use super::backlog::{Backlog, Pause, ReaderStatus, WriterSample};
+use super::branch::{Branch, Verdict};
 use super::domains::Domain;
-use super::position::Position;
+use super::signals::Demand;
 use super::source::{IDLE_TIME, PositionSource, RETRY_PAUSE, idle_until};
 use crate::machine::Machine;
 use crate::pool::ServerRow;
@@ -29,6 +32,11 @@ const MAX_POLLERS: usize = 32;
 const SEARCH_PAUSE: Duration = Duration::from_secs(5);
 /// How long a replica's last position may be reused without a new query, in microseconds.
 const MAX_POSITION_AGE: u64 = 1_000_000;
+/// Most entries of [`Relays`].
+const MAX_RELAYS: usize = 1024;
+
+/// The last reports of a domain's replicas by `server_id`. A replica may be the source of another.
+type Relays = RefCell<BTreeMap<u64, Rc<Report>>>;
 
 /// The machines behind the address of one reader row.
 pub(super) struct Replicas {
@@ -36,6 +44,7 @@ pub(super) struct Replicas {
     row: Arc<ServerRow>,
     /// The model for each poller's source; never connected.
     model: PositionSource,
+    relays: Rc<Relays>,
     pollers: RefCell<Vec<Rc<Poller>>>,
     /// When the newest poller started.
     last_start: Cell<Instant>,
@@ -47,6 +56,8 @@ struct Poller {
     /// The machine that told the last position; `None` before the first and after a failure.
     machine: Cell<Option<Machine>>,
     pace: Cell<Pace>,
+    /// Why the machine's last report has proven nothing.
+    doubt: RefCell<Option<Doubt>>,
     backlog: RefCell<Backlog>,
     /// A sample is under way that the machine's last position will probably not contain.
     asks_ahead: Cell<bool>,
@@ -70,11 +81,13 @@ impl Replicas {
         domain: &Arc<Domain>,
         row: &Arc<ServerRow>,
         model: PositionSource,
+        relays: &Rc<Relays>,
     ) -> Rc<Self> {
         Rc::new(Self {
             domain: Arc::clone(domain),
             row: Arc::clone(row),
             model,
+            relays: Rc::clone(relays),
             pollers: RefCell::default(),
             last_start: Cell::new(Instant::now()),
         })
@@ -134,21 +147,25 @@ impl Replicas {
 
     /// Polls a machine while it has a backlog. Returns when the other pollers suffice.
     async fn poll(&self, poller: &Poller, mut source: PositionSource) {
-        let (mut position, mut answered, mut was_assumed) = (Position::Absent, 0, false);
+        let (mut report, mut answered) = (Rc::<Report>::default(), 0);
+        let (mut branch, mut branch_machine) = (Branch::default(), None);
         let mut review = Instant::now() + IDLE_TIME;
         // The machine's position at the start of its epoch.
-        let mut epoch_start = Position::Absent;
+        let mut epoch_start = Rc::<Report>::default();
         loop {
             while poller.backlog.borrow().is_empty() && !poller.asks_ahead.get() {
                 idle_until(std::slice::from_mut(&mut source), poller.sampled.notified()).await;
             }
-            if poller.asks_ahead.take() || poller.must_ask(&position, answered) {
+            if poller.asks_ahead.take() || poller.must_ask(&report, answered) {
                 let answer = source.ask().await;
                 let machine = source.machine.filter(|_| answer.is_some());
                 if machine != poller.machine.get() {
                     self.leave_machine(poller);
                     poller.machine.set(machine);
-                    epoch_start = Position::Absent;
+                    epoch_start = Rc::default();
+                }
+                if machine.is_some() && machine != branch_machine {
+                    (branch, branch_machine) = (Branch::default(), machine);
                 }
                 if self.is_redundant(poller, &mut review) {
                     return;
@@ -158,30 +175,80 @@ impl Replicas {
                     poller.backlog.take();
                     poller.pace.set(Pace::Unknown);
                     self.wake_reads();
-                    (position, answered) = (Position::Absent, 0);
+                    (report, answered) = (Rc::default(), 0);
                     sleep(RETRY_PAUSE).await;
                     continue;
                 };
-                (position, answered) = (answer, micros());
+                (report, answered) = (Rc::new(answer), micros());
+                self.note_relay(&report);
             }
-            if poller.backlog.borrow().is_empty() {
+            let Some(sample) = poller.backlog.borrow().newest().cloned() else {
                 continue;
+            };
+            match self.judge(&mut branch, &sample, (&report, answered)) {
+                Ok((Verdict::Counts, relays)) => {
+                    let status = (poller.backlog.borrow_mut()).settle(
+                        &report,
+                        &relays,
+                        &epoch_start,
+                        micros(),
+                    );
+                    if status.begins_epoch {
+                        epoch_start = Rc::clone(&report);
+                    }
+                    self.set_doubt(poller, None);
+                    self.publish(poller, status);
+                }
+                Ok((Verdict::NeedsSample, _)) => {
+                    self.domain.signals.demand(Demand::Now);
+                }
+                Err(doubt) => {
+                    (report, epoch_start) = Default::default();
+                    self.reject(poller, doubt);
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
             }
-            let is_asked = poller.backlog.borrow().has_positions();
-            let status = (poller.backlog.borrow_mut()).settle(&position, &epoch_start, micros());
-            if status.begins_epoch {
-                epoch_start.clone_from(&position);
-            }
-            self.publish(poller, poller.machine.get().filter(|_| is_asked), status);
-            if status.is_assumed && !was_assumed {
-                self.warn_of_assumed_lag();
-            }
-            was_assumed = status.is_assumed;
             let pause = poller.backlog.borrow().pause(micros());
             if let Some(pause) = pause {
                 idle_until(std::slice::from_mut(&mut source), self.pause(poller, pause)).await;
             }
         }
+    }
+
+    fn note_relay(&self, report: &Rc<Report>) {
+        let mut relays = self.relays.borrow_mut();
+        if relays.len() >= MAX_RELAYS {
+            relays.clear();
+        }
+        relays.insert(report.server_id, Rc::clone(report));
+    }
+
+    /// Decides whether `report`, which arrived at `answered`, proves anything about the writers of
+    /// the newest `sample`. Also returns the reports of the replicas between the writers and this one.
+    fn judge(
+        &self,
+        branch: &mut Branch,
+        sample: &WriterSample,
+        (report, answered): (&Rc<Report>, u64),
+    ) -> Result<(Verdict, Vec<Rc<Report>>), Doubt> {
+        let (writers, relays) = (&*sample.reports, self.relays.borrow());
+        let passed = RefCell::new(Vec::new());
+        let relay = |id| {
+            let writer = || writers.iter().find(|writer| writer.server_id == id);
+            passed.borrow_mut().extend(relays.get(&id).cloned());
+            relays.get(&id).map(Rc::as_ref).or_else(writer)
+        };
+        let is_vouched = self.domain.members.vouched.contains(&self.row.id);
+        for writer in writers {
+            proof::check(writer, report, relay, is_vouched)?;
+        }
+        let verdict = match writers {
+            [only] => branch.judge((only, sample.time), (report, answered))?,
+            // A replica of one writer is often ahead of another.
+            _ => Verdict::Counts,
+        };
+        Ok((verdict, passed.take()))
     }
 
     /// Waits between two polls of a machine that is behind. A new sample, or a read that has found
@@ -220,34 +287,62 @@ impl Replicas {
             .swap(false, Ordering::Relaxed)
     }
 
-    /// Publishes `status` for `machine`. Without a machine, nobody has told a position, and the
-    /// lag that is assumed counts for the whole address.
-    fn publish(&self, poller: &Poller, machine: Option<Machine>, status: ReaderStatus) {
-        let progress = &self.row.progress;
-        match machine {
-            Some(machine) => {
-                let own = progress.of(machine);
-                own.is_late.store(status.is_late, Ordering::Relaxed);
-                if status.begins_epoch {
-                    own.begin_epoch();
-                }
-                progress.advance(&own, status.applied, !status.is_assumed);
+    /// Publishes `status` for the machine of `poller`.
+    fn publish(&self, poller: &Poller, status: ReaderStatus) {
+        if let Some(machine) = poller.machine.get() {
+            let own = self.row.progress.of(machine);
+            own.is_late.store(status.is_late, Ordering::Relaxed);
+            if status.begins_epoch {
+                own.begin_epoch();
             }
-            None if status.is_assumed => progress.assume(status.applied),
-            None => {}
+            self.row.progress.advance(&own, status.applied);
         }
-        poller.pace.set(match status {
-            ReaderStatus {
-                is_assumed: true, ..
-            } => Pace::Unknown,
-            ReaderStatus { is_late: true, .. } => Pace::Lagging,
-            _ => Pace::Prompt,
+        poller.pace.set(if status.is_late {
+            Pace::Lagging
+        } else {
+            Pace::Prompt
         });
         self.wake_reads();
     }
 
+    /// Drops the samples of a machine that can prove none of them, and sends waiting reads away.
+    fn reject(&self, poller: &Poller, doubt: Doubt) {
+        poller.backlog.take();
+        self.publish(
+            poller,
+            ReaderStatus {
+                applied: 0,
+                is_late: true,
+                begins_epoch: false,
+            },
+        );
+        if doubt.lacks_position() {
+            // Another machine behind the address would be no better.
+            poller.pace.set(Pace::Unknown);
+        }
+        self.set_doubt(poller, Some(doubt));
+    }
+
+    fn set_doubt(&self, poller: &Poller, doubt: Option<Doubt>) {
+        if *poller.doubt.borrow() == doubt {
+            return;
+        }
+        if let Some(doubt) = &doubt {
+            tracing::warn!(
+                "read consistency: reads that must see a write avoid {}: {doubt}",
+                self.row.address()
+            );
+        }
+        poller.doubt.replace(doubt);
+        let first = (self.pollers.borrow().iter()).find_map(|it| it.doubt.borrow().clone());
+        let mut doubts = self.domain.doubts.lock();
+        doubts.remove(&self.row.id);
+        doubts.extend(first.map(|doubt| (self.row.id, doubt)));
+    }
+
     /// Stops reads from waiting for what `poller` would have found out about its machine.
     fn leave_machine(&self, poller: &Poller) {
+        self.set_doubt(poller, None);
         if let Some(machine) = poller.machine.take()
             && self.pollers_of(machine) == 0
         {
@@ -261,23 +356,13 @@ impl Replicas {
         self.row.progress.is_late.store(is_late, Ordering::Relaxed);
         self.domain.signals.progress.notify_waiters();
     }
-
-    fn warn_of_assumed_lag(&self) {
-        tracing::warn!(
-            "read consistency: the positions of reader {} and writer hostgroup {} cannot be compared, \
-             so a session reads on the writer for 5 s after a write, and strong reads always do. \
-             Positions need the monitor's account, and GTIDs, Galera or streaming replication",
-            self.row.address(),
-            self.domain.members.hostgroup.0
-        );
-    }
 }
 
 impl Poller {
-    /// Whether a new query could prove more than `position`, which was read at the time `answered`.
-    fn must_ask(&self, position: &Position, answered: u64) -> bool {
+    /// Whether a new query could prove more than `report`, which was read at the time `answered`.
+    fn must_ask(&self, report: &Report, answered: u64) -> bool {
         let backlog = self.backlog.borrow();
-        let is_enough = micros() - answered < MAX_POSITION_AGE && backlog.is_met_by(position);
+        let is_enough = micros() - answered < MAX_POSITION_AGE && backlog.is_met_by(report);
         backlog.has_positions() && !is_enough
     }
 }

@@ -11,6 +11,8 @@ use tokio::sync::Notify;
 
 /// For this long after a `session` read, writes are followed promptly.
 const READS_EXPECTED: u64 = 10_000_000;
+/// For this long after a read has needed a position, a replica without proof is a problem.
+const NEED_LASTS: u64 = 60_000_000;
 
 /// How urgently the writer's position is needed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,6 +45,10 @@ pub(super) struct Signals {
     sampled: AtomicU64,
     /// The approximate time of the last `session` read.
     last_read: AtomicU64,
+    /// The time until which reads count as needing positions.
+    needed_until: AtomicU64,
+    /// A read has gone to the writer since the last sample.
+    has_miss: AtomicBool,
     has_write: AtomicBool,
     has_discard: AtomicBool,
     /// The time since which the writer's position is expected to stand still; 0 if it is not.
@@ -88,6 +94,7 @@ impl Signals {
     /// Notes a read that goes to the writer because no reader is known to have applied `since`.
     /// The read makes the watcher look again, for the benefit of the next.
     pub(super) fn note_miss(&self, since: u64, is_strong: bool) {
+        raise(&self.has_miss);
         // Each strong read has a new `since`, and would demand a sample of its own.
         let lacks_sample = !is_strong && self.sampled.load(Ordering::Relaxed) < since;
         self.demand(if lacks_sample {
@@ -137,8 +144,12 @@ impl Signals {
     /// Begins a sample and returns its time. The demand is cleared before the clock is read, so the
     /// sample serves every read that has found a demand already set.
     pub(super) fn begin_sample(&self) -> (u64, Hints) {
-        self.demand.store(0, Ordering::SeqCst);
+        let demand = self.demand.swap(0, Ordering::SeqCst);
         let time = micros();
+        if lower(&self.has_miss) || demand > Demand::Soon as u8 {
+            self.needed_until
+                .store(time + NEED_LASTS, Ordering::Relaxed);
+        }
         self.sampled.store(time, Ordering::Relaxed);
         let hints = Hints {
             has_write: lower(&self.has_write),
@@ -148,6 +159,11 @@ impl Signals {
             self.set_still_since(None);
         }
         (time, hints)
+    }
+
+    /// Whether reads have needed positions lately.
+    pub(super) fn is_needed(&self) -> bool {
+        micros() < self.needed_until.load(Ordering::Relaxed)
     }
 
     /// Waits until a read goes to the writer for lack of a current reader.

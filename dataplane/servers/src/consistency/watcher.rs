@@ -13,13 +13,14 @@ use std::sync::atomic::Ordering;
 use quorumsql_config::Protocol;
 use quorumsql_io::driver::{self, sleep};
 use quorumsql_io::ticker::micros;
+use quorumsql_topology::proof::Report;
 
 use super::backlog::WriterSample;
 use super::domains::Domain;
 use super::early::Forecast;
-use super::position::Position;
+use super::inquiry::Role;
 use super::replicas::Replicas;
-use super::source::{PositionSource, RETRY_PAUSE, Role, idle_until};
+use super::source::{PositionSource, RETRY_PAUSE, idle_until};
 use super::{Readers, survey};
 use crate::machine::Machine;
 use crate::pool::WorkerResources;
@@ -68,9 +69,10 @@ fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, worker: &Rc
         let (connector, account) = (Rc::clone(connector), members.account.clone());
         PositionSource::new(connector, Rc::clone(worker), server.clone(), account, role)
     };
+    let relays = Rc::default();
     let readers = members.readers.iter().zip(&domain.rows);
     let readers = readers
-        .map(|((_, server), row)| Replicas::new(domain, row, source(server, Role::Reader)))
+        .map(|((_, server), row)| Replicas::new(domain, row, source(server, Role::Reader), &relays))
         .collect();
     let writers = members.writers.iter();
     let writers = writers.map(|server| source(server, Role::Writer)).collect();
@@ -93,7 +95,7 @@ async fn watch_writers(
             readers.iter().for_each(|reader| reader.ask_ahead());
         }
         follow_pools(&domain, &mut writers, &mut reached);
-        let Some(positions) = ask_all(&mut writers).await else {
+        let Some(reports) = ask_all(&mut writers).await else {
             domain.give_up_waiting();
             sleep(RETRY_PAUSE).await;
             continue;
@@ -103,7 +105,7 @@ async fn watch_writers(
             return;
         }
         round_trip = micros() - time;
-        let sample = WriterSample { time, positions };
+        let sample = WriterSample { time, reports };
         forecast.learn(&sample, hints);
         signals.set_still_since(forecast.still_since());
         readers.iter().for_each(|reader| reader.add(&sample));
@@ -123,10 +125,10 @@ fn follow_pools(domain: &Domain, writers: &mut [PositionSource], reached: &mut [
     }
 }
 
-async fn ask_all(writers: &mut [PositionSource]) -> Option<Rc<[Position]>> {
-    let mut positions = Vec::with_capacity(writers.len());
+async fn ask_all(writers: &mut [PositionSource]) -> Option<Rc<[Report]>> {
+    let mut reports = Vec::with_capacity(writers.len());
     for writer in writers {
-        positions.push(writer.ask().await?);
+        reports.push(writer.ask().await?);
     }
-    Some(positions.into())
+    Some(reports.into())
 }

@@ -129,7 +129,10 @@ impl ProbeConnection {
     }
 
     /// Runs a query; `None` if the server rejects it.
-    async fn query_if_allowed(&mut self, sql: &str) -> Result<Option<QueryRows>, ConnectError> {
+    pub(crate) async fn query_if_allowed(
+        &mut self,
+        sql: &str,
+    ) -> Result<Option<QueryRows>, ConnectError> {
         match self.query(sql).await {
             Err(ConnectError::Server { .. }) => Ok(None),
             answer => answer.map(Some),

@@ -7,6 +7,12 @@ use quorumsql_wire::sql::quote;
 use super::Server;
 use super::dialect::verb;
 
+/// The beginnings of a node's queries for the machine that a connection has reached.
+const MACHINE_QUERIES: [&str; 2] = [
+    "SELECT UUID_SHORT() >> 24, CAST(",
+    "SELECT 0, pg_catalog.encode(",
+];
+
 /// A statement that the embedded server handles without passing the text to SQLite.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Chatter {
@@ -51,10 +57,18 @@ pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Ch
         "USE" => Chatter::Use(tokens.get(1).map(Token::unquoted).unwrap_or_default()),
         "SHUTDOWN" => Chatter::Shutdown,
         "SELECT"
+            if MACHINE_QUERIES
+                .iter()
+                .any(|it| sql.trim_start().starts_with(it)) =>
+        {
+            Chatter::StatementResult(machine(&tokens, facts.server))
+        }
+        "SELECT"
             if tokens.iter().any(|token| {
                 token.is("pg_stat_wal_receiver")
                     || token.is("pg_stat_get_wal_receiver")
                     || token.is("pg_walfile_name")
+                    || token.is("pg_control_system")
             }) =>
         {
             Chatter::StatementResult(facts.server.replication.recovery_status(facts.server.id))
@@ -66,6 +80,16 @@ pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Ch
         "DISCARD" | "RESET" | "LISTEN" | "UNLISTEN" | "ANALYZE" | "FLUSH" => Chatter::Ignored,
         _ => return Ok(None),
     }))
+}
+
+/// Answers one of the [`MACHINE_QUERIES`], without which no position counts. A pooled PostgreSQL
+/// connection also asks whether commits are synchronous.
+fn machine(tokens: &[Token<'_>], server: &Server) -> Rows {
+    let mut row = vec![Value::Text("0".into()), Value::Text(server.host_name())];
+    if tokens.iter().any(|token| token.is("current_setting")) {
+        row.push(Value::Text("f".into()));
+    }
+    Rows::text(&["run", "server", "is_synchronous"][..row.len()], vec![row])
 }
 
 /// The value of `@@name` or `@@global.name` as a literal.
@@ -135,6 +159,7 @@ fn variables(facts: &SessionFacts<'_>) -> Vec<(&'static str, Value)> {
         ("innodb_read_only", number(read_only)),
         ("interactive_timeout", number(28_800)),
         ("license", text("Apache-2.0")),
+        ("log_bin", number(1)),
         ("lower_case_table_names", number(0)),
         ("max_allowed_packet", number(67_108_864)),
         ("net_write_timeout", number(60)),
@@ -246,6 +271,10 @@ fn show(rest: &[Token<'_>], facts: &SessionFacts<'_>) -> Result<Chatter, SqlErro
         Some("SLAVE" | "REPLICA") => {
             Chatter::StatementResult(facts.server.replication.replica_status(facts.server.id))
         }
+        Some("BINARY" | "MASTER") => Chatter::StatementResult(Rows::text(
+            &["File", "Position", "Binlog_Do_DB", "Binlog_Ignore_DB"],
+            Vec::new(),
+        )),
         Some("PROCESSLIST") => Chatter::StatementResult(Rows::text(
             &[
                 "Id", "User", "Host", "db", "Command", "Time", "State", "Info",
@@ -274,6 +303,7 @@ fn show_variables(rest: &[Token<'_>], facts: &SessionFacts<'_>) -> Rows {
     let flags = [
         "autocommit",
         "innodb_read_only",
+        "log_bin",
         "performance_schema",
         "read_only",
         "super_read_only",

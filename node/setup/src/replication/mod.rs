@@ -3,6 +3,7 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_proto::admin::{Topology, TopologyServer};
+use quorumsql_topology::proof::{self, Doubt};
 use quorumsql_topology::{MemberState, ReplicationSource, ServerFacts};
 
 use crate::answer::State;
@@ -27,8 +28,10 @@ pub(crate) struct Layout {
     pub(crate) is_multi_primary: bool,
     /// The readers use the writer's storage, and replicate nothing.
     pub(crate) shares_storage: bool,
-    /// No replica can be shown to have reached the writer's position.
+    /// No replica has a position to compare with the writer's.
     pub(crate) lacks_positions: bool,
+    /// The [`Doubt`] that holds for the first replica, if every replica has one.
+    pub(crate) doubt: Option<Doubt>,
 }
 
 /// A server whose state is known.
@@ -61,6 +64,7 @@ pub(crate) fn judge(group: &Group, states: &[Option<&State>], findings: &mut Fin
         is_multi_primary: false,
         shares_storage: false,
         lacks_positions: false,
+        doubt: None,
     };
     if layout.kind == Kind::Hostgroup {
         layout.roles.fill("member");
@@ -87,6 +91,7 @@ pub(crate) fn judge(group: &Group, states: &[Option<&State>], findings: &mut Fin
     } else {
         layout.writer = judge.members();
     }
+    layout.doubt = layout.writer.and_then(|writer| judge.positions(writer));
     for Seen { index, facts, .. } in &judge.seen {
         layout.is_multi_primary |= matches!(facts, ServerFacts::Group(it) if !it.single_primary);
         layout.roles[*index] = match layout.kind {
@@ -201,13 +206,51 @@ impl<'a> Judge<'a> {
     }
 
     fn lacks_positions(&self, writer: Option<usize>) -> bool {
-        let lacks = |seen: &Seen<'_>| seen.state.traits.has_position == Some(false);
+        let lacks = |seen: &Seen<'_>| {
+            seen.state
+                .traits
+                .report
+                .iter()
+                .any(|it| it.position.is_none())
+        };
         let (writers, replicas): (Vec<Seen<'_>>, Vec<_>) =
             (self.seen.iter().copied()).partition(|seen| Some(seen.index) == writer);
         // MySQL's readers on shared storage apply no GTIDs, even if the writer has some.
         self.group.protocol == Protocol::Mysql && self.shares_storage()
             || writers.iter().any(lacks)
             || !replicas.is_empty() && replicas.iter().all(lacks)
+    }
+
+    /// Warns of each replica whose position proves nothing. Returns [`Layout::doubt`].
+    fn positions(&mut self, writer: usize) -> Option<Doubt> {
+        let seen = self.seen.clone();
+        let report = |seen: &Seen<'a>| seen.state.traits.report.as_ref();
+        let relay = |id| seen.iter().filter_map(report).find(|it| it.server_id == id);
+        let writers = report(seen.iter().find(|it| it.index == writer)?)?;
+        let has_one_origin =
+            !self.group.has_many_writers && seen[0].state.kind == Kind::Replication;
+        let mut doubts = Vec::new();
+        for replica in seen.iter().filter(|it| it.index != writer) {
+            let name = replica.server.to_string();
+            let doubt = report(replica).and_then(|own| {
+                // The servers were asked at the same time, so a sound replica may seem ahead.
+                let is_sure = |doubt: &Doubt| has_one_origin && *doubt != Doubt::Ahead;
+                let checked = proof::check(writers, own, relay, self.group.vouched.contains(&name));
+                checked
+                    .err()
+                    .or_else(|| proof::excess(writers, own).filter(is_sure))
+            });
+            // A lack of positions matters only to a split, which has a finding of its own.
+            let has_error = |it: &Finding| it.server == name && it.severity == Severity::Error;
+            if let Some(doubt) = doubt.as_ref().filter(|it| !it.lacks_position())
+                && !self.found.iter().any(has_error)
+            {
+                let message = format!("reads that must see a write avoid it: {doubt}");
+                self.warn(replica, message, doubt.remedy());
+            }
+            doubts.push(doubt);
+        }
+        doubts.into_iter().reduce(|first, next| next.and(first))?
     }
 
     /// Checks a primary with asynchronous replicas. Returns the writer.

@@ -35,6 +35,7 @@ words! {
         ServerOffline = "server_offline",
         ReplicaStopped = "replica_stopped",
         ReplicaLagging = "replica_lagging",
+        ReplicaUnproven = "replica_unproven",
         PoolFull = "pool_full",
         ServerLoginsRefused = "server_logins_refused",
         LoginsRefused = "logins_refused",
@@ -71,6 +72,7 @@ impl Kind {
             // A single failed lookup at the default interval is no problem.
             Self::DiscoveryFailing => 6500,
             Self::ReplicaStopped
+            | Self::ReplicaUnproven
             | Self::ServerShunned
             | Self::NoQuorum
             | Self::PoolFull

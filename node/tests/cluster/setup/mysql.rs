@@ -2,7 +2,7 @@
 
 use mysql_async::Conn;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
-use quorumsql_harness::wait::PATIENCE;
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 
 use super::lab::{Lab, PASSWORD};
 use super::{haproxy, services};
@@ -70,7 +70,7 @@ pub(super) fn set_up(lab: &Lab) -> [MariaDb; 2] {
     let refused = lab
         .ctl_with(&setup, "r")
         .exits(8)
-        .says("GRANT REPLICA MONITOR ON *.* TO 'monitor'@'%';");
+        .says("GRANT REPLICA MONITOR, BINLOG MONITOR ON *.* TO 'monitor'@'%';");
     let refused = refused.says("GRANT SELECT, SHOW VIEW, TRIGGER ON `sbtest`.* TO 'monitor'@'%';");
     let _done = primary.root(&refused.statements().concat());
     replica.catch_up(primary);
@@ -79,7 +79,32 @@ pub(super) fn set_up(lab: &Lab) -> [MariaDb; 2] {
         .says("all checks passed")
         .says("mysql_users: 1 added\n");
     assert_eq!(lab.revision(), before + 2);
+    an_operator_vouches_for_a_filtered_replica(lab, replica);
     servers
+}
+
+fn an_operator_vouches_for_a_filtered_replica(lab: &Lab, replica: &MariaDb) {
+    const FILTER: &str = "the replica has the replication filter replicate_ignore_db";
+    let _filtered = replica.root("STOP SLAVE; SET GLOBAL replicate_ignore_db = 'x'; START SLAVE");
+    let reads_on = |id| {
+        run(async {
+            shows(&mut connect(lab, 1).await, "SELECT @@server_id", id).await;
+        })
+    };
+    let has_problem = || lab.sql("SELECT * FROM stats_problems").contains(FILTER);
+    wait_for("the problem", PATIENCE, || {
+        reads_on("1");
+        has_problem()
+    });
+    lab.ctl("doctor").says(FILTER);
+    let settings = serde_json::json!({"vouched_replicas": [replica.address()]});
+    lab.sql(&format!(
+        "INSERT INTO mysql_hostgroup_attributes (hostgroup_id, hostgroup_settings) \
+         VALUES (20, '{settings}'); LOAD MYSQL SERVERS TO RUNTIME"
+    ));
+    reads_on("2");
+    wait_for("the problem's end", PATIENCE, || !has_problem());
+    lab.ctl("doctor").does_not_say(FILTER);
 }
 
 #[test]

@@ -16,9 +16,8 @@ const MAX_MACHINES: usize = 64;
 pub(crate) struct Progress {
     /// At least one machine has applied everything that the writer had committed at this time.
     best: AtomicU64,
-    /// The time that counts for any connection: [`Self::WRITER`] if the address is the writer's,
-    /// or the result of an assumed lag.
-    everywhere: AtomicU64,
+    /// The address is the writer's, so every connection has all commits.
+    is_writer: AtomicBool,
     machines: ArcSwap<Vec<Arc<MachineProgress>>>,
     /// The [`Machine::server`] that replicates from no other.
     pub(crate) sole_writer: AtomicU64,
@@ -40,9 +39,7 @@ pub(crate) struct MachineProgress {
     pub(crate) machine: Machine,
     /// The machine has applied everything that the writer had committed at this time.
     applied: AtomicU64,
-    /// Like `applied`, but proven by replication positions, never derived from an assumed lag.
-    proven: AtomicU64,
-    /// Grows whenever `proven` comes to depend on a newer position of the machine.
+    /// Grows whenever `applied` comes to depend on a newer position of the machine.
     epoch: AtomicU64,
     /// Reads should not wait for the machine: it lags, or nobody asks for its position.
     pub(crate) is_late: AtomicBool,
@@ -55,7 +52,6 @@ impl MachineProgress {
         Self {
             machine,
             applied: AtomicU64::new(0),
-            proven: AtomicU64::new(0),
             epoch: AtomicU64::new(0),
             is_late: AtomicBool::new(true),
             is_wanted: AtomicBool::new(false),
@@ -77,8 +73,8 @@ impl MachineProgress {
 
     /// Whether positions prove that the machine had the commits up to `since` when `epoch` began.
     pub(crate) fn had_in(&self, epoch: u64, since: u64) -> bool {
-        // In this order, the epoch is at least that of the value of `proven`.
-        self.proven.load(Ordering::Acquire) >= since && self.epoch() == epoch
+        // In this order, the epoch is at least that of the value of `applied`.
+        self.has(since) && self.epoch() == epoch
     }
 
     /// Sets `is_wanted`. The usual call does not write to the memory that all workers share.
@@ -96,7 +92,7 @@ impl Progress {
     /// Forgets all progress.
     pub(crate) fn reset(&self) {
         self.best.store(0, Ordering::Release);
-        self.everywhere.store(0, Ordering::Release);
+        self.is_writer.store(false, Ordering::Release);
         if !self.machines.load().is_empty() {
             self.machines.store(Arc::default());
         }
@@ -107,29 +103,18 @@ impl Progress {
         let writer = only.map(|machine| {
             Arc::new(MachineProgress {
                 applied: Self::WRITER.into(),
-                proven: Self::WRITER.into(),
                 ..MachineProgress::new(machine)
             })
         });
         self.machines.store(Arc::new(Vec::from_iter(writer)));
-        let everywhere = if only.is_some() { 0 } else { Self::WRITER };
-        self.everywhere.store(everywhere, Ordering::Release);
+        self.is_writer.store(only.is_none(), Ordering::Release);
         self.best.store(Self::WRITER, Ordering::Release);
     }
 
     /// Records that `machine` has applied the commits up to `applied`.
-    pub(crate) fn advance(&self, machine: &MachineProgress, applied: u64, is_proven: bool) {
-        if is_proven {
-            machine.proven.fetch_max(applied, Ordering::Release);
-        }
+    pub(crate) fn advance(&self, machine: &MachineProgress, applied: u64) {
         machine.applied.fetch_max(applied, Ordering::Release);
         // Last, so that a read which picks the row finds the machine ready too.
-        self.best.fetch_max(applied, Ordering::Release);
-    }
-
-    /// Records that all machines are assumed to have applied the commits up to `applied`.
-    pub(crate) fn assume(&self, applied: u64) {
-        self.everywhere.fetch_max(applied, Ordering::Release);
         self.best.fetch_max(applied, Ordering::Release);
     }
 
@@ -142,24 +127,18 @@ impl Progress {
     /// Like [`Self::has`], for a connection to `machine`.
     #[inline]
     pub(crate) fn has_on(&self, machine: Option<Machine>, since: u64) -> bool {
-        since == 0
-            || self.everywhere.load(Ordering::Acquire) >= since
-            || self.read(machine, |own| &own.applied) >= since
+        since == 0 || self.proven_on(machine) >= since
     }
 
     /// The time up to which positions prove the progress of `machine`.
     pub(crate) fn proven_on(&self, machine: Option<Machine>) -> u64 {
-        match self.everywhere.load(Ordering::Acquire) {
-            Self::WRITER => Self::WRITER,
-            _ => self.read(machine, |own| &own.proven),
+        if self.is_writer.load(Ordering::Acquire) {
+            return Self::WRITER;
         }
-    }
-
-    fn read(&self, machine: Option<Machine>, time: fn(&MachineProgress) -> &AtomicU64) -> u64 {
         let all = self.machines.load();
         let own = all.iter().find(|own| Some(own.machine) == machine);
         own.inspect(|own| own.want())
-            .map_or(0, |own| time(own).load(Ordering::Acquire))
+            .map_or(0, |own| own.applied.load(Ordering::Acquire))
     }
 
     /// The progress of `machine`, which is added if it is new.
@@ -198,16 +177,12 @@ mod tests {
         let progress = Progress::default();
         let has =
             |since| [Some(machine(1)), Some(machine(2)), None].map(|on| progress.has_on(on, since));
-        progress.advance(&progress.of(machine(1)), 10, true);
+        progress.advance(&progress.of(machine(1)), 10);
         assert!(progress.has(10));
         assert_eq!(
             (has(0), has(10), has(11)),
             ([true; 3], [true, false, false], [false; 3])
         );
-
-        progress.assume(5);
-        assert_eq!(has(5), [true; 3]);
-        assert_eq!(progress.proven_on(Some(machine(2))), 0);
 
         progress.set_writer(Some(machine(2)));
         assert_eq!(has(5), [false, true, false]);
@@ -221,7 +196,7 @@ mod tests {
     fn the_machine_that_is_furthest_behind_makes_room() {
         let progress = Progress::default();
         for number in 0..=MAX_MACHINES {
-            progress.advance(&progress.of(machine(number)), number as u64 + 1, true);
+            progress.advance(&progress.of(machine(number)), number as u64 + 1);
         }
         assert_eq!(progress.machines().len(), MAX_MACHINES);
         assert_eq!(

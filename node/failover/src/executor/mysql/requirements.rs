@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorumsql_servers::advice::mysql_grant;
 use quorumsql_topology::promotion::{Lack, LackKind, Remedy};
+use quorumsql_topology::proof::FILTERS;
 use quorumsql_wire::sql::quote;
 
 use super::dialect::Dialect;
@@ -24,21 +25,6 @@ const SETTINGS: [(&str, &[&str], bool); 6] = [
     ("gtid_strict_mode", &["ON"], false),
     ("sync_binlog", &["1"], false),
     ("innodb_flush_log_at_trx_commit", &["1", "3"], false),
-];
-
-/// The replication filters, as columns of `SHOW REPLICA STATUS`. MariaDB also has most filters as
-/// variables, which are visible on a writer.
-const FILTERS: [&str; 10] = [
-    "replicate_do_db",
-    "replicate_ignore_db",
-    "replicate_do_table",
-    "replicate_ignore_table",
-    "replicate_wild_do_table",
-    "replicate_wild_ignore_table",
-    "replicate_rewrite_db",
-    "replicate_ignore_server_ids",
-    "replicate_do_domain_ids",
-    "replicate_ignore_domain_ids",
 ];
 
 impl Mysql {

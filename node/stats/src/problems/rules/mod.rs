@@ -8,6 +8,7 @@ mod failover;
 mod hostgroups;
 mod nodes;
 mod passwords;
+mod positions;
 mod servers;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
         all.extend(failover::findings(seen));
         all.extend(discovery::findings(seen));
         all.extend(servers::findings(seen));
+        all.extend(positions::findings(seen));
         all.extend(clients::findings(seen, &all));
         all.extend(agents::findings(seen, &all));
     }

@@ -1,0 +1,359 @@
+//! The queries that make a server's [`Report`], for each kind of server.
+
+use quorumsql_config::Protocol;
+use quorumsql_topology::Position;
+use quorumsql_topology::proof::{FILTERS, Filter, Report, mariadb_commits};
+
+use crate::pool::ConnectError;
+use crate::probe::{ProbeConnection, QueryRows};
+
+/// SHOW leaves out the variables that a product lacks.
+const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('server_id', 'server_uuid', \
+    'innodb_read_only', 'group_replication_group_name') OR Variable_name LIKE 'replicate%'";
+const SKIPS_MARKED: &str = "replicate_events_marked_for_skip";
+/// The variables are read in this order, so each has at least the transactions of the one before.
+const MARIADB_WRITER: &str = "SELECT @@global.log_bin is_on, @@global.server_id server_id, \
+    @@global.gtid_slave_pos replicated, @@global.gtid_binlog_pos gtids, \
+    @@global.gtid_binlog_state logged";
+/// Avoids `gtid_current_pos`, which a local write on the replica would advance.
+const MARIADB_READER: &str = "SELECT 1 is_on, @@global.gtid_slave_pos gtids";
+/// Without a binary log, a write gets no GTID.
+const MYSQL_WRITER: &str = "SELECT @@global.gtid_mode = 'ON' AND @@global.log_bin is_on, \
+    @@global.server_id server_id, @@global.gtid_executed gtids";
+const MYSQL_READER: &str = "SELECT @@global.gtid_mode = 'ON' is_on, @@global.gtid_executed gtids";
+const GALERA: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
+    ('wsrep_cluster_state_uuid', 'wsrep_last_committed')";
+/// `wsrep_last_committed` lags behind a commit while an earlier one is still being applied. This
+/// setting makes `SHOW` wait for every transaction that the cluster has ordered so far.
+const GALERA_WRITER_SETUP: &str = "SET SESSION wsrep_sync_wait = 8";
+const GALERA_READER_SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
+const PGSQL_SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_system()";
+/// Calls the function behind the view `pg_stat_wal_receiver`, which needs no join: without a
+/// receiver it gives a row of NULLs. Without the role `pg_monitor`, all columns but `pid` are NULL.
+const PGSQL_READER: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
+    pg_last_wal_replay_lsn() AS replayed, pid, received_tli FROM pg_stat_get_wal_receiver()";
+/// Reads the insert position, because a commit with `synchronous_commit = off` may not be flushed
+/// yet. The statement's snapshot is taken before that position is read.
+const PGSQL_WRITER: &str = "SELECT pg_current_wal_insert_lsn() AS lsn, \
+    pg_walfile_name(pg_current_wal_lsn()) AS wal_file, txid_current_snapshot() AS snapshot, \
+    current_setting('wal_block_size') AS page_size";
+/// The longest header of a WAL page. No record both begins and ends within these bytes of a page.
+const PAGE_HEADER: u64 = 40;
+
+/// Whether a server is queried for what it has committed or for what it has applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    Writer,
+    Reader,
+}
+
+/// The kind of server, which determines the query and the format of the position.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum ServerKind {
+    Mariadb,
+    Mysql,
+    Galera,
+    Pgsql,
+    /// A MySQL reader on the writer's storage, whose GTIDs do not say what its reads see.
+    SharedStorage,
+}
+
+/// The state of the queries on one connection.
+pub(super) struct Inquiry {
+    kind: ServerKind,
+    role: Role,
+    /// The parts of the report that are read only after the login.
+    settings: Report,
+    /// The statement for a replica's status, which has the position and the filters in one answer.
+    status: Option<&'static str>,
+    /// The last answer to the query for the position.
+    answer: QueryRows,
+    commits: LastCommits,
+}
+
+impl Inquiry {
+    /// Finds the kind of server and its settings, and prepares the connection for [`Self::ask`].
+    pub(super) async fn begin(
+        connection: &mut ProbeConnection,
+        protocol: Protocol,
+        role: Role,
+    ) -> Result<Self, ConnectError> {
+        let mut inquiry = Self {
+            kind: ServerKind::Pgsql,
+            role,
+            settings: Report::default(),
+            status: None,
+            answer: QueryRows::default(),
+            commits: LastCommits::default(),
+        };
+        if protocol == Protocol::Mysql {
+            inquiry.begin_mysql(connection).await?;
+        } else if let Some((_, system)) = first_allowed(connection, &[PGSQL_SYSTEM]).await? {
+            inquiry.settings.cluster = value(&system, "system_identifier").map(String::from);
+        }
+        Ok(inquiry)
+    }
+
+    async fn begin_mysql(&mut self, connection: &mut ProbeConnection) -> Result<(), ConnectError> {
+        let (kind, log, status): (_, &[_], &[_]) = if connection.is_mariadb() {
+            (
+                ServerKind::Mariadb,
+                &["SHOW MASTER STATUS"],
+                &["SHOW ALL SLAVES STATUS"],
+            )
+        } else {
+            (
+                ServerKind::Mysql,
+                &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"],
+                &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"],
+            )
+        };
+        self.kind = kind;
+        let variables = connection.query(VARIABLES).await?;
+        let (settings, variable) = (&mut self.settings, |name: &str| named(&variables, name));
+        settings.server_id = number(variable("server_id")).unwrap_or(0);
+        settings.server_uuid = variable("server_uuid").map(String::from);
+        settings.log_filter = match first_allowed(connection, log).await? {
+            Some((_, log)) => filter(&["binlog_do_db", "binlog_ignore_db"], |name| {
+                is_set(&log, name)
+            }),
+            None => Filter::Hidden,
+        };
+        if named(&connection.query(GALERA).await?, "wsrep_cluster_state_uuid").is_some() {
+            self.kind = ServerKind::Galera;
+            settings.apply_filter = filter(&FILTERS, |name| variable(name).is_some());
+            let setup = match self.role {
+                Role::Writer => GALERA_WRITER_SETUP,
+                Role::Reader => GALERA_READER_SETUP,
+            };
+            return connection.query(setup).await.map(drop);
+        }
+        if self.role == Role::Writer {
+            return Ok(());
+        }
+        if variable(SKIPS_MARKED).is_some_and(|mode| mode != "REPLICATE") {
+            settings.apply_filter = Filter::Set(SKIPS_MARKED.into());
+        }
+        // The channels of a replication group are not in the status, and can have no filter.
+        let is_member = variable("group_replication_group_name").is_some();
+        let status = first_allowed(connection, status).await?;
+        let has_channel = status.iter().any(|(_, channels)| !channels.rows.is_empty());
+        match status {
+            _ if !has_channel && variable("innodb_read_only") == Some("ON") => {
+                self.kind = ServerKind::SharedStorage
+            }
+            Some(_) if !has_channel && is_member => {}
+            Some((sql, _)) => self.status = Some(sql),
+            None => settings.apply_filter = Filter::Hidden,
+        }
+        Ok(())
+    }
+
+    /// Whether a new login may find better settings, as after a GRANT.
+    pub(super) fn may_improve(&self) -> bool {
+        self.settings.log_filter == Filter::Hidden
+            || self.settings.apply_filter != Filter::Unset
+            || self.kind == ServerKind::Pgsql && self.settings.cluster.is_none()
+    }
+
+    pub(super) async fn ask(
+        &mut self,
+        connection: &mut ProbeConnection,
+    ) -> Result<Report, ConnectError> {
+        let mut report = self.settings.clone();
+        let sql = match (self.kind, self.role) {
+            (ServerKind::SharedStorage, _) => return Ok(report),
+            (ServerKind::Mariadb, Role::Writer) => MARIADB_WRITER,
+            (ServerKind::Mariadb, Role::Reader) => MARIADB_READER,
+            (ServerKind::Mysql, Role::Writer) => MYSQL_WRITER,
+            (ServerKind::Mysql, Role::Reader) => MYSQL_READER,
+            (ServerKind::Galera, _) => GALERA,
+            (ServerKind::Pgsql, Role::Writer) => PGSQL_WRITER,
+            (ServerKind::Pgsql, Role::Reader) => PGSQL_READER,
+        };
+        if let Some(status) = self.status {
+            let mut channels = QueryRows::default();
+            connection.repeat(status, &mut channels).await?;
+            read_channels(&channels, &mut report);
+        }
+        if report.position.is_none() {
+            connection.repeat(sql, &mut self.answer).await?;
+            report.position = self.read_position(&mut report);
+        }
+        Ok(report)
+    }
+
+    /// Returns the position in the last answer, and puts the answer's other facts into `report`.
+    fn read_position(&mut self, report: &mut Report) -> Option<Position> {
+        let answer = &self.answer;
+        let gtids = || value(answer, "gtids").filter(|_| value(answer, "is_on") == Some("1"));
+        report.server_id = number(value(answer, "server_id")).unwrap_or(report.server_id);
+        Some(match (self.kind, self.role) {
+            (ServerKind::SharedStorage, _) => return None,
+            (ServerKind::Mysql, _) => Position::GtidSet(gtids()?.into()),
+            (ServerKind::Mariadb, Role::Reader) => Position::GtidList(gtids()?.into()),
+            (ServerKind::Mariadb, Role::Writer) => {
+                let (logged, replicated) = (value(answer, "logged")?, value(answer, "replicated")?);
+                report.history = Some(Position::GtidList([logged, replicated].join(",")));
+                mariadb_commits(gtids()?, logged, replicated)
+            }
+            (ServerKind::Galera, _) => {
+                report.cluster = Some(named(answer, "wsrep_cluster_state_uuid")?.into());
+                // A node that has not joined the cluster yet reports -1, signed or unsigned.
+                let last: i64 = number(named(answer, "wsrep_last_committed")).unwrap_or(0);
+                Position::Seqno(last.try_into().unwrap_or(0))
+            }
+            (ServerKind::Pgsql, Role::Writer) => {
+                let inserted = lsn(answer, "lsn")?;
+                report.timeline =
+                    u32::from_str_radix(value(answer, "wal_file")?.get(..8)?, 16).ok();
+                report.history = Some(Position::Lsn(inserted));
+                let page_size = number(value(answer, "page_size")).unwrap_or(0);
+                Position::Lsn(
+                    self.commits
+                        .end(value(answer, "snapshot"), inserted, page_size),
+                )
+            }
+            (ServerKind::Pgsql, Role::Reader) => {
+                report.timeline = number(value(answer, "received_tli"));
+                report.is_detached = value(answer, "pid").is_none();
+                let is_standby = value(answer, "in_recovery") == Some("t");
+                Position::Lsn(lsn(answer, "replayed").filter(|_| is_standby)?)
+            }
+        })
+    }
+}
+
+/// Reads a server's report once, as the watcher would; `None` if the connection has failed.
+pub async fn read_report(
+    connection: &mut ProbeConnection,
+    protocol: Protocol,
+    is_writer: bool,
+) -> Option<Report> {
+    let role = if is_writer {
+        Role::Writer
+    } else {
+        Role::Reader
+    };
+    let mut inquiry = Inquiry::begin(connection, protocol, role).await.ok()?;
+    match inquiry.ask(connection).await {
+        Err(ConnectError::Server { .. }) => Some(Report::default()),
+        report => report.ok(),
+    }
+}
+
+/// The first of `statements` that the server accepts, with its answer.
+async fn first_allowed(
+    connection: &mut ProbeConnection,
+    statements: &[&'static str],
+) -> Result<Option<(&'static str, QueryRows)>, ConnectError> {
+    for sql in statements {
+        if let Some(answer) = connection.query_if_allowed(sql).await? {
+            return Ok(Some((sql, answer)));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads a replica's status, which has a row for each channel.
+fn read_channels(status: &QueryRows, report: &mut Report) {
+    let either = |new, old| column(status, new).chain(column(status, old));
+    let sources = either("Source_Server_Id", "Master_Server_Id");
+    report.sources = (sources.zip(either("Replica_IO_Running", "Slave_IO_Running")))
+        .filter(|(_, is_running)| *is_running == Some("Yes"))
+        .filter_map(|(id, _)| number(id))
+        .collect();
+    report.is_detached = report.sources.is_empty();
+    if report.apply_filter == Filter::Unset {
+        report.apply_filter = filter(&FILTERS, |name| is_set(status, name));
+    }
+    let gtids = |name| value(status, name).map(String::from);
+    report.position = (gtids("Gtid_Slave_Pos").map(Position::GtidList))
+        .or_else(|| gtids("Executed_Gtid_Set").map(Position::GtidSet));
+}
+
+fn filter(names: &[&str], is_set: impl Fn(&str) -> bool) -> Filter {
+    let name = names.iter().find(|name| is_set(name));
+    name.map_or(Filter::Unset, |name| Filter::Set((*name).into()))
+}
+
+/// The values of a column; none if the answer lacks the column.
+fn column<'a>(
+    answer: &'a QueryRows,
+    name: &str,
+) -> impl Iterator<Item = Option<&'a str>> + use<'a> {
+    let index = (answer.columns.iter()).position(|known| known.eq_ignore_ascii_case(name));
+    (answer.rows.iter()).filter_map(move |row| Some(row.get(index?)?.as_deref()))
+}
+
+fn is_set(answer: &QueryRows, name: &str) -> bool {
+    column(answer, name).flatten().any(|text| !text.is_empty())
+}
+
+/// The value of a column in the first row.
+fn value<'a>(answer: &'a QueryRows, name: &str) -> Option<&'a str> {
+    column(answer, name).next()?
+}
+
+/// A value of `SHOW VARIABLES` or `SHOW STATUS`, unless the value is empty.
+fn named<'a>(answer: &'a QueryRows, name: &str) -> Option<&'a str> {
+    answer.rows.iter().find_map(|row| match &row[..] {
+        [Some(known), Some(value)] if known == name && !value.is_empty() => Some(&**value),
+        _ => None,
+    })
+}
+
+fn number<T: std::str::FromStr>(text: Option<&str>) -> Option<T> {
+    text?.parse().ok()
+}
+
+fn lsn(answer: &QueryRows, column: &str) -> Option<u64> {
+    let (high, low) = value(answer, column)?.split_once('/')?;
+    let half = |text| u32::from_str_radix(text, 16).ok().map(u64::from);
+    Some(half(high)? << 32 | half(low)?)
+}
+
+/// Tracks an LSN before which all commits of a PostgreSQL primary end.
+///
+/// The insert position also covers WAL records other than commits, which a quiet server neither
+/// flushes nor sends for many seconds. While the transaction snapshot is unchanged no transaction
+/// has ended, so readers need not reach the records that were added meanwhile.
+#[derive(Debug, Default)]
+struct LastCommits {
+    snapshot: Option<String>,
+    lsn: u64,
+}
+
+impl LastCommits {
+    fn end(&mut self, snapshot: Option<&str>, inserted: u64, page_size: u64) -> u64 {
+        if snapshot.is_none() || snapshot != self.snapshot.as_deref() {
+            self.snapshot = snapshot.map(str::to_owned);
+            // The insert position skips the header of an empty page; a standby's position does not.
+            let header = (inserted.checked_rem(page_size)).filter(|offset| *offset <= PAGE_HEADER);
+            self.lsn = inserted - header.unwrap_or(0);
+        }
+        self.lsn
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_behind_the_last_commit_are_not_waited_for() {
+        let mut commits = LastCommits::default();
+        for (snapshot, inserted, expected, case) in [
+            ("5:5:", 200, 200, "may be an unflushed commit"),
+            ("5:5:", 300, 200, "nothing has ended since"),
+            ("6:6:", 8192 + 24, 8192, "an empty page"),
+            ("7:7:", 8192 + 64, 8192 + 64, "a commit on that page"),
+        ] {
+            assert_eq!(
+                commits.end(Some(snapshot), inserted, 8192),
+                expected,
+                "{case}"
+            );
+        }
+    }
+}
