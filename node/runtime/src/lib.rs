@@ -52,6 +52,7 @@ mod steering;
 mod targets;
 pub mod tls;
 pub mod unbuilt;
+mod user_changes;
 mod validate;
 pub mod validate_variables;
 mod variable_map;

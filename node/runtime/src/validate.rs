@@ -60,6 +60,15 @@ impl Validator for RowValidator {
         Ok(warnings)
     }
 
+    fn check_user_changes(
+        &self,
+        before: &TableRows,
+        after: &TableRows,
+        is_forced: bool,
+    ) -> Result<Vec<String>, String> {
+        super::user_changes::check(before, after, is_forced)
+    }
+
     fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {
         super::level::check(level, tables)
     }

@@ -18,6 +18,14 @@ use super::stored_faults::accept_if_not_worse;
 pub(super) struct Publication {
     cause: Cause,
     modules: Vec<ModuleRows>,
+    users: Vec<FormerUsers>,
+}
+
+/// A table of users as RUNTIME had it before a LOAD.
+#[derive(Debug)]
+struct FormerUsers {
+    rows: TableRows,
+    is_forced: bool,
 }
 
 /// The kinds of change that reach RUNTIME.
@@ -43,6 +51,7 @@ pub(super) struct Loads {
     schema: &'static Schema,
     /// Each module with the value of its referring variable before the LOADs.
     modules: Vec<(&'static ModuleDescription, Option<Value>)>,
+    users: Vec<FormerUsers>,
 }
 
 impl Loads {
@@ -57,9 +66,24 @@ impl Loads {
             loaded.any(|loaded| loaded.name == module.name)
         };
         let modules = schema.modules.iter().filter(is_loaded);
+        let mut users = Vec::new();
+        for module in modules
+            .clone()
+            .filter(|it| matches!(it.name, "MYSQL USERS" | "PGSQL USERS"))
+        {
+            // The LOAD of a single row may always empty its table, which confirms nothing else.
+            let mut forced = loads
+                .iter()
+                .filter(|load| load.allow_empty && load.only.is_none());
+            let is_forced = forced.any(|load| load.modules.iter().any(|it| it.name == module.name));
+            let mut tables = module_rows(connection, schema, module)?.into_iter();
+            let rows = tables.find(|rows| rows.table.ends_with("_users"));
+            users.extend(rows.map(|rows| FormerUsers { rows, is_forced }));
+        }
         let modules = modules.map(|module| Ok((module, referring_value(connection, module)?)));
         Ok(Self {
             schema,
+            users,
             modules: modules.collect::<rusqlite::Result<_>>()?,
         })
     }
@@ -74,6 +98,7 @@ impl Loads {
         }
         Ok((!modules.is_empty()).then_some(Publication {
             cause: Cause::Load,
+            users: self.users,
             modules,
         }))
     }
@@ -89,6 +114,7 @@ impl Publication {
         let modules = modules.map(|module| ModuleRows::read(connection, schema, module, true));
         Ok(Self {
             cause: Cause::Upgrade,
+            users: Vec::new(),
             modules: modules.collect::<rusqlite::Result<_>>()?,
         })
     }
@@ -112,6 +138,7 @@ impl Publication {
         }];
         Ok(Some(Self {
             cause: Cause::Override,
+            users: Vec::new(),
             modules: vec![ModuleRows {
                 schema,
                 module,
@@ -141,6 +168,14 @@ impl Publication {
                 Cause::Upgrade => next.check_upgrade(validator, state).map_err(|reason| {
                     Rejection::admin(format!("the upgrade cannot be finalized: {reason}"))
                 })?,
+            }
+            for FormerUsers { rows, is_forced } in &self.users {
+                if let Some(after) = next.rows.iter().find(|it| it.table == rows.table) {
+                    let checked = validator.check_user_changes(rows, after, *is_forced);
+                    warnings.extend(
+                        checked.map_err(|why| Rejection::invalid_row(next.module.name, &why))?,
+                    );
+                }
             }
         }
         Ok(warnings)

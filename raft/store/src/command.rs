@@ -317,7 +317,7 @@ pub struct LayerCopy {
     pub if_revision: Option<u64>,
     /// Validates and reports the result without proposing an entry.
     pub dry_run: bool,
-    /// Allows a non-empty runtime table to become empty.
+    /// Allows a non-empty runtime table to become empty, and a user to lose its last proof.
     pub force: bool,
     /// `COMMENT '…'`, for history.
     pub comment: String,
@@ -478,6 +478,19 @@ pub trait Validator: Send + Sync + 'static {
         _referred: &[TableRows],
     ) -> Result<(), String> {
         Ok(())
+    }
+
+    /// Compares a table of users in RUNTIME before and after a LOAD. Returns warnings.
+    ///
+    /// # Errors
+    /// The first change that needs FORCE.
+    fn check_user_changes(
+        &self,
+        _before: &TableRows,
+        _after: &TableRows,
+        _is_forced: bool,
+    ) -> Result<Vec<String>, String> {
+        Ok(Vec::new())
     }
 
     /// Checks that every build that may be a member at this feature level understands the rows.

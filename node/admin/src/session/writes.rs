@@ -190,6 +190,21 @@ impl AdminSession {
         let mut committed = match self.submit(Op::LayerCopy(copy.clone())).await {
             // FORCE is added only where it is needed, so that the audit shows when the variable made a difference.
             Err(refusal) if may_empty && refusal.kind == RejectionKind::EmptiesTable => {
+                // The variable confirms empty tables only, not a user without a password.
+                for module in copy.modules.iter().filter(|it| it.ends_with("SQL USERS")) {
+                    let trial = LayerCopy {
+                        modules: vec![module.clone()],
+                        seen: vec![None],
+                        if_revision: None,
+                        dry_run: true,
+                        ..copy.clone()
+                    };
+                    if let Err(refusal) = self.submit(Op::LayerCopy(trial)).await
+                        && refusal.kind == RejectionKind::InvalidRow
+                    {
+                        return Err(refusal);
+                    }
+                }
                 let comment = format!("[admin-force_empty_load] {}", copy.comment)
                     .trim_end()
                     .to_owned();
