@@ -6,15 +6,15 @@
 //! session's pool key and query cache keys contain both, so the session shares neither connections
 //! nor results with a client that has other names.
 //!
-//! A looked-up user has no row; a server vouches for it. Its name can pass to another person when
-//! the account is dropped and created again. So the keys of such a user also contain a hash of its
-//! password.
+//! The keys also contain a hash of the session's password, so a session gets only connections and
+//! results that it could get by its own login. That matters when a row loses or changes its
+//! password, and when a looked-up user's name passes to another person.
 
 use quorumsql_types::HostgroupId;
 use sha2::{Digest, Sha256};
 
 use crate::accounts::ANY_NAME;
-use crate::password::Password;
+use crate::password::{Password, PasswordRef};
 use crate::runtime::ProtocolConfig;
 
 /// The server account, database and hostgroup that a client's login maps to.
@@ -30,8 +30,10 @@ pub struct Mapping<'a> {
     pub multiplex: Option<bool>,
     /// The user has no row, and takes its settings from the wildcard row `*`.
     pub is_looked_up: bool,
-    /// A hash of a looked-up user's password, for the pool key; 0 for other users.
+    /// A hash of the session's passwords, for the pool key; see [`Self::proved`].
     pub credential: u64,
+    /// The password in the row of the server account, if there is such a row.
+    pub stored: Option<&'a Password>,
 }
 
 /// The reason why a client with a correct password is refused.
@@ -85,20 +87,34 @@ impl ProtocolConfig {
             hostgroup: row.and_then(|row| row.hostgroup),
             is_looked_up,
             credential: 0,
+            stored: accounts.backends.get(account),
         })
     }
 }
 
 impl Mapping<'_> {
-    /// Sets `credential` for a looked-up user. `password` is the verified password or its stored
-    /// form, and `secret` keys the hash.
-    pub fn proved(mut self, password: &[u8], secret: &[u8; 32]) -> Self {
-        if self.is_looked_up {
-            let hash = Sha256::new().chain_update("pool key").chain_update(secret);
-            let [a, b, c, d, e, f, g, h, ..]: [u8; 32] =
-                hash.chain_update(password).finalize().into();
-            self.credential = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
+    /// Sets `credential`. `password` is what the client has proved, in any fixed form. A session
+    /// that follows a `reference` keeps its credential through rotations. `secret` keys the hash.
+    pub fn proved(
+        mut self,
+        password: &[u8],
+        reference: Option<&PasswordRef>,
+        secret: &[u8; 32],
+    ) -> Self {
+        let backend = self.backend.map(|(_, password)| password);
+        let reference = backend.map_or(reference, Password::reference);
+        let is_own = self.is_looked_up || backend.is_none() && reference.is_none();
+        let mut hash = Sha256::new().chain_update("pool key").chain_update(secret);
+        for part in [
+            if is_own { password } else { &[] },
+            reference.map_or("", PasswordRef::as_str).as_bytes(),
+            backend.and_then(Password::text).unwrap_or("").as_bytes(),
+        ] {
+            hash.update(part.len().to_le_bytes());
+            hash.update(part);
         }
+        let [a, b, c, d, e, f, g, h, ..]: [u8; 32] = hash.finalize().into();
+        self.credential = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
         self
     }
 }

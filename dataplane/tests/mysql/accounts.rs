@@ -211,8 +211,8 @@ async fn a_refused_account_hears_it_at_once(server: u16) {
             .login_options(user, user)
             .max_allowed_packet(Some(1 << 20))
             .wait_timeout(Some(60));
-        let mut client = Conn::new(options).await.unwrap();
         for attempts in 1..=6 {
+            let mut client = Conn::new(options.clone()).await.unwrap();
             let code = error(&mut client, "SELECT 1").await;
             assert!(codes.contains(&code), "{user}: {code}");
             let row = proxy.plane.stats().pool.remove(0);

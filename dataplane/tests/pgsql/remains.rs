@@ -2,6 +2,7 @@
 //! client.
 
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{PATIENCE, eventually};
 
 use crate::support::{
     Plane, Setup, config_at, connect, directly, in_front_of_server, one, run, sqlstate, told,
@@ -296,9 +297,14 @@ async fn a_role_that_its_server_refuses_stays_outside() {
     let other = plane.client().await;
     assert_eq!(one(&other, "SELECT 1").await, "1", "others do");
     let _again = server.root("demo", "ALTER ROLE guest VALID UNTIL 'infinity'");
-    let again = connect(&config).await.unwrap();
-    assert_eq!(
-        (one(&again, "SELECT 1").await, one(&first, "SELECT 1").await),
-        ("1".into(), "1".into())
+    eventually("the end of the back-off", PATIENCE, async || {
+        let again = connect(&config).await.ok()?;
+        again.simple_query("SELECT 1").await.ok()
+    })
+    .await;
+    assert_eq!(one(&second, "SELECT 1").await, "1");
+    assert!(
+        first.simple_query("SELECT 1").await.is_err(),
+        "a refused session has ended"
     );
 }

@@ -208,11 +208,13 @@ impl From<ConnectError> for Failure {
             ConnectError::Tls(_) => Sign::Barred,
             // The server asks for a login method that the proxy lacks or refuses. MySQL 9 also does
             // so for accounts that do not exist.
-            ConnectError::Unusable(_) | ConnectError::UnknownServer(_) => Sign::Answered,
+            ConnectError::Unusable(_)
+            | ConnectError::UnfitPassword(_)
+            | ConnectError::UnknownServer(_) => Sign::Answered,
             // Even without the password, a health check gets the server's refusal of a login.
-            ConnectError::UnreadablePassword(_) | ConnectError::AwaitedPassword(_) => {
-                Sign::Answered
-            }
+            ConnectError::UnreadablePassword(_)
+            | ConnectError::AwaitedPassword(_)
+            | ConnectError::Withheld(_) => Sign::Answered,
         };
         let is_shutdown = server_error(&error).is_some_and(|error| {
             matches!(

@@ -376,7 +376,11 @@ fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal 
         ConnectError::Server { error, .. } => cause(error.code, &error.sqlstate, &error.message),
         ConnectError::Tls(_) => Cause::Tls,
         // For an account that does not exist, MySQL 9 requests a randomly chosen plugin.
-        ConnectError::Unusable(_) if protocol == Protocol::Mysql => Cause::Password,
+        ConnectError::Unusable(_) | ConnectError::UnfitPassword(_)
+            if protocol == Protocol::Mysql =>
+        {
+            Cause::Password
+        }
         _ => Cause::Other,
     };
     Refusal {

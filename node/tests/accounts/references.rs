@@ -19,7 +19,7 @@ use crate::{create, denied, seen};
 /// Every referenced password begins with this.
 const MARK: &str = "hush7f3a";
 /// A statement that makes the node log in to the server.
-const ON_NEW_CONNECTION: &str = "SELECT /* create_new_connection=1 */ 1";
+pub(crate) const ON_NEW_CONNECTION: &str = "SELECT /* create_new_connection=1 */ 1";
 
 /// A node, and the directory with the node's secrets and programs.
 pub(crate) struct Site {
@@ -131,6 +131,8 @@ pub(crate) async fn check(site: &Site) {
     load_refuses_what_is_in_doubt(&site.lab).await;
     Box::pin(a_rotation_fails_no_session(site)).await;
     Box::pin(what_cannot_be_read_admits_nobody(site)).await;
+    Box::pin(no_edit_opens_an_account(site)).await;
+    Box::pin(a_stored_password_ends_with_its_sessions(site)).await;
     Box::pin(a_program_serves_logins_to_servers(site)).await;
     Box::pin(the_monitor_follows_its_file(site)).await;
     site.lab.demo.create_backup(1);
@@ -252,6 +254,60 @@ async fn what_cannot_be_read_admits_nobody(site: &Site) {
     create(lab, "eve", &secret("env"));
     site.add_user("eve", "env:EVE_PASSWORD").await;
     assert_eq!(site.login("eve", &secret("env")).await, "eve/demo");
+}
+
+async fn no_edit_opens_an_account(site: &Site) {
+    let lab = &site.lab;
+    let edit = "UPDATE {p}_users SET attributes = '{}' WHERE username = 'eve'";
+    for load in [
+        "LOAD {p} USERS TO RUNTIME",
+        "BEGIN; LOAD {p} USERS TO RUNTIME; COMMIT",
+        lab.pick("LOAD MYSQL USER eve TO RUNTIME", "LOAD ALL TO RUNTIME"),
+    ] {
+        let refusal = lab
+            .try_admin(1, &format!("{edit}; {load}"))
+            .await
+            .unwrap_err();
+        assert!(refusal.contains("loses its password_ref"), "{refusal:?}");
+    }
+    let mut open = lab.login(1, ("eve", &secret("env")), "demo").await.unwrap();
+    let forced = lab.load("USERS", &[]).await;
+    assert!(forced.contains("loses its password_ref"), "{forced}");
+    // Each worker gets a client.
+    for _ in 0..4 {
+        assert_eq!(open.values(Form::Text, "SELECT 1").await, "1");
+        let answer = site.login("eve", "").await;
+        assert!(answer.ends_with(lab.pick("1045", "28P01")), "{answer}");
+    }
+}
+
+async fn a_stored_password_ends_with_its_sessions(site: &Site) {
+    let lab = &site.lab;
+    let store = async |password| {
+        let row = format!(
+            "REPLACE INTO {{p}}_users (username, password, default_hostgroup) \
+             VALUES ('sam', '{password}', {HOME})"
+        );
+        lab.load("USERS", &[&row]).await;
+    };
+    create(lab, "sam", "old");
+    store("old").await;
+    let mut old = lab.login(1, ("sam", "old"), "demo").await.unwrap();
+    alter(lab, "sam", "new");
+    store("new").await;
+    disconnect(lab, "sam").await;
+    // The first try may meet the connection before the node has seen its end.
+    for _ in 0..2 {
+        assert_eq!(site.login("sam", "new").await, "sam/demo");
+        assert!(old.query("SELECT 1").await.is_err());
+    }
+    alter(lab, "sam", "old");
+    store("old").await;
+    assert_eq!(site.login("sam", "old").await, "sam/demo");
+    assert!(
+        old.query("SELECT 1").await.is_err(),
+        "the session has ended"
+    );
 }
 
 async fn a_program_serves_logins_to_servers(site: &Site) {

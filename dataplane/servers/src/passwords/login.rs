@@ -1,17 +1,19 @@
-//! Logins to servers with a referenced password.
+//! Logins to servers under the verdicts of [`super::refusal`].
 //!
 //! In a rotation, the server and the reference change one after the other. If the reference is
 //! first, the former password still logs in. If the server is first, the pools keep their
-//! connections, and a statement that needs a new one waits.
+//! connections, and statements share them.
 
+use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::PasswordRef;
 
+use super::refusal::{Credential, Denial, LoginRecord};
 use super::source::Source;
-use super::{NOT_IN_FORCE, PasswordKey, Passwords, ServerUser};
-use crate::pool::ConnectError;
+use super::{Health, NOT_IN_FORCE, PasswordKey, Passwords, ServerUser, Standing, State};
+use crate::pool::{ConnectError, Fault};
 
 /// The longest wait of a probe for the first run of a program.
 const PROBE_FIRST_READ: Duration = Duration::from_secs(10);
@@ -19,6 +21,8 @@ const PROBE_FIRST_READ: Duration = Duration::from_secs(10);
 const PROBE_NEXT_READ: Duration = Duration::from_millis(500);
 /// The longest wait of a health check for the first read.
 const MONITOR_FIRST_READ: Duration = Duration::from_millis(50);
+/// The most refused passwords that are remembered, apart from references.
+const MAX_REFUSED: usize = 10_000;
 
 /// Who logs in, which decides how a password that is not at hand is waited for. The wait must never
 /// make a server look silent.
@@ -26,14 +30,152 @@ const MONITOR_FIRST_READ: Duration = Duration::from_millis(50);
 pub(crate) enum Caller {
     /// A pool gets [`ConnectError::AwaitedPassword`] at once, and tries again.
     Pool,
-    /// One of the node's own queries waits.
+    /// A lookup of a catalog or a user waits. Like a pool, it repeats no refused password.
+    Lookup,
+    /// Any other of the node's own queries waits, and always asks the server.
     Probe,
     /// A health check must learn in time whether the server answers, with or without a password.
     Monitor,
 }
 
+impl Caller {
+    fn spares_server(self) -> bool {
+        matches!(self, Self::Pool | Self::Lookup)
+    }
+
+    /// Marks a refusal that the pools have counted already.
+    fn report(self, record: &mut LoginRecord, error: ConnectError) -> ConnectError {
+        if self == Self::Pool && record.count() {
+            ConnectError::Withheld(error.into())
+        } else {
+            error
+        }
+    }
+}
+
+/// One reference at one server, while the state is locked.
+struct Account<'a> {
+    source: &'a mut Source,
+    record: &'a mut LoginRecord,
+    standing: &'a Arc<Standing>,
+    /// The user still has the reference.
+    is_followed: bool,
+    /// The reference is a program of the configuration in force.
+    may_run: bool,
+}
+
+impl State {
+    fn account(&mut self, key: &PasswordKey, to: &ServerUser) -> Option<Account<'_>> {
+        let mut users = self
+            .accounts
+            .iter()
+            .filter_map(|all| all.get(&key.reference));
+        let is_followed = users.any(|names| names.binary_search(&to.user).is_ok());
+        let may_run = key.login.is_some() && self.is_in_force(&key.reference);
+        let source = self.sources.get_mut(key)?;
+        let (record, standing) = self
+            .logins
+            .entry((key.reference.clone(), to.clone()))
+            .or_default();
+        Some(Account {
+            source,
+            record,
+            standing,
+            is_followed,
+            may_run,
+        })
+    }
+}
+
+impl Account<'_> {
+    fn credential(&self) -> Credential {
+        if !self.is_followed {
+            return Credential::Fixed;
+        }
+        Credential::Followed {
+            has_connections: self.standing.has_connections(),
+            awaits_read: self.source.error.is_none()
+                && self.source.read < self.record.first_denial(),
+        }
+    }
+
+    /// Applies the verdict on a failed login, and returns the error for the caller.
+    fn fail(&mut self, error: ConnectError, caller: Caller, now: Instant) -> ConnectError {
+        let denial = error.denial();
+        if matches!(denial, Some(Denial::Password | Denial::Unreadable)) {
+            self.record.on_denial(now);
+        }
+        // Any other failure leaves a rotation open, but only for its time.
+        let is_rotating = self.standing.health() == Health::Rotating;
+        let Some(judged) = denial.or(is_rotating.then_some(Denial::Password)) else {
+            return error;
+        };
+        let is_awaited = self.record.judge(judged, self.credential(), now).is_awaited;
+        match judged {
+            // The pool closes the connections, because `pg_hba.conf` may bar just one database.
+            Denial::Account => return error,
+            _ if is_awaited => self.standing.set_health(Health::Rotating),
+            Denial::Password => self.standing.set_health(Health::Refused),
+            Denial::Unreadable => self.standing.set_health(Health::Working),
+        }
+        if self.may_run && self.record.is_refused() {
+            self.source.request_run(now);
+        }
+        match denial {
+            None => error,
+            Some(_) if is_awaited && caller.spares_server() => {
+                caller.report(self.record, ConnectError::AwaitedPassword(error.into()))
+            }
+            Some(_) => caller.report(self.record, error),
+        }
+    }
+}
+
 impl Passwords {
-    /// Logs in by `attempt`, which gets a password.
+    /// Logs in by `attempt` with a password that cannot change. `login` has the password and all
+    /// else that the server's answer depends on.
+    pub(crate) async fn log_in_fixed<T>(
+        &self,
+        login: impl Hash,
+        caller: Caller,
+        attempt: impl Future<Output = Result<T, ConnectError>>,
+    ) -> Result<T, ConnectError> {
+        let login = self.hasher.hash_one(login);
+        if caller.spares_server()
+            && let Some(record) = self.state.lock().refused.get_mut(&login)
+        {
+            let admitted = record.admit(Credential::Fixed, Instant::now());
+            admitted.map_err(|error| caller.report(record, error))?;
+        }
+        let outcome = attempt.await;
+        let refused = &mut self.state.lock().refused;
+        match outcome {
+            Err(error) if error.is_wrong_password() && caller.spares_server() => {
+                if refused.len() >= MAX_REFUSED {
+                    refused.clear();
+                }
+                let record = refused.entry(login).or_default();
+                record.on_refusal(&error, Instant::now());
+                Err(caller.report(record, error))
+            }
+            outcome => outcome.inspect(|_| drop(refused.remove(&login))),
+        }
+    }
+
+    /// The state that the pools share about a reference; `None` if the node has forgotten it.
+    pub(crate) fn standing(
+        &self,
+        reference: &PasswordRef,
+        to: &ServerUser,
+    ) -> Option<Arc<Standing>> {
+        let key = PasswordKey::new(reference, Some(to));
+        self.state
+            .lock()
+            .account(&key, to)
+            .map(|it| Arc::clone(it.standing))
+    }
+
+    /// Logs in by `attempt`, which gets a password of `reference`.
     pub(crate) async fn log_in<T>(
         &self,
         reference: &PasswordRef,
@@ -44,21 +186,12 @@ impl Passwords {
         let key = PasswordKey::new(reference, Some(to));
         self.note_use(&key);
         if caller == Caller::Pool {
-            if let Some(message) = self.paused(&key, to) {
-                let cause = ConnectError::Unusable(message);
-                return Err(ConnectError::AwaitedPassword(cause.into()));
-            }
-            return match self.try_each(&key, to, &attempt).await {
-                Err(error) if self.is_awaited(&key, to, &error) => {
-                    Err(ConnectError::AwaitedPassword(error.into()))
-                }
-                outcome => outcome,
-            };
+            return self.try_each(&key, to, caller, &attempt).await;
         }
         if caller == Caller::Monitor {
             self.await_read(&key, None, MONITOR_FIRST_READ).await;
-            let Err(why) = self.candidates(&key) else {
-                return self.try_each(&key, to, &attempt).await;
+            let Err(why) = self.check_readable(&key) else {
+                return self.try_each(&key, to, caller, &attempt).await;
             };
             // A refusal shows that the server runs. A login without the password does not count.
             return match attempt("unreadable password_ref".into()).await {
@@ -68,20 +201,26 @@ impl Passwords {
         }
         self.await_read(&key, None, PROBE_FIRST_READ).await;
         let began = Instant::now();
-        let outcome = self.try_each(&key, to, &attempt).await;
-        if outcome.as_ref().is_err_and(ConnectError::is_wrong_password) {
+        let outcome = self.try_each(&key, to, caller, &attempt).await;
+        if outcome
+            .as_ref()
+            .is_err_and(|it| it.is_wrong_password() || it.fault() == Fault::Rotating)
+        {
             self.await_read(&key, Some(began), PROBE_NEXT_READ).await;
             if self.has_changed(reference, to, began) {
-                return self.try_each(&key, to, &attempt).await;
+                return self.try_each(&key, to, caller, &attempt).await;
             }
         }
         outcome
     }
 
-    /// The password in force, for a single attempt.
+    /// The password for a single attempt, unless the server has refused it.
     pub(crate) fn current(&self, reference: &PasswordRef, to: &ServerUser) -> Option<Arc<str>> {
-        let candidates = self.candidates(&PasswordKey::new(reference, Some(to)));
-        candidates.ok().map(|(current, _)| current)
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        let Account { source, record, .. } =
+            state.account(&PasswordKey::new(reference, Some(to)), to)?;
+        let (first, _) = record.follow(&source.current(now).ok()?, source.previous(now), now);
+        (!record.is_refused()).then_some(first)
     }
 
     /// Whether a login that failed at `since` would have another password now.
@@ -113,89 +252,72 @@ impl Passwords {
         }
     }
 
-    /// The password in force, and the one before it.
-    fn candidates(&self, key: &PasswordKey) -> Result<(Arc<str>, Option<Arc<str>>), String> {
-        let (state, now) = (self.state.lock(), Instant::now());
-        let source = state.sources.get(key).ok_or(NOT_IN_FORCE)?;
-        Ok((source.current(now)?, source.previous(now)))
+    fn check_readable(&self, key: &PasswordKey) -> Result<(), String> {
+        let state = self.state.lock();
+        state
+            .sources
+            .get(key)
+            .ok_or(NOT_IN_FORCE)?
+            .current(Instant::now())?;
+        Ok(())
     }
 
+    /// Tries the password in force and the one before it, as far as the server may get them.
     async fn try_each<T>(
         &self,
         key: &PasswordKey,
         to: &ServerUser,
+        caller: Caller,
         attempt: &impl AsyncFn(Arc<str>) -> Result<T, ConnectError>,
     ) -> Result<T, ConnectError> {
         let began = Instant::now();
-        let (mut password, mut previous) =
-            (self.candidates(key)).map_err(|why| unreadable(&to.user, &why))?;
-        loop {
-            let outcome = attempt(password).await;
-            let refusal = (outcome.as_ref().err()).filter(|error| error.is_wrong_password());
-            if let Some(former) = previous.take().filter(|_| refusal.is_some()) {
-                password = former;
-                continue;
+        let (current, (mut password, mut other)) = {
+            let mut state = self.state.lock();
+            let mut account = state
+                .account(key, to)
+                .ok_or_else(|| unreadable(&to.user, NOT_IN_FORCE))?;
+            let current = (account.source.current(began)).map_err(|why| unreadable(&to.user, why));
+            let current = current.map_err(|error| account.fail(error, caller, began))?;
+            let order = account
+                .record
+                .follow(&current, account.source.previous(began), began);
+            if caller.spares_server() {
+                let credential = account.credential();
+                let admitted = account.record.admit(credential, began);
+                admitted.map_err(|error| account.fail(error, caller, began))?;
             }
-            if outcome.is_ok() || refusal.is_some() {
-                self.note_answer(key, to, began, refusal);
+            (current, order)
+        };
+        let outcome = loop {
+            match (attempt(Arc::clone(&password)).await, other.take()) {
+                (Err(error), Some(other)) if error.is_wrong_password() => password = other,
+                (outcome, _) => break outcome,
             }
+        };
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        let Some(mut account) = state.account(key, to) else {
             return outcome;
-        }
-    }
-
-    /// Records that a server has accepted or refused the login that started at `began`.
-    fn note_answer(
-        &self,
-        key: &PasswordKey,
-        to: &ServerUser,
-        began: Instant,
-        refusal: Option<&ConnectError>,
-    ) {
-        let state = &mut *self.state.lock();
-        let is_in_force = state.is_in_force(&key.reference);
-        let Some(source) = state.sources.get_mut(key) else {
-            return;
         };
-        let account = (key.reference.clone(), to.clone());
-        let record = state.logins.entry(account).or_default();
-        record.refusal = refusal.map(|error| (began, error.to_string()));
-        if refusal.is_none() {
-            record.on_success();
-            source.on_acceptance();
-            return;
-        }
-        record.on_failure(source, Instant::now());
         // The server has said nothing about a password that was read since.
-        if is_in_force && key.login.is_some() && source.changed < Some(began) {
-            source.request_run(Instant::now());
-            self.news.notify_one();
+        let is_current = account.record.concerns(&current);
+        match outcome {
+            Ok(_) if is_current => {
+                account.record.on_success(&password, began);
+                account.source.on_acceptance();
+                if !account.record.is_refused() {
+                    account.standing.set_health(Health::Working);
+                }
+                outcome
+            }
+            Ok(_) => outcome,
+            Err(error) => {
+                if is_current && error.is_wrong_password() {
+                    account.record.on_refusal(&error, now);
+                    self.news.notify_one();
+                }
+                Err(account.fail(error, caller, now))
+            }
         }
-    }
-
-    /// The server's last refusal, if a pool is to spare the server another.
-    fn paused(&self, key: &PasswordKey, to: &ServerUser) -> Option<String> {
-        let (state, now) = (self.state.lock(), Instant::now());
-        let source = state.sources.get(key)?;
-        let record = state.logins.get(&(key.reference.clone(), to.clone()))?;
-        let message = record.recent_refusal(source, now)?;
-        record.is_rotating(source, now).then(|| message.to_owned())
-    }
-
-    /// Whether another password may soon mend the failure of a pool's login.
-    fn is_awaited(&self, key: &PasswordKey, to: &ServerUser, error: &ConnectError) -> bool {
-        let (state, now) = (&mut *self.state.lock(), Instant::now());
-        let is_in_force = state.is_in_force(&key.reference);
-        let Some(source) = state.sources.get(key).filter(|_| is_in_force) else {
-            return false;
-        };
-        if !error.is_wrong_password() && !matches!(error, ConnectError::UnreadablePassword(_)) {
-            return false;
-        }
-        let account = (key.reference.clone(), to.clone());
-        let record = state.logins.entry(account).or_default();
-        record.on_failure(source, now);
-        // The read may have ended since the login looked for a password.
-        !error.is_wrong_password() && source.current(now).is_ok() || record.is_rotating(source, now)
     }
 }
 

@@ -6,12 +6,16 @@
 //! This module reads nothing itself, so no worker waits for a disk or a program. The configuration
 //! decides what is read: a program runs for each server before any client needs its password, and
 //! again only when the password's expiry nears or a server refuses the password (`source`). `login`
-//! carries logins to servers through a rotation.
+//! carries logins to servers through a rotation, and `refusal` decides what a refused password of
+//! any kind means.
 
 mod login;
+mod refusal;
 mod source;
+mod standing;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,10 +26,13 @@ use quorumsql_config::{
 use quorumsql_io::driver;
 use tokio::sync::Notify;
 
-use source::{LoginRecord, Source};
+use refusal::LoginRecord;
+use source::Source;
 
 pub(crate) use login::Caller;
+pub(crate) use refusal::Denial;
 pub use source::{POLL_INTERVAL, Secret};
+pub(crate) use standing::{Health, Standing};
 
 /// The time for which a password that has left the configuration is kept after its last use, for
 /// the sessions that are still open.
@@ -81,6 +88,7 @@ pub struct UnreadablePassword {
 pub struct Passwords {
     state: Mutex<State>,
     news: Notify,
+    hasher: RandomState,
 }
 
 #[derive(Default)]
@@ -90,7 +98,9 @@ struct State {
     /// The accounts of each reference in force, by protocol.
     accounts: [BTreeMap<PasswordRef, Vec<String>>; 2],
     sources: HashMap<PasswordKey, Source>,
-    logins: HashMap<(PasswordRef, ServerUser), LoginRecord>,
+    logins: HashMap<(PasswordRef, ServerUser), (LoginRecord, Arc<Standing>)>,
+    /// The refused passwords that are no references, by a hash of the login.
+    refused: HashMap<u64, LoginRecord>,
 }
 
 impl State {
@@ -106,6 +116,12 @@ impl Passwords {
         if !(state.config.as_ref()).is_some_and(|known| Arc::ptr_eq(known, &next.config)) {
             state.accounts =
                 [Protocol::Mysql, Protocol::Pgsql].map(|it| accounts(&next.config, it));
+            // An operator who has mended an account need not wait out the back-off.
+            state.refused.clear();
+            state
+                .logins
+                .values_mut()
+                .for_each(|(record, _)| record.end_pause());
             state.config = Some(Arc::clone(&next.config));
         }
         let mut wanted = HashSet::new();

@@ -11,9 +11,7 @@ const MIN_RUN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DOUBLINGS: u32 = 3;
 /// The time for which a server and a reference may disagree in a rotation. Kubernetes takes over a
 /// minute to update a mounted secret.
-const ROTATION_TIME: Duration = Duration::from_secs(120);
-/// The time for which the pools do not repeat a login that a server has refused.
-const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const ROTATION_TIME: Duration = Duration::from_secs(120);
 
 /// A password that has been read.
 pub struct Secret {
@@ -136,46 +134,6 @@ impl Source {
     }
 }
 
-/// How the logins with a reference have fared at one server.
-#[derive(Default)]
-pub(super) struct LoginRecord {
-    has_succeeded: bool,
-    /// The first and the last failure of the present series.
-    failures: Option<(Instant, Instant)>,
-    /// The start of the last login that the server has refused, and the server's message.
-    pub(super) refusal: Option<(Instant, String)>,
-}
-
-impl LoginRecord {
-    pub(super) fn on_success(&mut self) {
-        (self.has_succeeded, self.failures) = (true, None);
-    }
-
-    /// A series of failures also ends with a pause or a changed file, because the pools may not have
-    /// needed a login since the last rotation.
-    pub(super) fn on_failure(&mut self, source: &Source, now: Instant) {
-        let goes_on = |(_, last): &(Instant, Instant)| {
-            now < *last + ROTATION_TIME && (source.is_program || source.changed <= Some(*last))
-        };
-        let first = self.failures.filter(goes_on).map(|(first, _)| first);
-        self.failures = Some((first.unwrap_or(now), now));
-    }
-
-    /// Whether the failures may be those of a rotation, so that statements should wait. A reference
-    /// that has never worked here gets only the time for one more read.
-    pub(super) fn is_rotating(&self, source: &Source, now: Instant) -> bool {
-        let since = self.failures.map_or(now, |(first, _)| first);
-        let awaits_read = source.error.is_none() && source.read.is_none_or(|read| read < since);
-        (self.has_succeeded || awaits_read) && now < since + ROTATION_TIME
-    }
-
-    /// The server's message, if it has just refused the password that is still in force.
-    pub(super) fn recent_refusal(&self, source: &Source, now: Instant) -> Option<&str> {
-        let (at, message) = self.refusal.as_ref()?;
-        (now < *at + REFUSAL_PAUSE && source.changed < Some(*at)).then_some(message.as_str())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -230,23 +188,5 @@ mod tests {
             program.request_run(now);
         }
         assert_eq!(runs, [0, 1, 3, 7, 15, 23]);
-    }
-
-    #[test]
-    fn statements_wait_out_a_rotation_only_where_the_reference_has_worked() {
-        let start = Instant::now();
-        let at = |seconds| start + Duration::from_secs(seconds);
-        let mut file = Source::new(false, start);
-        read(&mut file, Some("a"), None, at(0));
-        let mut record = LoginRecord::default();
-        record.on_failure(&file, at(1));
-        assert!(record.is_rotating(&file, at(1)));
-        read(&mut file, Some("a"), None, at(2));
-        assert!(!record.is_rotating(&file, at(2)));
-        record.on_success();
-        for (second, expected) in [(10, true), (129, true), (130, false), (250, true)] {
-            record.on_failure(&file, at(second));
-            assert_eq!(record.is_rotating(&file, at(second)), expected, "{second}");
-        }
     }
 }

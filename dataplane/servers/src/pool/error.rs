@@ -11,6 +11,7 @@ use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 
 use super::limits::scopes::Scope;
 use crate::known_servers::UnknownServer;
+use crate::passwords::Denial;
 
 /// The error with which a server rejected a login.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -27,6 +28,19 @@ pub struct ServerError {
 }
 
 impl ServerError {
+    /// PostgreSQL reports a failure of LDAP or PAM, as for the tokens of RDS, with the SQLSTATE of
+    /// a missing line in `pg_hba.conf`.
+    fn is_wrong_password(&self) -> bool {
+        match self.code {
+            0 => {
+                &self.sqlstate == b"28P01"
+                    || ErrorFields::decode(&self.raw)
+                        .is_ok_and(|it| it.routine == Routine::Password)
+            }
+            code => matches!(code, 1045 | 1698),
+        }
+    }
+
     /// Whether the server has denied the user access: a wrong or expired password, a locked
     /// account, or a failure of the server's own `init_connect`. PostgreSQL reports SQLSTATE class
     /// 28, also for an expired role.
@@ -89,6 +103,10 @@ pub enum ConnectError {
     /// not retried and never causes shunning.
     #[error("{0}")]
     Unusable(String),
+    /// The password cannot answer the server's challenge. A changed SCRAM verifier looks like this,
+    /// and so can an account that MySQL no longer has.
+    #[error("{0}")]
+    UnfitPassword(String),
     /// The account's `password_ref` gives no password. The login is not retried and never causes
     /// shunning.
     #[error("{0}")]
@@ -97,6 +115,9 @@ pub enum ConnectError {
     /// that works.
     #[error("{0}")]
     AwaitedPassword(Box<Self>),
+    /// A pool's login was not tried, because an earlier one has failed with this error.
+    #[error("{0}")]
+    Withheld(Box<Self>),
 }
 
 impl ConnectError {
@@ -115,7 +136,10 @@ impl ConnectError {
             | Self::Tls(_)
             | Self::UnknownServer(_) => Fault::Server,
             Self::Server { fault, .. } => *fault,
-            Self::Unusable(_) | Self::UnreadablePassword(_) => Fault::Client,
+            Self::Unusable(_) | Self::UnfitPassword(_) | Self::UnreadablePassword(_) => {
+                Fault::Client
+            }
+            Self::Withheld(earlier) => earlier.fault(),
             Self::AwaitedPassword(_) => Fault::Rotating,
         }
     }
@@ -138,7 +162,7 @@ impl ConnectError {
             Self::Server { error, .. } if matches!(error.code, 1129 | 1130) => true,
             Self::Server { fault, .. } => *fault == Fault::Full || self.is_refusal(),
             Self::Tls(_) | Self::UnknownServer(_) | Self::Unusable(_) => true,
-            Self::UnreadablePassword(_) => true,
+            Self::UnfitPassword(_) | Self::UnreadablePassword(_) | Self::Withheld(_) => true,
             Self::AwaitedPassword(cause) => cause.is_refusal(),
             Self::Io(_) | Self::Timeout | Self::Protocol(_) => false,
         }
@@ -162,24 +186,24 @@ impl ConnectError {
         matches!(self, Self::Server { error, .. } if error.is_refusal())
     }
 
-    /// Whether another password might have been accepted. PostgreSQL reports a failure of LDAP or
-    /// PAM, as for the tokens of RDS, with the SQLSTATE of a missing line in `pg_hba.conf`.
-    pub(crate) fn is_wrong_password(&self) -> bool {
-        let Self::Server { error, .. } = self else {
-            return false;
-        };
-        match error.code {
-            0 => {
-                &error.sqlstate == b"28P01"
-                    || ErrorFields::decode(&error.raw)
-                        .is_ok_and(|it| it.routine == Routine::Password)
-            }
-            code => matches!(code, 1045 | 1698),
+    /// Why the login's credential does not work; `None` if something else has failed.
+    pub(crate) fn denial(&self) -> Option<Denial> {
+        match self {
+            Self::Server { error, .. } if error.is_wrong_password() => Some(Denial::Password),
+            Self::Server { error, .. } if error.is_refusal() => Some(Denial::Account),
+            Self::UnfitPassword(_) => Some(Denial::Password),
+            Self::UnreadablePassword(_) => Some(Denial::Unreadable),
+            _ => None,
         }
+    }
+
+    /// Whether another password might have been accepted.
+    pub(crate) fn is_wrong_password(&self) -> bool {
+        self.denial() == Some(Denial::Password)
     }
 }
 
-/// A statement could not get a server connection. The client's session continues.
+/// A statement could not get a server connection.
 #[derive(Debug, thiserror::Error)]
 pub enum AcquireError {
     /// `connect_timeout_server_max` expired (9001/HY000, 08001). The message is ProxySQL's.
@@ -201,6 +225,8 @@ pub enum AcquireError {
         hostgroup: HostgroupId,
         /// The last attempt's error.
         cause: String,
+        /// The session's password is unfit or unreadable.
+        is_denial: bool,
     },
     /// The server rejected the login. The client gets [`ServerError::raw`] unchanged.
     #[error("{0}")]
@@ -208,6 +234,17 @@ pub enum AcquireError {
 }
 
 impl AcquireError {
+    /// Whether the session's credential does not work, and no other is awaited. The session must
+    /// end, so that the application's pool replaces it.
+    #[must_use]
+    pub fn is_denial(&self) -> bool {
+        match self {
+            Self::Timeout { .. } => false,
+            Self::Failed { is_denial, .. } => *is_denial,
+            Self::Refused(error) => error.is_refusal(),
+        }
+    }
+
     /// The detailed reason, for logs. The client sees only the `Display` text.
     #[must_use]
     pub fn cause(&self) -> &str {

@@ -4,9 +4,9 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use quorumsql_config::Server;
 use quorumsql_config::intern::Interner;
 use quorumsql_config::mapping::Mapping;
+use quorumsql_config::{Password, Server};
 
 /// The login properties that a pooled connection must share with the session that uses it.
 ///
@@ -28,8 +28,10 @@ pub struct KeyParts {
     pub target: String,
     /// The user and database as the client names them, if a mapping applies.
     pub client: Option<Box<(String, String)>>,
-    /// A hash of the password of a user that was looked up on a server; 0 for other users.
+    /// A hash of the session's password or reference.
     pub credential: u64,
+    /// The password that the row of `user` had when the client logged in.
+    pub stored: Option<Password>,
     /// The session's `pool_mode`; `None` uses the hostgroup's `multiplex`.
     pub multiplex: Option<bool>,
 }
@@ -39,6 +41,7 @@ impl KeyParts {
     #[must_use]
     pub fn mapped(mut self, mapping: &Mapping<'_>) -> Self {
         (self.credential, self.multiplex) = (mapping.credential, mapping.multiplex);
+        self.stored = mapping.stored.cloned();
         if mapping.backend.is_none() && mapping.dbname.is_none() && mapping.hostgroup.is_none() {
             return self;
         }
@@ -51,8 +54,8 @@ impl KeyParts {
     }
 }
 
-/// The target, the user and database, and the `credential` of a login.
-pub(super) type RefusedLogin = (String, (String, String), u64);
+/// The target, the user and database, and the `credential` of a login; `None` stands for any.
+pub(super) type RefusedLogin = (String, (String, String), Option<u64>);
 
 /// Shared [`KeyParts`] with a precomputed hash. A session gets one from its pool, and clones are
 /// cheap. Keys that share an allocation are compared by pointer.
@@ -110,9 +113,11 @@ impl PoolKey {
     /// The target and account to which a refused login applies. A target has its own password, so a
     /// wrong one says nothing about the ordinary user of the same name. Nor does one client's
     /// expired token say anything about another's.
-    pub(super) fn credentials(&self) -> RefusedLogin {
+    ///
+    /// The first entry is for a wrong password, and the second for a locked account.
+    pub(super) fn credentials(&self) -> [RefusedLogin; 2] {
         let parts = self.parts();
-        (parts.target.clone(), self.account(), parts.credential)
+        [Some(parts.credential), None].map(|it| (parts.target.clone(), self.account(), it))
     }
 
     /// Whether a session with this key keeps its connection to `server` until the session ends.

@@ -190,6 +190,14 @@ impl ProbeConnector {
         Self { caller, ..self }
     }
 
+    /// The same connector for logins that clients cause. Like the pools, it does not repeat a
+    /// refused password.
+    #[must_use]
+    pub fn for_clients(self) -> Self {
+        let caller = Caller::Lookup;
+        Self { caller, ..self }
+    }
+
     /// Opens a connection and logs in.
     ///
     /// # Errors

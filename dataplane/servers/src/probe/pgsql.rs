@@ -24,7 +24,7 @@ pub(super) async fn check_password(
     target: LoginTarget<'_>,
     account: &ProbeAccount,
 ) -> Result<PasswordCheck, ConnectError> {
-    Ok(login::check_password(target, credentials(account, &startup())).await?)
+    login::check_password(target, credentials(account, &startup())).await
 }
 
 fn startup() -> [(String, String); 1] {

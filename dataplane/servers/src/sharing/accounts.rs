@@ -208,6 +208,10 @@ impl<'a> Accounts<'a> {
         known.user.clone_from(&login.user);
         self.disconnect().await;
         let connector = ProbeConnector::of_worker(&self.catalogs.worker);
+        let connector = match who {
+            AccountKind::Monitor => connector,
+            AccountKind::Client => connector.for_clients(),
+        };
         let attempt = pin!(connector.connect_with(self.server, &login, proof.as_ref()));
         let outcome = self
             .catalogs

@@ -3,7 +3,7 @@
 use quorumsql_config::mapping::Mapping;
 use quorumsql_config::{Password, ProtocolConfig, User};
 use quorumsql_servers::backend::mysql::ServerLogin;
-use quorumsql_wire::mysql::auth::StoredPassword;
+use quorumsql_wire::mysql::auth::{StoredPassword, native_stage1};
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, Proof, ServerAuth};
 
@@ -57,21 +57,24 @@ impl LoginWire<'_> {
         user: &User,
         proof: Proof,
     ) -> Option<(Mapping<'a>, ServerLogin)> {
-        let password = match &proof {
-            Proof::Clear(clear) => clear.as_slice(),
-            Proof::Empty | Proof::Stage1(_) => &[],
+        // One password has one pool, whichever plugin has proved it.
+        let (password, stage1) = match &proof {
+            Proof::Clear(clear) => (clear.as_slice(), native_stage1(clear)),
+            Proof::Stage1(stage1) => (&[][..], **stage1),
+            Proof::Empty => Default::default(),
         };
+        // A reference to a hash cannot log in to a server.
+        let reference =
+            (user.password_ref.as_ref()).filter(|_| password == user.password.as_bytes());
         let mapping = match side.mapping(&user.name, "") {
-            Ok(mapping) => mapping.proved(password, self.ctx.logins.secret.bytes()),
+            Ok(mapping) => mapping.proved(&stage1, reference, self.ctx.logins.secret.bytes()),
             Err(error) => return self.refuse(error_code::ACCESS_DENIED, &error.to_string()),
         };
         if let Err(error) = self.ctx.logins.check_backend(self.link, &mapping) {
             return self.refuse_unchecked(error);
         }
         let (proof, password_ref) = match mapping.backend {
-            // A reference to a hash cannot log in to a server.
-            None if password == user.password.as_bytes() => (proof, user.password_ref.clone()),
-            None => (proof, None),
+            None => (proof, reference.cloned()),
             Some((_, Password::Reference(reference))) => (Proof::Empty, Some(reference.clone())),
             Some((name, Password::Stored(stored) | Password::Given(stored))) => {
                 (self.backend_proof(name, stored)?, None)
@@ -101,12 +104,8 @@ impl LoginWire<'_> {
 impl MysqlCore {
     /// Applies `mapping` to a session whose pool key still has the user's own name.
     pub(super) fn apply_mapping(&mut self, user: &User, mapping: &Mapping<'_>) {
-        if mapping.backend.is_some() || mapping.is_looked_up {
-            self.account.key = self
-                .account
-                .pool
-                .key(self.account.key.parts().clone().mapped(mapping));
-        }
+        let parts = self.account.key.parts().clone().mapped(mapping);
+        self.account.key = self.account.pool.key(parts);
         self.default_hostgroup = DefaultHostgroup::new(user).mapped(mapping);
     }
 }

@@ -177,12 +177,14 @@ impl PendingLogin<MysqlWorker> {
             .capabilities
             .without(Capabilities::MULTI_STATEMENTS);
         response.schema = response.schema.filter(|schema| !schema.is_empty());
+        let secret = self.ctx.logins.secret.bytes();
+        let mapping = Mapping::default().proved(target.password.as_bytes(), None, secret);
         let mut client = self.into_client(
             config,
             &response,
             identity,
             ServerLogin::new(proof, 0),
-            &Mapping::default(),
+            &mapping,
             status,
         );
         client.core.default_hostgroup = DefaultHostgroup::new(&client.identity.user).fixed_if(true);

@@ -170,7 +170,6 @@ impl MysqlSession {
     /// Fails a request that could not get a connection, or whose wait was interrupted.
     pub(super) fn on_no_connection(&mut self, request: Request, mut reason: NoConnection) -> Next {
         let cure = self.core.on_no_connection(&mut reason);
-        let has_expired = self.core.has_expired(&reason);
         let error = match reason {
             NoConnection::Unavailable(error) => error,
             NoConnection::Interrupted(Interruption::Signal(Signal::KillQuery)) => {
@@ -179,6 +178,7 @@ impl MysqlSession {
             NoConnection::Interrupted(_) => return Next::End,
         };
 
+        let is_denied = error.is_denial();
         let cure = cure.map(|cure| format!(". {cure}")).unwrap_or_default();
         tracing::warn!(cause = error.cause(), client = %self.link.peer_addr(), "no server connection: {error}");
         // Only a retried read gets error 2013. For a write, that error would mean an unknown
@@ -202,7 +202,7 @@ impl MysqlSession {
                 format!("{error} ({cause})"),
             ),
         });
-        if has_expired { Next::End } else { next }
+        if is_denied { Next::End } else { next }
     }
 
     /// Handles the loss of the held connection while nothing runs on it. The next statement gets

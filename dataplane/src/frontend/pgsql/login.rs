@@ -186,9 +186,14 @@ async fn dialogue(
         Some(_) => Mapping::default(),
         None => config
             .pgsql
-            .mapping(&parameters.user, &parameters.database)?
-            .proved(user.password.as_bytes(), ctx.logins.secret.bytes()),
+            .mapping(&parameters.user, &parameters.database)?,
     };
+    let proved = own_password.text().filter(|_| !mapping.is_looked_up);
+    let mapping = mapping.proved(
+        proved.unwrap_or(&user.password).as_bytes(),
+        own_password.reference(),
+        ctx.logins.secret.bytes(),
+    );
     check_hba(&user, &parameters, link)?;
     ctx.logins.check_backend(link, &mapping)?;
     let hostgroup = mapping.hostgroup.unwrap_or(user.default_hostgroup);

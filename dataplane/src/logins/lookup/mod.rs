@@ -126,6 +126,12 @@ impl Lookup<'_> {
             servers(logins, key),
             ProbeConnector::of_worker(&logins.worker),
         );
+        // In pass-through, each login is a client's own attempt.
+        let connector = if key.passes_through() {
+            connector
+        } else {
+            connector.for_clients()
+        };
         let limit = logins
             .worker
             .config()

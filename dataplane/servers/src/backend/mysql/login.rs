@@ -63,8 +63,17 @@ pub(crate) async fn log_in(
     client: Capabilities,
     caller: Caller,
 ) -> Result<LoggedIn, ConnectError> {
+    let (passwords, to) = (&target.dialer.passwords, target.server_user(user));
     let Some(reference) = &login.password_ref else {
-        return log_in_once(target, user, login, client).await;
+        let password: &[u8] = match &login.proof {
+            Proof::Empty => &[],
+            Proof::Clear(clear) => clear,
+            Proof::Stage1(stage1) => &stage1[..],
+        };
+        let attempt = Box::pin(log_in_once(target, user, login, client));
+        return passwords
+            .log_in_fixed((to, target.tls.tag(), password), caller, attempt)
+            .await;
     };
     let attempt = async |password: Arc<str>| {
         let proof = Proof::Clear(password.as_bytes().to_vec().into());
@@ -76,7 +85,6 @@ pub(crate) async fn log_in(
         )
         .await
     };
-    let (passwords, to) = (&target.dialer.passwords, target.server_user(user));
     Box::pin(passwords.log_in(reference, &to, caller, attempt)).await
 }
 
@@ -134,7 +142,10 @@ async fn log_in_once(
     response.encode(&mut payload);
     packets.write(&payload).await?;
     let outcome = authenticate(target, &mut packets, auth, capabilities).await;
-    if let Err(ConnectError::Unusable(_) | ConnectError::UnknownServer(_)) = outcome {
+    if let Err(
+        ConnectError::Unusable(_) | ConnectError::UnfitPassword(_) | ConnectError::UnknownServer(_),
+    ) = outcome
+    {
         // Send a wrong password. The server counts a disconnect without a reply as a broken
         // handshake, and blocks this whole host after `max_connect_errors` of them.
         let _may_have_closed = packets.write(&[0]).await;
@@ -351,6 +362,9 @@ pub(crate) fn protocol(error: WireError) -> ConnectError {
 fn unusable(error: ClientAuthError) -> ConnectError {
     match error {
         ClientAuthError::Wire(error) => protocol(error),
+        ClientAuthError::UnknownPlugin(_)
+        | ClientAuthError::PasswordNotKnown(_)
+        | ClientAuthError::NotSecure => ConnectError::UnfitPassword(error.to_string()),
         other => ConnectError::Unusable(other.to_string()),
     }
 }

@@ -253,6 +253,10 @@ impl Dialect for Mysql {
         login::connect(worker, (server, None, Share::Server), key, login)
     }
 
+    fn reference(login: &ServerLogin) -> Option<&PasswordRef> {
+        login.password_ref.as_ref()
+    }
+
     fn link(backend: &mut Backend) -> &mut Link {
         &mut backend.link
     }

@@ -2,10 +2,12 @@
 
 use std::io;
 
-use quorumsql_config::{Password, Protocol, Server};
+use quorumsql_config::{Password, PasswordRef, Protocol, Server};
 use quorumsql_io::{Chunk, Link};
+use quorumsql_wire::pgsql::auth::ClientAuthError;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::scram::ScramError;
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::login::connect;
@@ -93,6 +95,10 @@ impl Dialect for Pgsql {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    fn reference(login: &Login) -> Option<&PasswordRef> {
+        login.password.reference()
     }
 
     fn link(backend: &mut Self::Backend) -> &mut Link {
@@ -184,6 +190,10 @@ impl From<BackendError> for ConnectError {
             BackendError::Io(error) => Self::Io(error),
             BackendError::Tls(error) => Self::Tls(error),
             BackendError::UnknownServer(error) => Self::UnknownServer(error),
+            BackendError::Auth(
+                ClientAuthError::NeedsPlain { .. }
+                | ClientAuthError::Scram(ScramError::OtherVerifier),
+            ) => Self::UnfitPassword(error.to_string()),
             BackendError::Auth(_) => Self::Unusable(error.to_string()),
             BackendError::Closed
             | BackendError::NotRestored

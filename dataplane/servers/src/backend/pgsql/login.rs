@@ -77,14 +77,14 @@ pub async fn log_in(
     })
 }
 
-/// Like [`log_in`], but carries a referenced password through a rotation.
+/// Like [`log_in`], but follows a referenced password, and does not repeat a refused one.
 pub(crate) async fn log_in_for(
     caller: Caller,
     target: LoginTarget<'_>,
     credentials: Credentials<'_>,
 ) -> Result<LoggedIn, ConnectError> {
     let Some(reference) = credentials.password.reference() else {
-        return Ok(log_in(target, credentials).await?);
+        return log_in_fixed(caller, target, credentials, log_in(target, credentials)).await;
     };
     let attempt = async |password: Arc<str>| {
         let password = &Password::Stored(password);
@@ -100,8 +100,41 @@ pub(crate) async fn log_in_for(
     Box::pin((target.dialer.passwords).log_in(reference, &to, caller, attempt)).await
 }
 
+/// Runs an `attempt` with a password that is no reference.
+async fn log_in_fixed<T>(
+    caller: Caller,
+    target: LoginTarget<'_>,
+    credentials: Credentials<'_>,
+    attempt: impl Future<Output = Result<T, BackendError>>,
+) -> Result<T, ConnectError> {
+    // `pg_hba.conf` can check a password differently for each database, and with TLS.
+    let rule = (credentials.database, target.tls.tag());
+    let login = (
+        target.server_user(credentials.user),
+        rule,
+        credentials.password,
+    );
+    let attempt = Box::pin(async { attempt.await.map_err(ConnectError::from) });
+    (target.dialer.passwords)
+        .log_in_fixed(login, caller, attempt)
+        .await
+}
+
 /// Logs in and out, to learn whether the server accepts a password.
 pub(crate) async fn check_password(
+    target: LoginTarget<'_>,
+    credentials: Credentials<'_>,
+) -> Result<PasswordCheck, ConnectError> {
+    log_in_fixed(
+        Caller::Probe,
+        target,
+        credentials,
+        try_password(target, credentials),
+    )
+    .await
+}
+
+async fn try_password(
     target: LoginTarget<'_>,
     credentials: Credentials<'_>,
 ) -> Result<PasswordCheck, BackendError> {

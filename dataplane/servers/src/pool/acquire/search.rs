@@ -18,6 +18,7 @@ use quorumsql_config::{HostgroupId, ProtocolConfig, Server};
 use quorumsql_io::TICK;
 
 use super::offer::Offer;
+use crate::passwords::Standing;
 use crate::pool::error::Cause;
 use crate::pool::limits::permits::{Limit, Permit};
 use crate::pool::limits::scopes::Limits;
@@ -96,6 +97,8 @@ pub(crate) enum Event<D: Dialect> {
     /// The server's back-off, or else the throttle, forbids a login now.
     Deferred(Arc<ServerRow>, Arc<Server>, Option<Cause>),
     LoginFailed(Arc<ServerRow>, Arc<Server>, ConnectError),
+    /// The login's password is being rotated, and connections from before are still open.
+    Rotating(Arc<ServerRow>, Arc<Server>, Arc<Standing>, Cause),
     /// A new connection was closed, because the monitor has not checked the server's new address.
     Unchecked(Arc<Server>),
     /// A new connection was closed, because its database has been paused.
@@ -108,6 +111,8 @@ pub(super) enum Step<D: Dialect> {
     Pick,
     QueueAtLimit(Arc<Limit>, Keep),
     QueueAtServer(Arc<ServerRow>, Arc<Server>, Keep),
+    /// Queues for the connections that are left in a rotation.
+    AwaitWorking(Arc<ServerRow>, Arc<Server>, Arc<Standing>),
     /// Waits for a login that has outlasted another request, or for a released connection.
     AwaitLogin(Arc<ServerRow>, Arc<Server>),
     LogIn(Slot, Arc<Server>, Need),
@@ -146,6 +151,11 @@ impl Search {
                 Step::StandBy(row, server, Duration::ZERO)
             }
             Event::LoginFailed(row, server, error) => self.on_failure(row, server, error, now),
+            Event::Rotating(row, server, standing, cause) => {
+                self.cause = cause;
+                self.avoid(&row, &server, now.tick, 0);
+                Step::AwaitWorking(row, server, standing)
+            }
             Event::Unchecked(server) => {
                 self.cause = Cause::Unchecked(server);
                 Step::AwaitTick
@@ -215,7 +225,11 @@ impl Search {
         if is_hopeless && !self.is_warming(&server) {
             return Step::Fail(match error {
                 ConnectError::Server { error, .. } => AcquireError::Refused(error),
-                _ => AcquireError::Failed { hostgroup, cause },
+                _ => AcquireError::Failed {
+                    hostgroup,
+                    cause,
+                    is_denial: error.denial().is_some(),
+                },
             });
         }
         self.cause = Cause::Text(cause);

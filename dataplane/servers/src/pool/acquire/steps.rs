@@ -16,7 +16,7 @@ use crate::pool::limits::permits::Permit;
 use crate::pool::limits::slots::Slot;
 use crate::pool::limits::wait::Connection;
 use crate::pool::logins::line::{Opened, Place};
-use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool};
+use crate::pool::{AcquireError, ConnectionRequest, Dialect, Fault, Pool};
 
 impl<D: Dialect> Pool<D> {
     /// Runs `search` from `event` on, until it has a connection or retrying is useless. Returns
@@ -48,6 +48,10 @@ impl<D: Dialect> Pool<D> {
                     place = None;
                     let wait = pin!(self.wait_for(&row, server, request));
                     self.queue(wait, &mut search.permits, keep).await
+                }
+                Step::AwaitWorking(row, server, standing) => {
+                    place = None;
+                    Box::pin(self.await_working(&standing, &row, &server, request)).await
                 }
                 Step::AwaitLogin(row, server) => {
                     request.enter(Phase::Connect);
@@ -160,7 +164,13 @@ impl<D: Dialect> Pool<D> {
         };
         match opened {
             Opened::Without(released) => released.into(),
-            Opened::New(Err(error)) => Event::LoginFailed(row, server, error),
+            Opened::New(Err(error)) => match self.rotation(&server, request) {
+                Some(standing) if error.fault() == Fault::Rotating => {
+                    let cause = Cause::Text(format!("{}: {error}", server.address));
+                    Event::Rotating(row, server, standing, cause)
+                }
+                _ => Event::LoginFailed(row, server, error),
+            },
             // A `PAUSE` that begins after this check finds the connection in the ledger.
             Opened::New(Ok(opened)) if self.is_paused(request.key) => {
                 opened.close();

@@ -23,6 +23,7 @@ use quorumsql_observe::stats::RowCells;
 
 use super::key::PoolKey;
 use super::limits::slots::Slot;
+use super::rotation::Referenced;
 use super::rows::ledger::{Registration, TrafficCells};
 use super::rows::row::ServerRow;
 use super::{Dialect, Holder, Pool, close_and_wait};
@@ -38,6 +39,7 @@ pub(crate) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(crate) slot: Slot,
     pub(crate) tls: ServerTls,
     pub(crate) key: PoolKey,
+    pub(crate) referenced: Option<Box<Referenced<D>>>,
     pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// The connection was opened for session mode: each session keeps it until that session ends.
     pub(crate) is_reserved: bool,
@@ -89,6 +91,7 @@ impl<D: Dialect, B> ServerConnection<D, B> {
             slot: self.slot,
             tls: self.tls,
             key: self.key,
+            referenced: self.referenced,
             setup: self.setup,
             is_reserved: self.is_reserved,
             born: self.born,
@@ -301,7 +304,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Whether another session is waiting at a limit that this connection counts against.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        self.inner().slot.is_wanted()
+        self.inner().is_wanted()
     }
 
     /// Swaps this connection for the most recently used idle one that has the same key and
@@ -459,9 +462,9 @@ impl<D: Dialect> Pool<D> {
 
     /// Whether a new login must replace the connection; see [`PooledConnection::is_retired`].
     fn is_retired(&self, connection: &ServerConnection<D>, now: u64) -> bool {
-        connection.is_too_old(now, self.max_age.get())
-            || self.is_retired_at_gate(connection)
+        self.is_retired_at_gate(connection)
             || connection.slot.refuses(&connection.key)
+            || self.has_expired(connection, now)
     }
 
     /// Whether the pools were emptied after the connection's login. Checked whenever an idle

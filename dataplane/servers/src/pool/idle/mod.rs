@@ -209,6 +209,7 @@ impl<D: Dialect> Sweep for Pool<D> {
         self.close_beyond_limits();
         self.serve_waiters();
         self.fill_minimums(has_client);
+        self.start_renewals();
         self.worker.rows.ledger(D::PROTOCOL).advance(Instant::now());
         self.ping(
             ticks(variables.ping_interval_server),
@@ -408,7 +409,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Removes all `unwanted` connections, and stops counting them as idle.
-    fn take_all_idle(
+    pub(super) fn take_all_idle(
         &self,
         mut unwanted: impl FnMut(&mut ServerConnection<D>) -> bool,
     ) -> Vec<Box<ServerConnection<D>>> {

@@ -143,6 +143,22 @@ impl<D: Dialect> Pool<D> {
         granted
     }
 
+    /// Queues for a connection to one of `servers`, because none can be opened.
+    pub(crate) async fn wait_in_rotation(
+        &self,
+        queue: &Arc<Limit>,
+        servers: Vec<(u64, Arc<Server>)>,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Event<D> {
+        let place = self.join(queue, servers, request);
+        self.ask_for_idle(|_| true);
+        match self.await_grant(place, request).await {
+            // The permit of a connection that was lost on its way belongs to another limit.
+            Event::Permitted(_) => Event::Woken,
+            other => other,
+        }
+    }
+
     fn ask_for_idle(&self, has_idle: impl Fn(usize) -> bool) {
         let (rows, own) = (&self.worker.rows, self.worker.index);
         rows.ask_for_idle(D::PROTOCOL, own, &has_idle);
@@ -244,7 +260,7 @@ impl<D: Dialect> Pool<D> {
         let Some(mut connection) = self.serve_line(connection) else {
             return;
         };
-        if connection.slot.slots.has_waiters() {
+        if connection.slot.slots.has_waiters() || connection.rotation_queue().is_some() {
             match self.pass_on(connection, SpareState::Returned) {
                 Some(unwanted) => connection = unwanted,
                 None => return,
@@ -285,7 +301,7 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    fn keep_idle(&self, connection: Connection<D>) {
+    pub(crate) fn keep_idle(&self, connection: Connection<D>) {
         self.idle
             .borrow_mut()
             .list(connection.slot.peer, &connection.tls, &connection.key)
@@ -303,7 +319,7 @@ impl<D: Dialect> Pool<D> {
         // A waiter forgets the workers that it has asked, so each connection is recorded anew.
         let is_wanted = |idle: &Connection<D>| {
             idle.slot.note_idle(worker);
-            idle.slot.is_wanted()
+            idle.is_wanted()
         };
         let mut spare = Vec::new();
         if self.idle.borrow().any(is_wanted) {
@@ -332,7 +348,7 @@ impl<D: Dialect> Pool<D> {
     /// Like [`Self::pass_on`] for an idle connection, which stops counting as idle if it is passed
     /// on or closed.
     fn pass_on_idle(&self, mut idle: Connection<D>, state: SpareState) -> Option<Connection<D>> {
-        if !idle.slot.is_wanted() {
+        if !idle.is_wanted() {
             return Some(idle);
         }
         let row = Arc::clone(&idle.slot);
@@ -352,6 +368,10 @@ impl<D: Dialect> Pool<D> {
     /// Offers a connection to the queue of each of its limits, widest first. Returns the connection
     /// if no queue wants it.
     fn pass_on(&self, mut connection: Connection<D>, state: SpareState) -> Option<Connection<D>> {
+        if let Some(queue) = connection.rotation_queue().cloned() {
+            // The waiters of a rotation have no use for a slot, so nothing is closed for them.
+            connection = self.pass_on_at(&queue, connection, SpareState::Idle)?;
+        }
         // Without `pgsql_pools` there is only the server's limit, and no list is needed.
         if connection.slot.permits.is_empty() && connection.slot.slots.has_waiters() {
             let limit = Arc::clone(&connection.slot.slots);

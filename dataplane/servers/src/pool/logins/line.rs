@@ -162,7 +162,9 @@ impl<D: Dialect> Pool<D> {
         if !was_shunned && row.health.is_shunned() {
             return Opened::Without(None);
         }
-        self.close_replaced(&row, server, request);
+        if self.rotation(server, request).is_none() {
+            self.close_replaced(&row, server, request);
+        }
         let mut attempt = self.attempt(slot, server, request);
         let released = loop {
             tokio::select! {

@@ -19,6 +19,7 @@ use super::connection::ServerConnection;
 use super::error::{ConnectError, Fault};
 use super::key::PoolKey;
 use super::limits::slots::Slot;
+use super::rotation::Referenced;
 use super::rows::health::recovery_time;
 use super::rows::row::ServerRow;
 use super::snapshot::Candidate;
@@ -29,6 +30,20 @@ impl<D: Dialect> Pool<D> {
     /// Connects and logs in once, within `connect_timeout_server`.
     pub(crate) async fn open(
         &self,
+        slot: Slot,
+        server: &Server,
+        key: &PoolKey,
+        login: &D::Login,
+        variables: &Variables,
+    ) -> Result<Box<ServerConnection<D>>, ConnectError> {
+        self.open_or_adopt(None, slot, server, key, login, variables)
+            .await
+    }
+
+    /// Like [`Self::open`], but takes the backend of an earlier [`Self::dial`] if there is one.
+    pub(super) async fn open_or_adopt(
+        &self,
+        ready: Option<D::Backend>,
         mut slot: Slot,
         server: &Server,
         key: &PoolKey,
@@ -49,21 +64,22 @@ impl<D: Dialect> Pool<D> {
         }
         let full_servers = &self.worker.dialer.full_servers;
         let refusals_before = full_servers.count();
-        let attempt = pin!(D::connect(&self.worker, server, key, login));
-        let outcome = self
-            .worker
-            .ticker()
-            .guard(variables.connect_timeout_server, attempt)
-            .await
-            .unwrap_or(Err(ConnectError::Timeout));
+        let (outcome, is_withheld) = match ready {
+            Some(backend) => (Ok(backend), false),
+            None => self.dial(&slot, server, key, login, variables).await,
+        };
         let outcome = match outcome {
             Err(error) if error.is_shortage() => {
                 self.worker.dialer.shortages.fetch_add(1, Ordering::Relaxed);
                 return Err(error);
             }
+            Err(error) if is_withheld => {
+                self.worker.row_cells(&slot).refused.add(1);
+                slot.health.note(failure(&error, key));
+                return Err(error);
+            }
             outcome => outcome,
         };
-        slot.note_login(key, outcome.as_ref().is_err_and(ConnectError::is_refusal));
         self.note_attempt(
             &slot,
             dialled,
@@ -98,6 +114,9 @@ impl<D: Dialect> Pool<D> {
                     has_minimum: server.attributes.min_pool_size > 0,
                     slot,
                     tls,
+                    referenced: self
+                        .standing(server, &key, login)
+                        .map(|it| Referenced::new(it, login)),
                     is_reserved: key.reserves(server),
                     key,
                     setup: server.attributes.setup.clone(),
@@ -150,16 +169,50 @@ impl<D: Dialect> Pool<D> {
                         },
                     );
                 }
-                slot.health.note(LoginFailure {
-                    kind: error.failure_kind(),
-                    message: error.to_string(),
-                    user: key.parts().user.clone(),
-                    target: key.parts().target.clone(),
-                });
+                slot.health.note(failure(&error, key));
                 tracing::debug!(server = %server.address, %error, "cannot open a server connection");
                 Err(error)
             }
         }
+    }
+
+    /// Logs in, and retires the connections that a refusal applies to. The flag tells that the
+    /// error is that of an earlier login, and the server was not asked.
+    pub(super) async fn dial(
+        &self,
+        row: &ServerRow,
+        server: &Server,
+        key: &PoolKey,
+        login: &D::Login,
+        variables: &Variables,
+    ) -> (Result<D::Backend, ConnectError>, bool) {
+        let standing = self.standing(server, key, login);
+        let _turn = match &standing {
+            Some(standing) => standing.turn().await,
+            None => None,
+        };
+        let attempt = pin!(D::connect(&self.worker, server, key, login));
+        let guarded = self
+            .worker
+            .ticker()
+            .guard(variables.connect_timeout_server, attempt);
+        let (outcome, is_withheld) = match guarded.await.unwrap_or(Err(ConnectError::Timeout)) {
+            Err(ConnectError::Withheld(earlier)) => (Err(*earlier), true),
+            outcome => (outcome, false),
+        };
+        let refusal = outcome.as_ref().err().filter(|error| error.is_refusal());
+        if outcome.is_ok() || refusal.is_some() {
+            let denial = refusal.and_then(ConnectError::denial);
+            for other in self.worker.candidates().all(D::PROTOCOL) {
+                if other.row.peer == row.peer && other.server.tls == server.tls {
+                    other.row.note_login(key, denial);
+                }
+            }
+        }
+        if let Some(standing) = &standing {
+            standing.count_login();
+        }
+        (outcome, is_withheld)
     }
 
     /// Whether `throttle_connections_per_sec` allows another connection; counts it if so.
@@ -220,5 +273,14 @@ impl<D: Dialect> Pool<D> {
                 }
             }
         }
+    }
+}
+
+fn failure(error: &ConnectError, key: &PoolKey) -> LoginFailure {
+    LoginFailure {
+        kind: error.failure_kind(),
+        message: error.to_string(),
+        user: key.parts().user.clone(),
+        target: key.parts().target.clone(),
     }
 }

@@ -16,6 +16,7 @@ use super::handover::Handover;
 use super::health::Health;
 use super::progress::Progress;
 use super::stall::{StallCause, StallWatch, WriteCounts};
+use crate::passwords::Denial;
 use crate::pool::key::{PoolKey, RefusedLogin};
 use crate::pool::limits::permits::Limit;
 
@@ -188,20 +189,22 @@ impl ServerRow {
 
     #[cold]
     fn has_refused_account(&self, key: &PoolKey) -> bool {
-        self.refused.lock().contains(&key.credentials())
+        let (logins, refused) = (key.credentials(), self.refused.lock());
+        logins.iter().any(|login| refused.contains(login))
     }
 
     /// Records whether the server refused a login with the account of `key`.
-    pub(crate) fn note_login(&self, key: &PoolKey, is_refused: bool) {
-        if is_refused || self.has_refused.load(Ordering::Relaxed) {
+    pub(crate) fn note_login(&self, key: &PoolKey, denial: Option<Denial>) {
+        if denial.is_some() || self.has_refused.load(Ordering::Relaxed) {
             let mut refused = self.refused.lock();
             if refused.len() >= MAX_REFUSED {
                 refused.clear();
             }
-            if is_refused {
-                refused.insert(key.credentials())
-            } else {
-                refused.remove(&key.credentials())
+            let [password, account] = key.credentials();
+            match denial {
+                Some(Denial::Account) => refused.insert(account),
+                Some(Denial::Password | Denial::Unreadable) => refused.insert(password),
+                None => refused.remove(&password) | refused.remove(&account),
             };
             self.has_refused
                 .store(!refused.is_empty(), Ordering::Relaxed);
