@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorumsql_runtime::MonitorSettings;
 use quorumsql_servers::probe::QueryRows;
+use quorumsql_topology::proof::{FILTERS, Filter};
 use quorumsql_topology::{CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts};
 use tokio::time::{Instant, timeout};
 
@@ -64,6 +65,7 @@ pub(super) struct Replication {
     /// are not expected to change.
     steady_with: Option<(bool, Instant)>,
     sources: Option<Vec<ReplicationSource>>,
+    filter: Filter,
     /// The lag that was read together with `sources`.
     lag: Option<u64>,
     /// Why `sources` are unknown or old.
@@ -118,6 +120,7 @@ impl Replication {
         }
         Ok(CheckAnswer::Role(
             ServerFacts::Mysql(MysqlFacts {
+                filter: self.filter.clone(),
                 sources: self.sources.clone(),
                 lag: self.lag.filter(|_| self.sources.is_some()),
                 ..facts
@@ -166,6 +169,9 @@ impl Replication {
                 self.steady_with = read_only
                     .filter(|read_only| runs && !(*read_only && sources.is_empty()))
                     .map(now);
+                self.filter = Filter::find(&FILTERS, |name| {
+                    ProbeRow::all(&status).any(|row| row.text(name).is_some())
+                });
                 self.lag = worst_lag(&status, channels).filter(|_| !sources.is_empty());
                 (self.sources, self.error) = (Some(sources), None);
             }

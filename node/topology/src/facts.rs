@@ -3,7 +3,8 @@
 use quorumsql_types::ServerAddress;
 use serde::{Deserialize, Serialize};
 
-use super::position::Position;
+use crate::Position;
+use crate::proof::{Filter, Report};
 
 /// The answer to one role check.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -43,6 +44,9 @@ pub struct MysqlFacts {
     /// `@@offline_mode`, which refuses clients and also counts as `read_only`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub offline_mode: bool,
+    /// The replication filter of any channel, as last seen.
+    #[serde(default, skip_serializing_if = "Filter::is_unset")]
+    pub filter: Filter,
     /// The source of each replication channel; `None` if the monitor lacks the privilege to ask.
     pub sources: Option<Vec<ReplicationSource>>,
     /// Seconds behind the source; `None` if the server is no replica or cannot tell. This value is
@@ -224,6 +228,19 @@ impl ServerFacts {
             Self::Galera(facts) => facts.position.as_ref(),
             Self::Group(_) => None,
             Self::Pgsql(facts) => facts.position.as_ref(),
+        }
+    }
+
+    /// The part of the server's [`Report`] that a role check reads, and that outlasts the writer.
+    pub(crate) fn report(&self) -> Report {
+        Report {
+            position: self.position().cloned(),
+            cluster: self.cluster_identity().map(String::from),
+            apply_filter: match self {
+                Self::Mysql(facts) => facts.filter.clone(),
+                _ => Filter::Unset,
+            },
+            ..Report::default()
         }
     }
 

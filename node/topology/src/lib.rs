@@ -3,7 +3,7 @@
 //!
 //! `domain` holds the operator's configuration, `facts` and `vote` hold one node's observations,
 //! and `roles` holds the cluster's decisions. [`decide`] assigns roles, and [`promotion`] promotes
-//! replicas. [`proof`] decides whether a replica's position counts, also for the data plane.
+//! replicas.
 //!
 //! # Terms
 //!
@@ -38,13 +38,13 @@ pub mod discovery;
 mod domain;
 mod facts;
 mod fault;
-mod position;
 pub mod promotion;
-pub mod proof;
 pub mod rejoin;
 mod roles;
 pub mod verdict;
 mod vote;
 mod words;
 
-pub use self::{domain::*, facts::*, fault::*, position::*, roles::*, vote::*};
+pub use quorumsql_positions::{Gtid, Position, proof};
+
+pub use self::{domain::*, facts::*, fault::*, roles::*, vote::*};

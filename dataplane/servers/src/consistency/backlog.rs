@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use quorumsql_topology::proof::Report;
+use quorumsql_positions::proof::Report;
 
 /// Reads do not wait for a reader that lags by more than this.
 const LONGEST_WAIT: u64 = 50_000;
@@ -138,7 +138,7 @@ mod tests {
 
     fn at(lsn: u64) -> Report {
         Report {
-            position: Some(quorumsql_topology::Position::Lsn(lsn)),
+            position: Some(quorumsql_positions::Position::Lsn(lsn)),
             ..Report::default()
         }
     }

@@ -6,8 +6,8 @@
 
 use std::rc::Rc;
 
-use quorumsql_topology::Position;
-use quorumsql_topology::proof::{Doubt, Report, excess};
+use quorumsql_positions::Position;
+use quorumsql_positions::proof::{Doubt, Report, excess};
 
 /// The longest time between two confirmations of a replica that runs past the samples, in
 /// microseconds.

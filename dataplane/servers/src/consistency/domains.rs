@@ -13,7 +13,7 @@ use quorumsql_config::{
 };
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
-use quorumsql_topology::proof::Doubt;
+use quorumsql_positions::proof::Doubt;
 use tokio::sync::{Notify, watch};
 
 use super::followers;

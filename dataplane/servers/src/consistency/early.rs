@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::driver;
-use quorumsql_topology::proof::Report;
+use quorumsql_positions::proof::Report;
 
 use super::backlog::WriterSample;
 use super::signals::{Hints, Signals};
@@ -188,7 +188,7 @@ mod tests {
         let mut learn = |lsn, has_write, has_discard| {
             time += 1;
             let reports = Rc::from([Report {
-                position: Some(quorumsql_topology::Position::Lsn(lsn)),
+                position: Some(quorumsql_positions::Position::Lsn(lsn)),
                 ..Report::default()
             }]);
             let hints = Hints {

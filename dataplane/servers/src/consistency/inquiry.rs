@@ -1,8 +1,8 @@
 //! The queries that make a server's [`Report`], for each kind of server.
 
 use quorumsql_config::Protocol;
-use quorumsql_topology::Position;
-use quorumsql_topology::proof::{FILTERS, Filter, Report, mariadb_commits};
+use quorumsql_positions::Position;
+use quorumsql_positions::proof::{FILTERS, Filter, Report, mariadb_commits};
 
 use crate::pool::ConnectError;
 use crate::probe::{ProbeConnection, QueryRows};
@@ -114,14 +114,14 @@ impl Inquiry {
         settings.server_id = number(variable("server_id")).unwrap_or(0);
         settings.server_uuid = variable("server_uuid").map(String::from);
         settings.log_filter = match first_allowed(connection, log).await? {
-            Some((_, log)) => filter(&["binlog_do_db", "binlog_ignore_db"], |name| {
+            Some((_, log)) => Filter::find(&["binlog_do_db", "binlog_ignore_db"], |name| {
                 is_set(&log, name)
             }),
             None => Filter::Hidden,
         };
         if named(&connection.query(GALERA).await?, "wsrep_cluster_state_uuid").is_some() {
             self.kind = ServerKind::Galera;
-            settings.apply_filter = filter(&FILTERS, |name| variable(name).is_some());
+            settings.apply_filter = Filter::find(&FILTERS, |name| variable(name).is_some());
             let setup = match self.role {
                 Role::Writer => GALERA_WRITER_SETUP,
                 Role::Reader => GALERA_READER_SETUP,
@@ -265,16 +265,11 @@ fn read_channels(status: &QueryRows, report: &mut Report) {
         .collect();
     report.is_detached = report.sources.is_empty();
     if report.apply_filter == Filter::Unset {
-        report.apply_filter = filter(&FILTERS, |name| is_set(status, name));
+        report.apply_filter = Filter::find(&FILTERS, |name| is_set(status, name));
     }
     let gtids = |name| value(status, name).map(String::from);
     report.position = (gtids("Gtid_Slave_Pos").map(Position::GtidList))
         .or_else(|| gtids("Executed_Gtid_Set").map(Position::GtidSet));
-}
-
-fn filter(names: &[&str], is_set: impl Fn(&str) -> bool) -> Filter {
-    let name = names.iter().find(|name| is_set(name));
-    name.map_or(Filter::Unset, |name| Filter::Set((*name).into()))
 }
 
 /// The values of a column; none if the answer lacks the column.

@@ -21,7 +21,7 @@
 //!    writes move no position reports none (`inquiry`). PostgreSQL's position is the insert LSN,
 //!    less the header of an empty page. An earlier LSN is reused only while the transaction snapshot
 //!    is the same, which shows that no transaction has ended.
-//! 3. A replica's report counts only if [`check`](quorumsql_topology::proof::check) finds the same
+//! 3. A replica's report counts only if [`check`](quorumsql_positions::proof::check) finds the same
 //!    cluster and timeline, a source that has accepted the replica's history, and no filter on the
 //!    way from the writer. A channel's filters come in the same answer as the position; a binary
 //!    log's filters change only with a restart. An intermediate source must report the sample too.

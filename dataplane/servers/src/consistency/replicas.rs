@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use quorumsql_io::driver::sleep;
 use quorumsql_io::ticker::micros;
-use quorumsql_topology::proof::{self, Doubt, Report};
+use quorumsql_positions::proof::{self, Doubt, Report};
 use tokio::sync::Notify;
 
 use super::backlog::{Backlog, Pause, ReaderStatus, WriterSample};

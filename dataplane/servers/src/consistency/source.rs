@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorumsql_config::ProbeAccount;
 use quorumsql_io::ticker::micros;
-use quorumsql_topology::proof::Report;
+use quorumsql_positions::proof::Report;
 
 use super::inquiry::{Inquiry, Role};
 use crate::machine::Machine;

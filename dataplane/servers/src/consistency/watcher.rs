@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use quorumsql_config::Protocol;
 use quorumsql_io::driver::{self, sleep};
 use quorumsql_io::ticker::micros;
-use quorumsql_topology::proof::Report;
+use quorumsql_positions::proof::Report;
 
 use super::backlog::WriterSample;
 use super::domains::Domain;

@@ -9,6 +9,7 @@ use quorumsql_harness::servers::{MariaDb, Postgres};
 use quorumsql_harness::wait::{PATIENCE, wait_for};
 use quorumsql_monitor::Monitor;
 use quorumsql_runtime::{MonitorSettings, RoleCheck, Target, Targets};
+use quorumsql_topology::proof::Filter;
 use quorumsql_topology::{CheckType, Observation, ServerFacts, Vote};
 use tokio::sync::watch;
 
@@ -110,6 +111,14 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
     assert_eq!(
         (written.read_only(), applied.read_only()),
         (Some(false), Some(true))
+    );
+
+    let _set = replica.root("STOP SLAVE; SET GLOBAL replicate_ignore_db = 'logs'; START SLAVE");
+    let filter = Filter::Set("replicate_ignore_db".into());
+    node.facts(
+        replica.port,
+        "the filter",
+        |facts| matches!(facts, ServerFacts::Mysql(facts) if facts.filter == filter),
     );
 
     writer.process.signal(Signal::STOP);

@@ -8,6 +8,7 @@ use super::plan::Witness;
 use super::server::{DraftServer, writable};
 use super::{machines, overrides};
 use crate::promotion::SWITCHED_OVER;
+use crate::proof::{self, Doubt};
 use crate::verdict::Verdict;
 use crate::{Position, Reason, Role, ServerFacts};
 
@@ -235,10 +236,9 @@ fn follows(draft: &Draft<'_>, server: &DraftServer<'_>, source: &DraftServer<'_>
 /// transactions of the other readers.
 pub(super) fn is_most_advanced(draft: &Draft<'_>, at: usize) -> bool {
     let position = |at: usize| {
-        draft.servers[at]
-            .facts?
-            .position()
-            .filter(|_| draft.servers[at].after.role == Role::Reader)
+        let server = &draft.servers[at];
+        let facts = server.facts.filter(|_| server.after.role == Role::Reader)?;
+        facts.position().filter(|_| position_counts(draft, facts))
     };
     draft.domain.kind.group().is_none()
         && !draft
@@ -250,6 +250,17 @@ pub(super) fn is_most_advanced(draft: &Draft<'_>, at: usize) -> bool {
                 .filter_map(position)
                 .all(|other| own.contains(other))
         })
+}
+
+/// Whether nothing that the monitor sees makes the replica's position meaningless. A standby shows
+/// no timeline once its writer is gone. If the writer was never seen, the replica is judged alone.
+fn position_counts(draft: &Draft<'_>, replica: &ServerFacts) -> bool {
+    let own = replica.report();
+    let writer = (draft.servers.iter().find(|server| server.wrote_last()))
+        .and_then(|server| Some(server.ballot.last_facts()?.report()))
+        .filter(|report| report.position.is_some());
+    let checked = proof::check(writer.as_ref().unwrap_or(&own), &own, |_| None, false);
+    matches!(checked, Ok(()) | Err(Doubt::HiddenHistory))
 }
 
 /// A replica's view of a writer that the nodes cannot reach.

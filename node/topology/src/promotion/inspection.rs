@@ -6,8 +6,8 @@ use std::fmt;
 
 use quorumsql_types::ServerAddress;
 
+use crate::Gtid;
 use crate::Position;
-use crate::position::Gtid;
 
 /// The inspections of one round; an error says why a server gave none. The writer, or in step
 /// `promote` the target, is inspected after all other servers.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Admission, Flavour};
+use crate::proof::{FILTERS, Filter};
 use crate::{
     GaleraFacts, GroupFacts, GroupMember, MemberState, MysqlFacts, Observation, PgsqlFacts,
     Position, ReplicationSource, ServerFacts, Vote,
@@ -13,7 +14,7 @@ use crate::{
 /// `machines`, `withheld` and `overridden` also have a character for each node.
 const SETTINGS: &str = "votes=uuu age=0 confirmed=1 ro=0 from=- at=5 replicated=? id=2 cluster=x timeline=1 default_ro=0 view=7 size=3 primary=1 ready=1 state=4 \
     desync=0 rejects=0 donor_rejects=0 maintenance=0 queue=0 segment=0 member=online incarnation=1 unreachable=0 single=1 \
-    logged=? acked=? applying=1 machines=--- withheld=000 overridden=000 shut_down=0 aurora=0";
+    logged=? acked=? applying=1 machines=--- withheld=000 overridden=000 shut_down=0 aurora=0 filtered=0";
 
 #[derive(Clone)]
 pub(super) struct Observed {
@@ -148,6 +149,7 @@ impl Observed {
                 commits_wait: self.gtid("acked").is_some(),
                 acknowledged: self.gtid("acked"),
                 offline_mode: false,
+                filter: Filter::find(&FILTERS, |_| self.flag("filtered")),
                 lag: None,
             }),
             Flavour::Pgsql => ServerFacts::Pgsql(PgsqlFacts {

@@ -267,6 +267,14 @@ fn replicas_of_a_lost_writer_say_what_they_know() {
 }
 
 #[test]
+fn a_filtered_replica_is_never_called_the_most_advanced() {
+    let mut stage = Stage::open(Flavour::Mysql).play("a down => !no_writable_server");
+    stage.change("c at=6 filtered");
+    let is_named = ["b", "c"].map(|name| stage.candidate(name).why.contains("most advanced"));
+    assert_eq!(is_named, [true, false]);
+}
+
+#[test]
 fn new_names_for_all_servers_do_not_bring_the_old_primary_back() {
     let mut stage = Stage::open(Flavour::Mysql);
     stage.step("a down, b rw");

@@ -21,10 +21,13 @@ pub enum Position {
 
 /// A GTID of MariaDB.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Gtid {
-    pub(crate) domain: u64,
-    pub(crate) server_id: u64,
-    pub(crate) sequence: u64,
+pub struct Gtid {
+    /// The replication domain.
+    pub domain: u64,
+    /// The server that ran the transaction first.
+    pub server_id: u64,
+    /// The number of the transaction in its domain.
+    pub sequence: u64,
 }
 
 /// Ranges of transaction numbers (first and last), by origin: a UUID with a tag, or a replication
@@ -69,7 +72,7 @@ impl Position {
 
     /// The GTIDs that `history` does not [include](Self::includes); `None` if there are none, and
     /// for positions that are no GTIDs.
-    pub(crate) fn beyond(&self, history: &Self) -> Option<Self> {
+    pub fn beyond(&self, history: &Self) -> Option<Self> {
         let (parts, kind): (Vec<String>, fn(String) -> Self) = match self {
             Self::GtidList(text) => {
                 let is_beyond = |gtid: &&str| !history.includes(&Self::GtidList((*gtid).into()));
@@ -116,7 +119,7 @@ impl Position {
     }
 
     /// The GTIDs of each origin, as positions of their own; none for the other kinds.
-    pub(crate) fn parts(&self) -> impl Iterator<Item = Self> {
+    pub fn parts(&self) -> impl Iterator<Item = Self> {
         let (text, kind): (&str, fn(String) -> Self) = match self {
             Self::GtidSet(text) => (text, Self::GtidSet),
             Self::GtidList(text) => (text, Self::GtidList),
@@ -127,7 +130,7 @@ impl Position {
     }
 
     /// The entries of a MariaDB position; none for the other kinds.
-    pub(crate) fn gtids(&self) -> impl Iterator<Item = Gtid> {
+    pub fn gtids(&self) -> impl Iterator<Item = Gtid> {
         let text = match self {
             Self::GtidList(text) => text.as_str(),
             _ => "",
@@ -143,12 +146,12 @@ impl Position {
     }
 
     /// Whether all transactions of a MySQL position come from this `server_uuid`.
-    pub(crate) fn is_only_from(&self, uuid: &str) -> bool {
+    pub fn is_only_from(&self, uuid: &str) -> bool {
         self.runs().keys().all(|(origin, _)| *origin == uuid)
     }
 
     /// Whether the two positions have a UUID or a replication domain in common.
-    pub(crate) fn shares_origin_with(&self, other: &Self) -> bool {
+    pub fn shares_origin_with(&self, other: &Self) -> bool {
         let own = self.runs();
         other.runs().keys().any(|origin| own.contains_key(origin))
     }

@@ -1,5 +1,5 @@
 //! Decides whether a replica's position proves anything about a writer's commits. The nodes' polls,
-//! `ctl setup` and `ctl doctor` all use [`check`].
+//! the monitor's choice of the most advanced replica, `ctl setup` and `ctl doctor` all use [`check`].
 
 mod doubt;
 #[cfg(test)]
@@ -41,6 +41,19 @@ pub enum Filter {
     Set(String),
     /// The monitor may not see the filters.
     Hidden,
+}
+
+impl Filter {
+    /// The first of the filters `names` that is set.
+    pub fn find(names: &[&str], is_set: impl Fn(&str) -> bool) -> Self {
+        let name = names.iter().find(|name| is_set(name));
+        name.map_or(Self::Unset, |name| Self::Set((*name).into()))
+    }
+
+    /// Whether the server is known to leave out nothing.
+    pub fn is_unset(&self) -> bool {
+        *self == Self::Unset
+    }
 }
 
 /// A server's position, with the facts on which the meaning of that position depends.

@@ -1,0 +1,8 @@
+//! Compares replication positions, for the data plane and the failover decisions alike. [`proof`]
+//! decides whether a replica's position counts. This crate does no I/O and reads no clock.
+#![forbid(unsafe_code)]
+
+mod position;
+pub mod proof;
+
+pub use self::position::{Gtid, Position};
