@@ -25,7 +25,7 @@ use crate::support::{Proxy, Setup, end_connections, error, is_blocked_writing, r
 use fake::{Act, At, Fake, Then};
 use quorumsql_dataplane::worker::kill::KillOutcome;
 use quorumsql_harness::process::Signal;
-use quorumsql_harness::wait::{Polling, equal, eventually};
+use quorumsql_harness::wait::{PATIENCE, Polling, equal, eventually};
 
 /// The conditions are counters of this process, so a wait only yields.
 const POLLING: Polling = Polling::every_ms(0, Duration::from_secs(120));
@@ -188,17 +188,14 @@ fn a_user_whom_its_server_refuses_stays_outside() {
             1045,
             "nor does a new one help"
         );
-        fake.forget();
-        assert_eq!(
-            (
-                text(&mut again, "SELECT 1").await,
-                text(&mut first, "SELECT 1").await
-            ),
-            ("1".into(), "1".into())
-        );
-        for client in [first, second, again] {
-            client.disconnect().await.unwrap();
+        // The refused sessions have ended, and the node tries the password again after a pause.
+        for mut client in [first, second, again] {
+            assert!(!goes_on(&fake, &mut client).await);
         }
+        eventually("the end of the pause", PATIENCE, async || {
+            goes_on(&fake, &mut client_of(&proxy).await).await
+        })
+        .await;
     });
 }
 

@@ -67,14 +67,6 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     (
         Select,
         At::Login,
-        Act::Error(error_code::ACCESS_DENIED, "Access denied"),
-        1,
-        Gets::Error(1045),
-        0,
-    ),
-    (
-        Select,
-        At::Login,
         Act::Error(error_code::CON_COUNT, "Too many connections"),
         1,
         Rows,
@@ -189,6 +181,15 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     (Repreparing, AT_PREPARE, Act::Close, 1, Rows, 1),
     (Repreparing, AT_PREPARE, Act::Stall, 1, Gets::Error(1907), 0),
     (Repreparing, AT_PREPARE, NO_TABLE, 1, Gets::Error(1146), 0),
+    // Last, because the node then pauses before it tries the password again.
+    (
+        Select,
+        At::Login,
+        Act::Error(error_code::ACCESS_DENIED, "Access denied"),
+        1,
+        LastError(1045),
+        0,
+    ),
 ];
 
 #[test]
