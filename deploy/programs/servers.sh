@@ -17,6 +17,7 @@ locate_debian_servers() {
     export PATH=$debian_postgres/bin:$debian_root/usr/bin:$debian_root/usr/sbin:$PATH:/usr/sbin
     export LD_LIBRARY_PATH=$libraries${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}
     export MARIADB_PLUGIN_DIR=$libraries/libmariadb3/plugin PERL5LIB=${modules[0]}
+    export LUA_PATH="$debian_root/usr/share/sysbench/?.lua;;"
 }
 
 server_packages() { unpack_with_libraries "$debian_root" "$@"; }
