@@ -18,12 +18,7 @@ use quorumsql_store::command::{
 };
 use quorumsql_store::members::MemberRole;
 use quorumsql_store::tables::Schema;
-use tokio::{
-    net::TcpListener,
-    runtime::{Handle, Runtime},
-    sync::watch,
-    task::JoinHandle,
-};
+use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
 
 use crate::{
     core::{self, Core},
@@ -34,7 +29,7 @@ use crate::{
     network::credentials::PeerTls,
     options::RaftOptions,
     peer_port,
-    runtime::own_runtime,
+    runtime::{OwnRuntime, own_runtime},
     status::{ClusterStatus, LogStatus},
 };
 
@@ -46,9 +41,9 @@ pub struct Consensus {
 }
 
 struct Inner {
+    /// The separate runtime of consensus; `None` after shutdown. It is dropped first.
+    runtime: Mutex<Option<OwnRuntime>>,
     core: Arc<Core>,
-    /// The separate runtime of consensus; `None` after shutdown.
-    runtime: Mutex<Option<Runtime>>,
     handle: Handle,
 }
 
@@ -83,8 +78,7 @@ impl Consensus {
         })? {
             tracing::warn!(directory = %options.data_dir.display(), "other users could read the data directory: it is its owner's alone now");
         }
-        let runtime = own_runtime()?;
-        let handle = runtime.handle().clone();
+        let (runtime, handle) = own_runtime()?;
         let start = async move {
             let listener = match listener {
                 Some(listener) => {
@@ -111,13 +105,8 @@ impl Consensus {
                     handle,
                 }),
             }),
-            failed => {
-                runtime.shutdown_background();
-                Err(match failed {
-                    Ok(Err(e)) => crate::full_disk::explain(layout.root(), e),
-                    _ => StartError::Consensus("start panicked".into()),
-                })
-            }
+            Ok(Err(e)) => Err(crate::full_disk::explain(layout.root(), e)),
+            Err(_) => Err(StartError::Consensus("start panicked".into())),
         }
     }
 
@@ -293,12 +282,10 @@ impl Consensus {
         core.stopped
             .send_replace(Some("this process has left it to a new one".into()));
         let ended = tokio::task::spawn_blocking(move || {
-            runtime.block_on(async {
+            runtime.finish(async {
                 core.shutdown().await;
                 let _closed_before = core.log.close().await;
             });
-            // Dropping the runtime waits for an entry that is being applied.
-            drop(runtime);
         });
         if ended.await.is_err() {
             tracing::error!("shutdown of consensus panicked");
@@ -325,7 +312,7 @@ impl Consensus {
         {
             tracing::error!("shutdown of consensus panicked");
         }
-        runtime.shutdown_background();
+        drop(runtime);
     }
 
     /// Starts `work` on the runtime of consensus. The task fails if `work` panics or the runtime ends.
@@ -353,14 +340,6 @@ impl Consensus {
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
         self.inner.handle.spawn(work).await.unwrap()
-    }
-}
-
-impl Drop for Inner {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.lock().take() {
-            runtime.shutdown_background();
-        }
     }
 }
 
