@@ -140,12 +140,5 @@ fn rebuilds(json: &str) -> Result<Orders, String> {
 }
 
 fn parse_address(text: &str) -> Result<ServerAddress, String> {
-    let parts = text.rsplit_once(':');
-    let address = parts.and_then(|(host, port)| {
-        Some(ServerAddress {
-            host: host.into(),
-            port: port.parse().ok()?,
-        })
-    });
-    address.ok_or_else(|| format!("`{text}` is not host:port"))
+    ServerAddress::parse(text).ok_or_else(|| format!("`{text}` is not host:port"))
 }

@@ -182,10 +182,6 @@ mod address {
         from: D,
     ) -> Result<ServerAddress, D::Error> {
         let text = String::deserialize(from)?;
-        let (host, port) = (text.rsplit_once(':')).ok_or_else(|| D::Error::custom("no port"))?;
-        Ok(ServerAddress {
-            host: host.into(),
-            port: port.parse().map_err(D::Error::custom)?,
-        })
+        ServerAddress::parse(&text).ok_or_else(|| D::Error::custom("not host:port"))
     }
 }
