@@ -36,6 +36,10 @@ impl<T> Default for OriginCache<T> {
 }
 
 impl<T> OriginCache<T> {
+    pub(crate) fn holding(origin: Arc<Origin>, value: T) -> Self {
+        Self(RefCell::new(Some((origin, value))))
+    }
+
     /// Calls `work` with the value for `origin`.
     ///
     /// The cached value is reused if `is_valid` accepts it, and either it was cached for the same

@@ -75,6 +75,16 @@ impl KnownStatement {
         })
     }
 
+    /// Wraps the scan of one text, with the rules that are known to match that very text. The result
+    /// must not stand for any other text.
+    pub fn with_rules(scan: StatementFacts, rules: Option<CandidateRules>) -> Rc<Self> {
+        Rc::new(Self {
+            scan,
+            rules: rules.map(CandidateRules::into_cache).unwrap_or_default(),
+            ..Self::default()
+        })
+    }
+
     /// Returns a value that is suitable for long-term storage: `self`, or a compact copy if the
     /// digest buffer has unused capacity.
     pub fn kept(self: Rc<Self>) -> Rc<Self> {

@@ -16,7 +16,7 @@ use std::thread;
 use quorumsql_config::Protocol;
 use quorumsql_io::{Chunk, Link};
 use quorumsql_observe::statement::StatementCache;
-use quorumsql_policy::pipeline::long::{LongScan, ScanMode};
+use quorumsql_policy::pipeline::long::{LongScan, ScanOrder};
 use tokio::sync::{Mutex, oneshot};
 
 use super::session::{Interruption, SessionEntry, Signal};
@@ -28,7 +28,7 @@ pub(crate) struct LongMessage<'a> {
     pub(crate) bytes: &'a mut Chunk,
     /// Finds the text in `bytes`.
     pub(crate) text: fn(&[u8]) -> &[u8],
-    pub(crate) mode: ScanMode,
+    pub(crate) order: ScanOrder,
 }
 
 /// The worker's handle of the thread.
@@ -66,11 +66,11 @@ impl Scanner {
     }
 
     async fn scan_in_turn(&self, message: LongMessage<'_>) -> Box<LongScan> {
-        let LongMessage { bytes, text, mode } = message;
+        let LongMessage { bytes, text, order } = message;
         let turn = Arc::clone(&self.turn).lock_owned().await;
         let (lent, (sender, receiver)) = (bytes.detach(), oneshot::channel());
         self.submit(Box::new(move |caches| {
-            let scan = mode.scan(text(&lent), caches);
+            let scan = order.scan(text(&lent), caches);
             drop(turn);
             // The send fails if the session has ended.
             let _ = sender.send((lent, scan));

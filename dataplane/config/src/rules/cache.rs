@@ -9,13 +9,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::evaluate::RuleInput;
 use crate::intern::RecentCache;
-use crate::origin::Origin;
+use crate::origin::{Origin, OriginCache};
 
 /// The entries and bytes of one generation of the cache.
 const MAX_COMBINATIONS: usize = 4096;
 const MAX_BYTES: usize = 4 << 20;
-/// Statements with a longer digest text bypass the cache.
-pub(super) const MAX_TEXT: usize = 4096;
+/// The candidates for a longer digest text are kept only with their statement.
+const MAX_TEXT: usize = 4096;
 
 /// A worker's cache of [`CandidateRules`]. It empties itself when the rule set changes.
 #[derive(Debug)]
@@ -43,9 +43,27 @@ pub(super) struct Candidates {
     pub(super) positions: Box<[u32]>,
     /// The destination of the fast route for flag 0.
     pub(super) fast_route: Option<HostgroupId>,
+    /// The rules have also passed their `match_pattern` on one text, and include the indexed ones.
+    pub(super) match_text: bool,
 }
 
 impl CandidateRules {
+    /// Candidates that are kept with their statement, and not in a [`RuleCache`].
+    pub(super) fn of_statement(stamp: u64, input: &RuleInput<'_>, candidates: Candidates) -> Self {
+        Self {
+            stamp,
+            digest: input.digest,
+            text: Box::default(),
+            origin: Arc::clone(input.origin),
+            candidates,
+        }
+    }
+
+    /// A statement's own cache that starts with these candidates.
+    pub fn into_cache(self) -> OriginCache<Rc<Self>> {
+        OriginCache::holding(Arc::clone(&self.origin), Rc::new(self))
+    }
+
     /// Whether `origin` has the same user, schema and listener. The client address is ignored.
     pub(super) fn fits_origin(&self, origin: &Arc<Origin>) -> bool {
         let Origin {
@@ -83,6 +101,9 @@ impl RuleCache {
         input: &RuleInput<'_>,
         find: impl FnOnce() -> Candidates,
     ) -> Rc<CandidateRules> {
+        if input.digest_text.len() > MAX_TEXT {
+            return Rc::new(CandidateRules::of_statement(stamp, input, find()));
+        }
         if self.stamp != stamp {
             self.known.clear();
             self.stamp = stamp;

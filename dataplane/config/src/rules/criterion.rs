@@ -24,6 +24,10 @@ impl Criterion {
         !matches!(self, Self::ClientAddr(_) | Self::MatchPattern(_))
     }
 
+    pub(super) fn is_of_client(&self) -> bool {
+        matches!(self, Self::ClientAddr(_))
+    }
+
     /// Whether the statement meets the criterion. `negate` inverts pattern matches. A pattern that
     /// hits the backtracking limit fails, negated or not.
     pub(super) fn holds(&self, input: &RuleInput<'_>, negate: bool) -> bool {

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use quorumsql_types::HostgroupId;
 
-use super::cache::{CandidateRules, Candidates, MAX_TEXT, RuleCache};
+use super::cache::{CandidateRules, Candidates, RuleCache};
 use super::compile::{Rule, RuleSet};
 use super::criterion::Criterion;
 use super::fast_routing::FastRoute;
@@ -142,7 +142,7 @@ impl RuleSet {
         }
         // The cached candidates of a linear rule set assume a start at flag 0, but a session may
         // still carry a `next_query_flagIN` from an earlier rule set.
-        if input.digest_text.len() > MAX_TEXT || input.flag != 0 && self.is_linear {
+        if input.flag != 0 && self.is_linear {
             return self.run(input, &self.candidates(input), hit);
         }
         let find = || cache.get(self.stamp, input, || self.candidates(input));
@@ -161,6 +161,27 @@ impl RuleSet {
         self.run(input, &self.candidates(input), |_| {}).destination
     }
 
+    /// Tries every `match_pattern` on the text now, so that [`Self::evaluate`] need not read it.
+    /// The result holds only for this very text. It is `None` if a rule may rewrite the text.
+    pub fn match_text(&self, input: &RuleInput<'_>) -> Option<CandidateRules> {
+        let input = &RuleInput { flag: 0, ..*input };
+        let of_digest = self.candidates(input);
+        let index = self.index.as_ref();
+        let merged = index.and_then(|index| index.merge(input.sql, &of_digest.positions));
+        let open = merged.unwrap_or_else(|| of_digest.positions.into());
+        let positions = self.select(input, open, |criterion| !criterion.is_of_client());
+        let rewrites = |position: &u32| self.rules[*position as usize].replacement.is_some();
+        if positions.iter().any(rewrites) {
+            return None;
+        }
+        let candidates = Candidates {
+            positions: positions.into(),
+            fast_route: of_digest.fast_route,
+            match_text: true,
+        };
+        Some(CandidateRules::of_statement(self.stamp, input, candidates))
+    }
+
     /// Tries the `candidates`, whose static criteria hold, and the rules that the index finds.
     fn run(
         &self,
@@ -168,13 +189,17 @@ impl RuleSet {
         candidates: &Candidates,
         mut hit: impl FnMut(usize),
     ) -> RuleOutcome {
-        let with_indexed = |sql: &[u8]| self.index.as_ref()?.merge(sql, &candidates.positions);
+        let index = self.index.as_ref().filter(|_| !candidates.match_text);
+        let with_indexed = |sql: &[u8]| index?.merge(sql, &candidates.positions);
+        let is_open = |criterion: &Criterion| {
+            criterion.is_of_client() || !criterion.is_static() && !candidates.match_text
+        };
         let (mut state, mut merged, mut at) = (Evaluation::new(input), with_indexed(input.sql), 0);
         while let Some(&position) = merged.as_deref().unwrap_or(&candidates.positions).get(at) {
             let rule = &self.rules[position as usize];
             at += 1;
             if rule.flag_in != state.outcome.flag
-                || !rule.is_static && !rule.matches(&state.current(input), |of| !of.is_static())
+                || !rule.is_static && !rule.matches(&state.current(input), is_open)
             {
                 continue;
             }
@@ -232,29 +257,43 @@ impl RuleSet {
         self.fast_routes.as_ref()?.find(origin, flag)
     }
 
-    /// Finds the rules whose static criteria match. In a linear rule set, the list ends at the
-    /// first rule that is certain to match and has `apply`.
+    /// Finds the rules whose static criteria match.
     #[cold]
     fn candidates(&self, input: &RuleInput<'_>) -> Candidates {
+        let mut positions = self.select(input, 0..self.rules.len() as u32, Criterion::is_static);
+        positions.retain(|position| !self.rules[*position as usize].is_indexed);
+        let fast_route = self.fast_route(input.origin, 0);
+        Candidates {
+            positions: positions.into(),
+            fast_route: fast_route.map(|route| route.destination),
+            match_text: false,
+        }
+    }
+
+    /// The `open` rules that pass the criteria which `are_tried`. In a linear rule set, the list
+    /// ends at the first rule that is certain to match and has `apply`.
+    fn select(
+        &self,
+        input: &RuleInput<'_>,
+        open: impl IntoIterator<Item = u32>,
+        are_tried: impl Fn(&Criterion) -> bool + Copy,
+    ) -> Vec<u32> {
         let mut positions = Vec::new();
         let mut flag_is_zero = self.is_linear && input.flag == 0;
-        for (position, rule) in self.rules.iter().enumerate() {
-            if (flag_is_zero && rule.flag_in != 0) || !rule.matches(input, Criterion::is_static) {
+        for position in open {
+            let rule = &self.rules[position as usize];
+            if (flag_is_zero && rule.flag_in != 0) || !rule.matches(input, are_tried) {
                 continue;
             }
-            positions.extend((!rule.is_indexed).then_some(position as u32));
-            if flag_is_zero && rule.apply && rule.is_static {
+            positions.push(position);
+            if flag_is_zero && rule.apply && rule.criteria.iter().all(are_tried) {
                 break;
             }
             flag_is_zero &= rule
                 .flag_out
                 .map_or(rule.flag_outs.is_empty(), |out| out == 0);
         }
-        let fast_route = self.fast_route(input.origin, 0);
-        Candidates {
-            positions: positions.into(),
-            fast_route: fast_route.map(|route| route.destination),
-        }
+        positions
     }
 }
 

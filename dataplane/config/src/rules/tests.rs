@@ -49,8 +49,8 @@ fn input(sql: &str) -> RuleInput<'_> {
     }
 }
 
-/// Returns the outcome and the positions of the matching rules. Asserts that two cached evaluations
-/// and `explain` agree.
+/// Returns the outcome and the positions of the matching rules. Asserts that two cached
+/// evaluations, one after `match_text`, and `explain` agree.
 fn evaluate(
     rules: &RuleSet,
     cache: &mut RuleCache,
@@ -71,6 +71,13 @@ fn evaluate(
     });
     assert_eq!((&fresh, &hits[0]), (&plain, &told), "fresh, {input:?}");
     assert_eq!((&cached, &hits[1]), (&plain, &told), "cached, {input:?}");
+    if let Some(matched) = rules.match_text(input) {
+        // An evaluation from flag 0 does not read the text again.
+        let sql = if input.flag == 0 { b"" } else { input.sql };
+        let (later, mut hits) = (RuleInput { sql, ..*input }, Vec::new());
+        let outcome = rules.evaluate(&later, &matched.into_cache(), cache, |at| hits.push(at));
+        assert_eq!((&outcome, &hits), (&plain, &told), "matched, {input:?}");
+    }
     (plain, told)
 }
 

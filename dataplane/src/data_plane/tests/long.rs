@@ -25,6 +25,7 @@ use crate::{DataPlane, DataPlaneOptions};
 const POLLING: Polling = Polling::every_ms(1, Duration::from_secs(120));
 const PROTOCOLS: [Protocol; 2] = [Protocol::Mysql, Protocol::Pgsql];
 const BY_RULE: &str = "no deletes";
+const BY_PATTERN: &str = "no secrets";
 
 fn state(revision: u64, firewall_enabled: bool) -> RuntimeState {
     let side = |digest_options, charset: &str| {
@@ -34,11 +35,17 @@ fn state(revision: u64, firewall_enabled: bool) -> RuntimeState {
             error_msg: Some(BY_RULE.into()),
             ..RuleRow::default()
         };
+        let by_pattern = RuleRow {
+            rule_id: 2,
+            match_pattern: Some("'secret'".into()),
+            error_msg: Some(BY_PATTERN.into()),
+            ..RuleRow::default()
+        };
         let user = User::new("demo", "demo", HostgroupId(0), 10);
         Arc::new(ProtocolConfig {
             users: [("demo".into(), Arc::new(user))].into(),
             rules: Arc::new(
-                RuleSet::compile(vec![rule], CompileOptions::default())
+                RuleSet::compile(vec![rule, by_pattern], CompileOptions::default())
                     .unwrap()
                     .0,
             ),
@@ -184,6 +191,22 @@ async fn a_worker_serves_others_and_never_scans_a_long_text() {
         assert!(error.contains(BY_RULE), "{error}");
         let error = lab.during(client.prepare(&sql), async {}).await;
         assert!(error.contains(BY_RULE), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_pattern_judges_each_of_the_texts_that_share_a_digest() {
+    for protocol in PROTOCOLS {
+        let lab = Lab::start(protocol).await;
+        for value in ["public", "secret", "public"] {
+            let sql = long(&format!("UPDATE t SET a = '{value}'"));
+            for error in [
+                lab.client(lab.port).await.query(&sql).await,
+                lab.client(lab.port).await.prepare(&sql).await,
+            ] {
+                assert_eq!(error.contains(BY_PATTERN), value == "secret", "{error}");
+            }
+        }
     }
 }
 

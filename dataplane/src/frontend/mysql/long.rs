@@ -1,8 +1,10 @@
 //! A command with a long text waits for the worker's [scanner](crate::worker::scanner). It then
 //! begins like a command that has just arrived, under the newest configuration.
 
+use std::sync::Arc;
+
 use quorumsql_config::Protocol;
-use quorumsql_policy::pipeline::long::{LONG_TEXT, ScanMode};
+use quorumsql_policy::pipeline::long::{LONG_TEXT, ScanMode, ScanOrder};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::command::byte;
 
@@ -36,7 +38,12 @@ impl MysqlSession {
         self.entry.forget_kill_query();
         let ctx = &self.core.ctx;
         self.entry.activity.replace((ctx.ticker().now(), None));
-        let message = packet.long_message(self.state.scan_mode(&ctx.config()));
+        let message = packet.long_message(ScanOrder {
+            mode: self.state.scan_mode(&ctx.config()),
+            rules: Arc::clone(&ctx.config().mysql.rules),
+            origin: Arc::clone(&self.core.origin),
+            needs_copy: false,
+        });
         let scanned = ctx
             .scanner
             .scan(message, &self.entry, Some(&mut self.link))

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use quorumsql_io::driver::SLICE;
 use quorumsql_io::{Chunk, ChunkPool};
-use quorumsql_policy::pipeline::long::{LongScan, ScanMode};
+use quorumsql_policy::pipeline::long::{LongScan, ScanOrder};
 use quorumsql_servers::backend::mysql::Backend;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header, decode_packet};
@@ -75,17 +75,17 @@ impl CommandPacket {
     }
 
     /// Lends a COM_QUERY or COM_STMT_PREPARE that has not been sent to the scanner.
-    pub(super) fn long_message(&mut self, mode: ScanMode) -> LongMessage<'_> {
+    pub(super) fn long_message(&mut self, order: ScanOrder) -> LongMessage<'_> {
         match &mut self.joined {
             Some(bytes) => LongMessage {
                 bytes,
                 text: |payload| &payload[1..],
-                mode,
+                order,
             },
             None => LongMessage {
                 bytes: &mut self.raw,
                 text: |raw| &raw[HEADER_LEN + 1..],
-                mode,
+                order,
             },
         }
     }

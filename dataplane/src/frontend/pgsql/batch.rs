@@ -94,6 +94,7 @@ impl PgsqlSession {
             }
             FrontendMessage::Parse(parse)
                 if !parse.name.is_empty()
+                    && self.input.scan.is_none()
                     && !self.state.has_too_many_statements(parse.sql.len())
                     && !self.state.statements.contains_key(parse.name) =>
             {
@@ -419,7 +420,9 @@ impl Planner<'_> {
         }
         let describe = || StatementText {
             id: next_id(),
-            sql: sql.into(),
+            sql: (session.input.scan.as_ref())
+                .and_then(|scan| scan.take_copy(sql))
+                .unwrap_or_else(|| sql.into()),
             types: types.into(),
             encoding: encoding.map(Into::into),
             scanned: match (with_types(self.scan(sql), types), written) {

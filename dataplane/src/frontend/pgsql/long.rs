@@ -2,9 +2,10 @@
 //! stays the first message of the input, and is then read again.
 
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
 
 use quorumsql_config::Protocol;
-use quorumsql_policy::pipeline::long::ScanMode;
+use quorumsql_policy::pipeline::long::{ScanMode, ScanOrder};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
@@ -46,14 +47,24 @@ impl PgsqlSession {
         Break(MessageStep::Dialogue)
     }
 
+    fn scan_order(&self) -> ScanOrder {
+        let config = self.core.config_of(self.phase.waiting());
+        ScanOrder {
+            mode: self.scan_mode(&config),
+            rules: Arc::clone(&config.pgsql.rules),
+            origin: Arc::clone(&self.core.origin),
+            needs_copy: (self.input.bytes.as_ref()).is_some_and(|input| input.starts_with(b"P")),
+        }
+    }
+
     pub(super) async fn await_scan(&mut self) -> Result<(), End> {
-        let mode = self.scan_mode(&self.core.config_of(self.phase.waiting()));
+        let order = self.scan_order();
         // Requests before a Terminate run even if the client is gone.
         let client = (!self.input.has_said_goodbye()).then_some(&mut self.link);
         let Some(bytes) = &mut self.input.bytes else {
             return Ok(());
         };
-        let message = LongMessage { bytes, text, mode };
+        let message = LongMessage { bytes, text, order };
         let scanned = self
             .core
             .ctx
