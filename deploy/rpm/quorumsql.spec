@@ -62,6 +62,7 @@ if [ "$1" = 1 ]; then
     systemctl --quiet --no-reload enable quorumsql.service || true
 else
     echo "quorumsql was not restarted. Restart one node at a time: /usr/share/doc/quorumsql/manual/operate/upgrade.md"
+    echo "First read /usr/share/doc/quorumsql/CHANGELOG.md"
 fi
 
 %preun

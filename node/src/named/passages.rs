@@ -7,7 +7,8 @@ use quorumsql_host::own_file;
 use regex::Regex;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-const SOURCES: [&str; 13] = [
+const SOURCES: [&str; 14] = [
+    "CHANGELOG.md",
     "dataplane",
     "deploy/grafana",
     "deploy/prometheus",

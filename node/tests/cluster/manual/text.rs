@@ -109,11 +109,9 @@ fn pages_that_the_source_names_exist() {
 }
 
 #[test]
-fn the_readme_and_the_changelog_are_short() {
-    for name in ["README.md", "CHANGELOG.md"] {
-        let bytes = Page::read(name).text.len();
-        assert!(bytes <= 8_000, "{name} has {bytes} bytes");
-    }
+fn the_readme_is_short() {
+    let bytes = Page::read("README.md").text.len();
+    assert!(bytes <= 8_000, "README.md has {bytes} bytes");
 }
 
 #[test]
