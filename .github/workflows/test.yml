@@ -44,7 +44,9 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: logs
-          path: target/deploy/test*.log
+          path: |
+            target/deploy/test*.log
+            target/deploy/long
 
   checks:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -32,6 +32,12 @@ fn an_ordinary_user_runs_the_demo_and_reads_the_help() {
 }
 
 #[test]
+fn a_long_run_repeats_only_what_has_not_passed() {
+    let deploy = quote(&repository().join("deploy").to_string_lossy());
+    Workspace::new().shell(&format!("deploy={deploy}\n{}", script("resume")));
+}
+
+#[test]
 fn quick_builds_only_the_binaries_that_a_filter_can_match() {
     let program = repository().join("deploy/test-targets");
     let own = "--package=quorumsql-node --test=package";
