@@ -29,7 +29,7 @@ locate_programs() {
     export QUORUMSQL_NEWER_MARIADB_ROOT="$servers/mariadb"
     export QUORUMSQL_POSTGRES_SUITE="$servers/postgres-suite"
     export QUORUMSQL_PGVECTOR=$debian_postgres/bin
-    if has_micromamba; then QUORUMSQL_PGVECTOR="$servers/postgres/bin"; fi
+    if has_micromamba; then QUORUMSQL_PGVECTOR="$site_programs/postgresql-18/bin"; fi
     export QUORUMSQL_OTLP_PYTHON="$programs/otlp/bin/python"
     export QUORUMSQL_RELEASE="${QUORUMSQL_RELEASE:-$PWD/target/dist}"
     export QUORUMSQL_TOOLCHAIN="${QUORUMSQL_TOOLCHAIN:-$PWD/target/toolchain}"
@@ -37,14 +37,13 @@ locate_programs() {
     export QUORUMSQL_SID=$servers/sid
     export QUORUMSQL_SITE_PROGRAMS=$site_programs
     export QUORUMSQL_PATRONI=$servers/patroni
-    if [ -x "$programs/mysql/bin/mysqld" ]; then
-        export QUORUMSQL_MYSQL9="$programs/mysql"
+    if [ -x "$site_programs/mysql-9/bin/mysqld" ]; then
+        export QUORUMSQL_MYSQL9=${QUORUMSQL_MYSQL9:-$site_programs/mysql-9}
     fi
-    export QUORUMSQL_OLDER_MYSQL="$programs/older-mysql"
     export QUORUMSQL_KUBERNETES="$programs/kubernetes"
     export QUORUMSQL_PSQL_DIRS=$debian_postgres/bin
     local directory
-    for directory in "$programs"/psql-*/bin; do
+    for directory in "$site_programs"/postgresql-{16,17,18}/bin; do
         if [ -x "$directory/psql" ]; then QUORUMSQL_PSQL_DIRS+=":$directory"; fi
     done
 }
@@ -59,12 +58,15 @@ conda_forge() {
     local prefix=$programs/$1
     shift
     [ "$(cat "$prefix/installed" 2>/dev/null)" = "$*" ] && return
-    say "installing $* from conda-forge"
-    rm -rf "$prefix"
-    # One at a time: all share a cache of packages.
-    fetch_from conda-forge "$*" flock target/deploy/conda.lock \
-        micromamba create -q -y -p "$prefix" --override-channels -c conda-forge "$@" >/dev/null
-    echo "$*" >"$prefix/installed"
+    # One at a time: all share a cache of packages, and two lanes may want the same prefix.
+    {
+        flock 8
+        [ "$(cat "$prefix/installed" 2>/dev/null)" = "$*" ] && return
+        say "installing $* from conda-forge"
+        rm -rf "$prefix"
+        fetch_from conda-forge "$*" micromamba create -q -y -p "$prefix" --override-channels -c conda-forge "$@" >/dev/null
+        echo "$*" >"$prefix/installed"
+    } 8>target/deploy/conda.lock
 }
 
 # conda_program NAME VERSION: links the program into target/deploy/bin. The prefix itself stays off
@@ -97,14 +99,7 @@ install_grpcurl() {
 }
 
 install_mysql9() {
-    if has_micromamba; then conda_forge mysql mysql-server=9.6.0 mysql-client=9.6.0; else mysql9; fi
-}
-
-# For --long: the SQL that the product prints is run on these too.
-install_older_mysql() {
-    has_micromamba || die "--long needs micromamba, for MySQL 5.7 and 8.0"
-    conda_forge older-mysql/5.7 mysql=5.7.20
-    conda_forge older-mysql/8.0 mysql-server=8.0.33 mysql-client=8.0.33
+    if has_micromamba; then conda_server mysql-9; else mysql9; fi
 }
 
 # For --long: the chart is installed with a real API server.
@@ -116,18 +111,12 @@ install_kubernetes() {
 # Each version of psql has its own queries behind the meta-commands. Debian 12 has only 15.
 install_newer_psql() {
     has_micromamba || return 0
-    local version
-    for version in 16.14 17.10 18.6; do
-        conda_forge "psql-${version%.*}" "postgresql=$version"
-    done
-}
-
-install_newer_postgres() {
-    programs=$servers conda_forge postgres postgresql=18.6 pgvector=0.8.1
+    local name
+    for name in postgresql-{16,17,18}; do conda_server "$name"; done
 }
 
 install_pgvector() {
-    if has_micromamba; then install_newer_postgres; else install_debian_pgvector; fi
+    if has_micromamba; then conda_server postgresql-18; else install_debian_pgvector; fi
 }
 
 install_debian_pgvector() {

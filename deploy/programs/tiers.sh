@@ -31,7 +31,7 @@ install_all_tiers() {
             install_unigram_tokenizer &&
         if [ -n "${QUORUMSQL_LONG:-}" ]; then
             side_by_side install_long_applications install_mcp_conformance install_multilingual_model \
-                install_older_mysql install_server_suites install_kubernetes install_mcp_hosts install_server_units \
+                install_server_suites install_kubernetes install_mcp_hosts install_server_units \
                 install_site_versions benchmark_tools
         fi
 }

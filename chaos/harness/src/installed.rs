@@ -22,6 +22,30 @@ pub fn postgres_programs() -> String {
     env::var("QUORUMSQL_POSTGRES").unwrap_or_else(|_| debian_path("/usr/lib/postgresql/15/bin"))
 }
 
+/// The prefix of a server from conda-forge, such as `mysql-8.4`.
+pub(crate) fn conda_prefix(name: &str) -> String {
+    let programs = env::var("QUORUMSQL_SITE_PROGRAMS").expect("deploy/test sets the variable");
+    format!("{programs}/{name}")
+}
+
+/// Whether `deploy/test --server` has chosen this version, such as `mysql-5.7`.
+#[must_use]
+pub fn is_chosen(name: &str) -> bool {
+    env::var("QUORUMSQL_SERVER").is_ok_and(|chosen| chosen == name)
+}
+
+/// Fails if `deploy/test --server` has chosen another version of `product` than the server reports.
+pub(crate) fn assert_chosen_version(product: &str, ask_server: impl FnOnce() -> String) {
+    let chosen = env::var("QUORUMSQL_SERVER").unwrap_or_default();
+    if let Some(version) = chosen.strip_prefix(&format!("{product}-")) {
+        let reported = ask_server();
+        assert!(
+            reported.starts_with(&format!("{version}.")),
+            "{chosen} is chosen, but the server is {reported}"
+        );
+    }
+}
+
 /// Makes [`SERVER_ACCOUNT`] the owner of `path` and of all files below.
 pub fn give_to_server(path: &str) {
     let _quiet = run(&["chown", "-R", &format!("{SERVER_ACCOUNT}:"), path]);
@@ -34,9 +58,8 @@ pub fn give_to_server(path: &str) {
 /// Outside the environment of `deploy/test`.
 #[must_use]
 pub fn upgrade_programs() -> [String; 2] {
-    let installed = |name| env::var(name).expect("deploy/test installs PostgreSQL");
-    let old = installed("QUORUMSQL_SITE_PROGRAMS") + "/postgresql-15/bin";
+    let old = conda_prefix("postgresql-15") + "/bin";
     let old = Some(old).filter(|old| Path::new(old).exists());
-    let new = installed("QUORUMSQL_PGVECTOR");
+    let new = env::var("QUORUMSQL_PGVECTOR").expect("deploy/test installs PostgreSQL");
     [old.unwrap_or_else(|| new.clone()), new]
 }

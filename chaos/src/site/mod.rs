@@ -90,6 +90,7 @@ impl Site {
         }
         let authority = Authority::new("databases");
         let (cluster, ()) = tokio::try_join!(Cluster::start(), start_servers(&authority))?;
+        release.verify(SERVERS[0]).await?;
         Ok(Self {
             release,
             network,

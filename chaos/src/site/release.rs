@@ -7,6 +7,7 @@ use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
 use quorumsql_harness::installed::{debian_path, upgrade_programs};
 
+use super::Host;
 use crate::bench::rig::Protocol;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -106,6 +107,17 @@ impl Release {
             version: version.into(),
             prefix: programs.trim_end_matches("/bin").into(),
         }))
+    }
+
+    /// Fails if `server` runs another version.
+    pub(super) async fn verify(&self, server: Host) -> anyhow::Result<()> {
+        let sql = self.product.pick("SHOW server_version", "SELECT @@version");
+        let reported = server.run(&["sql", sql]).await?;
+        ensure!(
+            reported.starts_with(&format!("{}.", self.version)),
+            "{server} runs {reported} instead of {self}"
+        );
+        Ok(())
     }
 
     /// Whether a logical slot can survive a promotion.

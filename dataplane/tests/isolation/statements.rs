@@ -86,9 +86,13 @@ pub(crate) const DATES: &[&str] = &[
 ];
 
 /// Whether a text is left out: `QUORUMSQL_MARKER_WITHOUT` names parts of such texts, with commas between them.
+/// MySQL 5.7 has no roles.
 pub(crate) fn is_left_out(text: &str) -> bool {
     static WITHOUT: LazyLock<String> =
         LazyLock::new(|| std::env::var("QUORUMSQL_MARKER_WITHOUT").unwrap_or_default());
+    if text.contains("ROLE") && quorumsql_harness::installed::is_chosen("mysql-5.7") {
+        return true;
+    }
     WITHOUT
         .split(',')
         .any(|part| !part.is_empty() && text.contains(part))

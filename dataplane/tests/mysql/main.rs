@@ -9,6 +9,7 @@ mod fixtures;
 mod imitation;
 mod isolation;
 mod moves;
+mod mysql9_split;
 mod protocol;
 mod raw;
 mod sessions;

@@ -25,10 +25,31 @@ const SCHEMA: &str =
 const SERVER: &str = "SELECT @@server_id";
 const COUNT: &str = "SELECT COUNT(*) FROM log";
 
+/// A source or a replica, of MariaDB or MySQL.
+pub(crate) trait Member {
+    fn port(&self) -> u16;
+    fn stop_applying(&self);
+    fn resume(&self);
+}
+
+impl Member for MariaDb {
+    fn port(&self) -> u16 {
+        self.port
+    }
+
+    fn stop_applying(&self) {
+        let _stopped = self.root("STOP SLAVE SQL_THREAD");
+    }
+
+    fn resume(&self) {
+        let _started = self.root("START SLAVE");
+    }
+}
+
 /// A node with `session` in front of `servers`: the first is the writer, and all others read.
-fn start(servers: &[&MariaDb], password: &str) -> Proxy {
-    let mut setup = Setup::sharing(servers[0].port);
-    (setup.reader, setup.connections) = (Some(servers[1].port), 4);
+pub(crate) fn start(servers: &[&dyn Member], password: &str) -> Proxy {
+    let mut setup = Setup::sharing(servers[0].port());
+    (setup.reader, setup.connections) = (Some(servers[1].port()), 4);
     setup.variables.read_consistency = ReadConsistency::Session;
     // By the catalog, the view that takes a ticket would keep every session on the writer.
     setup.sharing = quorumsql_config::UserSharing::Always;
@@ -67,10 +88,10 @@ fn start(servers: &[&MariaDb], password: &str) -> Proxy {
     proxy
 }
 
-fn place(proxy: &Proxy, config: Arc<RuntimeConfig>, servers: &[&MariaDb]) {
-    let row = |(index, server): (usize, &&MariaDb)| {
+fn place(proxy: &Proxy, config: Arc<RuntimeConfig>, servers: &[&dyn Member]) {
+    let row = |(index, server): (usize, &&dyn Member)| {
         let hostgroup = HostgroupId(if index == 0 { WRITER } else { READER });
-        let (host, port) = ("127.0.0.1".into(), server.port);
+        let (host, port) = ("127.0.0.1".into(), server.port());
         Server::new(hostgroup, ServerAddress { host, port }, 4)
     };
     let rows = servers.iter().enumerate().map(row).collect();
@@ -98,19 +119,7 @@ fn to_its_client_the_proxy_is_one_server() {
     slow.catch_up(source);
     block_on(async {
         let proxy = start(&[source, replica], "monitor");
-        questions_go_to_the_source(&proxy).await;
-        a_refused_read_runs_on_the_source(&proxy, replica).await;
-        a_cursor_ties_nobody_to_a_replica(&proxy);
-        a_transaction_ties_nobody_to_a_replica(&proxy).await;
-        a_failed_set_ties_nobody_to_a_replica(&proxy).await;
-        an_implicit_begin_ties_nobody_to_a_replica(&proxy).await;
-        a_session_reads_its_own_writes(&proxy, replica).await;
-        rules_and_hints_ask_for_current_data(&proxy, replica).await;
-        a_session_returns_when_the_replica_has_its_write(&proxy, replica).await;
-        an_early_answer_is_discarded_unless_the_replica_had_all_writes(&proxy, source, replica)
-            .await;
-        only_replicas_that_have_the_write_are_used(source, replica, slow).await;
-        is_avoided(&start(&[source, replica], "wrong"), "no position").await;
+        check_any_product(&proxy, [source, replica, slow]).await;
         a_write_with_another_server_id_moves_the_position(&proxy, source, replica).await;
         filters_count_on_the_whole_way(source, replica, slow).await;
         positions_follow_a_switchover(&proxy, source, replica).await;
@@ -125,6 +134,22 @@ fn to_its_client_the_proxy_is_one_server() {
     });
 }
 
+/// The cases that MariaDB and MySQL share. Leaves `slow` stopped.
+pub(crate) async fn check_any_product(proxy: &Proxy, [source, replica, slow]: [&dyn Member; 3]) {
+    questions_go_to_the_source(proxy).await;
+    a_refused_read_runs_on_the_source(proxy, replica).await;
+    a_cursor_ties_nobody_to_a_replica(proxy);
+    a_transaction_ties_nobody_to_a_replica(proxy).await;
+    a_failed_set_ties_nobody_to_a_replica(proxy).await;
+    an_implicit_begin_ties_nobody_to_a_replica(proxy).await;
+    a_session_reads_its_own_writes(proxy, replica).await;
+    rules_and_hints_ask_for_current_data(proxy, replica).await;
+    a_session_returns_when_the_replica_has_its_write(proxy, replica).await;
+    an_early_answer_is_discarded_unless_the_replica_had_all_writes(proxy, source, replica).await;
+    only_replicas_that_have_the_write_are_used(source, replica, slow).await;
+    is_avoided(&start(&[source, replica], "wrong"), "no position").await;
+}
+
 async fn questions_go_to_the_source(proxy: &Proxy) {
     let (mut holder, mut client) = (proxy.client().await, proxy.client().await);
     run(&mut holder, &["SELECT GET_LOCK('k', 0)"]).await;
@@ -132,7 +157,7 @@ async fn questions_go_to_the_source(proxy: &Proxy) {
         ("SELECT @@global.read_only", "0"),
         ("SELECT IS_FREE_LOCK('k')", "0"),
         (
-            "SELECT COUNT(*) FROM information_schema.processlist WHERE command = 'Binlog Dump'",
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'",
             "2",
         ),
         (SERVER, "2"),
@@ -149,8 +174,8 @@ async fn questions_go_to_the_source(proxy: &Proxy) {
     }
 }
 
-async fn a_refused_read_runs_on_the_source(proxy: &Proxy, replica: &MariaDb) {
-    let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+async fn a_refused_read_runs_on_the_source(proxy: &Proxy, replica: &dyn Member) {
+    replica.stop_applying();
     for expected in ["1", "2"] {
         let mut client = proxy.client().await;
         assert_eq!(
@@ -166,7 +191,7 @@ async fn a_refused_read_runs_on_the_source(proxy: &Proxy, replica: &MariaDb) {
     let before = counters(proxy).refused_reads;
     assert_eq!(text(&mut newcomer, SERVER).await, "1", "no such schema yet");
     assert_eq!(counters(proxy).refused_reads - before, 1);
-    let _started = replica.root("START SLAVE");
+    replica.resume();
     let mut client = proxy.client().await;
     let prepared = client
         .exec_first("SELECT ticket + ? FROM next_ticket", (10,))
@@ -223,7 +248,7 @@ async fn a_transaction_ties_nobody_to_a_replica(proxy: &Proxy) {
     }
 }
 
-async fn a_session_reads_its_own_writes(proxy: &Proxy, replica: &MariaDb) {
+async fn a_session_reads_its_own_writes(proxy: &Proxy, replica: &dyn Member) {
     let (mut client, mut other) = (proxy.client().await, proxy.client().await);
     let writes: [&[&str]; 3] = [
         &["INSERT INTO log VALUES (1)"],
@@ -235,7 +260,7 @@ async fn a_session_reads_its_own_writes(proxy: &Proxy, replica: &MariaDb) {
         ],
     ];
     for (before, statements) in writes.into_iter().enumerate() {
-        let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+        replica.stop_applying();
         run(
             &mut client,
             &["SET sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES')"],
@@ -264,19 +289,19 @@ async fn a_session_reads_its_own_writes(proxy: &Proxy, replica: &MariaDb) {
             now.strong_reads_on_writer - counted.strong_reads_on_writer,
             1
         );
-        let _started = replica.root("START SLAVE");
+        replica.resume();
         until_on(&mut client, SERVER, "2").await;
         until_on(&mut other, "SELECT @@server_id AS strong", "2").await;
         assert_eq!(text(&mut client, COUNT).await, new);
     }
 }
 
-async fn rules_and_hints_ask_for_current_data(proxy: &Proxy, replica: &MariaDb) {
+async fn rules_and_hints_ask_for_current_data(proxy: &Proxy, replica: &dyn Member) {
     const CAUSAL: &str = "SELECT @@server_id AS causal";
     let (mut client, mut other) = (proxy.client().await, proxy.client().await);
     let hinted = |hint: &str| format!("/* {hint} */ {SERVER}");
     until_on(&mut other, &hinted("max_lag_ms=0"), "2").await;
-    let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+    replica.stop_applying();
     run(&mut client, &["UPDATE t SET v = v + 1"]).await;
     assert_eq!(text(&mut client, CAUSAL).await, "1");
     assert_eq!(text(&mut client, &hinted("max_lag_ms=600000")).await, "1");
@@ -291,18 +316,18 @@ async fn rules_and_hints_ask_for_current_data(proxy: &Proxy, replica: &MariaDb) 
     ] {
         assert_eq!(text(&mut other, &sql).await, server, "{sql}");
     }
-    let _started = replica.root("START SLAVE");
+    replica.resume();
     until_on(&mut client, CAUSAL, "2").await;
     until_on(&mut other, &hinted("min_gtid=0-1-1"), "2").await;
 }
 
-async fn directly(server: &MariaDb) -> Conn {
-    let login = mysql_login(server.port, "demo", "demo").db_name(Some("demo"));
+pub(crate) async fn directly(server: &dyn Member) -> Conn {
+    let login = mysql_login(server.port(), "demo", "demo").db_name(Some("demo"));
     Conn::new(login).await.unwrap()
 }
 
 /// A node that looked at the positions only now and then could not do this five times in a row.
-async fn a_session_returns_when_the_replica_has_its_write(proxy: &Proxy, replica: &MariaDb) {
+async fn a_session_returns_when_the_replica_has_its_write(proxy: &Proxy, replica: &dyn Member) {
     let (mut client, mut direct) = (proxy.client().await, directly(replica).await);
     let mut prompt_returns = 0;
     for value in 1000..2000 {
@@ -328,8 +353,8 @@ async fn a_session_returns_when_the_replica_has_its_write(proxy: &Proxy, replica
 /// known. A direct write then makes it run twice, even if the replica has that write by now.
 async fn an_early_answer_is_discarded_unless_the_replica_had_all_writes(
     proxy: &Proxy,
-    source: &MariaDb,
-    replica: &MariaDb,
+    source: &dyn Member,
+    replica: &dyn Member,
 ) {
     const NEWEST: &str = "SELECT MAX(v) AS strong FROM t";
     let (mut reader, mut direct) = (proxy.client().await, directly(source).await);
@@ -351,11 +376,11 @@ async fn an_early_answer_is_discarded_unless_the_replica_had_all_writes(
             }
             let before = counters(proxy);
             if is_stopped {
-                let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+                replica.stop_applying();
             }
             run(&mut direct, &[&format!("UPDATE t SET v = {value}")]).await;
             assert_eq!(read(&mut reader).await, Some(value));
-            let _started = replica.root("START SLAVE");
+            replica.resume();
             while proxy.plane.stats().pool.iter().any(|row| row.used > 0) {
                 tokio::task::yield_now().await;
             }
@@ -369,12 +394,12 @@ async fn an_early_answer_is_discarded_unless_the_replica_had_all_writes(
 
 /// The source is a reader, too.
 async fn only_replicas_that_have_the_write_are_used(
-    source: &MariaDb,
-    replica: &MariaDb,
-    slow: &MariaDb,
+    source: &dyn Member,
+    replica: &dyn Member,
+    slow: &dyn Member,
 ) {
     let proxy = start(&[source, replica, slow, source], "monitor");
-    let _stopped = slow.root("STOP SLAVE SQL_THREAD");
+    slow.stop_applying();
     let (mut client, mut other) = (proxy.client().await, proxy.client().await);
     for value in 1..=30 {
         run(&mut client, &[&format!("UPDATE t SET v = {value}")]).await;
@@ -392,7 +417,7 @@ async fn only_replicas_that_have_the_write_are_used(
 }
 
 /// Reads see each write, until the node gives `reason` for avoiding a replica.
-async fn is_avoided(proxy: &Proxy, reason: &str) {
+pub(crate) async fn is_avoided(proxy: &Proxy, reason: &str) {
     let (mut client, mut other) = (proxy.client().await, proxy.client().await);
     eventually(reason, PATIENCE, async || {
         run(&mut client, &["UPDATE t SET v = v + 1"]).await;

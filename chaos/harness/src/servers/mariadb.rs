@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, directory, greets, in_own_group, words};
-use crate::installed::{SERVER_ACCOUNT, debian_path, give_to_server};
+use crate::installed::{SERVER_ACCOUNT, assert_chosen_version, debian_path, give_to_server};
 use crate::process::{Process, Signal, free_port, run, try_run};
 use crate::wait::{equal, wait_for};
 
@@ -43,7 +43,9 @@ impl MariaDb {
     /// When MariaDB is not installed.
     #[must_use]
     pub fn start(server_id: u32, extra: &[&str]) -> Self {
-        Self::start_from(other_root().as_deref(), Group::Shared, server_id, extra)
+        let server = Self::start_from(other_root().as_deref(), Group::Shared, server_id, extra);
+        assert_chosen_version("mariadb", || server.root("SELECT @@version"));
+        server
     }
 
     /// Like [`Self::start`], for a replica that a test may cut off from its source.

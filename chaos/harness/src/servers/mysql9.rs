@@ -1,6 +1,6 @@
 //! MySQL 9 from conda-forge in the prefix `QUORUMSQL_MYSQL9`, or else from Debian sid in the chroot
 //! `QUORUMSQL_SID` (by default `sid` in the temporary directory). `deploy/test --full` installs
-//! either.
+//! either. `deploy/test --server` puts an older release in its place.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, greets, words};
+use crate::installed::{assert_chosen_version, conda_prefix};
 use crate::process::{Process, Signal, free_port, run, try_run};
 use crate::wait::wait_for;
 
@@ -64,12 +65,14 @@ impl Mysql9 {
             || Self::chroot().join("usr/sbin/mysqld"),
             |prefix| prefix.join("bin/mysqld"),
         );
-        Self::start_from(&program, server_id, extra)
+        let server = Self::start_from(&program, server_id, extra);
+        assert_chosen_version("mysql", || server.root("SELECT @@version"));
+        server
     }
 
     /// Like [`Self::start`], with MySQL 8.0, which `deploy/test --long` installs.
     pub(super) fn start_older(server_id: u32, extra: &[&str]) -> Self {
-        let prefix = release_prefix("8.0");
+        let prefix = conda_prefix("mysql-8.0");
         let plugins = format!("--plugin-dir={prefix}/lib/plugin");
         let program = Path::new(&prefix).join("bin/mysqld");
         Self::start_from(&program, server_id, &[extra, &[&plugins]].concat())
@@ -77,7 +80,7 @@ impl Mysql9 {
 
     /// Starts MySQL 8.4 on the data of a stopped server of [`Self::start_older`].
     pub(super) fn upgrade(&mut self) {
-        let [old, new] = ["8.0", "8.4"].map(release_prefix);
+        let [old, new] = ["mysql-8.0", "mysql-8.4"].map(conda_prefix);
         for word in &mut self.argv {
             *word = word.replace(&old, &new);
         }
@@ -153,7 +156,7 @@ impl Mysql9 {
         ]);
         argv.extend(words(&[
             "--bind-address=127.0.0.1",
-            "--mysqlx=OFF",
+            "--loose-mysqlx=OFF",
             "--secure-file-priv=NULL",
             "--gtid-mode=ON",
             "--enforce-gtid-consistency=ON",
@@ -246,11 +249,6 @@ impl Mysql9 {
 /// The prefix of conda-forge's MySQL, if that is installed.
 fn prefix() -> Option<PathBuf> {
     env::var_os("QUORUMSQL_MYSQL9").map(PathBuf::from)
-}
-
-fn release_prefix(release: &str) -> String {
-    let programs = env::var("QUORUMSQL_SITE_PROGRAMS").expect("deploy/test sets the variable");
-    format!("{programs}/mysql-{release}")
 }
 
 /// A temporary directory that the server can reach.

@@ -1,11 +1,11 @@
 //! MySQL 5.7 and 8.0, which `deploy/test --long` installs from conda-forge.
 
-use std::env;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::{MYSQL_ACCOUNTS, directory, greets, words};
+use crate::installed::conda_prefix;
 use crate::process::{Process, Signal, free_port, run};
 
 /// A running MySQL of a release before 9.
@@ -26,9 +26,7 @@ impl OlderMysql {
     /// When the release is not installed.
     #[must_use]
     pub fn start(release: &str) -> Self {
-        let prefixes = env::var("QUORUMSQL_OLDER_MYSQL");
-        let prefixes = prefixes.expect("deploy/test --long installs MySQL 5.7 and 8.0");
-        let programs = format!("{prefixes}/{release}/bin");
+        let programs = conda_prefix(&format!("mysql-{release}")) + "/bin";
         let (dir, port) = (directory("mysql"), free_port());
         let base = dir.path().display();
         let command = [

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::prepared::copy_data;
 use super::{directory, in_own_group, words};
 use crate::cluster::binary;
-use crate::installed::{SERVER_ACCOUNT, give_to_server, postgres_programs};
+use crate::installed::{SERVER_ACCOUNT, assert_chosen_version, give_to_server, postgres_programs};
 use crate::process::{
     Process, Signal, connects, free_port, processes_where, run, signal_pid, try_output,
 };
@@ -39,7 +39,9 @@ impl Postgres {
     /// When PostgreSQL is not installed.
     #[must_use]
     pub fn start(extra: &[&str]) -> Self {
-        Self::start_from(&postgres_programs(), extra)
+        let server = Self::start_from(&postgres_programs(), extra);
+        assert_chosen_version("postgresql", || server.root("demo", "SHOW server_version"));
+        server
     }
 
     /// Like [`Self::start`], with a server that can `CREATE EXTENSION vector`.

@@ -2,6 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
+use quorumsql_harness::installed::is_chosen;
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 
@@ -110,8 +111,10 @@ impl<K: Kind> MysqlFamily<K> {
                     .run(&sql.replace("TYPE)", &format!("{})", TYPES[client % TYPES.len()])))
                     .await;
             }
-            family.run(&format!("CREATE ROLE `{me}`")).await;
-            family.run(&format!("GRANT `{me}` TO demo@'%'")).await;
+            if !is_chosen("mysql-5.7") {
+                family.run(&format!("CREATE ROLE `{me}`")).await;
+                family.run(&format!("GRANT `{me}` TO demo@'%'")).await;
+            }
         }
         family
     }

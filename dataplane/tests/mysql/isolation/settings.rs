@@ -28,7 +28,9 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
         &["CREATE TABLE claims (cid BIGINT, who VARCHAR(20))"],
     )
     .await;
-    roles_are_ones_own(proxy, server, &mut admin).await;
+    if !quorumsql_harness::installed::is_chosen("mysql-5.7") {
+        roles_are_ones_own(proxy, server, &mut admin).await;
+    }
     ids_are_ones_own(proxy, &mut admin).await;
     locks_of_the_instance_end_with_their_client(proxy, &mut admin).await;
     what_a_connection_begins_with_is_everyones(proxy, &mut admin).await;
