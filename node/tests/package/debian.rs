@@ -16,5 +16,9 @@ fn lintian_and_systemd_analyze_accept_the_package() {
             "dpkg-deb --fsys-tarfile {PACKAGE} | tar -x ./{MANUAL}; diff -r {MANUAL} '{}'",
             repository().join("docs").display()
         ));
+        workspace.shell(&format!(
+            "dpkg-deb --fsys-tarfile {PACKAGE} | tar -xO ./usr/share/doc/quorumsql/CHANGELOG.md |
+            grep -F '](manual/operate/upgrade.md)'"
+        ));
     });
 }

@@ -1,4 +1,5 @@
 //! The files that `deploy/release` has built. Only `./deploy/test release` runs these tests.
+//! It knows those of the second architecture by `arm64` in their names.
 
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ fn install_and_serve(install: &str, remove: &str) {
     sandboxed(|| {
         let workspace = Workspace::new();
         workspace.shell(&script("overlays"));
+        // systemd gets a /tmp of its own, which would hide a checkout there.
+        workspace.shell(r#"cp -rT "$QUORUMSQL_RELEASE" /var/cache/packages"#);
         let server = Postgres::start(&[]);
         let variables = format!(
             "install_package() {{ {install}; }}; remove_package() {{ {remove}; }}; server={}\n",
@@ -36,15 +39,25 @@ fn check_demo(name: &str) {
     });
 }
 
+/// `names` are those of one architecture in Rust, Debian and ELF.
+fn check_files(names: &str) {
+    Workspace::new().shell(&format!("set {names}\n{}", script("release-files")));
+}
+
 #[test]
-fn all_files_have_checksums_and_hold_their_architectures_build() {
-    Workspace::new().shell(&script("release-files"));
+fn the_x86_64_files_have_checksums_and_hold_one_build() {
+    check_files("x86_64 amd64 X86-64");
+}
+
+#[test]
+fn the_arm64_files_have_checksums_and_hold_one_build() {
+    check_files("aarch64 arm64 AArch64");
 }
 
 #[test]
 fn the_deb_is_installed_and_serves_a_query() {
     install_and_serve(
-        r#"dpkg --no-triggers --install "$QUORUMSQL_RELEASE"/quorumsql_*_amd64.deb"#,
+        "dpkg --no-triggers --install /var/cache/packages/quorumsql_*_amd64.deb",
         "dpkg --no-triggers --remove quorumsql",
     );
 }
@@ -53,7 +66,7 @@ fn the_deb_is_installed_and_serves_a_query() {
 #[test]
 fn the_rpm_is_installed_and_serves_a_query() {
     install_and_serve(
-        r#"rpm --dbpath /var/lib/rpm --nodeps --upgrade --replacepkgs "$QUORUMSQL_RELEASE"/*.x86_64.rpm"#,
+        "rpm --dbpath /var/lib/rpm --nodeps --upgrade --replacepkgs /var/cache/packages/*.x86_64.rpm",
         "rpm --dbpath /var/lib/rpm --nodeps --erase quorumsql",
     );
 }
