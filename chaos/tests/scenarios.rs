@@ -12,8 +12,8 @@ use quorumsql_harness::{admin, depth, own_file};
 use tempfile::TempDir;
 
 const README: &str = include_str!("../README.md");
-/// The run's own limits are much shorter.
-const LIMIT: Duration = Duration::from_secs(3600);
+/// Longer than the hour of `soak`. The run's own limits are much shorter.
+const LIMIT: Duration = Duration::from_secs(85 * 60);
 
 /// The nodes' `[raft]` sections. A heartbeat's interval is also its timeout, and debug builds on a busy machine miss the default.
 const SLED: &str = "LOG_STORE=sled HEARTBEAT=400ms ELECTION_MIN=600ms ELECTION_MAX=1200ms";
@@ -345,5 +345,18 @@ fn the_commands_of_the_readme_work() {
             .split_once(expected)
             .unwrap_or_else(|| panic!("not printed, or not in this order: {expected}"))
             .1;
+    }
+}
+
+/// In the long profile only.
+mod soak {
+    use super::{Run, SLED};
+
+    #[test]
+    fn an_hour_with_all_features_loses_nothing_and_levels_off() {
+        let [report, _] = Run::start(SLED, "--all-features --without cpu --minutes 60").finish(0);
+        for invariant in ["all features work throughout", "resources level off"] {
+            assert!(report.contains(invariant), "{report}");
+        }
     }
 }

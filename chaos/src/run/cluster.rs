@@ -13,6 +13,7 @@ use quorumsql_proto::admin::TransferLeadershipRequest;
 use quorumsql_proto::admin::create_join_token_request::Role;
 
 use super::control::{POLLING, as_admin, grpc, query, status};
+use super::features::{Access, Features};
 use super::history::FinalState;
 use super::links::{AddressLayout, Links};
 use super::node::{Node, NodeTemplate};
@@ -36,6 +37,9 @@ pub(super) struct Cluster {
     pub(super) template: Arc<NodeTemplate>,
     mariadb: MariaDb,
     postgres: Postgres,
+    pub(super) features: Option<Features>,
+    /// Present once the features are configured.
+    pub(super) access: Option<Arc<Access>>,
 }
 
 impl Cluster {
@@ -44,32 +48,48 @@ impl Cluster {
         nodes: usize,
         logs: &Path,
         clocks_jump: bool,
+        all_features: bool,
     ) -> anyhow::Result<Self> {
-        let (mariadb, postgres) = (MariaDb::start(1, &[]), Postgres::start(&[]));
+        let net = own_net();
+        let (mariadb, postgres, features) = if all_features {
+            let (mariadb, postgres, features) = Features::start(&net)?;
+            (mariadb, postgres, Some(features))
+        } else {
+            (MariaDb::start(1, &[]), Postgres::start(&[]), None)
+        };
         let _created = mariadb.root(&format!(
             "GRANT SLAVE MONITOR ON *.* TO monitor@'%'; USE demo; {LEDGER}"
         ));
         let _created = postgres.root("demo", LEDGER);
         let layout = AddressLayout {
-            net: own_net(),
+            net,
             nodes,
             mysql_port: mariadb.port,
             pgsql_port: postgres.port,
+            replica_ports: features.as_ref().map(Features::replica_ports),
         };
+        let environment = features.iter().flat_map(Features::environment).collect();
         let (links, template) = (
             Links::start(&layout)?,
-            Arc::new(NodeTemplate::new(layout.clone(), logs, clocks_jump)?),
+            Arc::new(NodeTemplate::new(
+                layout.clone(),
+                logs,
+                clocks_jump,
+                environment,
+            )?),
         );
         let statements = [
             configuration("mysql", layout.mysql_port),
             configuration("pgsql", layout.pgsql_port),
         ];
-        let cluster = Self {
+        let mut cluster = Self {
             nodes: start_nodes(&template, &statements.concat()).await?,
             links,
             template,
             mariadb,
             postgres,
+            features,
+            access: None,
         };
         let ready = "SELECT count(*) FROM failover_roles WHERE role = 'writer'";
         for node in &cluster.nodes {
@@ -78,6 +98,9 @@ impl Cluster {
                 Ok(())
             })
             .await?;
+        }
+        if let Some(features) = &cluster.features {
+            cluster.access = Some(Arc::new(features.configure(&layout).await?));
         }
         Ok(cluster)
     }

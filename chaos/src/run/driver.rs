@@ -11,9 +11,10 @@ use quorumsql_harness::wait::try_eventually;
 use super::cluster::Cluster;
 use super::control::{POLLING, status};
 use super::fault::Fault;
-use super::history::{Episode, History, Resources};
+use super::history::{Episode, History, Resources, Sample};
 use super::invariants::resources;
 use super::links::PROTOCOLS;
+use super::node::Node;
 use super::recorder::Recorder;
 use super::scenario::{Schedule, Script, ScriptStep};
 use super::workloads::Workloads;
@@ -35,7 +36,11 @@ impl ScriptDriver {
     /// Starts the workloads; each client waits for about `pause` between two operations.
     pub(super) fn start(cluster: Cluster, seed: u64, pause: Duration) -> Self {
         let recorder = Arc::new(Recorder::new());
-        let workloads = Workloads::start(&cluster.template.layout, recorder.clone(), seed, pause);
+        let mut workloads =
+            Workloads::start(&cluster.template.layout, recorder.clone(), seed, pause);
+        if let Some(access) = &cluster.access {
+            workloads.start_features(access);
+        }
         Self {
             workloads,
             cluster,
@@ -83,8 +88,12 @@ impl ScriptDriver {
             self.play(&script)
                 .await
                 .with_context(|| format!("in scenario {}", script.scenario))?;
+            self.sample().await?;
         }
         self.workloads.stop_guests().await?;
+        if self.cluster.features.is_some() {
+            return Ok(());
+        }
         // Idle connections and freed pages are given back with a delay. If they never are, the invariant reports the last sample.
         let _judged_later = try_eventually("resources to be released", POLLING, async || {
             let after = self.resources().await?;
@@ -229,6 +238,37 @@ impl ScriptDriver {
                 .into_iter()
                 .map(|(node, since)| (node, since..now)),
         );
+    }
+
+    /// With all features, records the nodes' footprints, and the counters of the clients and of node 1.
+    async fn sample(&self) -> anyhow::Result<()> {
+        let Cluster {
+            features: Some(features),
+            nodes,
+            ..
+        } = &self.cluster
+        else {
+            return Ok(());
+        };
+        let mut sample = try_eventually("a sample", POLLING, async || {
+            Ok(Sample {
+                at: self.recorder.now(),
+                footprints: nodes
+                    .iter()
+                    .map(Node::footprint)
+                    .collect::<Result<_, _>>()?,
+                counters: features.counters(&nodes[0].host).await?,
+            })
+        })
+        .await?;
+        for (node, footprint) in nodes.iter().zip(&sample.footprints) {
+            self.recorder
+                .event(format!("{} has {footprint}", node.name));
+        }
+        let mut history = self.recorder.history();
+        sample.counters.extend(history.successes.clone());
+        history.samples.push(sample);
+        Ok(())
     }
 
     async fn resources(&self) -> anyhow::Result<Vec<Resources>> {

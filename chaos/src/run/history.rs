@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use super::footprint::Footprint;
 use crate::bench::rig::Protocol;
 
 #[derive(Default)]
 pub(super) struct History {
+    pub(super) scope: Scope,
     pub(super) length: Duration,
     /// The timeline in words.
     pub(super) events: Vec<(Duration, String)>,
@@ -42,6 +44,40 @@ pub(super) struct History {
     pub(super) failures: Vec<String>,
     /// Version and commit of the nodes.
     pub(super) build: String,
+    /// With all features, one after each scenario.
+    pub(super) samples: Vec<Sample>,
+    /// How often the clients of each feature have got the right answer.
+    pub(super) successes: BTreeMap<String, u64>,
+    pub(super) session_errors: Vec<SessionError>,
+}
+
+/// Decides which invariants apply.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Scope {
+    #[default]
+    Consensus,
+    /// All features are on.
+    Features,
+    /// All features are on, for long enough that resources level off.
+    Soak,
+}
+
+/// The cluster after it has recovered from a scenario.
+#[derive(Default)]
+pub(super) struct Sample {
+    pub(super) at: Duration,
+    /// In the order of the nodes.
+    pub(super) footprints: Vec<Footprint>,
+    /// The uses of each feature so far.
+    pub(super) counters: BTreeMap<String, u64>,
+}
+
+/// A session of a features' client that has failed.
+pub(super) struct SessionError {
+    pub(super) node: usize,
+    pub(super) time: Range<Duration>,
+    pub(super) is_wrong_result: bool,
+    pub(super) text: String,
 }
 
 /// A scenario, from the first fault until all nodes work again.
@@ -153,6 +189,12 @@ impl History {
                 .partition_point(|transaction| transaction.time.end < at)
         };
         &self.traffic[position(time.start)..position(time.end)]
+    }
+
+    /// The samples in three parts of equal size.
+    pub(super) fn thirds(&self) -> [&[Sample]; 3] {
+        let start = |third: usize| self.samples.len() * third / 3;
+        [0, 1, 2].map(|third| &self.samples[start(third)..start(third + 1)])
     }
 
     /// Takes leaders, revisions and panics from a node's log, which has also those that came and went between two samples.

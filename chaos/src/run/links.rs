@@ -22,6 +22,8 @@ pub(super) struct AddressLayout {
     pub(super) nodes: usize,
     pub(super) mysql_port: u16,
     pub(super) pgsql_port: u16,
+    /// In the order of [`PROTOCOLS`].
+    pub(super) replica_ports: Option<[u16; 2]>,
 }
 
 impl AddressLayout {
@@ -164,30 +166,47 @@ impl Links {
             Toxic::Silence => ("timeout", both, json!({"timeout": 0})),
             Toxic::LostAnswers => ("timeout", &["downstream"][..], json!({"timeout": 0})),
         };
-        streams.iter().try_for_each(|stream| {
-            self.server.call(
-                "POST",
-                &format!("proxies/{link}/toxics"),
-                &json!({"type": kind, "stream": stream, "attributes": attributes}),
-            )
-        })
+        for (name, _) in self.proxies(link) {
+            for stream in streams {
+                self.server.call(
+                    "POST",
+                    &format!("proxies/{name}/toxics"),
+                    &json!({"type": kind, "stream": stream, "attributes": attributes}),
+                )?;
+            }
+        }
+        Ok(())
     }
 
     /// Replaces the proxy, which closes its connections. Removing a toxic instead can block toxiproxy 2.12 if the toxic holds data
     /// for a connection that has ended.
     pub(super) fn heal(&self, link: Link) -> anyhow::Result<()> {
-        self.server
-            .call("DELETE", &format!("proxies/{link}"), &Value::Null)?;
+        for (name, _) in self.proxies(link) {
+            self.server
+                .call("DELETE", &format!("proxies/{name}"), &Value::Null)?;
+        }
         self.create(link)
     }
 
     fn create(&self, link: Link) -> anyhow::Result<()> {
-        let (host, port) = self.layout.entrance(link);
+        let (host, _) = self.layout.entrance(link);
         let destination = match link {
             Link::Peer(_, node) | Link::Client(node, _) => self.layout.host(node),
             Link::Database(..) => "127.0.0.1".into(),
         };
-        let proxy = json!({"name": link.to_string(), "listen": format!("{host}:{port}"), "upstream": format!("{destination}:{port}")});
-        self.server.call("POST", "proxies", &proxy)
+        for (name, port) in self.proxies(link) {
+            let proxy = json!({"name": name, "listen": format!("{host}:{port}"), "upstream": format!("{destination}:{port}")});
+            self.server.call("POST", "proxies", &proxy)?;
+        }
+        Ok(())
+    }
+
+    /// Name and port of each proxy of a link. A link to a database includes the replica.
+    fn proxies(&self, link: Link) -> Vec<(String, u16)> {
+        let mut proxies = vec![(link.to_string(), self.layout.entrance(link).1)];
+        if let (Link::Database(_, protocol), Some(ports)) = (link, self.layout.replica_ports) {
+            proxies.push((format!("{link}-replica"), ports[protocol as usize]));
+        }
+        proxies
     }
 }

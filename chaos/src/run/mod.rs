@@ -7,6 +7,8 @@ mod control;
 pub(crate) mod cutover;
 mod driver;
 mod fault;
+mod features;
+mod footprint;
 mod history;
 mod invariants;
 mod links;
@@ -29,7 +31,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::cluster::Cluster;
 use self::driver::ScriptDriver;
-use self::history::History;
+use self::history::{History, Scope};
 use self::report::Report;
 use self::scenario::{Scenario, Schedule};
 
@@ -38,6 +40,14 @@ pub(crate) struct RunArgs {
     /// What to run; without any, all.
     #[arg(value_name = "SCENARIO")]
     scenarios: Vec<Scenario>,
+    /// Runs all scenarios but this one.
+    #[arg(
+        long,
+        value_name = "SCENARIO",
+        conflicts_with = "scenarios",
+        hide_possible_values = true
+    )]
+    without: Option<Scenario>,
     /// Decides order, victims, leaders, strength and length of the faults. Default: taken from the clock.
     #[arg(long)]
     seed: Option<u64>,
@@ -50,6 +60,9 @@ pub(crate) struct RunArgs {
     /// Average pause of each client between two operations; up to 8 times longer while the machine is overloaded.
     #[arg(long, default_value_t = 150)]
     pause_ms: u64,
+    /// Also uses replicas, rules, TLS, logs, MCP and the other features. From 30 minutes on, resources must level off.
+    #[arg(long)]
+    all_features: bool,
     /// A new or empty directory for report.md, report.html and the nodes' logs. Default: target/chaos/TIME.
     #[arg(long, value_name = "DIRECTORY")]
     report: Option<PathBuf>,
@@ -128,17 +141,20 @@ fn run_until_signal<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow:
 
 async fn record(args: &RunArgs, seed: u64, logs: &Path) -> anyhow::Result<History> {
     let clocks_jump = args.scenarios.is_empty() || args.scenarios.contains(&Scenario::ClockJump);
-    let cluster = Cluster::start(args.nodes, logs, clocks_jump).await?;
+    let cluster = Cluster::start(args.nodes, logs, clocks_jump, args.all_features).await?;
     for node in &cluster.nodes {
         println!("{} is at {}", node.name, node.host);
     }
+    let length = Duration::from_secs(60) * args.minutes;
+    let scope = match args.all_features {
+        false => Scope::Consensus,
+        true if length < invariants::levels::SHORTEST_RUN => Scope::Features,
+        true => Scope::Soak,
+    };
+    let schedule = Schedule::new(seed, args.nodes, &args.scenarios).without(args.without);
     let driver = ScriptDriver::start(cluster, seed, Duration::from_millis(args.pause_ms));
-    Ok(driver
-        .run(
-            Schedule::new(seed, args.nodes, &args.scenarios),
-            Duration::from_secs(60) * args.minutes,
-        )
-        .await)
+    let history = driver.run(schedule, length).await;
+    Ok(History { scope, ..history })
 }
 
 impl RunArgs {
@@ -156,6 +172,8 @@ impl RunArgs {
             .collect();
         words.push("quorumsql-chaos run".into());
         words.extend(self.scenarios.iter().map(Scenario::to_string));
+        words.extend(self.without.map(|scenario| format!("--without {scenario}")));
+        words.extend(self.all_features.then(|| "--all-features".into()));
         format!(
             "{} --seed {seed} --minutes {minutes} --nodes {nodes} --pause-ms {pause_ms}",
             words.join(" ")

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use quorumsql_harness::cluster::{SmallDisk, binary};
-use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, Signal, run};
 use quorumsql_proto::admin::CreateJoinTokenRequest;
 use quorumsql_proto::admin::create_join_token_request::Role;
 use tempfile::TempDir;
 
 use super::control::{PATIENCE, as_admin, grpc, status};
+use super::footprint::{Footprint, ProcessUse};
 use super::history::Resources;
 use super::links::AddressLayout;
 
@@ -24,8 +24,8 @@ pub(super) struct NodeTemplate {
     pub(super) layout: AddressLayout,
     /// The directory with each node's `NAME.log`.
     logs: PathBuf,
-    /// `LD_PRELOAD`
-    preload: String,
+    /// `NAME=value`
+    environment: Vec<String>,
     directory: TempDir,
 }
 
@@ -35,6 +35,7 @@ impl NodeTemplate {
         layout: AddressLayout,
         logs: &Path,
         clocks_jump: bool,
+        mut environment: Vec<String>,
     ) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix("quorumsql-chaos-")?;
         let [source, mut preload] = ["slow_fsync.c", "slow_fsync.so"]
@@ -52,10 +53,11 @@ impl NodeTemplate {
             );
             preload += &format!(":{library}");
         }
+        environment.push(format!("LD_PRELOAD={preload}"));
         Ok(Self {
             layout,
             logs: logs.to_owned(),
-            preload,
+            environment,
             directory,
         })
     }
@@ -67,18 +69,20 @@ impl NodeTemplate {
             name: name.to_owned(),
             host: host.clone(),
             log: self.logs.join(format!("{name}.log")),
-            preload: self.preload.clone(),
+            environment: self.environment.clone(),
             process: None,
             _disk: SmallDisk::mount(directory.join("disk"), DISK_MIB),
             directory,
         };
+        // The node deletes no query log, so these stay out of the data directory.
         let config = format!(
-            "[node]\nname = '{name}'\ndata_dir = '{}'\nthreads = 2\npack_clients = 0\n\
+            "[node]\nname = '{name}'\ndata_dir = '{}'\nlogs_dir = '{}'\nthreads = 2\npack_clients = 0\n\
              [listen]\nmysql = '{host}:6033'\npgsql = '{host}:6133'\nadmin_mysql = '{host}:6032'\nadmin_pgsql = '{host}:6132'\n\
-             grpc = '{host}:6034'\npeer = '{host}:6035'\nhttp = '{host}:6070'\n\
+             grpc = '{host}:6034'\npeer = '{host}:6035'\nhttp = '{host}:6070'\nmcp = '{host}:6071'\nweb = '{host}:6080'\n\
              [cluster]\nadvertise = 'node{number}:6035'\n\
              [drain]\ninitial_wait = '0s'\nidle_spread = '500ms'\ntransactions = '1s'\n",
-            node.path("disk/data")
+            node.path("disk/data"),
+            node.directory.display()
         );
         fs::write(node.path("quorumsql.toml"), config)?;
         fs::write(node.path("hosts"), self.layout.hosts_file(number))?;
@@ -92,7 +96,7 @@ pub(super) struct Node {
     pub(super) host: String,
     directory: PathBuf,
     log: PathBuf,
-    preload: String,
+    environment: Vec<String>,
     /// `None` while the node is meant to be down.
     process: Option<Process>,
     _disk: SmallDisk,
@@ -204,24 +208,16 @@ impl Node {
     }
 
     pub(super) async fn resources(&self) -> anyhow::Result<Resources> {
-        let pid = self
-            .process
-            .as_ref()
-            .context("the node does not run")?
-            .pid();
-        let text = own_file::read_to_string(format!("/proc/{pid}/status"))?;
-        let memory = text.lines().find_map(|line| {
-            line.strip_prefix("RssAnon:")?
-                .split_whitespace()
-                .next()?
-                .parse()
-                .ok()
-        });
+        let process = ProcessUse::read(self.pid()?)?;
         Ok(Resources {
-            memory_kib: memory.context("/proc does not tell RssAnon")?,
-            descriptors: fs::read_dir(format!("/proc/{pid}/fd"))?.count(),
+            memory_kib: process.memory_kib,
+            descriptors: process.descriptors,
             applied_index: status(&self.host).await?.applied_index,
         })
+    }
+
+    pub(super) fn footprint(&self) -> anyhow::Result<Footprint> {
+        Footprint::read(self.pid()?, self.path("disk/data").as_ref())
     }
 
     /// SQLite's verdict on `state.db`.
@@ -233,6 +229,11 @@ impl Node {
                 |row| row.get(0),
             )?,
         )
+    }
+
+    fn pid(&self) -> anyhow::Result<u32> {
+        let process = self.process.as_ref();
+        Ok(process.context("the node does not run")?.pid())
     }
 
     fn resize_disk(&self, mebibytes: u64) {
@@ -270,7 +271,6 @@ impl Node {
             &self.path("hosts"),
         ];
         let environment = [
-            &format!("LD_PRELOAD={}", self.preload),
             &format!("SLOW_FSYNC_FILE={}", self.slow_fsync_file()),
             &format!("FAKETIME_TIMESTAMP_FILE={}", self.path("clock")),
             "FAKETIME_CACHE_DURATION=1",
@@ -280,6 +280,7 @@ impl Node {
         [
             &namespace[..],
             &environment,
+            &Vec::from_iter(self.environment.iter().map(String::as_str)),
             &[&program],
             arguments,
             &["--config", &config],

@@ -89,6 +89,7 @@ pub(super) struct Schedule {
     nodes: usize,
     /// Empty = all.
     named: Vec<Scenario>,
+    left_out: Option<Scenario>,
 }
 
 impl Schedule {
@@ -97,7 +98,12 @@ impl Schedule {
             random: SeededRandom(seed),
             nodes,
             named: named.to_vec(),
+            left_out: None,
         }
+    }
+
+    pub(super) fn without(self, left_out: Option<Scenario>) -> Self {
+        Self { left_out, ..self }
     }
 
     /// The short form: each scenario once, aimed at the leader.
@@ -126,7 +132,8 @@ impl Schedule {
 
     fn scenarios(&self) -> Vec<Scenario> {
         if self.named.is_empty() {
-            Scenario::value_variants().to_vec()
+            let all = Scenario::value_variants().iter().copied();
+            all.filter(|it| Some(*it) != self.left_out).collect()
         } else {
             self.named.clone()
         }

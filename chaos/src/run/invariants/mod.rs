@@ -4,6 +4,8 @@
 mod client_rows;
 mod convergence;
 mod data_plane;
+pub(super) mod features;
+pub(super) mod levels;
 mod linearizable;
 mod one_holder;
 mod one_leader;
@@ -14,12 +16,14 @@ mod revisions;
 #[cfg(test)]
 mod tests;
 
-use super::history::History;
+use super::history::{History, Scope};
 
 type Checker = fn(&History) -> anyhow::Result<usize>;
 
 /// Name, what the checker counts, checker.
-const INVARIANTS: [(&str, &str, Checker); 10] = [
+type Invariant = (&'static str, &'static str, Checker);
+
+const INVARIANTS: [Invariant; 10] = [
     ("one leader a term", "terms", one_leader::check),
     ("applied prefixes are equal", "comparisons", prefixes::check),
     (
@@ -44,9 +48,12 @@ const INVARIANTS: [(&str, &str, Checker); 10] = [
         "nodes",
         convergence::check,
     ),
-    ("memory and descriptors return", "nodes", resources::check),
+    RESOURCES,
     ("the cluster recovers", "scenarios", recovery::check),
 ];
+const RESOURCES: Invariant = ("memory and descriptors return", "nodes", resources::check);
+const FEATURES: Invariant = ("all features work throughout", "counters", features::check);
+const LEVELS: Invariant = ("resources level off", "series", levels::check);
 
 pub(super) struct InvariantVerdict {
     pub(super) invariant: &'static str,
@@ -56,7 +63,7 @@ pub(super) struct InvariantVerdict {
 
 /// An invariant for which nothing was recorded does not pass.
 pub(super) fn check(history: &History) -> Vec<InvariantVerdict> {
-    let verdict = |(invariant, unit, checker): (_, _, Checker)| {
+    let verdict = |(invariant, unit, checker): Invariant| {
         let outcome = match checker(history) {
             Ok(0) => Err("NOT CHECKED: nothing was recorded".into()),
             Ok(count) => Ok(format!("holds ({count} {unit})")),
@@ -64,5 +71,12 @@ pub(super) fn check(history: &History) -> Vec<InvariantVerdict> {
         };
         InvariantVerdict { invariant, outcome }
     };
-    INVARIANTS.map(verdict).into()
+    let mut invariants = INVARIANTS.to_vec();
+    if history.scope != Scope::Consensus {
+        // Its allowance does not cover the features' pools and caches.
+        invariants.retain(|(name, ..)| *name != RESOURCES.0);
+        invariants.push(FEATURES);
+    }
+    invariants.extend((history.scope == Scope::Soak).then_some(LEVELS));
+    invariants.into_iter().map(verdict).collect()
 }

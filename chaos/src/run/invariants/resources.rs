@@ -14,7 +14,7 @@ const SPARE_KIB: u64 = 64 << 10;
 /// An entry of the log is held in the log's tail and in sled's cache: 2.6 to 4.2 KiB were measured.
 const KIB_PER_ENTRY: u64 = 5;
 /// The most entries that the Raft log keeps between purges.
-const KEPT_ENTRIES: u64 = 20_000;
+pub(in crate::run) const KEPT_ENTRIES: u64 = 20_000;
 
 pub(in crate::run) fn check(history: &History) -> anyhow::Result<usize> {
     for ((before, after), node) in history.resources.iter().zip(1..) {

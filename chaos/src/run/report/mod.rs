@@ -40,6 +40,8 @@ impl<'a> Report<'a> {
             tables::invariants(verdicts),
             tables::scenarios(history),
             tables::resources(history),
+            tables::levels(history),
+            tables::features(history),
             tables::errors(history),
         ];
         tables.retain(|table| !table.rows.is_empty());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::run::history::{AdminAnswer, Episode, History, timestamp};
-use crate::run::invariants::InvariantVerdict;
+use crate::run::invariants::{InvariantVerdict, features, levels};
 
 pub(super) struct ReportTable {
     pub(super) title: &'static str,
@@ -157,6 +157,32 @@ pub(super) fn resources(history: &History) -> ReportTable {
         ["node", "memory, MiB", "descriptors", "applied index"],
         rows,
     )
+}
+
+pub(super) fn levels(history: &History) -> ReportTable {
+    let rows = levels::series(history).into_iter().map(|series| {
+        let [first, second, last] = series.levels.map(|level| level.to_string());
+        let limit = series.limit.map_or("restarted".into(), |it| it.to_string());
+        [
+            series.node.to_string(),
+            series.name.into(),
+            first,
+            second,
+            last,
+            limit,
+        ]
+    });
+    let header = ["node", "resource", "first", "second", "last", "limit"];
+    table("Levels in each third of the run", header, rows)
+}
+
+pub(super) fn features(history: &History) -> ReportTable {
+    let rows = features::uses(history).into_iter().map(|(name, counts)| {
+        let [first, second, last] = counts.map(|count| count.to_string());
+        [name.into(), first, second, last]
+    });
+    let header = ["feature", "first", "second", "last"];
+    table("Uses in each third of the run", header, rows)
 }
 
 pub(super) fn errors(history: &History) -> ReportTable {

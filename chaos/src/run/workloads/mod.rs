@@ -2,6 +2,7 @@
 //! `invariants` checks.
 
 mod admin;
+mod features;
 mod loads;
 mod membership;
 mod observer;
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 
 use self::slowdown::Slowdown;
 use super::control::PATIENCE;
+use super::features::Access;
 use super::links::{AddressLayout, PROTOCOLS};
 use super::node::NodeTemplate;
 use super::recorder::Recorder;
@@ -78,6 +80,24 @@ impl Workloads {
             random: random(),
             clients,
             guests: JoinSet::new(),
+        }
+    }
+
+    pub(super) fn start_features(&mut self, access: &Arc<Access>) {
+        let Self {
+            context, clients, ..
+        } = self;
+        for node in 1..=context.layout.nodes {
+            for protocol in PROTOCOLS {
+                clients.spawn(features::sessions(
+                    context.clone(),
+                    access.clone(),
+                    node,
+                    protocol,
+                ));
+            }
+            clients.spawn(features::fill_log(context.clone(), node));
+            clients.spawn(features::calls(context.clone(), access.clone(), node));
         }
     }
 
