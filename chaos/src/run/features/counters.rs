@@ -8,6 +8,7 @@ use quorumsql_harness::admin;
 use quorumsql_harness::client::{Protocol, rows};
 
 use super::Features;
+use crate::run::control::status;
 
 const OF_PROTOCOL: &str = "\
     SELECT '{p}: ' || Variable_Name, Variable_Value FROM stats_{p}_global WHERE Variable_Name IN \
@@ -48,6 +49,10 @@ impl Features {
         counters.push((
             "traces, exported spans".into(),
             spans.unwrap_or("0").parse()?,
+        ));
+        counters.push((
+            "Raft log, entries".into(),
+            status(host).await?.applied_index,
         ));
         let runs = fs::metadata(self.files.path().join("job-runs"))?.len();
         counters.push(("scheduler".into(), runs));

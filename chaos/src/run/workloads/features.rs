@@ -67,7 +67,7 @@ async fn write_entries(context: &WorkloadContext, node: usize) -> anyhow::Result
     let rule = node + 1;
     while context.running() {
         let index: Option<u64> = session
-            .query_first("SELECT fn count(quorumsql_applied_index")
+            .query_first("SELECT @@quorumsql_applied_index")
             .await?;
         if index >= Some(KEPT_ENTRIES) {
             break;
