@@ -11,8 +11,9 @@ echo '[profile.long]' >.config/nextest.toml
 echo 'workspace = { members = ["node"], resolver = "3" }' >Cargo.toml
 echo 'package = { name = "small", edition = "2024" }' >node/Cargo.toml
 printf '%s\n' target Cargo.lock >.gitignore
-tee node/src/lib.rs >node/tests/new.rs <<'END'
-#![cfg(test)]
+tee node/src/main.rs >node/tests/new.rs <<'END'
+fn main() {}
+#[cfg(test)]
 fn shell(script: &str) {
     assert!(std::process::Command::new("bash").args(["-c", script]).status().unwrap().success());
 }
