@@ -288,12 +288,10 @@ async fn a_role_that_its_server_refuses_stays_outside() {
         "28P01",
         "no connection from before is left"
     );
-    let fourth = connect(&config).await.unwrap();
-    assert_eq!(
-        sqlstate(&fourth, "SELECT 1").await,
-        "28P01",
-        "nor does a new one help"
-    );
+    // If the catalog's reader has noticed the change of the role, the login is refused already.
+    let fourth = async { connect(&config).await?.simple_query("SELECT 1").await };
+    let refusal = fourth.await.expect_err("nor does a new one help");
+    assert_eq!(refusal.code().map(|state| state.code()), Some("28P01"));
     let other = plane.client().await;
     assert_eq!(one(&other, "SELECT 1").await, "1", "others do");
     let _again = server.root("demo", "ALTER ROLE guest VALID UNTIL 'infinity'");

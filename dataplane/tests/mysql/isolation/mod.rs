@@ -26,7 +26,8 @@ fn no_client_of_mariadb_sees_the_state_of_another() {
 
 #[test]
 fn no_client_of_mysql_9_sees_the_state_of_another() {
-    let server = Mysql9::start(1, &[]);
+    // A reset brings the server's character set, and some builds have another than the clients.
+    let server = Mysql9::start(1, &["--character-set-server=utf8mb4"]);
     every_kind_of_state(server.port, false);
 }
 

@@ -125,9 +125,10 @@ pub(crate) async fn a_reset_has_ended_what_was_open(proxy: &Proxy, server: u16) 
         )
         .await;
         client.reset().await.expect("a session can be reset");
+        // MySQL 5.7 has no NOWAIT. MySQL 8 runs the first comment, and MariaDB the second.
         let free = outcomes(
             &mut direct,
-            &["SELECT a FROM held WHERE a = 1 FOR UPDATE NOWAIT"],
+            &["SELECT a FROM held WHERE a = 1 FOR UPDATE /*!80001 NOWAIT */ /*M! NOWAIT */"],
         )
         .await;
         assert!(free.contains("Bytes"), "round {round}: {free}");
