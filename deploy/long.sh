@@ -87,8 +87,9 @@ attempt() {
 
 write_result() { printf '%-10s  %s  %s\n' "$1" "$(date -u '+%F %R')" "$2" >"$record/result"; }
 
+# Each part has its own $log, from which its tests are counted, so that parts can run side by side.
 run_part() {
-    local record=$records/$1 commit
+    local record=$records/$1 log=target/deploy/test-$1.log commit
     commit=$(present_commit)
     mkdir -p "$record" && write_result unfinished "$commit" || return
     local output; output=$record/$(date -u +%FT%H%M%S.%N).$commit.log
