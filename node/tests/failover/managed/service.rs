@@ -252,7 +252,8 @@ impl Hosts {
         self.services[old].process.signal(Signal::STOP);
         signal_two(&self.lab, Signal::CONT);
         let downtime = format!("FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'");
-        self.lab.command(downtime).await;
+        // The resumed nodes may begin an election, which fails a command.
+        self.lab.cluster.wait(&downtime, "").await;
         self.services[old].restart();
         self.wait_logged(old, from, "is down; it is in a downtime")
             .await;
