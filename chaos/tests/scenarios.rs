@@ -12,8 +12,8 @@ use quorumsql_harness::{admin, depth, own_file};
 use tempfile::TempDir;
 
 const README: &str = include_str!("../README.md");
-/// Longer than the hour of `soak`. The run's own limits are much shorter.
-const LIMIT: Duration = Duration::from_secs(85 * 60);
+/// Longer than `soak`, which adds the filling of the Raft log to its hour. The run's own limits are shorter.
+const LIMIT: Duration = Duration::from_secs(105 * 60);
 
 /// The nodes' `[raft]` sections. A heartbeat's interval is also its timeout, and debug builds on a busy machine miss the default.
 const SLED: &str = "LOG_STORE=sled HEARTBEAT=400ms ELECTION_MIN=600ms ELECTION_MAX=1200ms";

@@ -11,7 +11,8 @@ use quorumsql_harness::wait::try_eventually;
 use super::cluster::Cluster;
 use super::control::{POLLING, status};
 use super::fault::Fault;
-use super::history::{Episode, History, Resources, Sample};
+use super::fill::fill_log;
+use super::history::{Episode, History, Resources, Sample, Scope};
 use super::invariants::resources;
 use super::links::PROTOCOLS;
 use super::node::Node;
@@ -51,9 +52,14 @@ impl ScriptDriver {
     }
 
     /// Plays the first round, and further scripts until `length` has passed or the cluster does not recover.
-    pub(super) async fn run(mut self, schedule: Schedule, length: Duration) -> History {
+    pub(super) async fn run(
+        mut self,
+        schedule: Schedule,
+        length: Duration,
+        scope: Scope,
+    ) -> History {
         let recorder = self.recorder.clone();
-        recorder.failure(self.play_all(schedule, length).await);
+        recorder.failure(self.play_all(schedule, length, scope).await);
         // Heal also after a failure, because the other invariants may show the cause.
         recorder.failure(self.heal().await);
         recorder.failure(self.workloads.stop().await);
@@ -76,20 +82,24 @@ impl ScriptDriver {
         std::mem::take(&mut *recorder.history())
     }
 
-    async fn play_all(&mut self, mut schedule: Schedule, length: Duration) -> anyhow::Result<()> {
+    async fn play_all(
+        &mut self,
+        mut schedule: Schedule,
+        mut length: Duration,
+        scope: Scope,
+    ) -> anyhow::Result<()> {
         self.recover().await?;
         let before = self.resources().await?;
         self.workloads.start_guests(self.cluster.template.clone());
-        let (first, recorder) = (schedule.first_round(), self.recorder.clone());
+        self.play_each(schedule.first_round()).await?;
+        if scope == Scope::Soak {
+            length += self.reach_caps().await?;
+        }
+        let recorder = self.recorder.clone();
         let further = std::iter::repeat_with(|| schedule.next_round())
             .flatten()
             .take_while(|_| recorder.now() < length);
-        for script in first.into_iter().chain(further) {
-            self.play(&script)
-                .await
-                .with_context(|| format!("in scenario {}", script.scenario))?;
-            self.sample().await?;
-        }
+        self.play_each(further).await?;
         self.workloads.stop_guests().await?;
         if self.cluster.features.is_some() {
             return Ok(());
@@ -102,6 +112,25 @@ impl ScriptDriver {
             resources::check(&history)
         })
         .await;
+        Ok(())
+    }
+
+    /// Follows the first round, which restarts all nodes and so empties their caches. Returns the time taken.
+    async fn reach_caps(&self) -> anyhow::Result<Duration> {
+        let start = self.recorder.now();
+        self.recorder.event("== filling the Raft log".into());
+        fill_log(&self.cluster.nodes[0].host).await?;
+        self.recorder.history().samples.clear();
+        Ok(self.recorder.now() - start)
+    }
+
+    async fn play_each(&mut self, scripts: impl IntoIterator<Item = Script>) -> anyhow::Result<()> {
+        for script in scripts {
+            self.play(&script)
+                .await
+                .with_context(|| format!("in scenario {}", script.scenario))?;
+            self.sample().await?;
+        }
         Ok(())
     }
 

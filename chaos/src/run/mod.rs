@@ -8,6 +8,7 @@ pub(crate) mod cutover;
 mod driver;
 mod fault;
 mod features;
+mod fill;
 mod footprint;
 mod history;
 mod invariants;
@@ -153,7 +154,7 @@ async fn record(args: &RunArgs, seed: u64, logs: &Path) -> anyhow::Result<Histor
     };
     let schedule = Schedule::new(seed, args.nodes, &args.scenarios).without(args.without);
     let driver = ScriptDriver::start(cluster, seed, Duration::from_millis(args.pause_ms));
-    let history = driver.run(schedule, length).await;
+    let history = driver.run(schedule, length, scope).await;
     Ok(History { scope, ..history })
 }
 

@@ -3,19 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mysql_async::prelude::Queryable as _;
-use quorumsql_harness::{admin, client};
+use quorumsql_harness::client;
 
 use super::WorkloadContext;
 use crate::bench::rig::Protocol;
 use crate::run::features::{Access, http, sql};
 use crate::run::history::SessionError;
-use crate::run::invariants::resources::KEPT_ENTRIES;
 use crate::run::links::Link;
 
 const SESSION_INTERVAL: Duration = Duration::from_secs(2);
 const CALL_INTERVAL: Duration = Duration::from_millis(700);
-const FILL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) async fn sessions(
     context: Arc<WorkloadContext>,
@@ -52,34 +49,6 @@ pub(super) async fn calls(context: Arc<WorkloadContext>, access: Arc<Access>, no
             context.slowdown.sleep(CALL_INTERVAL).await;
         }
     }
-}
-
-/// Writes until the Raft log and the admin audit have reached their caps, which would otherwise
-/// take most of an hour.
-pub(super) async fn fill_log(context: Arc<WorkloadContext>, node: usize) {
-    while context.running() && write_entries(&context, node).await.is_err() {
-        context.slowdown.sleep(FILL_INTERVAL * 5).await;
-    }
-}
-
-async fn write_entries(context: &WorkloadContext, node: usize) -> anyhow::Result<()> {
-    let mut session = admin::connect(&context.layout.host(node)).await?;
-    let rule = node + 1;
-    while context.running() {
-        let index: Option<u64> = session
-            .query_first("SELECT @@quorumsql_applied_index")
-            .await?;
-        if index >= Some(KEPT_ENTRIES) {
-            break;
-        }
-        for number in 0..10 {
-            let sql =
-                format!("UPDATE pgsql_query_rules SET comment = {number} WHERE rule_id = {rule}");
-            session.query_drop(sql).await?;
-            tokio::time::sleep(FILL_INTERVAL).await;
-        }
-    }
-    Ok(())
 }
 
 fn count(context: &WorkloadContext, feature: &str, is_success: bool) {

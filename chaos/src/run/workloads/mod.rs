@@ -96,7 +96,6 @@ impl Workloads {
                     protocol,
                 ));
             }
-            clients.spawn(features::fill_log(context.clone(), node));
             clients.spawn(features::calls(context.clone(), access.clone(), node));
         }
     }
