@@ -253,7 +253,10 @@ impl Hosts {
         signal_two(&self.lab, Signal::CONT);
         let downtime = format!("FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'");
         // The resumed nodes may begin an election, which fails a command.
-        self.lab.cluster.wait(&downtime, "").await;
+        let (cluster, done) = (&self.lab.cluster, "committed");
+        cluster
+            .wait_node(1, &downtime, done, |answer| answer.contains(done))
+            .await;
         self.services[old].restart();
         self.wait_logged(old, from, "is down; it is in a downtime")
             .await;
