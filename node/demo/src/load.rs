@@ -11,8 +11,8 @@ use super::STEP;
 use super::layout::{self, Backends, Layout};
 use super::nodes::POLL;
 
-/// The admin port's error while there is no leader.
-const READ_ONLY: u16 = 1290;
+/// The admin port's errors for no leader, no answer in time, and a statement that ran too long.
+const TRANSIENT: [u16; 3] = [1290, 1105, 3024];
 
 /// Hostgroups that scripts rely on.
 const WRITER: u32 = 10;
@@ -47,19 +47,22 @@ pub(super) async fn load(
     Ok(())
 }
 
-/// Runs `statement`, and retries while there is no leader, as during an election on a busy machine.
-/// A refused statement has changed nothing.
+/// Runs a statement or a whole transaction, and returns the first row.
+///
+/// A busy machine causes elections and late answers. `sql` is then repeated although it may have
+/// taken effect, so it must add rows with `REPLACE`.
 pub(super) async fn execute(
     admin: &mut mysql_async::Conn,
-    statement: &str,
-) -> Result<(), mysql_async::Error> {
+    sql: &str,
+) -> Result<Option<mysql_async::Row>, mysql_async::Error> {
     let deadline = Instant::now() + STEP;
     loop {
-        match admin.query_drop(statement).await {
+        match admin.query_first(sql).await {
             Err(mysql_async::Error::Server(error))
-                if error.code == READ_ONLY && Instant::now() < deadline =>
+                if TRANSIENT.contains(&error.code) && Instant::now() < deadline =>
             {
-                sleep(POLL).await
+                admin.query_drop("ROLLBACK").await?;
+                sleep(POLL).await;
             }
             outcome => return outcome,
         }
@@ -96,18 +99,18 @@ fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {
     for (protocol, servers) in [("mysql", &backends.mysql), ("pgsql", &backends.pgsql)] {
         for (position, (host, port)) in servers.iter().enumerate() {
             let hostgroup = if position == 0 { WRITER } else { READER };
-            statements.push(format!("INSERT INTO {protocol}_servers (hostgroup_id, hostname, port, comment) VALUES ({hostgroup}, {}, {port}, 'server {} of the demo')", quote::string(host), position + 1));
+            statements.push(format!("REPLACE INTO {protocol}_servers (hostgroup_id, hostname, port, comment) VALUES ({hostgroup}, {}, {port}, 'server {} of the demo')", quote::string(host), position + 1));
         }
-        statements.push(format!("INSERT INTO {protocol}_replication_hostgroups (writer_hostgroup, reader_hostgroup, comment) VALUES ({WRITER}, {READER}, 'demo')"));
+        statements.push(format!("REPLACE INTO {protocol}_replication_hostgroups (writer_hostgroup, reader_hostgroup, comment) VALUES ({WRITER}, {READER}, 'demo')"));
         let (name, password) = (quote::string(&user.0), quote::string(&user.1));
         statements.push(match protocol {
-            "mysql" => format!("INSERT INTO mysql_users (username, password, default_hostgroup, default_schema) VALUES ({name}, {password}, {WRITER}, 'demo')"),
-            _ => format!("INSERT INTO {protocol}_users (username, password, default_hostgroup) VALUES ({name}, {password}, {WRITER})"),
+            "mysql" => format!("REPLACE INTO mysql_users (username, password, default_hostgroup, default_schema) VALUES ({name}, {password}, {WRITER}, 'demo')"),
+            _ => format!("REPLACE INTO {protocol}_users (username, password, default_hostgroup) VALUES ({name}, {password}, {WRITER})"),
         });
         for (rule, pattern, hostgroup) in
             [(1, "^SELECT.*FOR UPDATE", WRITER), (2, "^SELECT", READER)]
         {
-            statements.push(format!("INSERT INTO {protocol}_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES ({rule}, 1, '{pattern}', {hostgroup}, 1)"));
+            statements.push(format!("REPLACE INTO {protocol}_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES ({rule}, 1, '{pattern}', {hostgroup}, 1)"));
         }
         // Short intervals, so that the nodes follow a new writer within a second.
         for (variable, value) in [

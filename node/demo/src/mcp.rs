@@ -5,7 +5,6 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
 use super::args::ModelArgs;
@@ -13,11 +12,11 @@ use super::layout::{self, Layout};
 use super::{load, rag};
 
 const CONFIGURATION: [&str; 8] = [
-    "INSERT INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) VALUES ('agent', 'agent', 'agent', 'demo')",
-    "INSERT INTO mcp_target_profiles (target_id, protocol, hostgroup_id, auth_profile_id, description) VALUES \
+    "REPLACE INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) VALUES ('agent', 'agent', 'agent', 'demo')",
+    "REPLACE INTO mcp_target_profiles (target_id, protocol, hostgroup_id, auth_profile_id, description) VALUES \
      ('shop', 'mysql', 20, 'agent', 'Customers, products and orders'), \
      ('shop_pg', 'pgsql', 20, 'agent', 'The same tables, by the protocol of PostgreSQL')",
-    "INSERT INTO mcp_users (name, targets, scopes) VALUES ('demo', '*', \
+    "REPLACE INTO mcp_users (name, targets, scopes) VALUES ('demo', '*', \
      'query:meta query:sql catalog:write stats config:read config:propose admin:read cache:read rag rag:admin')",
     "UPDATE global_variables SET variable_value = 'true' WHERE variable_name = 'mcp-enabled'",
     "LOAD MCP PROFILES TO RUNTIME",
@@ -26,12 +25,8 @@ const CONFIGURATION: [&str; 8] = [
     "SAVE MCP VARIABLES TO DISK",
 ];
 /// These statements run after the retrieval statements, which need the MCP target.
-const LAST_LOADS: [&str; 8] = [
-    "BEGIN",
-    "LOAD MCP USERS TO RUNTIME",
-    "LOAD RAG TO RUNTIME",
-    "LOAD GENAI VARIABLES TO RUNTIME",
-    "COMMIT",
+const LAST_LOADS: [&str; 4] = [
+    "BEGIN; LOAD MCP USERS TO RUNTIME; LOAD RAG TO RUNTIME; LOAD GENAI VARIABLES TO RUNTIME; COMMIT",
     "SAVE MCP USERS TO DISK",
     "SAVE RAG TO DISK",
     "SAVE GENAI VARIABLES TO DISK",
@@ -58,9 +53,9 @@ pub(super) async fn enable(layout: &Layout, model: &ModelArgs) -> anyhow::Result
             .await
             .with_context(|| statement.to_owned())?;
     }
-    let created: Option<(String, String)> =
-        admin.query_first("MCP TOKEN CREATE FOR 'demo'").await?;
-    let (_, token) = created.context("MCP TOKEN CREATE gave no token")?;
+    let created = load::execute(&mut admin, "MCP TOKEN CREATE FOR 'demo'").await?;
+    let created = created.context("MCP TOKEN CREATE gave no token")?;
+    let (_, token): (String, String) = mysql_async::from_row_opt(created)?;
     rag::await_index(&mut admin).await?;
     admin.disconnect().await?;
     let mut options = std::fs::File::options();

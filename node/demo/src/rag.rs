@@ -25,13 +25,13 @@ pub(super) fn configuration(model: &ModelArgs) -> Vec<String> {
     let embedding = model.model.as_ref().map(|_| embedding.to_string());
     let endpoint = model.model.as_deref().map(|url| {
         format!(
-            "INSERT INTO genai_endpoints (endpoint_id, base_url, model) VALUES ('demo', {}, {})",
+            "REPLACE INTO genai_endpoints (endpoint_id, base_url, model) VALUES ('demo', {}, {})",
             quote::string(url),
             quote::string(&model.model_name)
         )
     });
     let source = format!(
-        "INSERT INTO rag_sources (source_id, name, target_id, table_name, pk_column, doc_map_json, \
+        "REPLACE INTO rag_sources (source_id, name, target_id, table_name, pk_column, doc_map_json, \
          embedding_json, watermark_json, fetch_columns, refresh_sec) VALUES (1, 'runbooks', 'shop', \
          'runbooks', 'id', '{doc_map}', '{}', '{{\"mode\": \"hash\"}}', 'title,body,team', 5)",
         embedding.unwrap_or_default()

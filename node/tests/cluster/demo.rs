@@ -4,14 +4,52 @@ use std::process::Command;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::admin::run_blocking;
+use quorumsql_harness::cluster::{Demo, PATIENT, binary, own_net};
 use quorumsql_harness::own_file;
-use quorumsql_harness::wait::PATIENCE;
+use quorumsql_harness::process::{Process, Signal, signal_pid};
+use quorumsql_harness::wait::{PATIENCE, Polling, wait_for};
 
 use super::support::{
     ADMIN_PGSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, run, text, try_mysql,
     try_pgsql,
 };
+
+#[test]
+fn the_demo_starts_although_a_change_gets_no_answer() {
+    let (directory, net) = (tempfile::tempdir().unwrap(), own_net());
+    let [data, log] = ["data", "log"].map(|name| directory.path().join(name));
+    let mut argv = vec!["env".to_owned()];
+    argv.extend(PATIENT.map(|(name, value)| format!("{name}={value}")));
+    argv.extend([binary().display().to_string(), "demo".into()]);
+    argv.extend([format!("--net={net}"), format!("--data={}", data.display())]);
+    let mut demo = Process::start("quorumsql demo", None, &argv, &log);
+    let first = |sql| run_blocking(&format!("{net}.1"), sql);
+    let signal_others = |signal| {
+        for file in ["node2/quorumsql.pid", "node3/quorumsql.pid"] {
+            let pid = own_file::read_to_string(data.join(file)).unwrap();
+            signal_pid(pid.trim().parse().unwrap(), signal);
+        }
+    };
+
+    wait_for("the first change", Polling::every_ms(5, PATIENCE), || {
+        first("SELECT 1 FROM mysql_servers").is_ok_and(|rows| !rows.is_empty())
+    });
+    signal_others(Signal::STOP);
+    // The demo's change began before these, so its time runs out first.
+    for _ in 0..2 {
+        first("SET mysql-long_query_time = 7").expect_err("there is no quorum");
+    }
+    signal_others(Signal::CONT);
+
+    demo.wait_ready(2 * PATIENCE, || {
+        own_file::read_to_string(&log).is_ok_and(|text| text.contains("\nready\n"))
+    });
+    let servers = first("SELECT count(*) FROM mysql_servers").unwrap();
+    assert_eq!(servers, [["3"]]);
+    demo.signal(Signal::TERM);
+    assert_eq!(demo.wait_exit(PATIENCE), Some(0));
+}
 
 #[test]
 fn the_demo_serves_replicates_follows_its_writer_and_stops() {

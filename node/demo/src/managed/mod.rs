@@ -26,7 +26,7 @@ const HAND_OVER: [&str; 7] = [
     "SET pgsql-executor_password = 'executor'",
     "LOAD PGSQL VARIABLES TO RUNTIME",
     "SAVE PGSQL VARIABLES TO DISK",
-    "INSERT INTO failover_domains (protocol, writer_hostgroup, executor) VALUES ('pgsql', 10, 'managed')",
+    "REPLACE INTO failover_domains (protocol, writer_hostgroup, executor) VALUES ('pgsql', 10, 'managed')",
     "LOAD FAILOVER TO RUNTIME",
     "SAVE FAILOVER TO DISK",
 ];
