@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
+use futures::future::try_join_all;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::admin;
-use tokio::task::JoinSet;
+use quorumsql_harness::wait::try_eventually;
 
-use super::control::{POLL, status};
+use super::control::status;
 use super::invariants::resources::KEPT_ENTRIES;
 
 /// Enough for the leader to commit in batches.
@@ -18,16 +18,10 @@ const LIMIT: Duration = Duration::from_secs(25 * 60);
 /// Writes as many entries as the log keeps, through the node at `host`.
 pub(super) async fn fill_log(host: &str) -> anyhow::Result<()> {
     let end = status(host).await?.applied_index + KEPT_ENTRIES;
-    let writer = |host: String| async move {
-        // An election ends a write, on a busy machine also without a fault.
-        while write_until(&host, end).await.is_err() {
-            tokio::time::sleep(POLL).await;
-        }
-    };
-    let writers: JoinSet<()> = (0..WRITERS).map(|_| writer(host.to_owned())).collect();
-    tokio::time::timeout(LIMIT, writers.join_all())
-        .await
-        .with_context(|| format!("the Raft log has not reached entry {end}"))?;
+    let what = format!("entry {end} of the Raft log");
+    // An election ends a write, on a busy machine also without a fault.
+    let writer = |_| try_eventually(&what, LIMIT, async || write_until(host, end).await);
+    try_join_all((0..WRITERS).map(writer)).await?;
     Ok(())
 }
 
