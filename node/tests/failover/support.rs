@@ -63,9 +63,13 @@ impl Cluster {
     }
 
     /// The demo with its user and rules, but without servers and pairs of `protocol`.
-    pub(crate) async fn without_servers(nodes: usize, protocol: &'static str) -> Self {
+    pub(crate) async fn without_servers(
+        nodes: usize,
+        protocol: &'static str,
+        timings: &[(&str, &str)],
+    ) -> Self {
         let cluster = Self {
-            demo: Demo::start(nodes, &[]),
+            demo: Demo::start_with(nodes, &[], timings),
             protocol,
             nodes: (1..=nodes).collect(),
         };

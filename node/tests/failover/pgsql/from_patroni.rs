@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use quorumsql_harness::cluster::{Demo, PATIENT, binary};
+use quorumsql_harness::cluster::{PATIENT, binary};
 use quorumsql_harness::installed::{SERVER_ACCOUNT, postgres_programs};
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::try_output;
@@ -126,12 +126,7 @@ impl Site {
         // The servers' account may not be able to enter the build directory.
         let copy = patroni.directory(first).join("quorumsql");
         std::fs::copy(binary(), copy).expect("the directory is ours");
-        let cluster = Cluster {
-            demo: Demo::start_with(3, &[], &PATIENT),
-            protocol: "pgsql",
-            nodes: vec![1, 2, 3],
-        };
-        cluster.remove_servers().await;
+        let cluster = Cluster::without_servers(3, "pgsql", &PATIENT).await;
         cluster
             .execute(&[
                 "DELETE FROM pgsql_query_rules",
