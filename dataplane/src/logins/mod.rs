@@ -23,7 +23,7 @@
 //! most expensive check had run.
 //!
 //! Only credentials that were checked and found wrong count against an address. A login that the
-//! node cannot check ends with [`Unavailable`].
+//! node cannot check ends with `Unavailable`.
 
 pub(crate) mod access;
 pub(crate) mod accounts;

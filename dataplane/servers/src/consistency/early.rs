@@ -154,7 +154,7 @@ impl Readers {
 
     /// Takes the connection of an unconfirmed read from its session. In the background, `skip` reads
     /// the answer and says whether the connection may return to the pool. If that takes longer than
-    /// [`DISCARD_LIMIT`], `stop` ends the statement on the server.
+    /// `DISCARD_LIMIT`, `stop` ends the statement on the server.
     pub fn discard<D: Dialect>(
         &self,
         mut connection: PooledConnection<D>,

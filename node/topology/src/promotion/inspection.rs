@@ -32,7 +32,7 @@ pub struct Inspection {
     /// `applied` plus the changes that are not yet applied. A standby that has replayed all it can
     /// gives its replayed LSN: the rest is a torn record, which was never acknowledged.
     pub received: Position,
-    /// MariaDB's `server_id`; see [`Gap`].
+    /// MariaDB's `server_id`; see `Gap`.
     pub origin: Option<u64>,
     /// MySQL's `server_uuid`.
     pub uuid: Option<String>,

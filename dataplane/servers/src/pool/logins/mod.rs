@@ -1,5 +1,5 @@
 //! Opens server connections. This file has one attempt and its effect on the server's health and
-//! counters; [`line`], `pacing` and [`throttle`] decide when an attempt begins.
+//! counters; [`mod@line`], `pacing` and [`throttle`] decide when an attempt begins.
 
 pub(super) mod line;
 pub(super) mod pacing;
