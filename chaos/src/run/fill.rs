@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use futures::future::try_join_all;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::admin;
@@ -21,7 +22,11 @@ pub(super) async fn fill_log(host: &str) -> anyhow::Result<()> {
     let what = format!("entry {end} of the Raft log");
     // An election ends a write, on a busy machine also without a fault.
     let writer = |_| try_eventually(&what, LIMIT, async || write_until(host, end).await);
-    try_join_all((0..WRITERS).map(writer)).await?;
+    // Each attempt may take the whole limit. The extra second lets a writer report its own error.
+    let writers = try_join_all((0..WRITERS).map(writer));
+    tokio::time::timeout(LIMIT + Duration::from_secs(1), writers)
+        .await
+        .with_context(|| format!("the Raft log has not reached entry {end}"))??;
     Ok(())
 }
 
