@@ -172,6 +172,23 @@ impl Demo {
         args: &[&str],
         environment: &[(&str, &str)],
     ) -> Self {
+        let mut demo = Self::spawn(binary, nodes, args, environment);
+        demo.wait_ready();
+        let has_mcp = demo.dir.path().join("d/mcp-token").exists();
+        let switched_on: &[&str] = if has_mcp { &["web", "mcp"] } else { &["web"] };
+        for node in 1..=nodes {
+            let ports = demo.ports(node, environment);
+            ports.wait_open(&mut demo.process, switched_on);
+        }
+        demo
+    }
+
+    /// Like [`Self::start_binary`], but returns at once.
+    ///
+    /// # Panics
+    /// When the program cannot be started.
+    #[must_use]
+    pub fn spawn(binary: &Path, nodes: usize, args: &[&str], environment: &[(&str, &str)]) -> Self {
         let dir = TempDir::with_prefix("quorumsql-demo-").expect("a temporary directory");
         let net = own_net();
         remove_cuts(&net); // of a run that was killed
@@ -192,26 +209,23 @@ impl Demo {
         argv.extend(["--data".into(), data, "--net".into(), net.clone()]);
         argv.extend(args.iter().map(|&a| a.to_owned()));
         let log = dir.path().join("log");
-        let mut process = Process::start("quorumsql demo", None, &argv, &log);
-        process.wait_ready(START_LIMIT, || {
-            own_file::read_to_string(&log)
-                .is_ok_and(|text| text.lines().any(|line| line.trim() == "ready"))
-        });
-        let has_mcp = dir.path().join("d/mcp-token").exists();
-        let switched_on: &[&str] = if has_mcp { &["web", "mcp"] } else { &["web"] };
-        let mut demo = Self {
-            process,
+        Self {
+            process: Process::start("quorumsql demo", None, &argv, &log),
             net,
             restarted: Vec::new(),
             switched_on: HashMap::new(),
             disks: Vec::new(),
             dir,
-        };
-        for node in 1..=nodes {
-            let ports = demo.ports(node, environment);
-            ports.wait_open(&mut demo.process, switched_on);
         }
-        demo
+    }
+
+    /// Returns when the demo has printed `ready`.
+    pub fn wait_ready(&mut self) {
+        let log = self.dir.path().join("log");
+        self.process.wait_ready(START_LIMIT, || {
+            own_file::read_to_string(&log)
+                .is_ok_and(|text| text.lines().any(|line| line.trim() == "ready"))
+        });
     }
 
     fn ports(&self, node: usize, environment: &[(&str, &str)]) -> Ports {

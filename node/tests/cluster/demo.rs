@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::admin::run_blocking;
-use quorumsql_harness::cluster::{Demo, PATIENT, binary, own_net};
+use quorumsql_harness::cluster::{Demo, PATIENT, binary};
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::{Process, Signal, signal_pid};
+use quorumsql_harness::process::Signal;
 use quorumsql_harness::wait::{PATIENCE, Polling, wait_for};
 
 use super::support::{
@@ -17,18 +17,14 @@ use super::support::{
 
 #[test]
 fn the_demo_starts_although_a_change_gets_no_answer() {
-    let (directory, net) = (tempfile::tempdir().unwrap(), own_net());
-    let [data, log] = ["data", "log"].map(|name| directory.path().join(name));
-    let mut argv = vec!["env".to_owned()];
-    argv.extend(PATIENT.map(|(name, value)| format!("{name}={value}")));
-    argv.extend([binary().display().to_string(), "demo".into()]);
-    argv.extend([format!("--net={net}"), format!("--data={}", data.display())]);
-    let mut demo = Process::start("quorumsql demo", None, &argv, &log);
-    let first = |sql| run_blocking(&format!("{net}.1"), sql);
+    let mut environment = PATIENT.to_vec();
+    environment.push(("QUORUMSQL_DEMO_NO_MCP", "false"));
+    let mut demo = Demo::spawn(&binary(), 3, &[], &environment);
+    let host = demo.host(1);
+    let first = |sql| run_blocking(&host, sql);
     let signal_others = |signal| {
-        for file in ["node2/quorumsql.pid", "node3/quorumsql.pid"] {
-            let pid = own_file::read_to_string(data.join(file)).unwrap();
-            signal_pid(pid.trim().parse().unwrap(), signal);
+        for node in [2, 3] {
+            demo.signal(node, signal);
         }
     };
 
@@ -42,13 +38,10 @@ fn the_demo_starts_although_a_change_gets_no_answer() {
     }
     signal_others(Signal::CONT);
 
-    demo.wait_ready(2 * PATIENCE, || {
-        own_file::read_to_string(&log).is_ok_and(|text| text.contains("\nready\n"))
-    });
+    demo.wait_ready();
     let servers = first("SELECT count(*) FROM mysql_servers").unwrap();
     assert_eq!(servers, [["3"]]);
-    demo.signal(Signal::TERM);
-    assert_eq!(demo.wait_exit(PATIENCE), Some(0));
+    assert_eq!(demo.interrupt(), Some(0));
 }
 
 #[test]
