@@ -93,7 +93,11 @@ run_server() { as_owner "$bin/postgres" -D $data -c config_file=$etc/postgresql.
 has_started() { "$bin/pg_isready" -h /run/host -U postgres; }
 
 # stop [MODE]
-stop() { is_down || as_owner "$bin/pg_ctl" -s -D $data -m "${1:-fast}" stop; }
+stop() {
+    is_down || as_owner "$bin/pg_ctl" -s -D $data -m "${1:-fast}" stop
+    # pg_ctl waits only for the pid file to go. `start` would take the ending process for a server.
+    retry is_down
+}
 
 # sql STATEMENTS [DATABASE]
 sql() { "$bin/psql" -XAtq -v ON_ERROR_STOP=1 -h /run/host -U postgres "${2:-postgres}" <<<"$1"; }
