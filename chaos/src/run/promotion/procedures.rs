@@ -123,10 +123,17 @@ impl Scenario {
             .await?;
         }
         let address = self.site.address(writer);
-        self.failover(&format!("PROMOTE '{address}' IN HOSTGROUP 10 FORCE"))
-            .await?;
+        let adopt = format!("PROMOTE '{address}' IN HOSTGROUP 10 FORCE");
+        // On the adopted server, commits wait for a replica, and MySQL's clone waits for them.
+        let clones_first = self.site.product() == Product::Mysql;
+        if !clones_first {
+            self.failover(&adopt).await?;
+        }
         for replica in servers_besides(writer) {
             replica.call(&["clone", writer.0]).await?;
+        }
+        if clones_first {
+            self.failover(&adopt).await?;
         }
         self.failover("UNFREEZE HOSTGROUP 10").await?;
         self.wait_until_whole(false).await?;
