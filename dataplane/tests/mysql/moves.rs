@@ -46,14 +46,14 @@ fn a_session_moves_with_tls_compression_settings_statements_and_its_id() {
             .compression(Compression::fast());
         let mut client = Conn::new(options).await.unwrap();
         run(&mut client, &["SET time_zone = '+09:00'"]).await;
-        let statement = client.prep("SELECT CONCAT(FROM_UNIXTIME(0), ?)").await;
+        let statement = client.prep("SELECT CONCAT(FROM_UNIXTIME(1), ?)").await;
         let statement = statement.unwrap();
         for worker in [1, 0, 1] {
             while proxy.plane.stats().workers[1 - worker] > 0 {
                 assert_eq!(text(&mut client, "SELECT 1").await, "1");
             }
             let row: Option<String> = client.exec_first(&statement, ("!",)).await.unwrap();
-            assert_eq!(row.unwrap(), "1970-01-01 09:00:00!");
+            assert_eq!(row.unwrap(), "1970-01-01 09:00:01!");
         }
         assert_eq!(
             proxy.plane.stats().pool[0].ok,

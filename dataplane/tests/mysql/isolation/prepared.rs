@@ -323,7 +323,7 @@ const SETTINGS: &[Turns] = &[
         ],
     ),
     (
-        "SELECT FROM_UNIXTIME(0)",
+        "SELECT FROM_UNIXTIME(1)",
         &first_sets("SET time_zone = '+03:00'"),
     ),
     // A table's name means what it meant then, whatever schema is in use later.
