@@ -41,7 +41,8 @@ fn the_demo_starts_although_a_change_gets_no_answer() {
     demo.wait_ready();
     let servers = first("SELECT count(*) FROM mysql_servers").unwrap();
     assert_eq!(servers, [["3"]]);
-    assert_eq!(demo.interrupt(), Some(0));
+    demo.process.signal(Signal::TERM);
+    assert_eq!(demo.process.wait_exit(PATIENCE), Some(0));
 }
 
 #[test]
