@@ -8,7 +8,7 @@ pub(super) fn check(servers: &Servers<'_>, target: &str) {
     if target == "pg" {
         defaults_of_a_role(servers);
         search_path(servers);
-        zone_of_a_profile(servers, target, "SELECT to_timestamp(0)::timestamp");
+        zone_of_a_profile(servers, target, "SELECT to_timestamp(1)::timestamp");
     } else {
         defaults_of_a_server(servers, target);
     }
@@ -24,10 +24,10 @@ fn defaults_of_a_server(servers: &Servers<'_>, target: &str) {
     );
     servers.add_target("abroad", target, "abroad", "comment = ''");
     let collation = servers.root(target, "SET NAMES utf8mb4; SELECT COLLATION('a')");
-    let sql = r#"SELECT FROM_UNIXTIME(0), "a" || '\'', COLLATION('a')"#;
+    let sql = r#"SELECT FROM_UNIXTIME(1), "a" || '\'', COLLATION('a')"#;
     assert_eq!(
         servers.rows("abroad", sql),
-        json!([["1969-12-31 16:00:00", "a'", collation]])
+        json!([["1969-12-31 16:00:01", "a'", collation]])
     );
     assert_told(servers, "-08:00");
     // The tools' own statements run under these modes too.
@@ -38,7 +38,7 @@ fn defaults_of_a_server(servers: &Servers<'_>, target: &str) {
         json!({"table": "sales", "column": "city"}),
     );
     assert_eq!(cities["scanned_rows"], 1000);
-    zone_of_a_profile(servers, target, "SELECT FROM_UNIXTIME(0)");
+    zone_of_a_profile(servers, target, "SELECT FROM_UNIXTIME(1)");
     servers.root(
         target,
         &format!("SET GLOBAL time_zone = '{zone}'; SET GLOBAL sql_mode = DEFAULT"),
@@ -94,18 +94,18 @@ fn search_path(servers: &Servers<'_>) {
 }
 
 /// The last shows that a zone does not stay on the server's connection.
-fn zone_of_a_profile(servers: &Servers<'_>, like: &str, epoch: &str) {
+fn zone_of_a_profile(servers: &Servers<'_>, like: &str, sql: &str) {
     let set = |zone| servers.add_target("abroad", like, "abroad", &format!("time_zone = '{zone}'"));
     set("Mars/Gale");
-    let error = servers.lab.sql(1, "abroad", epoch).unwrap_err();
+    let error = servers.lab.sql(1, "abroad", sql).unwrap_err();
     assert!(error.contains("Mars/Gale"), "{error}");
     for (zone, expected) in [
-        ("UTC", "1970-01-01 00:00:00"),
-        ("+05:30", "1970-01-01 05:30:00"),
-        ("", "1969-12-31 16:00:00"),
+        ("UTC", "1970-01-01 00:00:01"),
+        ("+05:30", "1970-01-01 05:30:01"),
+        ("", "1969-12-31 16:00:01"),
     ] {
         set(zone);
-        assert_eq!(servers.rows("abroad", epoch), json!([[expected]]), "{zone}");
+        assert_eq!(servers.rows("abroad", sql), json!([[expected]]), "{zone}");
     }
 }
 
