@@ -1,6 +1,7 @@
 //! This node's logins, commands and errors for `admin_audit`. Events must also be recorded without
 //! a quorum, so they are kept in memory and in the process's log, and are not replicated.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -86,7 +87,12 @@ impl Audit {
         let mut events = self.0.lock();
         let records = events.entry(event).or_default();
         if records.len() == KEPT_EVENTS {
-            records.pop_front();
+            // Services log in with each call, which must not push out an operator's logins.
+            let oldest = match event {
+                AuditEvent::Login => oldest_of_busiest_account(records),
+                _ => 0,
+            };
+            records.remove(oldest);
         }
         records.push_back(AuditRecord {
             at_ms: now_ms(),
@@ -111,21 +117,52 @@ impl Audit {
     }
 }
 
+/// The index of the oldest record of the account that has the most records.
+fn oldest_of_busiest_account(records: &VecDeque<AuditRecord>) -> usize {
+    let mut accounts = BTreeMap::new();
+    for (index, record) in records.iter().enumerate() {
+        let (count, _) = accounts.entry(&record.actor).or_insert((0, index));
+        *count += 1;
+    }
+    let busiest = accounts
+        .into_values()
+        .min_by_key(|&(count, oldest)| (Reverse(count), oldest));
+    busiest.map_or(0, |(_, oldest)| oldest)
+}
+
 #[cfg(test)]
 mod tests {
     use quorumsql_store::command::Channel;
 
     use super::*;
 
-    #[test]
-    fn a_flood_of_refused_logins_is_bounded_and_pushes_out_nothing_else() {
-        let audit = Audit::default();
-        let origin = Origin {
-            actor: "x".repeat(1000),
+    fn origin(actor: &str) -> Origin {
+        Origin {
+            actor: actor.into(),
             channel: Channel::Mysql,
             node: 1,
             client_addr: "10.0.0.7".into(),
-        };
+        }
+    }
+
+    #[test]
+    fn the_logins_of_a_service_push_out_only_its_own() {
+        let audit = Audit::default();
+        audit.record(AuditEvent::Login, &origin("dba"), "", "");
+        for n in 0..KEPT_EVENTS {
+            audit.record(AuditEvent::Login, &origin("rejoin"), "", &n.to_string());
+        }
+        audit.record(AuditEvent::Login, &origin("dba"), "", "");
+        let logins = &audit.0.lock()[&AuditEvent::Login];
+        let of_dba = logins.iter().filter(|login| login.actor == "dba");
+        assert_eq!((logins.len(), of_dba.count()), (KEPT_EVENTS, 2));
+        assert_eq!(logins[1].result, "2");
+    }
+
+    #[test]
+    fn a_flood_of_refused_logins_is_bounded_and_pushes_out_nothing_else() {
+        let audit = Audit::default();
+        let origin = origin(&"x".repeat(1000));
         audit.record(AuditEvent::Login, &origin, "", "");
         (0..=KEPT_EVENTS)
             .for_each(|n| audit.record(AuditEvent::LoginRefused, &origin, "", &n.to_string()));
