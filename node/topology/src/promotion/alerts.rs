@@ -160,10 +160,13 @@ pub(super) fn unprotected(
     let why = upkeep
         .and_then(Upkeep::danger)
         .unwrap_or_else(|| format!("no replica is known to have all commits of {writer}"));
-    let waits = situation
-        .answer(writer)
-        .is_some_and(|own| own.waiting != Waiting::Off && own.confirmers == 0);
-    let effect = if (waits || promotion.protected) && situation.domain.policy.min_copies > 1 {
+    let unconfirmed = situation.answer(writer).filter(|own| own.confirmers == 0);
+    let waits = unconfirmed.is_some_and(|own| own.waiting != Waiting::Off);
+    let waits_without_timeout =
+        unconfirmed.is_some_and(|own| matches!(own.waiting, Waiting::ForAny | Waiting::For(_)));
+    let effect = if waits_without_timeout && !situation.is_automatic() {
+        "Commits wait until a replica confirms them; min_copies = 1 has no effect while the domain is frozen or inactive"
+    } else if (waits || promotion.protected) && situation.domain.policy.min_copies > 1 {
         "Commits wait until a replica confirms them, or min_copies is 1"
     } else {
         "A failover would be refused"

@@ -55,6 +55,22 @@ fn a_replica_that_joins_and_dies_at_once_is_removed() {
 }
 
 #[test]
+fn the_alert_says_that_a_freeze_keeps_commits_waiting() {
+    for protocol in [Mysql, Pgsql] {
+        let mut cluster = protected(protocol, 2, 1);
+        cluster.state.frozen = true;
+        cluster.servers.crash(1);
+        cluster.pass(15);
+        assert_ne!(cluster.servers.all[0].waiting, Waiting::Off);
+        let alert = cluster.alert(AlertKind::Unprotected);
+        assert!(alert.contains("while the domain is frozen"), "{alert}");
+        cluster.state.frozen = false;
+        cluster.pass(15);
+        assert_eq!(cluster.servers.all[0].waiting, Waiting::Off);
+    }
+}
+
+#[test]
 fn nothing_is_protected_before_a_replica_has_the_earlier_writes() {
     for protocol in [Mysql, Pgsql] {
         for is_connected in [false, true] {
