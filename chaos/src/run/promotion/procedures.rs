@@ -122,19 +122,13 @@ impl Scenario {
             })
             .await?;
         }
-        let address = self.site.address(writer);
-        let adopt = format!("PROMOTE '{address}' IN HOSTGROUP 10 FORCE");
-        // On the adopted server, commits wait for a replica, and MySQL's clone waits for them.
-        let clones_first = self.site.product() == Product::Mysql;
-        if !clones_first {
-            self.failover(&adopt).await?;
-        }
+        // After the adoption, commits wait for a replica, and MySQL's clone would wait for them.
         for replica in servers_besides(writer) {
             replica.call(&["clone", writer.0]).await?;
         }
-        if clones_first {
-            self.failover(&adopt).await?;
-        }
+        let address = self.site.address(writer);
+        self.failover(&format!("PROMOTE '{address}' IN HOSTGROUP 10 FORCE"))
+            .await?;
         self.failover("UNFREEZE HOSTGROUP 10").await?;
         self.wait_until_whole(false).await?;
         self.start_consumer(writer).await

@@ -111,15 +111,6 @@ async fn a_restore_outlasts_the_next_failover(lab: &mut Lab, backup: PathBuf) {
         lab.wait_state("protected, highest_timeline", "0 1").await;
         lab[0].query("ALTER SYSTEM RESET recovery_target");
     }
-    // The command is refused until the cluster has seen the server.
-    let adopt = async || {
-        lab.begin(lab.promote(0) + " FORCE")
-            .await
-            .expect("the task ends")
-            .is_ok()
-            && lab[0].is_writable()
-    };
-    eventually("the adoption", LIMIT, adopt).await;
     let [writer, replica] = &mut lab.servers[..] else {
         unreachable!("there are two servers")
     };
@@ -129,6 +120,15 @@ async fn a_restore_outlasts_the_next_failover(lab: &mut Lab, backup: PathBuf) {
     } else {
         replica.rebuild(writer);
     }
+    // The command is refused until the cluster has seen the server.
+    let adopt = async || {
+        lab.begin(lab.promote(0) + " FORCE")
+            .await
+            .expect("the task ends")
+            .is_ok()
+            && lab[0].is_writable()
+    };
+    eventually("the adoption", LIMIT, adopt).await;
     lab.command(format!("FAILOVER UNFREEZE {}", lab.domain()))
         .await;
     lab.wait_whole().await;
