@@ -194,7 +194,7 @@ fn no_acknowledged_write_is_lost_in_a_managed_domain() {
     }
 }
 
-const ALL_REBUILDS: &str = "rebuild,rebuild-failover,rebuild-full,rebuild-filling,rebuild-withdrawn,rebuild-empty,rebuild-itself";
+const ALL_REBUILDS: &str = "rebuild,rebuild-failover,rebuild-full,rebuild-filling,rebuild-withdrawn,rebuild-empty,rebuild-all,rebuild-itself";
 
 fn play(servers: &str, actions: &str) -> String {
     Run::start_command(

@@ -62,6 +62,8 @@ pub(super) enum Action {
     Rebuild,
     /// An empty server is built; PostgreSQL by pgBackRest.
     RebuildEmpty,
+    /// All replicas lose their data, and are rebuilt.
+    RebuildAll,
     /// A replica is rebuilt on a disk without room for two copies.
     RebuildFull,
     /// The disk fills up during the copy.
@@ -142,6 +144,7 @@ impl Scenario {
             Action::RestoreDomain => self.restore_domain(writer).await,
             Action::Rebuild => self.rebuild_wanted(replica, writer).await,
             Action::RebuildEmpty => self.rebuild_empty(replica).await,
+            Action::RebuildAll => self.rebuild_all(&replicas).await,
             Action::RebuildFilling => self.fill_disk_during_rebuild(replica, writer).await,
             Action::RebuildFull => self.rebuild_without_room(replica).await,
             Action::RebuildWithdrawn => self.withdraw_rebuild(replica, writer).await,

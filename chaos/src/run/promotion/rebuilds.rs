@@ -54,6 +54,12 @@ impl Scenario {
         self.site.heal().await
     }
 
+    async fn set_min_copies(&self, count: u8) -> anyhow::Result<()> {
+        let sql =
+            format!("UPDATE failover_domains SET min_copies = {count}; LOAD FAILOVER TO RUNTIME");
+        self.site.cluster.execute(&sql).await
+    }
+
     /// Orders a rebuild, and returns in the middle of its copy.
     async fn begin_stalled_copy(&self, replica: Host, writer: Host) -> anyhow::Result<()> {
         self.site.network.cut_soon(writer, replica).await?;
@@ -99,6 +105,20 @@ impl Scenario {
         self.order_rebuild(replica, &[]).await?;
         self.wait_rebuilt(replica).await?;
         self.configure_rebuilds(replica, "").await
+    }
+
+    /// MySQL's clone waits for unconfirmed commits, so the manual lowers `min_copies` first.
+    pub(super) async fn rebuild_all(&self, replicas: &[Host]) -> anyhow::Result<()> {
+        for &replica in replicas {
+            replica.call(&["wipe"]).await?;
+        }
+        self.wait_alert("Commits wait").await?;
+        self.set_min_copies(1).await?;
+        for &replica in replicas {
+            self.order_rebuild(replica, &[]).await?;
+            self.wait_rebuilt(replica).await?;
+        }
+        self.set_min_copies(2).await
     }
 
     pub(super) async fn rebuild_without_room(&self, replica: Host) -> anyhow::Result<()> {
@@ -148,14 +168,11 @@ impl Scenario {
         replica: Host,
         writer: Host,
     ) -> anyhow::Result<()> {
-        let min_copies = |count: u8| {
-            format!("UPDATE failover_domains SET min_copies = {count}; LOAD FAILOVER TO RUNTIME")
-        };
-        self.site.cluster.execute(&min_copies(1)).await?;
+        self.set_min_copies(1).await?;
         self.begin_stalled_copy(replica, writer).await?;
         self.site.kill_host(writer).await?;
         self.wait_rebuilt(replica).await?;
-        self.site.cluster.execute(&min_copies(2)).await?;
+        self.set_min_copies(2).await?;
         self.site.heal().await
     }
 
