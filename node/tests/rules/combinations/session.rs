@@ -40,6 +40,9 @@ struct Session<'a> {
     has_timed_out: bool,
     /// A login without a server guesses the settings, until a server answers the session.
     has_reached_server: bool,
+    /// Without autocommit, MySQL begins a transaction at the first access to a table. A statement
+    /// that the node has ended may not have got so far, but the twin's [`FAILING`] has.
+    may_begin_later: bool,
 }
 
 /// The reason why a session ends early.
@@ -89,8 +92,12 @@ async fn run_session(round: &Round, owner: usize) -> Result<()> {
         }
         if session.direct.transaction == Transaction::None {
             settled = script.number;
+            session.may_begin_later = false;
         }
         let step = script.next(session.direct.transaction);
+        if session.may_begin_later && step.sets_next_transaction() {
+            continue;
+        }
         round.log(
             owner,
             format!("{:?} {:?} {:?}", step.action, step.form, step.statements),
@@ -134,6 +141,7 @@ impl<'a> Session<'a> {
             previous_step_at: Instant::now(),
             has_timed_out: false,
             has_reached_server: false,
+            may_begin_later: false,
             proxied: Connection::open(&login).await.context("login")?,
             direct: Connection::open(&direct).await.context("direct login")?,
             login,
@@ -258,6 +266,7 @@ impl<'a> Session<'a> {
 
     /// An error that only the node causes must leave the session as any error of a server does.
     async fn expect_error(&mut self, seen: &Answer, code: &str) -> Result<()> {
+        self.may_begin_later = true;
         let right = self
             .direct
             .run(Form::Text, &[FAILING.into()])

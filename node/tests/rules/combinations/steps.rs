@@ -245,6 +245,13 @@ pub(super) struct Script {
     pub(super) number: usize,
 }
 
+impl Step {
+    /// Whether the step has a MySQL setting that spares a transaction which has already begun.
+    pub(super) fn sets_next_transaction(&self) -> bool {
+        (self.statements.iter()).any(|sql| sql.starts_with("SET SESSION TRANSACTION"))
+    }
+}
+
 impl Group {
     fn statements(&self, protocol: Protocol) -> Vec<&'static str> {
         [self.both, protocol.pick(self.mysql, self.pgsql)].concat()
