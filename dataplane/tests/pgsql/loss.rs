@@ -5,10 +5,12 @@ use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
+use quorumsql_wire::pgsql::frontend;
 use rustix::process::Signal;
 use tokio_postgres::Client;
 
-use crate::bytes::Raw;
+use crate::bytes::{Raw, run_unnamed};
+use crate::phases::read;
 use crate::support::{
     POLLING, Plane, Setup, directly, in_front_of_server, one, run, sqlstate, told,
 };
@@ -92,6 +94,23 @@ async fn a_lost_transaction_tells_why_and_reads_as_failed_until_it_is_ended() {
     assert_eq!(sqlstate(&client, "SAVEPOINT s").await, "25P02");
     run(&client, "ROLLBACK").await;
     assert_eq!(one(&client, "SELECT 3").await, "3");
+}
+
+#[tokio::test]
+async fn a_server_answers_the_repeated_end_of_a_lost_transaction() {
+    let (server, plane) = in_front_of_server(2);
+    let mut raw = Raw::login(&plane).await;
+    raw.ask("BEGIN; SELECT 1").await;
+    let _killed = server.root("demo", KILL);
+    plane.await_used(0, "the loss is noticed").await;
+    raw.send(|out| {
+        run_unnamed(out, "ROLLBACK");
+        run_unnamed(out, "ROLLBACK");
+        frontend::sync(out);
+    })
+    .await;
+    // The notice says that no transaction is in progress.
+    assert_eq!(read(&mut raw, 1).await.0, "12C12NCZI");
 }
 
 #[tokio::test]

@@ -165,6 +165,7 @@ impl PgsqlSession {
                 tag,
                 notice,
                 begin: None,
+                has_ended_transaction: false,
             }));
             return Break(MessageStep::Pass(Passing::default()));
         }
@@ -180,6 +181,7 @@ impl PgsqlSession {
                 tag: tag_of(&begin).into(),
                 notice: None,
                 begin: Some(begin),
+                has_ended_transaction: false,
             }));
             return Break(MessageStep::Pass(Passing::default()));
         }

@@ -53,6 +53,8 @@ pub(super) struct LocalBatch {
     pub(super) notice: Option<ErrorFields>,
     /// The transaction that the statement's execution begins.
     pub(super) begin: Option<Box<DeferredBegin>>,
+    /// The statement has ended a failed transaction, so its repeat would get another answer.
+    pub(super) has_ended_transaction: bool,
 }
 
 impl SessionState {
@@ -102,6 +104,9 @@ impl PgsqlSession {
             text, tag, notice, ..
         } = &**batch;
         let is_another = match &message {
+            FrontendMessage::Parse(_) | FrontendMessage::Bind(_) if batch.has_ended_transaction => {
+                true
+            }
             FrontendMessage::Parse(parse) => parse.sql != text.written().unwrap_or(&text.sql),
             FrontendMessage::Bind(bind) => self
                 .prepared_statement(bind.statement)
@@ -132,12 +137,12 @@ impl PgsqlSession {
                 notice.iter().for_each(|notice| notice.encode(&mut out));
                 backend::command_complete(&mut out, tag);
                 self.count_answered(config, &text.scanned);
-                self.lost_transaction = None;
-                if let Phase::Local(batch) = &mut self.phase
-                    && let Some(begin) = batch.begin.take()
-                {
-                    self.begin = Some(begin);
-                    self.entry.begin_transaction(self.core.ctx.ticker());
+                if let Phase::Local(batch) = &mut self.phase {
+                    batch.has_ended_transaction |= self.lost_transaction.take().is_some();
+                    if let Some(begin) = batch.begin.take() {
+                        self.begin = Some(begin);
+                        self.entry.begin_transaction(self.core.ctx.ticker());
+                    }
                 }
             }
             FrontendMessage::Close(target, name) => {
