@@ -7,6 +7,7 @@ use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 
 use crate::bytes::{Raw, run_unnamed};
+use crate::phases::read;
 use crate::support::{Setup, config_at, connect, in_front_of_server, one, run};
 
 const LOOK: &str = "SELECT coalesce(nullif(current_setting('app.x', true), ''), 'none')";
@@ -284,4 +285,23 @@ async fn parameters_of_modules_go_back_to_their_defaults() {
             ("off".into(), "off".into())
         );
     }
+}
+
+#[tokio::test]
+async fn a_server_answers_the_repeat_of_a_deferred_begin() {
+    let (_server, plane) = in_front_of_server(2);
+    let mut other = Raw::login(&plane).await;
+    other.ask("BEGIN; SET LOCAL app.x = 'v'; COMMIT").await;
+    let mut raw = Raw::login(&plane).await;
+    raw.ask("BEGIN").await;
+    plane.await_used(0, "the BEGIN is deferred").await;
+    raw.ask("ROLLBACK").await;
+    raw.send(|out| {
+        run_unnamed(out, "BEGIN");
+        run_unnamed(out, "BEGIN");
+        frontend::sync(out);
+    })
+    .await;
+    // The notice says that a transaction is already in progress.
+    assert_eq!(read(&mut raw, 1).await.0, "12C12NCZT");
 }

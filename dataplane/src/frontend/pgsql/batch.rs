@@ -165,7 +165,7 @@ impl PgsqlSession {
                 tag,
                 notice,
                 begin: None,
-                has_ended_transaction: false,
+                has_changed_status: false,
             }));
             return Break(MessageStep::Pass(Passing::default()));
         }
@@ -181,7 +181,7 @@ impl PgsqlSession {
                 tag: tag_of(&begin).into(),
                 notice: None,
                 begin: Some(begin),
-                has_ended_transaction: false,
+                has_changed_status: false,
             }));
             return Break(MessageStep::Pass(Passing::default()));
         }

@@ -53,8 +53,8 @@ pub(super) struct LocalBatch {
     pub(super) notice: Option<ErrorFields>,
     /// The transaction that the statement's execution begins.
     pub(super) begin: Option<Box<DeferredBegin>>,
-    /// The statement has ended a failed transaction, so its repeat would get another answer.
-    pub(super) has_ended_transaction: bool,
+    /// The statement has begun or ended a transaction, so its repeat would get another answer.
+    pub(super) has_changed_status: bool,
 }
 
 impl SessionState {
@@ -104,7 +104,7 @@ impl PgsqlSession {
             text, tag, notice, ..
         } = &**batch;
         let is_another = match &message {
-            FrontendMessage::Parse(_) | FrontendMessage::Bind(_) if batch.has_ended_transaction => {
+            FrontendMessage::Parse(_) | FrontendMessage::Bind(_) if batch.has_changed_status => {
                 true
             }
             FrontendMessage::Parse(parse) => parse.sql != text.written().unwrap_or(&text.sql),
@@ -138,8 +138,9 @@ impl PgsqlSession {
                 backend::command_complete(&mut out, tag);
                 self.count_answered(config, &text.scanned);
                 if let Phase::Local(batch) = &mut self.phase {
-                    batch.has_ended_transaction |= self.lost_transaction.take().is_some();
+                    batch.has_changed_status |= self.lost_transaction.take().is_some();
                     if let Some(begin) = batch.begin.take() {
+                        batch.has_changed_status = true;
                         self.begin = Some(begin);
                         self.entry.begin_transaction(self.core.ctx.ticker());
                     }

@@ -331,7 +331,7 @@ impl PgsqlSession {
                         tag,
                         notice: None,
                         begin: None,
-                        has_ended_transaction: false,
+                        has_changed_status: false,
                     }))
                 });
                 self.on_local_message(config, header, input)

@@ -305,14 +305,13 @@ impl Script {
             26..50 => (Action::Compare, self.batch(transaction)),
             _ => (Action::Compare, vec![self.any(transaction)]),
         };
-        // PostgreSQL only warns of a BEGIN within a transaction. Drivers neither send two in a row,
-        // nor change the isolation level by one.
+        // PostgreSQL only warns of a BEGIN within a transaction. No driver changes the isolation
+        // level by one.
         for sql in statements.iter_mut().skip(is_idle.into()) {
             if sql.starts_with("BEGIN") {
                 *sql = "BEGIN".into();
             }
         }
-        statements.dedup_by(|sql, before| sql == before && BEGINS.both.contains(&sql.as_str()));
         // The firewall judges a text as a whole, and cannot list every combination.
         if self.has_firewall && form == Form::Text {
             form = Form::Pipeline;
