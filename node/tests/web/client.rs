@@ -99,6 +99,11 @@ impl Rest {
         self.call("GET", path, "")
     }
 
+    pub(crate) fn get_uncached(&self, path: &str) -> Answer {
+        let options = ["-u", &self.account, "-H", "Cache-Control: no-cache"];
+        curl(&format!("{}{path}", self.base), &options, "")
+    }
+
     pub(crate) fn post(&self, path: &str, body: &Value) -> Answer {
         self.call("POST", path, &body.to_string())
     }

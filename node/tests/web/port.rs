@@ -1,6 +1,7 @@
 //! The web port: variables, a restart, TLS, and a node without a quorum.
 
 use std::net::TcpListener;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::process::{connects, free_port};
@@ -9,6 +10,7 @@ use quorumsql_harness::wait::{PATIENCE, wait_for};
 use crate::client::{JSON, Rest, curl, wait_until_open};
 
 pub(crate) fn check(demo: &mut Demo) {
+    a_view_is_current_on_request(demo);
     variables_move_and_close_it(demo);
     a_restart_refuses_nobody(demo);
     demo.kill(3);
@@ -69,6 +71,17 @@ fn off_loopback_it_has_tls(demo: &mut Demo) {
     });
     assert!(answer.headers.contains("; secure"), "{answer:?}");
     assert_eq!(curl(&format!("http://{address}/"), &[], "").status, 0);
+}
+
+/// A dialog tells the consequences of an action from this list, just after the page has read it.
+fn a_view_is_current_on_request(demo: &Demo) {
+    let rest = Rest::new(demo, 1, "admin");
+    for _ in 0..3 {
+        rest.get("/stats/servers").ok();
+        let asked = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        let current = rest.get_uncached("/stats/servers").ok();
+        assert!(u128::from(current["time_ms"].as_u64().unwrap()) >= asked.as_millis());
+    }
 }
 
 fn without_a_quorum_it_shows_what_it_knows(demo: &mut Demo) {

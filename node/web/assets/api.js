@@ -23,10 +23,12 @@ export class ApiError extends Error {
  * @param {"GET" | "POST" | "DELETE"} method
  * @param {string} path
  * @param {object} [body]
+ * @param {Record<string, string>} [extraHeaders]
  * @returns {Promise<T>}
  */
-async function call(method, path, body) {
-  const headers = new Headers({ "X-CSRF-Token": localStorage.getItem(TOKEN) ?? "" });
+async function call(method, path, body, extraHeaders) {
+  const token = localStorage.getItem(TOKEN) ?? "";
+  const headers = new Headers({ "X-CSRF-Token": token, ...extraHeaders });
   if (body) headers.set("Content-Type", "application/json");
   const signal = method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : null;
   const request = { method, headers, signal, body: body ? JSON.stringify(body) : null };
@@ -59,6 +61,15 @@ export function get(path, query = {}) {
  */
 export function view(name) {
   return call("GET", `stats/${name}`);
+}
+
+/**
+ * The servers as they are now, for a dialog that tells what an action would do. The list that
+ * `view` shares among consoles may be from before a failover that the page already shows.
+ * @returns {Promise<View<Views["servers"]>>}
+ */
+export function currentServers() {
+  return call("GET", "stats/servers", undefined, { "Cache-Control": "no-cache" });
 }
 
 /**

@@ -54,7 +54,11 @@ fn operation(method: Method, path: &str, target: Target) -> Value {
             "Cluster, problems, failover and traffic.",
             "Overview",
         ),
-        Target::View => own("GetView", "Statistics of all members.", "View"),
+        Target::View => own(
+            "GetView",
+            "Statistics of all members, up to 5 s old unless the request has `Cache-Control: no-cache`.",
+            "View",
+        ),
     };
     match target {
         Target::Description => operation["security"] = json!([]),

@@ -2,7 +2,7 @@
 
 /** @import { Action, Context, Diff, Page, Revision } from "../types.d.ts" */
 import { integer, openDialog } from "../action.js";
-import { get, previewRollback } from "../api.js";
+import { currentServers, get, previewRollback } from "../api.js";
 import { changedRows, changesTable, showChanges } from "../changes.js";
 import { harmless, ofChangedRows, ofLosingServers, takenBy } from "../consequences.js";
 import {
@@ -29,7 +29,7 @@ const HISTORY_LIMIT = 200;
  * @param {Promise<Diff>} reading
  */
 async function consequences(context, reading) {
-  const [diff, pools] = await Promise.all([reading, context.view("servers")]);
+  const [diff, pools] = await Promise.all([reading, currentServers()]);
   const rows = changedRows(diff);
   const tables = diff.changes?.tables ?? [];
   const changed = tables.reduce((sum, one) => sum + one.inserted + one.updated + one.deleted, 0);

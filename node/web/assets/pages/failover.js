@@ -2,7 +2,7 @@
 
 /** @import { Action, Column, Content, Context, Decision, Domain, Member, Page, Pool, Problem, ServerEvidence, Tone, Verdict } from "../types.d.ts" */
 import { integer } from "../action.js";
-import { ApiError, get } from "../api.js";
+import { ApiError, currentServers, get } from "../api.js";
 import { harmless, ofFreezing, ofLosingServers, ofReleasing, ofResuming } from "../consequences.js";
 import { arrange, badge, code, element, fill, lines, panel, quiet } from "../dom.js";
 import { dateAndTime, duration, hostgroup, words } from "../format.js";
@@ -155,7 +155,7 @@ async function consequences(context, verb, shown, member) {
   const domain = domains.find((one) => nameOf(one) === nameOf(shown)) ?? shown;
   if (!member) return [verb === "Freeze" ? ofFreezing(domain) : ofResuming(domain)];
   if (verb === "Release") return [ofReleasing(member.server, member.reason)];
-  const { rows } = await context.view("servers");
+  const { rows } = await currentServers();
   const isTaken = (/** @type {Pool} */ row) =>
     belongsTo(row, domain) && row.server === member.server;
   const losses = ofLosingServers(rows, domains, isTaken);

@@ -3,7 +3,7 @@
 /** @import { Action, Context, Page, Pool, Problem, SqlRow, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
 import { integer } from "../action.js";
-import { get, query } from "../api.js";
+import { currentServers, get, query } from "../api.js";
 import { changedRows, showChanges } from "../changes.js";
 import { harmless, ofChangedRows, ofLosingServers, takenBy } from "../consequences.js";
 import { badge, code, lines, notice, quiet } from "../dom.js";
@@ -87,7 +87,7 @@ function queue(server, problems) {
  */
 async function consequences(context, { protocol, server }, drains) {
   const [pools, staged] = await Promise.all([
-    context.view("servers"),
+    currentServers(),
     get("config/diff", { modules: `${protocol.toUpperCase()} SERVERS` }),
   ]);
   const isStagedOut = takenBy(changedRows(staged));

@@ -89,7 +89,7 @@ async fn answer(
             let [(_, name)] = &fields[..] else {
                 return Err(ApiError::invalid("this call takes no parameters"));
             };
-            let rows = port.views.get(&port.web.statistics, name).await?;
+            let rows = port.views.get(&port.web.statistics, name, &headers).await?;
             Ok(rows.reply(&headers))
         }
         Target::Rpc(name) => {

@@ -6,6 +6,7 @@ mod roles;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::HeaderMap;
 use quorumsql_stats::Statistics;
 use quorumsql_stats::views::View;
 use quorumsql_store::command::now_ms;
@@ -14,7 +15,7 @@ use tonic::Code;
 
 use crate::cache::Cache;
 use crate::error::ApiError;
-use crate::reply::{JSON, SharedBody};
+use crate::reply::{JSON, SharedBody, text_of};
 
 /// The cache time of lists that are built from counters, without the workers.
 const SHORT: Duration = Duration::from_millis(1500);
@@ -44,10 +45,13 @@ pub(crate) const VIEWS: [(&str, View, Duration); 14] = [
 pub(crate) struct Views([Cache<SharedBody>; VIEWS.len()]);
 
 impl Views {
+    /// The rows of the view `name`. With `Cache-Control: no-cache` among `headers`, the rows are
+    /// collected after this call has begun.
     pub(crate) async fn get(
         &self,
         statistics: &Arc<Statistics>,
         name: &str,
+        headers: &HeaderMap,
     ) -> Result<Arc<SharedBody>, ApiError> {
         let found = VIEWS.into_iter().zip(&self.0).find(|(of, _)| of.0 == name);
         let ((_, view, max_age), cache) = found.ok_or_else(|| {
@@ -59,8 +63,20 @@ impl Views {
             let body = tokio::task::spawn_blocking(move || collect(&statistics, view));
             body.await.map_err(ApiError::internal)
         };
+        let max_age = if refuses_cache(headers) {
+            Duration::ZERO
+        } else {
+            max_age
+        };
         cache.get(max_age, make).await
     }
+}
+
+/// Whether a request has the directive `no-cache` (RFC 9111, section 5.2.1.4).
+fn refuses_cache(headers: &HeaderMap) -> bool {
+    let value = text_of(headers, "cache-control").unwrap_or_default();
+    let mut directives = value.split(',');
+    directives.any(|directive| directive.trim().eq_ignore_ascii_case("no-cache"))
 }
 
 fn collect(statistics: &Statistics, view: View) -> SharedBody {
