@@ -122,14 +122,27 @@ run_parts() {
     for name in "${open[@]}"; do check "$name" run_part "$name"; done
 }
 
+# Whether every test of the part has passed at the present commit.
+is_current() {
+    local commits
+    read -r _ _ _ commits <"$records/$1/result"
+    [ "$commits" = "$2" ]
+}
+
 list_parts() {
-    local name good=0
+    local name result commit good=0 outdated=0
+    commit=$(present_commit)
     printf '%-26s%-12s%-18s%s\n' part result UTC commits
     for name in "${long_parts[@]}"; do
-        printf '%-26s%s\n' "$name" "$(cat "$records/$name/result" 2>/dev/null || echo 'not run')"
-        if has_passed "$name"; then good=$((good + 1)); fi
+        result=$(cat "$records/$name/result" 2>/dev/null || echo 'not run')
+        if has_passed "$name" && is_current "$name" "$commit"; then
+            good=$((good + 1))
+        elif has_passed "$name"; then
+            result=${result/#passed  /outdated} outdated=$((outdated + 1))
+        fi
+        printf '%-26s%s\n' "$name" "$result"
     done
-    echo "$good of ${#long_parts[@]} parts have passed. The checkout is at $(present_commit)."
+    echo "$good of ${#long_parts[@]} parts have passed at $commit, which is checked out, and $outdated at other commits."
     echo "The logs are in $records. To start afresh: ./deploy/test --long forget [PART …]"
 }
 
