@@ -3,8 +3,6 @@
 //! and checks invariants; `quorumsql-chaos promotion` does the same with the servers of a managed
 //! domain, and `quorumsql-chaos cutover` during a major upgrade.
 
-mod bench;
-mod ledger;
 mod run;
 mod site;
 
@@ -33,10 +31,10 @@ enum Command {
         mysql9: bool,
     },
     /// Measures queries, memory and consensus beside HAProxy and PgBouncer, and prints ratios and figures.
-    Bench(Box<bench::BenchArgs>),
+    Bench(Box<quorumsql_bench::BenchArgs>),
     /// Holds clients for `bench idle-crowd`.
     #[command(hide = true)]
-    Clients(bench::idle_crowd::clients::ClientsArgs),
+    Clients(quorumsql_bench::ClientsArgs),
     /// Injects faults into a cluster under load and writes a report. Exits with 1 if an invariant is broken. Needs root.
     Run(run::RunArgs),
     /// Mixes faults with a DBA's work in a managed domain. Exits with 1 if an invariant is broken. Needs root.
@@ -48,8 +46,8 @@ enum Command {
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Lab { mysql9 } => lab(mysql9).map(|()| ExitCode::SUCCESS),
-        Command::Bench(args) => bench::run(&args).map(|()| ExitCode::SUCCESS),
-        Command::Clients(args) => bench::idle_crowd::clients::run(args).map(|()| ExitCode::SUCCESS),
+        Command::Bench(args) => quorumsql_bench::run(&args).map(|()| ExitCode::SUCCESS),
+        Command::Clients(args) => quorumsql_bench::hold_clients(args).map(|()| ExitCode::SUCCESS),
         Command::Run(args) => run::run(&args),
         Command::Promotion(args) => run::promotion::run(&args),
         Command::Cutover(args) => run::cutover::run(&args),

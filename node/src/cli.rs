@@ -8,11 +8,11 @@ use quorumsql_ai_mcp::stdio::StdioArgs;
 use quorumsql_ctl::args::{CtlArgs, TokenArgs};
 use quorumsql_ctl::output::Format;
 use quorumsql_demo::DemoArgs;
+use quorumsql_rejoin::RejoinArgs;
+use quorumsql_rejoin::service::ServiceArgs;
 use quorumsql_servers::known_servers::Fingerprint;
 
 use crate::BUILD;
-use crate::rejoin::RejoinArgs;
-use crate::rejoin::service::ServiceArgs;
 
 /// Proxy for MySQL and PostgreSQL whose nodes agree on their configuration.
 #[derive(Parser, Debug)]
@@ -89,7 +89,7 @@ pub(crate) enum CliCommand {
     StatsQuery,
     /// Started by a node: serves MCP and retrieval.
     #[command(hide = true)]
-    AiWorker(crate::ai::child::WorkerArgs),
+    AiWorker(quorumsql_ai::worker::WorkerArgs),
     /// Started by a node: kills a program of the scheduler when the node is gone.
     #[command(hide = true)]
     GuardProgram,

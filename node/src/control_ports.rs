@@ -18,6 +18,7 @@ use quorumsql_runtime::tls::Certificates;
 use quorumsql_setup::Checker;
 use quorumsql_sql::{Face, ServeOptions};
 use quorumsql_stats::Statistics;
+use quorumsql_tasks::boxed;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
 
@@ -48,10 +49,10 @@ pub(crate) fn serve_http(
         open: config.listen.allow_insecure,
         programs: Programs(config.node.programs_dir.clone()),
     };
-    tasks.spawn(http::DecisionTotals::count(
+    tasks.spawn(boxed(http::DecisionTotals::count(
         seen.decisions.clone(),
         operator.clone(),
-    ));
+    )));
     let address = &config.listen.http;
     if !address.is_empty() {
         let listener = sockets
@@ -68,7 +69,7 @@ pub(crate) fn serve_grpc(
     config: &NodeConfig,
     operator: Operator,
     admin: AdminServer,
-    retrieval: Arc<crate::ai::Retrieval>,
+    retrieval: Arc<quorumsql_ai::Retrieval>,
     certificates: &Arc<Certificates>,
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
@@ -88,11 +89,11 @@ pub(crate) fn serve_grpc(
         Protection::Plain
     };
     let serving = grpc::serve(listener, protection, services.clone());
-    tasks.spawn(async move {
+    tasks.spawn(boxed(async move {
         if let Err(error) = serving.await {
             tracing::error!(%error, "the admin gRPC listener ended");
         }
-    });
+    }));
     serve_ctl_socket(config, services.clone(), sockets, tasks);
     Ok(services)
 }
@@ -108,12 +109,12 @@ fn serve_ctl_socket(
     let listener = sockets
         .listen_for_ctl(&config.node.data_dir)
         .and_then(UnixListener::from_std);
-    tasks.spawn(async move {
+    tasks.spawn(boxed(async move {
         let serving = async { grpc::serve_owner(listener?, services).await };
         if let Err(error) = serving.await {
             tracing::warn!(%error, "ctl.sock in the data directory is not served: ctl needs a password on this host too");
         }
-    });
+    }));
 }
 
 /// Serves the admin SQL ports that the bootstrap file names.
@@ -150,12 +151,12 @@ pub(crate) fn serve_admin(
             tls: Some(Arc::new(current)),
         };
         let server = server.clone();
-        tasks.spawn(async move {
+        tasks.spawn(boxed(async move {
             match face {
                 Face::Mysql => server.serve_mysql(listener, options).await,
                 Face::Pgsql => server.serve_pgsql(listener, options).await,
             }
-        });
+        }));
     }
     Ok(())
 }

@@ -4,20 +4,19 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use anyhow::Context as _;
-use clap::CommandFactory as _;
 use clap_complete::Shell;
 
-use crate::cli::Cli;
+use crate::command_line;
 
 pub(crate) fn completions(shell: Shell) -> anyhow::Result<()> {
     // Buffer the script: the generator panics if a write fails, as on a closed pipe.
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "quorumsql", &mut script);
+    clap_complete::generate(shell, &mut command_line(), "quorumsql", &mut script);
     Ok(io::stdout().write_all(&script)?)
 }
 
 pub(crate) fn man(directory: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(directory)
-        .and_then(|()| clap_mangen::generate_to(Cli::command(), directory))
+        .and_then(|()| clap_mangen::generate_to(command_line(), directory))
         .with_context(|| format!("cannot write to {}", directory.display()))
 }

@@ -116,10 +116,14 @@ impl Interfaces {
         );
     }
 
-    /// The addresses of the MCP server, separated by `;`.
-    pub(crate) fn of_mcp(&self, rows: &Rows) -> String {
+    /// The addresses of the MCP server. `port` is `mcp-port`, which changes the first address.
+    pub(crate) fn of_mcp(&self, rows: &Rows, port: Option<u16>) -> Vec<String> {
         let [.., mcp] = &self.all;
-        mcp.addresses(rows).into()
+        let mut all: Vec<String> = split(mcp.addresses(rows)).map(str::to_owned).collect();
+        if let (Some(first), Some(port)) = (all.first_mut(), port) {
+            first.replace_range(first.rfind(':').unwrap_or(0).., &format!(":{port}"));
+        }
+        all
     }
 
     /// The addresses for MySQL and PostgreSQL clients.

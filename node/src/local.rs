@@ -16,7 +16,7 @@ use quorumsql_stats::Statistics;
 use quorumsql_store::command::{TableRows, Value};
 use rusqlite::types::Value as SqlValue;
 
-use crate::{ai, logs, scheduler};
+use crate::{logs, scheduler};
 
 /// The parts of this node that admin statements use.
 pub(crate) struct NodeFacts {
@@ -63,7 +63,7 @@ impl LocalTables for NodeFacts {
             warnings.extend(programs::warnings(routes, &self.programs));
         }
         let mcp = &self.health.statistics.mcp;
-        warnings.extend(ai::load_warnings(
+        warnings.extend(quorumsql_ai::load_warnings(
             modules,
             &self.health.runtime.effective().committed.mcp,
             &self.operator.dataplane,
@@ -73,7 +73,7 @@ impl LocalTables for NodeFacts {
     }
 
     fn explain_mcp_rules(&self, question: &RuleQuestion) -> Result<Vec<RuleStep>, String> {
-        ai::explain_rules(&self.health.runtime.effective().committed.mcp, question)
+        quorumsql_ai::explain_rules(&self.health.runtime.effective().committed.mcp, question)
     }
 
     fn variables(&self) -> Vec<(String, String)> {

@@ -20,7 +20,7 @@ pub(crate) async fn rotate(dataplane: &DataPlane) {
 /// Rotates the logs at each SIGUSR1, for as long as the process runs.
 pub(crate) fn rotate_on_signal(dataplane: DataPlane) -> io::Result<()> {
     let mut signals = signal(SignalKind::user_defined1())?;
-    tokio::spawn(async move {
+    quorumsql_tasks::spawn(async move {
         while signals.recv().await.is_some() {
             rotate(&dataplane).await;
         }

@@ -131,7 +131,7 @@ pub(crate) fn foreign_file_advice(data_dir: &Path) -> Option<String> {
 #[expect(clippy::disallowed_methods, reason = "`run` checks the owner next")]
 fn load(command: &NodeCommand) -> anyhow::Result<(NodeConfig, Option<StagedEdit>)> {
     if matches!(command, NodeCommand::Run(args) if args.inherit_config) {
-        return Ok((crate::handover::channel::first_message()?, None));
+        return Ok((quorumsql_host::channel::first_message()?, None));
     }
     let file = command.bootstrap_file();
     let member = command.new_member();

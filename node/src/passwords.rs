@@ -10,8 +10,9 @@ use quorumsql_host::config::NodeConfig;
 use quorumsql_host::programs::Programs;
 use quorumsql_host::secrets::{self, SecretReader};
 use quorumsql_servers::passwords::{POLL_INTERVAL, PasswordKey, Secret, ServerUser};
+use quorumsql_tasks::{boxed, spawn_blocking};
 use tokio::sync::Semaphore;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// The most programs that run at a time.
@@ -51,7 +52,7 @@ impl PasswordReader {
             let due = passwords.due();
             let has_references = due.is_some();
             for key in due.into_iter().flatten() {
-                tasks.spawn(Arc::clone(&self).read(key));
+                tasks.spawn(boxed(Arc::clone(&self).read(key)));
             }
             tokio::select! {
                 () = passwords.changed() => {}

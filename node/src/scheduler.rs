@@ -11,6 +11,7 @@ use std::time::Duration;
 use quorumsql_host::programs::{ProgramError, Programs};
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::{Job, Runtime};
+use quorumsql_tasks::boxed;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -40,14 +41,14 @@ pub(crate) async fn run(consensus: Consensus, runtime: Arc<Runtime>, programs: P
         for job in &changes.borrow_and_update().committed.jobs {
             let row = earlier.remove(&job.id).unwrap_or_else(|| {
                 let (sender, row) = watch::channel(job.clone());
-                tasks.spawn(
+                tasks.spawn(boxed(
                     Runner {
                         consensus: consensus.clone(),
                         programs: programs.clone(),
                         row,
                     }
                     .run(),
-                );
+                ));
                 sender
             });
             row.send_if_modified(|known| std::mem::replace(known, job.clone()) != *job);

@@ -82,7 +82,7 @@ impl Service<'_> {
             tracing::warn!("consensus did not stop within 5 s");
         }
         tasks.shutdown().await;
-        Ok(tokio::task::spawn_blocking(move || node.dataplane.shutdown()).await?)
+        Ok(quorumsql_tasks::spawn_blocking(move || node.dataplane.shutdown()).await?)
     }
 
     /// Carries out commands one by one, until the node must stop or another process has taken over.

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_api::grpc::Protection;
+use quorumsql_host::channel::LentSockets;
 use quorumsql_host::config::{ListenSection, is_loopback};
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_web::Web;
 
-use crate::handover::{LentSockets, Sockets};
+use crate::handover::Sockets;
 
 /// The default of `admin-web_port`, which leaves the port to the bootstrap file.
 const DEFAULT_PORT: u16 = 6080;

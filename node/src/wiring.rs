@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use quorumsql_admin::AdminServer;
+use quorumsql_ai as ai;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_failover::Failover;
 use quorumsql_failover::operator::Operator;
@@ -22,6 +23,7 @@ use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_runtime::{LocalOverrides, Runtime};
 use quorumsql_stats::Statistics;
+use quorumsql_tasks::boxed;
 use quorumsql_topology::Observations;
 use quorumsql_web::Web;
 use tokio::sync::watch;
@@ -29,7 +31,6 @@ use tokio::task::JoinSet;
 
 use crate::BUILD;
 use crate::admin_port;
-use crate::ai;
 use crate::cli::RunArgs;
 use crate::control_ports::{serve_admin, serve_grpc, serve_http, variable};
 use crate::discovery::Discovery;
@@ -68,7 +69,9 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     {
         let (life, telemetry, certificates) =
             (life.clone(), telemetry.clone(), certificates.clone());
-        tokio::spawn(async move { signals.follow(&life, &telemetry, &certificates).await });
+        quorumsql_tasks::spawn(
+            async move { signals.follow(&life, &telemetry, &certificates).await },
+        );
     }
     let mut sockets = Sockets::default();
     let predecessor = if args.take_over {
@@ -83,7 +86,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     // Keep this task out of the tasks that end with a restart: draining sessions still need their
     // passwords.
     let mut passwords = JoinSet::new();
-    passwords.spawn(PasswordReader::new(&config, dataplane.clone()).run());
+    passwords.spawn(boxed(PasswordReader::new(&config, dataplane.clone()).run()));
     crate::spans::connect(&config.otel, &telemetry, &dataplane);
     runtime.set_predecessor(predecessor.as_ref().map(|_| 0));
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
@@ -104,7 +107,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     };
     let _following = follow(&operator, &monitor, observed, &mut tasks);
     if let Some(predecessor) = &predecessor {
-        tasks.spawn(predecessor.clone().inform(operator.clone()));
+        tasks.spawn(boxed(predecessor.clone().inform(operator.clone())));
         Predecessor::catch_up(&operator).await?;
     }
 
@@ -149,17 +152,19 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     )?;
     let variables = own_variables(&config);
     let programs = Programs(config.node.programs_dir.clone());
-    tasks.spawn(scheduler::run(
+    tasks.spawn(boxed(scheduler::run(
         consensus.clone(),
         runtime.clone(),
         programs.clone(),
+    )));
+    tasks.spawn(boxed(
+        Discovery::new(consensus.clone(), runtime.clone(), monitor.clone()).run(),
     ));
-    tasks.spawn(Discovery::new(consensus.clone(), runtime.clone(), monitor.clone()).run());
-    tasks.spawn(admin_port::report(
+    tasks.spawn(boxed(admin_port::report(
         config.listen.clone(),
         consensus.clone(),
         runtime.clone(),
-    ));
+    )));
     let facts = NodeFacts {
         programs,
         health,
@@ -190,9 +195,9 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     )?;
     let web = Web::new(services, operator.clone(), statistics.clone(), life.clone());
     let web = WebPort::new(&config.listen, web, &runtime, &certificates, &mut sockets);
-    tasks.spawn(interfaces.clone().once_bound(web.run()));
+    tasks.spawn(boxed(interfaces.clone().once_bound(web.run())));
     let feeds = ai::Feeds::start(consensus.clone(), &link, &config.node.data_dir);
-    tasks.spawn(feeds.clone().sweep());
+    tasks.spawn(boxed(feeds.clone().sweep()));
     let parts = ai::Parts {
         feeds,
         link,
@@ -200,19 +205,20 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         admin: admin.clone(),
         statistics: statistics.clone(),
         certificates: certificates.clone(),
-        interfaces: interfaces.clone(),
+        addresses: mcp_addresses(interfaces.clone(), runtime.clone()),
         data_dir: std::path::absolute(&config.node.data_dir)?,
         log_level: config.log.level.clone(),
+        build: crate::BUILD,
     };
-    let supervisor = ai::Supervisor::new(parts, &mut sockets);
-    tasks.spawn(interfaces.clone().once_bound(supervisor.run()));
+    let supervisor = ai::Supervisor::new(parts, |addresses| sockets.lend(addresses));
+    tasks.spawn(boxed(interfaces.clone().once_bound(supervisor.run())));
     // The ports of the bootstrap file are bound before those that variables name.
     serve_admin(&config, admin, &certificates, &mut sockets, &mut tasks)?;
-    tasks.spawn(
-        interfaces
-            .clone()
-            .open(operator.clone(), life.clone(), statistics.clone()),
-    );
+    tasks.spawn(boxed(interfaces.clone().open(
+        operator.clone(),
+        life.clone(),
+        statistics.clone(),
+    )));
 
     predecessor.inspect(|predecessor| predecessor.relieve(&mut sockets));
     Service {
@@ -232,6 +238,10 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         return Err(removed.into());
     }
     life.failure().map(anyhow::Error::msg).map_or(Ok(()), Err)
+}
+
+fn mcp_addresses(interfaces: Arc<Interfaces>, runtime: Arc<Runtime>) -> ai::Addresses {
+    Box::new(move |port| interfaces.of_mcp(&crate::interfaces::rows(&runtime), port))
 }
 
 /// The certificate and the key of the ports that clients use.
@@ -269,7 +279,7 @@ async fn start_consensus(
     let consensus = Consensus::start_on(Some(port), options, Arc::new(ai::NodeValidator)).await?;
     {
         let (consensus, telemetry) = (consensus.clone(), telemetry.clone());
-        tokio::spawn(async move { leave(&consensus, &telemetry).await });
+        quorumsql_tasks::spawn(async move { leave(&consensus, &telemetry).await });
     }
     let identity = consensus.identity();
     tracing::info!(
@@ -316,18 +326,24 @@ fn follow(
     tasks: &mut JoinSet<()>,
 ) -> JoinSet<()> {
     let (mut following, member, node) = (JoinSet::new(), node.clone(), node.clone());
-    tasks.spawn(async move {
+    tasks.spawn(boxed(async move {
         let is_needed = |one: &_, back_for| member.failover.needs_override(one, back_for);
         member
             .runtime
             .overrides
             .supervise(&member.consensus, is_needed)
             .await
-    });
+    }));
     let (steered, seen) = (node.clone(), observed.clone());
-    tasks.spawn(async move { steered.runtime.steer(&steered.dataplane, seen).await });
-    following.spawn(monitor.clone().probe_suspects(node.dataplane.suspects()));
-    following.spawn(async move { node.runtime.follow(&node.dataplane, observed).await });
+    tasks.spawn(boxed(async move {
+        steered.runtime.steer(&steered.dataplane, seen).await
+    }));
+    following.spawn(boxed(
+        monitor.clone().probe_suspects(node.dataplane.suspects()),
+    ));
+    following.spawn(boxed(async move {
+        node.runtime.follow(&node.dataplane, observed).await
+    }));
     following
 }
 

@@ -1,4 +1,5 @@
-//! The protobuf packages of quorumsql, generated at build time.
+//! The protobuf packages of quorumsql. After a change of a .proto file, `./deploy/test proto`
+//! generates their code again.
 //!
 //! - [`log`]: what a log entry is made of; stored, never sent to people.
 //! - [`peer`]: what nodes say to each other on port 6035.
@@ -19,7 +20,7 @@ pub mod unavailable;
     reason = "generated code; the .proto files carry the documentation"
 )]
 pub mod log {
-    tonic::include_proto!("quorumsql.log.v1");
+    include!("../generated/quorumsql.log.v1.inc");
 }
 
 /// Package `quorumsql.peer.v1`.
@@ -31,7 +32,7 @@ pub mod log {
     reason = "generated code; the .proto files carry the documentation"
 )]
 pub mod peer {
-    tonic::include_proto!("quorumsql.peer.v1");
+    include!("../generated/quorumsql.peer.v1.inc");
 }
 
 /// Package `quorumsql.ai.v1`.
@@ -43,7 +44,7 @@ pub mod peer {
     reason = "generated code; the .proto files carry the documentation"
 )]
 pub mod ai {
-    tonic::include_proto!("quorumsql.ai.v1");
+    include!("../generated/quorumsql.ai.v1.inc");
 }
 
 /// Package `quorumsql.binlog.v1`: binary logs that a node reads for its worker.
@@ -55,7 +56,7 @@ pub mod ai {
     reason = "generated code; the .proto files carry the documentation"
 )]
 pub mod binlog {
-    tonic::include_proto!("quorumsql.binlog.v1");
+    include!("../generated/quorumsql.binlog.v1.inc");
 }
 
 /// Package `quorumsql.admin.v1`.
@@ -67,11 +68,10 @@ pub mod binlog {
     reason = "generated code; the .proto files carry the documentation"
 )]
 pub mod admin {
-    tonic::include_proto!("quorumsql.admin.v1");
+    include!("../generated/quorumsql.admin.v1.inc");
 
     /// The encoded descriptor set of this package, for gRPC reflection.
-    pub const DESCRIPTOR_SET: &[u8] =
-        include_bytes!(concat!(env!("OUT_DIR"), "/admin_descriptor.bin"));
+    pub const DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/admin_descriptor.bin");
 }
 
 /// Package `quorumsql.feed.v1`: what the AI workers of all nodes share.
@@ -83,5 +83,5 @@ pub mod admin {
     reason = "generated code; the .proto files carry the documentation"
 )]
 pub mod feed {
-    tonic::include_proto!("quorumsql.feed.v1");
+    include!("../generated/quorumsql.feed.v1.inc");
 }

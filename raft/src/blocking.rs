@@ -12,7 +12,7 @@ pub(crate) async fn run<T: Send + 'static>(
         tokio::time::sleep(pause).await;
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work)
+    quorumsql_tasks::spawn_blocking(work)
         .await
         .map_err(io::Error::other)
 }

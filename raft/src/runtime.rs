@@ -1,6 +1,7 @@
 //! The tokio runtime of consensus. A separate thread keeps a data plane that uses every core from
 //! delaying a leader's heartbeats.
 
+use quorumsql_tasks::boxed;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::error::StartError;
@@ -45,7 +46,7 @@ pub(crate) async fn on_own_runtime<T: Send + 'static>(
     work: impl Future<Output = Result<T, StartError>> + Send + 'static,
 ) -> Result<T, StartError> {
     let (_runtime, handle) = own_runtime()?;
-    let result = handle.spawn(work).await;
+    let result = handle.spawn(boxed(work)).await;
     result.unwrap_or_else(|_| Err(StartError::Consensus("panicked".into())))
 }
 

@@ -37,6 +37,18 @@ impl Protocol {
         self.pick("mysql", "pgsql")
     }
 
+    /// The protocol's name for people.
+    #[must_use]
+    pub fn title(self) -> &'static str {
+        self.pick("MySQL", "PostgreSQL")
+    }
+
+    /// The port on which a node serves the protocol by default.
+    #[must_use]
+    pub fn node_port(self) -> u16 {
+        self.pick(6033, 6133)
+    }
+
     /// Replaces each `{p}` by the protocol's name.
     #[must_use]
     pub fn expand(self, text: &str) -> String {

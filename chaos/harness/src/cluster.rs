@@ -53,6 +53,21 @@ pub fn binary() -> PathBuf {
     path
 }
 
+/// Builds the node in the profile of this program when `cargo run` has started it and `QUORUMSQL_BIN` names no other.
+pub fn build_binary() -> anyhow::Result<()> {
+    let Some(cargo) =
+        std::env::var_os("CARGO").filter(|_| std::env::var_os("QUORUMSQL_BIN").is_none())
+    else {
+        return Ok(());
+    };
+    let mut command = Command::new(cargo);
+    command
+        .args(["build", "--quiet", "--bin", "quorumsql"])
+        .args((!cfg!(debug_assertions)).then_some("--release"));
+    anyhow::ensure!(command.status()?.success(), "{command:?} failed");
+    Ok(())
+}
+
 /// Finds `quorumsql` in the directory above this program, which is cargo's layout for tests and
 /// examples.
 fn beside() -> Option<PathBuf> {

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use quorumsql_harness::client::Protocol;
+
 use super::footprint::Footprint;
-use crate::bench::rig::Protocol;
 
 #[derive(Default)]
 pub(super) struct History {

@@ -9,7 +9,7 @@ use std::fmt;
 use quorumsql_harness::servers::ToxiproxyServer;
 use serde_json::{Value, json};
 
-use crate::bench::rig::Protocol;
+use quorumsql_harness::client::Protocol;
 
 pub(super) const PROTOCOLS: [Protocol; 2] = [Protocol::Mysql, Protocol::Pgsql];
 

@@ -108,7 +108,7 @@ fn prepare(seed: Option<u64>, report: Option<&Path>) -> anyhow::Result<(u64, Pat
         rustix::process::geteuid().is_root(),
         "run as root: each node gets a mount namespace and a tmpfs"
     );
-    crate::bench::build()?;
+    quorumsql_harness::cluster::build_binary()?;
     let now = UNIX_EPOCH.elapsed()?.as_secs();
     let directory = report.map_or_else(|| format!("target/chaos/{now}").into(), Path::to_owned);
     fs::create_dir_all(&directory)?;

@@ -5,10 +5,10 @@ use std::{env, fmt};
 
 use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
+use quorumsql_harness::client::Protocol;
 use quorumsql_harness::installed::{debian_path, upgrade_programs};
 
 use super::Host;
-use crate::bench::rig::Protocol;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Product {

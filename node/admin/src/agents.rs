@@ -7,6 +7,7 @@ use quorumsql_sql::lexer::{Kind, Token, statements, tokens};
 use quorumsql_sql::{Rows, Session as _, SqlError, StatementResult, Value};
 use quorumsql_store::command::Value as RaftValue;
 use quorumsql_store::tables::{Schema, is_secret_variable};
+use quorumsql_tasks::BoxFuture;
 
 use crate::AdminServer;
 use crate::error::handler_error;
@@ -55,25 +56,30 @@ impl AdminServer {
     ///
     /// # Errors
     /// 1227 if the statement does more than read, or else the statement's own error.
-    pub async fn read_for_agent(
-        &self,
-        user: &str,
-        sql: &str,
-        params: &[Value],
-    ) -> Result<Rows, SqlError> {
-        let resets = |token: &Token<'_>| token.unquoted().to_ascii_lowercase().ends_with("_reset");
-        let is_table =
-            |token: &Token<'_>| token.unquoted().to_ascii_lowercase().starts_with("stats_");
-        if !only_reads(&parse(sql)) || tokens(sql).iter().any(|one| is_table(one) && resets(one)) {
-            return Err(SqlError::new(
-                1227,
-                "42000",
-                "42501",
-                "an agent can only read",
-            ));
-        }
-        let mut session = self.database.open_for_agent(user)?;
-        Ok(rows(session.execute(sql, params).await?))
+    pub fn read_for_agent<'a>(
+        &'a self,
+        user: &'a str,
+        sql: &'a str,
+        params: &'a [Value],
+    ) -> BoxFuture<'a, Result<Rows, SqlError>> {
+        Box::pin(async move {
+            let resets =
+                |token: &Token<'_>| token.unquoted().to_ascii_lowercase().ends_with("_reset");
+            let is_table =
+                |token: &Token<'_>| token.unquoted().to_ascii_lowercase().starts_with("stats_");
+            if !only_reads(&parse(sql))
+                || tokens(sql).iter().any(|one| is_table(one) && resets(one))
+            {
+                return Err(SqlError::new(
+                    1227,
+                    "42000",
+                    "42501",
+                    "an agent can only read",
+                ));
+            }
+            let mut session = self.database.open_for_agent(user)?;
+            Ok(rows(session.execute(sql, params).await?))
+        })
     }
 
     /// Tries the statements in `sql`, and a LOAD of each changed module, in a transaction that is
@@ -81,23 +87,29 @@ impl AdminServer {
     ///
     /// # Errors
     /// A statement is not a plain change of rows, or a statement or LOAD fails.
-    pub async fn propose(&self, user: &str, sql: &str) -> Result<Proposal, SqlError> {
-        let (changes, modules) = plan(sql).map_err(|error| handler_error(error.to_string()))?;
-        let revision = self.database.context.consensus.watch().borrow().revision;
-        let mut session = self.database.open_for_agent(user)?;
-        session.execute("BEGIN", &[]).await?;
-        let tried = try_changes(&mut session, &changes, &modules).await;
-        session.execute("ROLLBACK", &[]).await?;
-        let (diff, warnings) = tried?;
-        let loads = modules
-            .iter()
-            .map(|module| format!("LOAD {module} TO RUNTIME"));
-        let all: Vec<String> = changes.into_iter().chain(loads).collect();
-        Ok(Proposal {
-            diff,
-            sql: format!("BEGIN;\n{};\nCOMMIT;", all.join(";\n")),
-            revision,
-            warnings,
+    pub fn propose<'a>(
+        &'a self,
+        user: &'a str,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<Proposal, SqlError>> {
+        Box::pin(async move {
+            let (changes, modules) = plan(sql).map_err(|error| handler_error(error.to_string()))?;
+            let revision = self.database.context.consensus.watch().borrow().revision;
+            let mut session = self.database.open_for_agent(user)?;
+            session.execute("BEGIN", &[]).await?;
+            let tried = try_changes(&mut session, &changes, &modules).await;
+            session.execute("ROLLBACK", &[]).await?;
+            let (diff, warnings) = tried?;
+            let loads = modules
+                .iter()
+                .map(|module| format!("LOAD {module} TO RUNTIME"));
+            let all: Vec<String> = changes.into_iter().chain(loads).collect();
+            Ok(Proposal {
+                diff,
+                sql: format!("BEGIN;\n{};\nCOMMIT;", all.join(";\n")),
+                revision,
+                warnings,
+            })
         })
     }
 }

@@ -112,7 +112,7 @@ impl Context {
             .await
             .ok_or_else(|| handler_error("the server is shutting down"))?;
         let (context, flag, permit) = (Arc::clone(self), place.flag(), place.take_permit());
-        let task = tokio::task::spawn_blocking(move || {
+        let task = quorumsql_tasks::spawn_blocking(move || {
             let _permit = permit;
             let mut connection = match &draft {
                 Some(draft) => draft.connect()?,

@@ -99,7 +99,7 @@ impl OpenDraft {
         work: impl FnOnce(&mut Option<Draft>) -> Result<T, SqlError> + Send + 'static,
     ) -> Result<T, SqlError> {
         let slot = self.0.clone();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = quorumsql_tasks::spawn_blocking(move || {
             let mut slot = slot.lock();
             let result = work(&mut slot.draft);
             slot.used = Instant::now();

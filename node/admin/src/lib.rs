@@ -62,6 +62,7 @@ use quorumsql_dataplane::DataPlane;
 use quorumsql_raft::Consensus;
 use quorumsql_sql::{Face, ServeOptions, SqlError, serve};
 use quorumsql_stats::audit::Audit;
+use quorumsql_tasks::BoxFuture;
 use tokio::net::TcpListener;
 
 pub use agents::Proposal;
@@ -114,13 +115,17 @@ impl AdminServer {
     }
 
     /// Serves MySQL clients until the future is dropped, which ends all sessions.
-    pub async fn serve_mysql(&self, listener: TcpListener, options: ServeOptions) {
-        serve(Face::Mysql, listener, Arc::clone(&self.database), options).await;
+    pub fn serve_mysql(&self, listener: TcpListener, options: ServeOptions) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            serve(Face::Mysql, listener, Arc::clone(&self.database), options).await;
+        })
     }
 
     /// Serves PostgreSQL clients until the future is dropped, which ends all sessions.
-    pub async fn serve_pgsql(&self, listener: TcpListener, options: ServeOptions) {
-        serve(Face::Pgsql, listener, Arc::clone(&self.database), options).await;
+    pub fn serve_pgsql(&self, listener: TcpListener, options: ServeOptions) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            serve(Face::Pgsql, listener, Arc::clone(&self.database), options).await;
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use futures::stream::{self, Stream};
 use tokio::net::{UnixListener, UnixStream};
 
 /// The connections that arrive on `listener`, for a gRPC server. The stream never ends or fails.
-pub fn connections(listener: UnixListener) -> impl Stream<Item = io::Result<UnixStream>> {
+pub(crate) fn connections(listener: UnixListener) -> impl Stream<Item = io::Result<UnixStream>> {
     stream::unfold(listener, async |listener| {
         loop {
             match listener.accept().await {

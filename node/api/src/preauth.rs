@@ -103,7 +103,7 @@ impl<S: Send + 'static> PreauthListener<S> {
     ) -> Self {
         let (ready, arrivals) = mpsc::channel(16);
         let limiter = StreamLimiter::new(limits);
-        tokio::spawn(async move {
+        quorumsql_tasks::spawn(async move {
             tokio::select! {
                 () = accept(&listener, &limiter, &ready, &greet) => {}
                 () = ready.closed() => {}
@@ -163,7 +163,7 @@ async fn accept<S: Send + 'static, F: Future<Output = Option<S>> + Send + 'stati
                         .await;
                 }
             };
-            tokio::spawn(task).abort_handle()
+            quorumsql_tasks::spawn(task).abort_handle()
         });
         // An evicted connection frees its descriptor only when its task runs.
         tokio::task::yield_now().await;

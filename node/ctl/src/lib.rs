@@ -28,6 +28,7 @@ use quorumsql_proto::admin::traffic_client::TrafficClient;
 use quorumsql_proto::admin::{
     CreateJoinTokenRequest, FinalizeUpgradeRequest, StatusRequest, StatusResponse,
 };
+use quorumsql_tasks::LocalBoxFuture;
 
 use crate::args::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
 use crate::connection::{Connection, connect_for};
@@ -40,41 +41,47 @@ const CALL_TIME: Duration = Duration::from_secs(15);
 const MAX_TRAFFIC_BYTES: usize = 256 << 20;
 
 /// Runs a `ctl` command. `build` is the version of this program.
-pub async fn ctl(args: &CtlArgs, format: Format, build: &str) -> anyhow::Result<()> {
-    let connection = &args.connection;
-    match &args.verb {
-        CtlVerb::Status { hashes } => problems::print_status(connection, *hashes, format).await,
-        CtlVerb::Version => version(connection, format, build).await,
-        CtlVerb::Setup(args) => setup::setup(connection, args, format).await,
-        CtlVerb::Doctor => setup::doctor(connection, format).await,
-        CtlVerb::Top(args) => top::run(connection, args, format).await,
-        CtlVerb::Tail(args) => tail::run(connection, args, format).await,
-        CtlVerb::Member(verb) => members::run(connection, verb, format).await,
-        CtlVerb::Backup(verb) => backup::run(connection, verb, format).await,
-        CtlVerb::Upgrade(UpgradeArgs {
-            verb: UpgradeVerb::Status,
-        }) => format.print(&status(connection).await?, upgrade),
-        CtlVerb::Upgrade(UpgradeArgs {
-            verb: UpgradeVerb::Finalize,
-        }) => {
-            let done = cluster_admin(connection)
-                .await?
-                .finalize_upgrade(FinalizeUpgradeRequest {})
-                .await
-                .map_err(refused)?
-                .into_inner();
-            format.print(&done, |done| {
-                format!(
-                    "the cluster has feature level {} since index {}
+pub fn ctl<'a>(
+    args: &'a CtlArgs,
+    format: Format,
+    build: &'a str,
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let connection = &args.connection;
+        match &args.verb {
+            CtlVerb::Status { hashes } => problems::print_status(connection, *hashes, format).await,
+            CtlVerb::Version => version(connection, format, build).await,
+            CtlVerb::Setup(args) => setup::setup(connection, args, format).await,
+            CtlVerb::Doctor => setup::doctor(connection, format).await,
+            CtlVerb::Top(args) => top::run(connection, args, format).await,
+            CtlVerb::Tail(args) => tail::run(connection, args, format).await,
+            CtlVerb::Member(verb) => members::run(connection, verb, format).await,
+            CtlVerb::Backup(verb) => backup::run(connection, verb, format).await,
+            CtlVerb::Upgrade(UpgradeArgs {
+                verb: UpgradeVerb::Status,
+            }) => format.print(&status(connection).await?, upgrade),
+            CtlVerb::Upgrade(UpgradeArgs {
+                verb: UpgradeVerb::Finalize,
+            }) => {
+                let done = cluster_admin(connection)
+                    .await?
+                    .finalize_upgrade(FinalizeUpgradeRequest {})
+                    .await
+                    .map_err(refused)?
+                    .into_inner();
+                format.print(&done, |done| {
+                    format!(
+                        "the cluster has feature level {} since index {}
 ",
-                    done.feature_level, done.index
-                )
-            })
+                        done.feature_level, done.index
+                    )
+                })
+            }
+            CtlVerb::Failover(failover) => failover::run(connection, failover, format).await,
+            CtlVerb::Rag(command) => rag::run(connection, command, format).await,
+            CtlVerb::Config(command) => config::run(connection, command, format).await,
         }
-        CtlVerb::Failover(failover) => failover::run(connection, failover, format).await,
-        CtlVerb::Rag(command) => rag::run(connection, command, format).await,
-        CtlVerb::Config(command) => config::run(connection, command, format).await,
-    }
+    })
 }
 
 async fn version(connection: &GrpcArgs, format: Format, build: &str) -> anyhow::Result<()> {
@@ -120,24 +127,26 @@ fn warn(warnings: &[String]) {
 }
 
 /// Runs `token create` and returns the token.
-pub async fn create_token(args: &TokenCreateArgs) -> anyhow::Result<String> {
-    let role = match args.role {
-        Role::Voter => WireRole::Voter,
-        Role::Learner => WireRole::Learner,
-        Role::Satellite => WireRole::Satellite,
-    };
-    let ttl_seconds = u32::try_from(args.ttl.as_secs()).context("--ttl is too long")?;
-    anyhow::ensure!(ttl_seconds > 0, "--ttl must be at least 1s");
-    Ok(cluster_admin(&args.connection)
-        .await?
-        .create_join_token(CreateJoinTokenRequest {
-            role: role.into(),
-            ttl_seconds,
-        })
-        .await
-        .map_err(refused)?
-        .into_inner()
-        .token)
+pub fn create_token(args: &TokenCreateArgs) -> LocalBoxFuture<'_, anyhow::Result<String>> {
+    Box::pin(async move {
+        let role = match args.role {
+            Role::Voter => WireRole::Voter,
+            Role::Learner => WireRole::Learner,
+            Role::Satellite => WireRole::Satellite,
+        };
+        let ttl_seconds = u32::try_from(args.ttl.as_secs()).context("--ttl is too long")?;
+        anyhow::ensure!(ttl_seconds > 0, "--ttl must be at least 1s");
+        Ok(cluster_admin(&args.connection)
+            .await?
+            .create_join_token(CreateJoinTokenRequest {
+                role: role.into(),
+                ttl_seconds,
+            })
+            .await
+            .map_err(refused)?
+            .into_inner()
+            .token)
+    })
 }
 
 /// Asks a node for its view of the cluster.

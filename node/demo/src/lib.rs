@@ -23,6 +23,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use quorumsql_tasks::LocalBoxFuture;
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -32,51 +33,53 @@ use self::layout::{Backends, Layout};
 use self::nodes::{Ended, Nodes};
 
 /// Runs until Ctrl-C or SIGTERM.
-pub async fn run(args: &DemoArgs) -> anyhow::Result<()> {
-    anyhow::ensure!(
-        args.model.model.is_none() || !args.no_mcp,
-        "--model needs retrieval, which --no-mcp leaves off"
-    );
-    // Install the handlers before starting any child, so that an early Ctrl-C leaves no process
-    // behind.
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let (root, temporary) = directory(args)?;
-    let layout = Layout::new(root, args.net, args.nodes);
-    let mut nodes = Nodes::new(layout.clone())?;
-    let stopped = async {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    };
-    tokio::pin!(stopped);
+pub fn run(args: &DemoArgs) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        anyhow::ensure!(
+            args.model.model.is_none() || !args.no_mcp,
+            "--model needs retrieval, which --no-mcp leaves off"
+        );
+        // Install the handlers before starting any child, so that an early Ctrl-C leaves no process
+        // behind.
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        let (root, temporary) = directory(args)?;
+        let layout = Layout::new(root, args.net, args.nodes);
+        let mut nodes = Nodes::new(layout.clone())?;
+        let stopped = async {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+        };
+        tokio::pin!(stopped);
 
-    let embedded = if args.mysql.is_empty() || args.pgsql.is_empty() {
-        Some(Embedded::start(std::slice::from_ref(&args.user)).await?)
-    } else {
-        None
-    };
-    let mut backends = backends(args, embedded.as_ref());
-    if args.managed {
-        backends.pgsql = managed::addresses(&layout);
-    }
-    layout.write(&backends)?;
-    let launch = || managed::Servers::launch(nodes.program(), &layout, &args.user);
-    let mut servers = args.managed.then(launch).transpose()?;
-    let outcome = tokio::select! {
-        outcome = serve(args, &layout, &backends, &mut nodes, servers.as_mut()) => outcome,
-        () = &mut stopped => Ok(()),
-    };
-    if outcome.is_ok() {
-        println!("stopping");
-    }
-    nodes.stop().await;
-    if let Some(servers) = servers {
-        servers.stop().await;
-    }
-    drop((embedded, temporary));
-    outcome
+        let embedded = if args.mysql.is_empty() || args.pgsql.is_empty() {
+            Some(Embedded::start(std::slice::from_ref(&args.user)).await?)
+        } else {
+            None
+        };
+        let mut backends = backends(args, embedded.as_ref());
+        if args.managed {
+            backends.pgsql = managed::addresses(&layout);
+        }
+        layout.write(&backends)?;
+        let launch = || managed::Servers::launch(nodes.program(), &layout, &args.user);
+        let mut servers = args.managed.then(launch).transpose()?;
+        let outcome = tokio::select! {
+            outcome = serve(args, &layout, &backends, &mut nodes, servers.as_mut()) => outcome,
+            () = &mut stopped => Ok(()),
+        };
+        if outcome.is_ok() {
+            println!("stopping");
+        }
+        nodes.stop().await;
+        if let Some(servers) = servers {
+            servers.stop().await;
+        }
+        drop((embedded, temporary));
+        outcome
+    })
 }
 
 /// Forms and configures the cluster, prints `ready`, and reports nodes that exit. Returns only with

@@ -56,7 +56,7 @@ async fn serves(host: &str, user: &(String, String)) -> anyhow::Result<()> {
     let (pgsql, connection) = load::connect_pgsql(host, account)
         .await
         .context("PostgreSQL login")?;
-    let connection = tokio::spawn(connection);
+    let connection = quorumsql_tasks::spawn(connection);
     pgsql
         .simple_query("SELECT 1")
         .await

@@ -87,7 +87,7 @@ async fn mysql(host: &str, user: &(String, String), mut script: Script) -> anyho
 
 async fn pgsql(host: &str, user: &(String, String), mut script: Script) -> anyhow::Result<()> {
     let (client, connection) = load::connect_pgsql(host, (&user.0, &user.1)).await?;
-    tokio::spawn(connection);
+    quorumsql_tasks::spawn(connection);
     loop {
         client.simple_query(&script.next().await).await?;
     }

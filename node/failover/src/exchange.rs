@@ -6,6 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use quorumsql_config::HostgroupId;
+use quorumsql_tasks::boxed;
 
 use super::holder::Holder;
 use super::local::LocalNode;
@@ -32,7 +33,7 @@ impl Exchange {
             .consensus
             .answer_failover_by(Box::new(move |from, body| {
                 let exchange = weak.upgrade();
-                let answer = threads.spawn(async move {
+                let answer = threads.spawn(boxed(async move {
                     let call = serde_json::from_slice(&body)
                         .inspect_err(
                             |error| tracing::warn!(from, %error, "unreadable failover call"),
@@ -41,7 +42,7 @@ impl Exchange {
                     serde_json::to_vec(&exchange?.answer(from, call).await)
                         .ok()
                         .map(Bytes::from)
-                });
+                }));
                 Box::pin(async { answer.await.ok()? })
             }));
         exchange
@@ -56,10 +57,13 @@ impl Exchange {
         timeout: Duration,
     ) -> Option<PeerAnswer> {
         if to == self.node.id {
-            return tokio::time::timeout(timeout, tokio::spawn(self.clone().answer(to, call)))
-                .await
-                .ok()?
-                .ok();
+            return tokio::time::timeout(
+                timeout,
+                quorumsql_tasks::spawn(self.clone().answer(to, call)),
+            )
+            .await
+            .ok()?
+            .ok();
         }
         call_member(&self.node, to, &call, timeout).await
     }

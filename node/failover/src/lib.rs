@@ -65,6 +65,7 @@ use quorumsql_monitor::Monitor;
 use quorumsql_proto::admin::Alert;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::Runtime;
+use quorumsql_tasks::boxed;
 use quorumsql_topology::DomainId;
 use tokio::task::JoinSet;
 
@@ -105,8 +106,8 @@ impl Failover {
             weighed: Default::default(),
         };
         let exchange = Exchange::start(Arc::new(node));
-        tasks.spawn(Reporter::new(exchange.clone(), dataplane).run());
-        tasks.spawn(term::run(exchange.clone()));
+        tasks.spawn(boxed(Reporter::new(exchange.clone(), dataplane).run()));
+        tasks.spawn(boxed(term::run(exchange.clone())));
         Self { exchange }
     }
 

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_raft::Leadership;
+use quorumsql_tasks::boxed;
 use tokio::task::JoinSet;
 
 use super::automatic;
@@ -117,7 +118,7 @@ async fn keep_locks(holder: &Arc<Holder>) {
                         token,
                         ..HeldDomain::default()
                     });
-                    tasks.spawn(automatic::run(holder.clone(), id, held.clone()));
+                    tasks.spawn(boxed(automatic::run(holder.clone(), id, held.clone())));
                     held
                 });
                 if configured != now.committed.index {
@@ -181,7 +182,7 @@ async fn send_bursts(exchange: &Arc<Exchange>, holder: &Holder) {
                     exchange.clone(),
                     PeerCall::Probe(due.iter().map(ReportedServer::from).collect()),
                 );
-                tokio::spawn(async move { exchange.call(member, call, PATIENCE).await });
+                quorumsql_tasks::spawn(async move { exchange.call(member, call, PATIENCE).await });
             }
         }
         match next {

@@ -4,6 +4,7 @@
 
 pub mod admin_password;
 pub mod allocator;
+pub mod channel;
 pub mod config;
 pub mod ctl_socket;
 pub mod dumps;

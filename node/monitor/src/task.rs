@@ -12,7 +12,7 @@ pub(super) struct AbortOnDrop(AbortHandle);
 impl AbortOnDrop {
     pub(super) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
         let (work, handle) = abortable(work);
-        tokio::spawn(work);
+        quorumsql_tasks::spawn(work);
         Self(handle)
     }
 

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_failover::pg_hba_line;
 use quorumsql_proto::admin::SetupResponse;
+use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::DomainId;
 
 use crate::Checker;
@@ -78,21 +79,29 @@ fn addresses(survey: &Survey) -> BTreeSet<IpAddr> {
 
 impl Checker {
     /// Waits for the handover once the plan is committed, and adds its failures to `response`.
-    pub async fn await_handover(&self, handover: Handover, response: &mut SetupResponse) {
-        let messages = match self.operator.await_handover(handover.domain).await {
-            Ok(alerts) => alerts.into_iter().map(|alert| alert.message).collect(),
-            Err(error) => vec![error.to_string()],
-        };
-        let mut findings = Findings::default();
-        for message in &messages {
-            let parts = message.split_once(". To do: ");
-            let (fault, remedy) = parts.unwrap_or((message, "see quorumsql ctl failover status"));
-            let finding = Finding::error(Check::Handover, fault).action(format!("To do: {remedy}"));
-            findings.add(handover.with_lines(finding));
-        }
-        if !response.pg_hba.contains(&findings.pg_hba()) {
-            response.pg_hba += &findings.pg_hba();
-        }
-        response.findings.splice(..0, findings.into_messages());
+    pub fn await_handover<'a>(
+        &'a self,
+        handover: Handover,
+        response: &'a mut SetupResponse,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let messages = match self.operator.await_handover(handover.domain).await {
+                Ok(alerts) => alerts.into_iter().map(|alert| alert.message).collect(),
+                Err(error) => vec![error.to_string()],
+            };
+            let mut findings = Findings::default();
+            for message in &messages {
+                let parts = message.split_once(". To do: ");
+                let (fault, remedy) =
+                    parts.unwrap_or((message, "see quorumsql ctl failover status"));
+                let finding =
+                    Finding::error(Check::Handover, fault).action(format!("To do: {remedy}"));
+                findings.add(handover.with_lines(finding));
+            }
+            if !response.pg_hba.contains(&findings.pg_hba()) {
+                response.pg_hba += &findings.pg_hba();
+            }
+            response.findings.splice(..0, findings.into_messages());
+        })
     }
 }

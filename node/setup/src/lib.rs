@@ -52,6 +52,7 @@ use quorumsql_failover::operator::Operator;
 use quorumsql_host::config::ListenSection;
 use quorumsql_proto::admin::{CheckResponse, SetupRequest, SetupResponse, Topology};
 use quorumsql_stats::Statistics;
+use quorumsql_tasks::BoxFuture;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
@@ -113,66 +114,70 @@ impl Checker {
     ///
     /// # Errors
     /// Too many calls are running.
-    pub async fn check(&self, in_force: Document) -> Result<CheckResponse, SetupError> {
-        let _call = self.calls.try_acquire().map_err(|_| SetupError::Busy)?;
-        let effective = self.surveyor.runtime.current().await;
-        let (mut groups, mut findings) = (Vec::new(), Findings::default());
-        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let tables = Tables::new(&in_force, protocol);
-            let (monitor, executor) = (self.stored_monitor(tables), self.stored_executor(tables));
-            for mut group in Group::all(tables, &effective, &monitor, executor.as_ref()) {
-                promotion::check_settings(tables, &group, &mut findings);
-                group.add_users(tables, &mut findings);
-                group.splits = Some(traffic::splits(tables, &group));
-                groups.push(group);
-            }
-            tables.check(&mut findings);
-        }
-        self.omit_following_sides(&mut groups, &mut findings).await;
-        group::cap_servers(&mut groups, &mut findings);
-        if groups.is_empty() {
-            findings.add(
-                Finding::error(Check::Configuration, "the cluster has no servers")
-                    .action("Run: quorumsql ctl setup --pgsql HOST,HOST --user NAME (or --mysql)."),
-            );
-        }
-        let domains = &effective.committed.domains;
-        let rehearsals = join_all(domains.iter().map(|one| self.operator.rehearsed(one)));
-        let (survey, rehearsals) = tokio::join!(self.surveyor.ask_all(groups), rehearsals);
-        for (domain, problems) in domains.iter().zip(rehearsals) {
-            promotion::add_rehearsal(domain.id, problems, &mut findings);
-        }
-        let judged = judge(&survey, Severity::Error, &mut findings);
-        let mut topologies = Vec::new();
-        for (index, (layout, topology)) in judged.into_iter().enumerate() {
-            let (group, states) = (&survey.groups[index], survey.states(index));
-            let tables = Tables::new(&in_force, group.protocol);
-            split::check(tables, group, &layout, &mut findings);
-            storage::check(tables, group, &layout, &mut findings);
-            capacity::check(tables, group, &states, survey.nodes(), &mut findings);
-            long_reads::check(tables, group, &layout, &states, &mut findings);
-            if promotion::managed_row(tables, group).is_some() {
-                for sign in managers::signs(tables, &survey, index, Severity::Warning) {
-                    findings.add(sign);
+    pub fn check(&self, in_force: Document) -> BoxFuture<'_, Result<CheckResponse, SetupError>> {
+        Box::pin(async move {
+            let _call = self.calls.try_acquire().map_err(|_| SetupError::Busy)?;
+            let effective = self.surveyor.runtime.current().await;
+            let (mut groups, mut findings) = (Vec::new(), Findings::default());
+            for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+                let tables = Tables::new(&in_force, protocol);
+                let (monitor, executor) =
+                    (self.stored_monitor(tables), self.stored_executor(tables));
+                for mut group in Group::all(tables, &effective, &monitor, executor.as_ref()) {
+                    promotion::check_settings(tables, &group, &mut findings);
+                    group.add_users(tables, &mut findings);
+                    group.splits = Some(traffic::splits(tables, &group));
+                    groups.push(group);
                 }
+                tables.check(&mut findings);
             }
-            topologies.push(topology);
-        }
-        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let (tables, router) = (
-                Tables::new(&in_force, protocol),
-                self.surveyor.router(protocol),
-            );
-            routing::check(tables, router, &survey, &mut findings).await;
-            traffic::report(&survey, protocol, &mut findings);
-        }
-        Ok(CheckResponse {
-            nodes: survey.names(),
-            topologies,
-            sql: findings.sql(),
-            pg_hba: findings.pg_hba(),
-            findings: findings.into_messages(),
-            warnings: Vec::new(),
+            self.omit_following_sides(&mut groups, &mut findings).await;
+            group::cap_servers(&mut groups, &mut findings);
+            if groups.is_empty() {
+                findings.add(
+                    Finding::error(Check::Configuration, "the cluster has no servers").action(
+                        "Run: quorumsql ctl setup --pgsql HOST,HOST --user NAME (or --mysql).",
+                    ),
+                );
+            }
+            let domains = &effective.committed.domains;
+            let rehearsals = join_all(domains.iter().map(|one| self.operator.rehearsed(one)));
+            let (survey, rehearsals) = tokio::join!(self.surveyor.ask_all(groups), rehearsals);
+            for (domain, problems) in domains.iter().zip(rehearsals) {
+                promotion::add_rehearsal(domain.id, problems, &mut findings);
+            }
+            let judged = judge(&survey, Severity::Error, &mut findings);
+            let mut topologies = Vec::new();
+            for (index, (layout, topology)) in judged.into_iter().enumerate() {
+                let (group, states) = (&survey.groups[index], survey.states(index));
+                let tables = Tables::new(&in_force, group.protocol);
+                split::check(tables, group, &layout, &mut findings);
+                storage::check(tables, group, &layout, &mut findings);
+                capacity::check(tables, group, &states, survey.nodes(), &mut findings);
+                long_reads::check(tables, group, &layout, &states, &mut findings);
+                if promotion::managed_row(tables, group).is_some() {
+                    for sign in managers::signs(tables, &survey, index, Severity::Warning) {
+                        findings.add(sign);
+                    }
+                }
+                topologies.push(topology);
+            }
+            for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+                let (tables, router) = (
+                    Tables::new(&in_force, protocol),
+                    self.surveyor.router(protocol),
+                );
+                routing::check(tables, router, &survey, &mut findings).await;
+                traffic::report(&survey, protocol, &mut findings);
+            }
+            Ok(CheckResponse {
+                nodes: survey.names(),
+                topologies,
+                sql: findings.sql(),
+                pg_hba: findings.pg_hba(),
+                findings: findings.into_messages(),
+                warnings: Vec::new(),
+            })
         })
     }
 
@@ -181,86 +186,92 @@ impl Checker {
     ///
     /// # Errors
     /// The request is invalid, or too many calls are running.
-    pub async fn plan(
-        &self,
-        request: &SetupRequest,
+    pub fn plan<'a>(
+        &'a self,
+        request: &'a SetupRequest,
         in_force: Document,
-    ) -> Result<(SetupResponse, Option<Plan>), SetupError> {
-        let wish = Wish::parse(request)?;
-        let _call = self.calls.try_acquire().map_err(|_| SetupError::Busy)?;
-        let tables = Tables::new(&in_force, wish.protocol);
-        if wish.password.is_none() && tables.user(&wish.user).is_none() {
-            let response = SetupResponse {
-                needs_password: true,
+    ) -> BoxFuture<'a, Result<(SetupResponse, Option<Plan>), SetupError>> {
+        Box::pin(async move {
+            let wish = Wish::parse(request)?;
+            let _call = self.calls.try_acquire().map_err(|_| SetupError::Busy)?;
+            let tables = Tables::new(&in_force, wish.protocol);
+            if wish.password.is_none() && tables.user(&wish.user).is_none() {
+                let response = SetupResponse {
+                    needs_password: true,
+                    ..SetupResponse::default()
+                };
+                return Ok((response, None));
+            }
+            let mut findings = Findings::default();
+            let (survey, monitor_account) = self
+                .prepare(&wish, tables, request.dry_run, &mut findings)
+                .await?;
+            // A node that is down must not prevent adding a user, so silence is only a warning.
+            let (layout, topology) =
+                judge(&survey, Severity::Warning, &mut findings).swap_remove(0);
+            let group = &survey.groups[0];
+            let mut response = SetupResponse {
+                nodes: survey.names(),
+                topologies: vec![topology],
+                monitor_account,
                 ..SetupResponse::default()
             };
-            return Ok((response, None));
-        }
-        let mut findings = Findings::default();
-        let (survey, monitor_account) = self
-            .prepare(&wish, tables, request.dry_run, &mut findings)
-            .await?;
-        // A node that is down must not prevent adding a user, so silence is only a warning.
-        let (layout, topology) = judge(&survey, Severity::Warning, &mut findings).swap_remove(0);
-        let group = &survey.groups[0];
-        let mut response = SetupResponse {
-            nodes: survey.names(),
-            topologies: vec![topology],
-            monitor_account,
-            ..SetupResponse::default()
-        };
-        let planned = plan::plan(tables, &wish, &survey, &layout, &mut findings);
-        if let Some(planned) = &planned {
-            let (tables, router) = (
-                Tables::new(planned, wish.protocol),
-                self.surveyor.router(wish.protocol),
-            );
-            routing::check(tables, router, &survey, &mut findings).await;
-            long_reads::check(tables, group, &layout, &survey.states(0), &mut findings);
-        }
-        let plan = planned.map(|planned| {
-            let tables = Tables::new(&planned, wish.protocol);
-            tables.check_monitor(&mut findings);
-            split::check_user(tables, group, &layout, &wish.user, &mut findings);
-            storage::check(tables, group, &layout, &mut findings);
-            capacity::check(
-                tables,
-                group,
-                &survey.states(0),
-                survey.nodes(),
-                &mut findings,
-            );
-            promotion::check_settings(tables, group, &mut findings);
-            response.failover = promotion::describe(tables, group, &layout);
-            response.reads = split::describe(tables, &wish.user, &layout);
-            endpoints::describe(&mut response, tables, &wish, &survey, &mut findings);
-            let trial = Trial::new(&survey, &layout, wish.client(tables, &survey));
-            let is_managed = |document| {
-                promotion::managed_row(Tables::new(document, wish.protocol), group).is_some()
-            };
-            let handover = Handover::new(&survey).filter(|_| wish.managed && is_managed(&planned));
-            if let Some(first) = handover.as_ref().filter(|_| !is_managed(&in_force)) {
-                first.remind_of_pg_hba(&mut findings);
+            let planned = plan::plan(tables, &wish, &survey, &layout, &mut findings);
+            if let Some(planned) = &planned {
+                let (tables, router) = (
+                    Tables::new(planned, wish.protocol),
+                    self.surveyor.router(wish.protocol),
+                );
+                routing::check(tables, router, &survey, &mut findings).await;
+                long_reads::check(tables, group, &layout, &survey.states(0), &mut findings);
             }
-            Plan {
-                handover: handover.filter(|_| !findings.has_errors()),
-                trial: trial.filter(|_| split::moves_reads(tables, &wish.user, &layout)),
-                document: plan::difference(&in_force, planned),
-            }
-        });
-        response.blocked = plan.is_none() || findings.has_errors() && !request.force;
-        (response.sql, response.pg_hba) = (findings.sql(), findings.pg_hba());
-        response.findings = findings.into_messages();
-        Ok((response, plan))
+            let plan = planned.map(|planned| {
+                let tables = Tables::new(&planned, wish.protocol);
+                tables.check_monitor(&mut findings);
+                split::check_user(tables, group, &layout, &wish.user, &mut findings);
+                storage::check(tables, group, &layout, &mut findings);
+                capacity::check(
+                    tables,
+                    group,
+                    &survey.states(0),
+                    survey.nodes(),
+                    &mut findings,
+                );
+                promotion::check_settings(tables, group, &mut findings);
+                response.failover = promotion::describe(tables, group, &layout);
+                response.reads = split::describe(tables, &wish.user, &layout);
+                endpoints::describe(&mut response, tables, &wish, &survey, &mut findings);
+                let trial = Trial::new(&survey, &layout, wish.client(tables, &survey));
+                let is_managed = |document| {
+                    promotion::managed_row(Tables::new(document, wish.protocol), group).is_some()
+                };
+                let handover =
+                    Handover::new(&survey).filter(|_| wish.managed && is_managed(&planned));
+                if let Some(first) = handover.as_ref().filter(|_| !is_managed(&in_force)) {
+                    first.remind_of_pg_hba(&mut findings);
+                }
+                Plan {
+                    handover: handover.filter(|_| !findings.has_errors()),
+                    trial: trial.filter(|_| split::moves_reads(tables, &wish.user, &layout)),
+                    document: plan::difference(&in_force, planned),
+                }
+            });
+            response.blocked = plan.is_none() || findings.has_errors() && !request.force;
+            (response.sql, response.pg_hba) = (findings.sql(), findings.pg_hba());
+            response.findings = findings.into_messages();
+            Ok((response, plan))
+        })
     }
 
     /// Reads through this node once the plan is committed, and says which server has answered.
-    pub async fn try_read(&self, trial: Trial) -> String {
-        let _call = self.calls.acquire().await;
-        self.surveyor.runtime.current().await;
-        let dataplane = self.surveyor.dataplane.clone();
-        let outcome = tokio::task::spawn_blocking(|| trial.run(dataplane)).await;
-        outcome.unwrap_or_else(|error| format!("No read was tried: {error}."))
+    pub fn try_read(&self, trial: Trial) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let _call = self.calls.acquire().await;
+            self.surveyor.runtime.current().await;
+            let dataplane = self.surveyor.dataplane.clone();
+            let outcome = quorumsql_tasks::spawn_blocking(|| trial.run(dataplane)).await;
+            outcome.unwrap_or_else(|error| format!("No read was tried: {error}."))
+        })
     }
 
     /// Surveys the servers of `wish`, and again after it has created the monitor's account or
@@ -299,7 +310,7 @@ impl Checker {
                 Creation::new(&survey.groups[0], layout(&survey).writer, dba, &effective);
             let dataplane = self.surveyor.dataplane.clone();
             let outcome =
-                tokio::task::spawn_blocking(move || creation?.run(&dataplane, is_dry_run));
+                quorumsql_tasks::spawn_blocking(move || creation?.run(&dataplane, is_dry_run));
             match outcome.await.unwrap_or(Err(Failure::Unknown)) {
                 Ok(sentence) => created = sentence,
                 Err(why) => {

@@ -134,7 +134,7 @@ impl Surveyor {
     ) -> Result<Answer, String> {
         let answer = if member.node_id == self.consensus.identity().node_id {
             let (own, question) = (Arc::clone(self), question.to_owned());
-            let answer = tokio::task::spawn_blocking(move || own.answer(&question));
+            let answer = quorumsql_tasks::spawn_blocking(move || own.answer(&question));
             answer.await.map_err(|error| error.to_string())??
         } else if member.role == "unreachable" {
             return Err("it does not answer".into());

@@ -37,7 +37,7 @@ impl Difference {
     /// Commits the difference. Returns an error only for a refusal that a retry would also meet.
     pub(super) async fn commit(self, consensus: &Consensus) -> Result<(), String> {
         let reading = consensus.clone();
-        let planned = tokio::task::spawn_blocking(move || self.plan(&reading.reader()?)).await;
+        let planned = quorumsql_tasks::spawn_blocking(move || self.plan(&reading.reader()?)).await;
         let planned = planned.map_err(|error| error.to_string())?;
         let Some(commit) = planned.map_err(|error| error.to_string())? else {
             return Ok(());

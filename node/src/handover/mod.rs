@@ -16,7 +16,6 @@
 //! The cluster sees the two processes as one member. The messages pass between different builds, so
 //! a new field needs a default.
 
-pub(crate) mod channel;
 mod offer;
 mod predecessor;
 mod sockets;
@@ -30,7 +29,7 @@ use self::offer::Offer;
 pub(crate) use self::{
     offer::hold_listeners,
     predecessor::Predecessor,
-    sockets::{LentSockets, Sockets, Wanted},
+    sockets::{Sockets, Wanted},
     successor::Successor,
 };
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Sockets;
 use super::sockets::Wanted;
 use crate::interfaces::{self, Interfaces, Rows};
-use crate::{ai, web_port};
+use crate::web_port;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Offer {
@@ -132,7 +132,7 @@ impl PortVariables {
             .and_then(|port| web_port::address(listen, port));
         let mut wanted = Vec::from_iter(web.map(|one| Wanted::new("listen.web", &one.to_string())));
         if self.is_mcp_enabled {
-            let mcp = ai::port::addresses(&interfaces.of_mcp(&self.interfaces), self.mcp_port);
+            let mcp = interfaces.of_mcp(&self.interfaces, self.mcp_port);
             wanted.extend(mcp.iter().map(|one| Wanted::new("listen.mcp", one)));
         }
         wanted

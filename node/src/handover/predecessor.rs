@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorumsql_failover::operator::Operator;
+use quorumsql_host::channel::{Channel, SILENCE};
 use quorumsql_host::config::NodeConfig;
 use quorumsql_store::command::{Applied, ReadLevel};
 use quorumsql_store::tables::newest_level;
 use rustix::process::{Pid, Signal, getppid, kill_process};
 use tokio::time::error::Elapsed;
 
-use super::channel::{Channel, SILENCE};
 use super::{Hello, InForce, Inheritance, Prepared, Sockets, Update};
 use crate::BUILD;
 use crate::interfaces::Interfaces;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
+use quorumsql_host::channel::LentSockets;
 use quorumsql_host::ctl_socket;
 use quorumsql_io::Listener;
 use rustix::net::getsockname;
@@ -32,9 +33,6 @@ impl Wanted {
         }
     }
 }
-
-/// The listeners of MCP or of the console, which are opened and closed while the node runs.
-pub(crate) type LentSockets = Arc<Mutex<Vec<(String, OwnedFd)>>>;
 
 /// The listening sockets of this process, except the traffic ports, which the data plane owns.
 #[derive(Debug, Default)]

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorumsql_failover::operator::Operator;
+use quorumsql_host::channel::{Channel, SILENCE};
 use quorumsql_host::config::NodeConfig;
 use quorumsql_host::systemd::Notice;
 use tokio::process::{Child, Command};
 
-use super::channel::{Channel, SILENCE};
 use super::{Hello, InForce, Inheritance, Offer, Prepared, Sockets, Update};
 use crate::interfaces::Interfaces;
 

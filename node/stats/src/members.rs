@@ -237,7 +237,8 @@ impl Statistics {
 
     async fn flush_own_cache(&self, protocol: Protocol) -> serde_json::Result<String> {
         let dataplane = self.dataplane.clone();
-        let flushed = tokio::task::spawn_blocking(move || dataplane.flush_query_cache(protocol));
+        let flushed =
+            quorumsql_tasks::spawn_blocking(move || dataplane.flush_query_cache(protocol));
         serde_json::to_string(&flushed.await.map_err(serde_json::Error::custom)?)
     }
 

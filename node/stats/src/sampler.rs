@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use quorumsql_config::Protocol;
 use quorumsql_host::own_file;
 use quorumsql_runtime::Runtime;
+use quorumsql_tasks::BoxFuture;
 use rusqlite::types::Value;
 use tokio::time::MissedTickBehavior;
 
@@ -44,38 +45,40 @@ const SAMPLINGS: [(&str, Sampling); 8] = [
 ];
 
 /// Samples until the future is dropped.
-pub async fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) {
-    let mut seconds = tokio::time::interval(Duration::from_secs(1));
-    seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut is_failing = false;
-    for second in 1_u64.. {
-        seconds.tick().await;
-        let interval = |variable| {
-            runtime
-                .effective()
-                .committed
-                .variables
-                .get(variable)
-                .and_then(|value| value.parse().ok())
-                .unwrap_or(0)
-        };
-        let due: Vec<_> = SAMPLINGS
-            .into_iter()
-            .filter(|(variable, _)| second.is_multiple_of(interval(variable)))
-            .collect();
-        if due.is_empty() {
-            continue;
+pub fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut seconds = tokio::time::interval(Duration::from_secs(1));
+        seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut is_failing = false;
+        for second in 1_u64.. {
+            seconds.tick().await;
+            let interval = |variable| {
+                runtime
+                    .effective()
+                    .committed
+                    .variables
+                    .get(variable)
+                    .and_then(|value| value.parse().ok())
+                    .unwrap_or(0)
+            };
+            let due: Vec<_> = SAMPLINGS
+                .into_iter()
+                .filter(|(variable, _)| second.is_multiple_of(interval(variable)))
+                .collect();
+            if due.is_empty() {
+                continue;
+            }
+            let of = Arc::clone(&statistics);
+            let write = move || due.iter().try_for_each(|(_, sample)| sample(&of));
+            let Ok(written) = quorumsql_tasks::spawn_blocking(write).await else {
+                continue;
+            };
+            if let (Err(error), false) = (&written, is_failing) {
+                tracing::warn!(%error, "stats_history gets no samples: stats.db in the data directory cannot be written; it may be deleted");
+            }
+            is_failing = written.is_err();
         }
-        let of = Arc::clone(&statistics);
-        let write = move || due.iter().try_for_each(|(_, sample)| sample(&of));
-        let Ok(written) = tokio::task::spawn_blocking(write).await else {
-            continue;
-        };
-        if let (Err(error), false) = (&written, is_failing) {
-            tracing::warn!(%error, "stats_history gets no samples: stats.db in the data directory cannot be written; it may be deleted");
-        }
-        is_failing = written.is_err();
-    }
+    })
 }
 
 /// `SAVE … DIGEST TO DISK`: moves the digests into history and returns their number. Blocks.

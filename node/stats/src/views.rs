@@ -65,7 +65,7 @@ impl Statistics {
     pub(super) async fn own_view(&self, view: View) -> serde_json::Result<Excerpt<Row>> {
         let source = self.views.get().cloned();
         let source = source.ok_or_else(|| serde_json::Error::custom("it is starting"))?;
-        let rows = tokio::task::spawn_blocking(move || source(view)).await;
+        let rows = quorumsql_tasks::spawn_blocking(move || source(view)).await;
         let rows = rows.map_err(serde_json::Error::custom)?;
         rows.map(Excerpt::whole).map_err(serde_json::Error::custom)
     }

@@ -1,8 +1,11 @@
-//! Output for other programs: JSON, completions and manual pages.
+//! The command line: its output for other programs (JSON, completions and manual pages), and the
+//! commands that the manual and messages name.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
 )]
+
+mod named;
 
 use std::process::Command;
 

@@ -40,7 +40,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
         if let Some(value) = self.younger_than(max_age) {
             return Ok(value);
         }
-        let renewal = tokio::spawn(async move {
+        let renewal = quorumsql_tasks::spawn(async move {
             let value = Arc::new(make.await?);
             *kept.lock() = Some((Instant::now(), value.clone()));
             drop(turn);

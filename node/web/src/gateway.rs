@@ -75,7 +75,7 @@ impl Call {
         let path = PathAndQuery::try_from(path).map_err(ApiError::internal)?;
         // Encode on a blocking thread, because a document can have 64 MiB.
         let encode = move || messages::encode(&self.method.input(), &self.body, &self.fields);
-        let message = tokio::task::spawn_blocking(encode).await;
+        let message = quorumsql_tasks::spawn_blocking(encode).await;
         let mut request = tonic::Request::new(Bytes::from(message.map_err(ApiError::internal)??));
         let authorization = self.caller.authorization.parse();
         request
@@ -95,7 +95,7 @@ impl Call {
 }
 
 async fn to_json(descriptor: MessageDescriptor, message: Bytes) -> Result<String, ApiError> {
-    let json = tokio::task::spawn_blocking(move || messages::to_json(descriptor, &message));
+    let json = quorumsql_tasks::spawn_blocking(move || messages::to_json(descriptor, &message));
     json.await.map_err(ApiError::internal)?
 }
 

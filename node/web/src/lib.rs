@@ -36,6 +36,7 @@ use quorumsql_host::config::is_loopback;
 use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_stats::Statistics;
 use quorumsql_store::command::Channel;
+use quorumsql_tasks::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
@@ -70,33 +71,39 @@ impl Web {
     }
 
     /// Serves until the future is dropped, which ends all logins and streams.
-    pub async fn serve(self, listener: TcpListener, protection: Protection) -> io::Result<()> {
-        let (_open, mut closed) = watch::channel(());
-        let port = Arc::new(Port {
-            is_tls: matches!(protection, Protection::Tls(_)),
-            is_loopback: is_loopback(listener.local_addr()?.ip()),
-            logins: Mutex::default(),
-            views: views::Views::default(),
-            cluster: cache::Cache::default(),
-            traffic: Mutex::default(),
-            admin_calls: Arc::new(Semaphore::new(MAX_LONG_CALLS)),
-            stats_calls: Arc::new(Semaphore::new(MAX_LONG_CALLS)),
-            closed: closed.clone(),
-            web: self,
-        });
-        let router = handlers::router()
-            .merge(assets::router())
-            .layer(from_fn_with_state(port.clone(), access::guard))
-            .with_state(port.clone());
-        let serving = axum::serve(
-            WebListener::open(listener, protection)?,
-            router.into_make_service_with_connect_info::<WebClient>(),
-        )
-        .with_graceful_shutdown(async move { drop(closed.changed().await) });
-        tokio::select! {
-            served = serving.into_future() => served,
-            () = traffic::sample(&port) => Ok(()),
-        }
+    pub fn serve(
+        self,
+        listener: TcpListener,
+        protection: Protection,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        Box::pin(async move {
+            let (_open, mut closed) = watch::channel(());
+            let port = Arc::new(Port {
+                is_tls: matches!(protection, Protection::Tls(_)),
+                is_loopback: is_loopback(listener.local_addr()?.ip()),
+                logins: Mutex::default(),
+                views: views::Views::default(),
+                cluster: cache::Cache::default(),
+                traffic: Mutex::default(),
+                admin_calls: Arc::new(Semaphore::new(MAX_LONG_CALLS)),
+                stats_calls: Arc::new(Semaphore::new(MAX_LONG_CALLS)),
+                closed: closed.clone(),
+                web: self,
+            });
+            let router = handlers::router()
+                .merge(assets::router())
+                .layer(from_fn_with_state(port.clone(), access::guard))
+                .with_state(port.clone());
+            let serving = axum::serve(
+                WebListener::open(listener, protection)?,
+                router.into_make_service_with_connect_info::<WebClient>(),
+            )
+            .with_graceful_shutdown(async move { drop(closed.changed().await) });
+            tokio::select! {
+                served = serving.into_future() => served,
+                () = traffic::sample(&port) => Ok(()),
+            }
+        })
     }
 
     /// The channel that history and audit record.

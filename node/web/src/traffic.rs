@@ -249,7 +249,7 @@ pub(crate) async fn sample(port: &Port) {
     loop {
         timer.tick().await;
         let (at, time_ms, statistics) = (Instant::now(), now_ms(), port.web.statistics.clone());
-        let asking = tokio::task::spawn_blocking(move || {
+        let asking = quorumsql_tasks::spawn_blocking(move || {
             let mut warnings = Vec::new();
             (statistics.view(View::Traffic, &mut warnings), warnings)
         });

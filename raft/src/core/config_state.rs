@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorumsql_proto::peer as pb;
 use quorumsql_store::state_machine::{ModuleLayer, NodeConfig, config_state};
+use quorumsql_tasks::boxed;
 use tokio::task::JoinSet;
 
 use super::{Core, ms};
@@ -89,7 +90,7 @@ impl Core {
             .filter(|(id, _)| **id != self.identity.node_id)
         {
             let (core, id, address) = (self.clone(), *id, node.raft_addr.clone());
-            calls.spawn(async move {
+            calls.spawn(boxed(async move {
                 let mut client = core.peers.internal(id, &address).ok()?;
                 let answer = tokio::time::timeout(
                     timeout,
@@ -99,7 +100,7 @@ impl Core {
                 .ok()?
                 .ok()?;
                 Some(from_peer(id, answer.into_inner()))
-            });
+            }));
         }
         let mut found: Vec<NodeConfig> = calls.join_all().await.into_iter().flatten().collect();
         found.sort_by_key(|node| node.node_id);

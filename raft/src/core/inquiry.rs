@@ -9,6 +9,7 @@ use std::{
 
 use quorumsql_proto::peer as pb;
 use quorumsql_store::state_machine::{StorageError, TableHash, TableHashes, differences, root_of};
+use quorumsql_tasks::boxed;
 use tokio::{sync::mpsc, task::JoinSet};
 
 use crate::core::Core;
@@ -54,7 +55,7 @@ pub(crate) async fn run(core: Arc<Core>, mut doubts: mpsc::Receiver<Doubt>) {
 
 async fn judge(core: &Arc<Core>, at: u64, reason: &str) -> Result<(), String> {
     let state = core.state.clone();
-    let hashes = tokio::task::spawn_blocking(move || state.hashes_for_inquiry(at)).await;
+    let hashes = quorumsql_tasks::spawn_blocking(move || state.hashes_for_inquiry(at)).await;
     let (index, tables) = match hashes {
         Ok(Ok(hashes)) => hashes,
         Ok(Err(e)) => return stop(core, &e.to_string()),
@@ -107,7 +108,9 @@ async fn ask_voters(core: &Arc<Core>, own: &OwnHashes) -> (Verdict, Contradictio
                     root: own.root.to_be_bytes().to_vec().into(),
                 },
             );
-            calls.spawn(async move { (id, ask_voter(&core, id, &address, question).await) });
+            calls.spawn(boxed(async move {
+                (id, ask_voter(&core, id, &address, question).await)
+            }));
         }
         while let Some(answered) = calls.join_next().await {
             let Ok((id, Some((root, tables)))) = answered else {
@@ -218,7 +221,7 @@ fn stop(core: &Core, reason: &str) -> Result<(), String> {
 /// Saves the diverged tables for diagnosis. While the copy exists, this node refuses to start.
 async fn keep_copy(core: &Arc<Core>, index: u64) {
     let (state, file) = (core.state.clone(), copy_name(core.state.path(), index));
-    let copied = tokio::task::spawn_blocking(move || state.copy_to(&file).map(|()| file)).await;
+    let copied = quorumsql_tasks::spawn_blocking(move || state.copy_to(&file).map(|()| file)).await;
     match copied {
         Ok(Ok(file)) => {
             tracing::error!(file = %file.display(), "a copy of the tables is kept; this node must be replaced")

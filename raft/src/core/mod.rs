@@ -166,7 +166,7 @@ impl Core {
             );
             self.proposer.lead(None);
             let raft = self.raft.clone();
-            tokio::spawn(async move { raft.shutdown().await });
+            quorumsql_tasks::spawn(async move { raft.shutdown().await });
         }
     }
 

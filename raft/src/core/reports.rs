@@ -324,7 +324,7 @@ pub(super) async fn run(core: Arc<Core>) {
             if busy.lock().insert(id) {
                 let (core, busy) = (core.clone(), busy.clone());
                 let is_voter = membership.voter_ids().any(|voter| voter == id);
-                tokio::spawn(async move {
+                quorumsql_tasks::spawn(async move {
                     core.call(id, &address, is_voter).await;
                     if !is_voter {
                         core.reports.forget_calls([id].into_iter());

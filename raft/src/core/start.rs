@@ -131,19 +131,25 @@ impl Core {
             tasks.push(serve(self.clone(), listener));
         }
         self.raft.run();
-        tasks.push(tokio::spawn(leadership::run(self.clone())));
-        tasks.push(tokio::spawn(leadership::publish(self.clone())));
-        tasks.push(tokio::spawn(leadership::watch_storage(self.clone())));
-        tasks.push(tokio::spawn(leadership::bound_log(self.clone())));
-        tasks.push(tokio::spawn(leadership::flush_ahead(self.clone())));
-        tasks.push(tokio::spawn(inquiry::run(self.clone(), doubts)));
-        tasks.push(tokio::spawn(reports::run(self.clone())));
-        tasks.push(tokio::spawn(membership::supervise(self.clone())));
-        tasks.push(tokio::spawn(membership::inquire(self.clone())));
-        tasks.push(tokio::spawn(membership::satellites::expire(self.clone())));
-        tasks.push(tokio::spawn(membership::authorities::fetch_when_promoted(
+        tasks.push(quorumsql_tasks::spawn(leadership::run(self.clone())));
+        tasks.push(quorumsql_tasks::spawn(leadership::publish(self.clone())));
+        tasks.push(quorumsql_tasks::spawn(leadership::watch_storage(
             self.clone(),
         )));
+        tasks.push(quorumsql_tasks::spawn(leadership::bound_log(self.clone())));
+        tasks.push(quorumsql_tasks::spawn(leadership::flush_ahead(
+            self.clone(),
+        )));
+        tasks.push(quorumsql_tasks::spawn(inquiry::run(self.clone(), doubts)));
+        tasks.push(quorumsql_tasks::spawn(reports::run(self.clone())));
+        tasks.push(quorumsql_tasks::spawn(membership::supervise(self.clone())));
+        tasks.push(quorumsql_tasks::spawn(membership::inquire(self.clone())));
+        tasks.push(quorumsql_tasks::spawn(membership::satellites::expire(
+            self.clone(),
+        )));
+        tasks.push(quorumsql_tasks::spawn(
+            membership::authorities::fetch_when_promoted(self.clone()),
+        ));
         *self.tasks.lock() = tasks;
     }
 }

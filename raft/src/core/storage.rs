@@ -53,7 +53,7 @@ pub(super) async fn open_storage(
         Ok((log, Arc::new(state), Arc::new(snapshots)))
     };
     // sled panics on an inconsistent file.
-    tokio::task::spawn_blocking(open)
+    quorumsql_tasks::spawn_blocking(open)
         .await
         .map_err(|e| StartError::LogUnreadable(format!("{}: {e}", raft.display())))?
 }
@@ -73,7 +73,7 @@ pub(crate) async fn create_log(
     identity: &Identity,
 ) -> Result<(), StartError> {
     let (directory, owner) = (layout.raft(), owner(identity));
-    let open = tokio::task::spawn_blocking(move || LogStore::open(&directory, kind, &owner));
+    let open = quorumsql_tasks::spawn_blocking(move || LogStore::open(&directory, kind, &owner));
     let log = open.await.map_err(StartError::storage)??;
     log.close().await.map_err(StartError::storage)
 }

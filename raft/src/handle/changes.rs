@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorumsql_store::command::{Op, Rejection, Value};
+use quorumsql_tasks::BoxFuture;
 
 use super::Consensus;
 use crate::Draft;
@@ -39,20 +40,22 @@ impl Consensus {
 
     /// Waits until the entry at `index`, which has loaded `modules`, is in force on all members. Returns the ids of the
     /// members that did not confirm in time, and of absent satellites, which are not waited for.
-    pub async fn wait_for_members(
+    pub fn wait_for_members(
         &self,
         index: u64,
         modules: Vec<String>,
         timeout: Duration,
-    ) -> Vec<u64> {
-        let missing =
-            self.spawn(|core| async move { core.wait_for_members(index, &modules, timeout).await });
-        missing.await.unwrap_or_else(|_| {
-            self.status()
-                .members
-                .iter()
-                .map(|member| member.node_id)
-                .collect()
+    ) -> BoxFuture<'_, Vec<u64>> {
+        Box::pin(async move {
+            let missing = self
+                .spawn(|core| async move { core.wait_for_members(index, &modules, timeout).await });
+            missing.await.unwrap_or_else(|_| {
+                self.status()
+                    .members
+                    .iter()
+                    .map(|member| member.node_id)
+                    .collect()
+            })
         })
     }
 }

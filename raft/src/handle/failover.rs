@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorumsql_proto::log::{self as pb, log_entry::Op};
 use quorumsql_store::failover::{self, ProposalError, Receipt};
+use quorumsql_tasks::BoxFuture;
 use tokio::sync::watch;
 
 use super::Consensus;
@@ -27,16 +28,18 @@ impl Consensus {
     ///
     /// # Errors
     /// `Refused` if a lock has a higher token than `expected_token`.
-    pub async fn acquire_locks(&self, expected_token: u64) -> Result<u64, ProposalError> {
-        let node_id = self.inner.core.identity.node_id;
-        self.propose_here(
-            String::new(),
-            Op::LockAcquire(pb::LockAcquire {
-                node_id,
-                expected_token,
-            }),
-        )
-        .await
+    pub fn acquire_locks(&self, expected_token: u64) -> BoxFuture<'_, Result<u64, ProposalError>> {
+        Box::pin(async move {
+            let node_id = self.inner.core.identity.node_id;
+            self.propose_here(
+                String::new(),
+                Op::LockAcquire(pb::LockAcquire {
+                    node_id,
+                    expected_token,
+                }),
+            )
+            .await
+        })
     }
 
     /// On the leader: commits a failover decision, which is never forwarded or retried. Dropping the future does not
@@ -44,14 +47,16 @@ impl Consensus {
     ///
     /// # Errors
     /// The decision is not known to be in the log. A decision that apply has rejected gives a receipt, not an error.
-    pub async fn decide(
+    pub fn decide(
         &self,
         actor: String,
         decision: pb::Decision,
-    ) -> Result<Receipt, ProposalError> {
-        let id = decision.id.clone();
-        self.propose_here(actor, Op::Decision(decision)).await?;
-        self.receipt(&id).ok_or(ProposalError::Unknown)
+    ) -> BoxFuture<'_, Result<Receipt, ProposalError>> {
+        Box::pin(async move {
+            let id = decision.id.clone();
+            self.propose_here(actor, Op::Decision(decision)).await?;
+            self.receipt(&id).ok_or(ProposalError::Unknown)
+        })
     }
 
     /// Looks the decision with this id up in this node's `failover_decisions`.
@@ -66,14 +71,21 @@ impl Consensus {
     }
 
     /// Calls the [`FailoverHandler`] of another member; `None` = no answer within `timeout`.
-    pub async fn call_failover(&self, node: u64, body: Bytes, timeout: Duration) -> Option<Bytes> {
-        self.spawn(|core| async move {
-            tokio::time::timeout(timeout, core.call_failover(node, body))
-                .await
-                .ok()?
+    pub fn call_failover(
+        &self,
+        node: u64,
+        body: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            self.spawn(|core| async move {
+                tokio::time::timeout(timeout, core.call_failover(node, body))
+                    .await
+                    .ok()?
+            })
+            .await
+            .ok()?
         })
-        .await
-        .ok()?
     }
 
     /// Installs the handler for other members' failover calls. Later calls of this method are ignored.

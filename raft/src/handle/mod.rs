@@ -18,6 +18,7 @@ use quorumsql_store::command::{
 };
 use quorumsql_store::members::MemberRole;
 use quorumsql_store::tables::Schema;
+use quorumsql_tasks::{BoxFuture, boxed};
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
 
 use crate::{
@@ -66,48 +67,50 @@ impl Consensus {
     }
 
     /// Like [`Self::start`], but with the caller's non-blocking `listener` as the peer port.
-    pub async fn start_on(
+    pub fn start_on(
         listener: Option<std::net::TcpListener>,
         options: RaftOptions,
         validator: Arc<dyn Validator>,
-    ) -> Result<Self, StartError> {
-        let layout = Layout::new(&options.data_dir);
-        let identity = Identity::read(&layout)?;
-        if layout.make_private().map_err(|error| {
-            StartError::Storage(format!("{}: {error}", options.data_dir.display()))
-        })? {
-            tracing::warn!(directory = %options.data_dir.display(), "other users could read the data directory: it is its owner's alone now");
-        }
-        let (runtime, handle) = own_runtime()?;
-        let start = async move {
-            let listener = match listener {
-                Some(listener) => {
-                    TcpListener::from_std(listener).map_err(|error| StartError::Listen {
-                        address: options.peer_listen.clone(),
-                        reason: error.to_string(),
-                    })?
-                }
-                None => core::listen(&options.peer_listen).await?,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let layout = Layout::new(&options.data_dir);
+            let identity = Identity::read(&layout)?;
+            if layout.make_private().map_err(|error| {
+                StartError::Storage(format!("{}: {error}", options.data_dir.display()))
+            })? {
+                tracing::warn!(directory = %options.data_dir.display(), "other users could read the data directory: it is its owner's alone now");
+            }
+            let (runtime, handle) = own_runtime()?;
+            let start = async move {
+                let listener = match listener {
+                    Some(listener) => {
+                        TcpListener::from_std(listener).map_err(|error| StartError::Listen {
+                            address: options.peer_listen.clone(),
+                            reason: error.to_string(),
+                        })?
+                    }
+                    None => core::listen(&options.peer_listen).await?,
+                };
+                Core::start(
+                    options,
+                    identity,
+                    validator,
+                    Some((peer_port::serve, listener)),
+                )
+                .await
             };
-            Core::start(
-                options,
-                identity,
-                validator,
-                Some((peer_port::serve, listener)),
-            )
-            .await
-        };
-        match handle.spawn(start).await {
-            Ok(Ok(core)) => Ok(Self {
-                inner: Arc::new(Inner {
-                    core,
-                    runtime: Mutex::new(Some(runtime)),
-                    handle,
+            match handle.spawn(boxed(start)).await {
+                Ok(Ok(core)) => Ok(Self {
+                    inner: Arc::new(Inner {
+                        core,
+                        runtime: Mutex::new(Some(runtime)),
+                        handle,
+                    }),
                 }),
-            }),
-            Ok(Err(e)) => Err(crate::full_disk::explain(layout.root(), e)),
-            Err(_) => Err(StartError::Consensus("start panicked".into())),
-        }
+                Ok(Err(e)) => Err(crate::full_disk::explain(layout.root(), e)),
+                Err(_) => Err(StartError::Consensus("start panicked".into())),
+            }
+        })
     }
 
     /// The cluster, id and name of this node.
@@ -119,15 +122,17 @@ impl Consensus {
     /// on this node.
     ///
     /// Dropping the future does not undo the write.
-    pub async fn submit(&self, request: Request) -> Outcome {
-        let (id, started) = (request.id, Instant::now());
-        let outcome = self.spawn(|core| async move { core.submit(request).await });
-        outcome.await.unwrap_or_else(|_| {
-            Outcome::Unknown(Rejection::no_answer(
-                started.elapsed().as_millis(),
-                &id.client,
-                id.seq,
-            ))
+    pub fn submit(&self, request: Request) -> BoxFuture<'_, Outcome> {
+        Box::pin(async move {
+            let (id, started) = (request.id, Instant::now());
+            let outcome = self.spawn(|core| async move { core.submit(request).await });
+            outcome.await.unwrap_or_else(|_| {
+                Outcome::Unknown(Rejection::no_answer(
+                    started.elapsed().as_millis(),
+                    &id.client,
+                    id.seq,
+                ))
+            })
         })
     }
 
@@ -135,13 +140,15 @@ impl Consensus {
     ///
     /// # Errors
     /// The level is `Linearizable`, and no leader has confirmed the read.
-    pub async fn barrier(
+    pub fn barrier(
         &self,
         level: ReadLevel,
         timeout: Duration,
-    ) -> Result<ReadMark, Rejection> {
-        let mark = self.spawn(|core| async move { core.barrier(level, timeout).await });
-        mark.await.unwrap_or_else(|_| Err(ended()))
+    ) -> BoxFuture<'_, Result<ReadMark, Rejection>> {
+        Box::pin(async move {
+            let mark = self.spawn(|core| async move { core.barrier(level, timeout).await });
+            mark.await.unwrap_or_else(|_| Err(ended()))
+        })
     }
 
     /// Opens a read-only connection to the replicated tables. TEMP tables may be written.
@@ -205,38 +212,40 @@ impl Consensus {
     ///
     /// # Errors
     /// As for [`Self::submit`]. An unknown outcome is an error too: the token may be stored, but nobody has the secret.
-    pub async fn create_join_token(
+    pub fn create_join_token(
         &self,
         role: MemberRole,
         ttl: Duration,
         origin: Origin,
-    ) -> Result<String, Rejection> {
-        let failed = |what: String| Rejection::read_only(format!("join token: {what}"));
-        let core = &self.inner.core;
-        let token = JoinToken::new(&core.identity.cluster_id, core.voters_keys())
-            .map_err(|e| failed(e.to_string()))?;
-        let client = random_id().map_err(failed)?;
-        let expires = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default()
-            + ttl;
-        let op = Op::JoinToken {
-            sha256: token.secret_sha256(),
-            role,
-            expires_ms: core::ms(expires),
-        };
-        let request = Request {
-            id: RequestId { client, seq: 1 },
-            origin,
-            op,
-            timeout: TOKEN_TIMEOUT,
-        };
-        match self.submit(request).await {
-            Outcome::Committed(_) => token
-                .encode()
-                .ok_or_else(|| failed("the cluster id is no UUID".into())),
-            Outcome::Rejected(rejection) | Outcome::Unknown(rejection) => Err(rejection),
-        }
+    ) -> BoxFuture<'_, Result<String, Rejection>> {
+        Box::pin(async move {
+            let failed = |what: String| Rejection::read_only(format!("join token: {what}"));
+            let core = &self.inner.core;
+            let token = JoinToken::new(&core.identity.cluster_id, core.voters_keys())
+                .map_err(|e| failed(e.to_string()))?;
+            let client = random_id().map_err(failed)?;
+            let expires = SystemTime::now()
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default()
+                + ttl;
+            let op = Op::JoinToken {
+                sha256: token.secret_sha256(),
+                role,
+                expires_ms: core::ms(expires),
+            };
+            let request = Request {
+                id: RequestId { client, seq: 1 },
+                origin,
+                op,
+                timeout: TOKEN_TIMEOUT,
+            };
+            match self.submit(request).await {
+                Outcome::Committed(_) => token
+                    .encode()
+                    .ok_or_else(|| failed("the cluster id is no UUID".into())),
+                Outcome::Rejected(rejection) | Outcome::Unknown(rejection) => Err(rejection),
+            }
+        })
     }
 
     /// A secret that all members share and clients cannot know. `None` on a learner that joined through an earlier
@@ -250,25 +259,30 @@ impl Consensus {
     ///
     /// # Errors
     /// `to` is not a voter or does not answer, there is no leader, or the time is over.
-    pub async fn transfer_leadership(
+    pub fn transfer_leadership(
         &self,
         to: Option<u64>,
         timeout: Duration,
-    ) -> Result<Transferred, Rejection> {
-        self.refuse_on_satellite()?;
-        let done = self.spawn(|core| async move { core.transfer_leadership(to, timeout).await });
-        done.await.unwrap_or_else(|_| Err(ended()))
+    ) -> BoxFuture<'_, Result<Transferred, Rejection>> {
+        Box::pin(async move {
+            self.refuse_on_satellite()?;
+            let done =
+                self.spawn(|core| async move { core.transfer_leadership(to, timeout).await });
+            done.await.unwrap_or_else(|_| Err(ended()))
+        })
     }
 
     /// Prepares a planned stop: transfers leadership if this node leads, and stops standing for election.
-    pub async fn stand_down(&self) {
-        if self
-            .spawn(|core| async move { core.stand_down().await })
-            .await
-            .is_err()
-        {
-            tracing::error!("handing over leadership panicked");
-        }
+    pub fn stand_down(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self
+                .spawn(|core| async move { core.stand_down().await })
+                .await
+                .is_err()
+            {
+                tracing::error!("handing over leadership panicked");
+            }
+        })
     }
 
     /// Like [`Self::shutdown`], but waits until this process has stopped writing to the data directory, however long
@@ -281,7 +295,7 @@ impl Consensus {
         let core = self.inner.core.clone();
         core.stopped
             .send_replace(Some("this process has left it to a new one".into()));
-        let ended = tokio::task::spawn_blocking(move || {
+        let ended = quorumsql_tasks::spawn_blocking(move || {
             runtime.finish(async {
                 core.shutdown().await;
                 let _closed_before = core.log.close().await;
@@ -301,18 +315,20 @@ impl Consensus {
     }
 
     /// Transfers leadership if this node leads, then stops. Idempotent; afterwards writes and linearizable reads fail.
-    pub async fn shutdown(&self) {
-        let Some(runtime) = self.inner.runtime.lock().take() else {
-            return;
-        };
-        if self
-            .spawn(|core| async move { core.shutdown().await })
-            .await
-            .is_err()
-        {
-            tracing::error!("shutdown of consensus panicked");
-        }
-        drop(runtime);
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(runtime) = self.inner.runtime.lock().take() else {
+                return;
+            };
+            if self
+                .spawn(|core| async move { core.shutdown().await })
+                .await
+                .is_err()
+            {
+                tracing::error!("shutdown of consensus panicked");
+            }
+            drop(runtime);
+        })
     }
 
     /// Starts `work` on the runtime of consensus. The task fails if `work` panics or the runtime ends.
@@ -320,7 +336,9 @@ impl Consensus {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        self.inner.handle.spawn(work(self.inner.core.clone()))
+        self.inner
+            .handle
+            .spawn(boxed(work(self.inner.core.clone())))
     }
 }
 
@@ -339,7 +357,7 @@ impl Consensus {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        self.inner.handle.spawn(work).await.unwrap()
+        self.inner.handle.spawn(boxed(work)).await.unwrap()
     }
 }
 

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorumsql_proto::peer::{BatchAnswer, BatchCall, KillAnswer, KillOutcome, KillRequest};
 use quorumsql_store::state_machine::NodeConfig;
+use quorumsql_tasks::BoxFuture;
 
 use crate::core::{self, Core, KillHandler, VacateHandler};
 
@@ -22,17 +23,19 @@ impl Consensus {
     }
 
     /// Asks another member about its sessions or counters.
-    pub async fn stats_of(
-        &self,
-        member: &MemberStatus,
+    pub fn stats_of<'a>(
+        &'a self,
+        member: &'a MemberStatus,
         question: String,
         limit: Duration,
-    ) -> Result<String, tonic::Status> {
-        let (node_id, address) = (member.node_id, member.raft_addr.clone());
-        self.call_within(limit, |core| async move {
-            core.stats_of(node_id, &address, question).await
+    ) -> BoxFuture<'a, Result<String, tonic::Status>> {
+        Box::pin(async move {
+            let (node_id, address) = (member.node_id, member.raft_addr.clone());
+            self.call_within(limit, |core| async move {
+                core.stats_of(node_id, &address, question).await
+            })
+            .await
         })
-        .await
     }
 
     /// Installs the handler for [`Self::stats_of`]. Later calls of this method are ignored.
@@ -44,18 +47,20 @@ impl Consensus {
     ///
     /// # Errors
     /// The member returned an error, or did not answer within `limit`.
-    pub async fn call_batch(
-        &self,
-        member: &MemberStatus,
+    pub fn call_batch<'a>(
+        &'a self,
+        member: &'a MemberStatus,
         call: BatchCall,
         limit: Duration,
-    ) -> Result<BatchAnswer, tonic::Status> {
-        let member = member.clone();
-        self.call_within(limit, |core| async move {
-            let mut client = core.peers.internal(member.node_id, &member.raft_addr)?;
-            client.batch(call).await.map(tonic::Response::into_inner)
+    ) -> BoxFuture<'a, Result<BatchAnswer, tonic::Status>> {
+        Box::pin(async move {
+            let member = member.clone();
+            self.call_within(limit, |core| async move {
+                let mut client = core.peers.internal(member.node_id, &member.raft_addr)?;
+                client.batch(call).await.map(tonic::Response::into_inner)
+            })
+            .await
         })
-        .await
     }
 
     /// Runs a call to another member on the runtime of consensus, for at most `limit`.
@@ -83,10 +88,12 @@ impl Consensus {
     }
 
     /// Asks all other members to close their idle connections to a database.
-    pub async fn vacate_elsewhere(&self, database: String) {
-        let _done = self
-            .spawn(|core| async move { core.vacate_elsewhere(&database).await })
-            .await;
+    pub fn vacate_elsewhere(&self, database: String) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let _done = self
+                .spawn(|core| async move { core.vacate_elsewhere(&database).await })
+                .await;
+        })
     }
 
     /// Installs the handler for [`Self::vacate_elsewhere`]. Later calls of this method are ignored.
@@ -95,19 +102,24 @@ impl Consensus {
     }
 
     /// Forwards a client's KILL or cancel request to the member in `slot`.
-    pub async fn kill_at(&self, slot: u8, request: KillRequest) -> KillOutcome {
-        let answer = self.spawn(|core| async move { core.kill_at(slot, request).await });
-        answer.await.unwrap_or(KillOutcome::NoSession)
+    pub fn kill_at(&self, slot: u8, request: KillRequest) -> BoxFuture<'_, KillOutcome> {
+        Box::pin(async move {
+            let answer = self.spawn(|core| async move { core.kill_at(slot, request).await });
+            answer.await.unwrap_or(KillOutcome::NoSession)
+        })
     }
 
     /// Asks all other members which sessions an id names. Leaves out members that do not answer within `limit`.
-    pub async fn find_sessions(
+    pub fn find_sessions(
         &self,
         request: KillRequest,
         limit: std::time::Duration,
-    ) -> Vec<KillAnswer> {
-        let search = self.spawn(|core| async move { core.find_sessions(&request, limit).await });
-        search.await.unwrap_or_default()
+    ) -> BoxFuture<'_, Vec<KillAnswer>> {
+        Box::pin(async move {
+            let search =
+                self.spawn(|core| async move { core.find_sessions(&request, limit).await });
+            search.await.unwrap_or_default()
+        })
     }
 
     /// Installs the handler for forwarded KILL and cancel requests. Later calls of this method are ignored.

@@ -3,6 +3,7 @@
 use std::fs::File;
 
 use quorumsql_store::command::{Origin, Rejection};
+use quorumsql_tasks::BoxFuture;
 use rustls::pki_types::CertificateDer;
 
 use super::{Consensus, ended};
@@ -41,8 +42,10 @@ impl Consensus {
     ///
     /// # Errors
     /// As for [`Self::submit`], or a member does not answer. Even then, the node keeps a key that all members accept.
-    pub async fn rotate_peer_key(&self, origin: Origin) -> Result<u64, Rejection> {
-        let done = self.spawn(|core| async move { rotation::rotate(&core, origin).await });
-        done.await.unwrap_or_else(|_| Err(ended()))
+    pub fn rotate_peer_key(&self, origin: Origin) -> BoxFuture<'_, Result<u64, Rejection>> {
+        Box::pin(async move {
+            let done = self.spawn(|core| async move { rotation::rotate(&core, origin).await });
+            done.await.unwrap_or_else(|_| Err(ended()))
+        })
     }
 }

@@ -7,6 +7,7 @@
 use std::{convert::Infallible, io, time::Duration};
 
 use quorumsql_descriptors::Position;
+use quorumsql_tasks::boxed;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -37,14 +38,14 @@ pub(super) async fn answer(listener: &TcpListener, nonce: Nonce) -> Infallible {
         };
         while tasks.try_join_next().is_some() {}
         let _crowded = pending.admit(Position::of(&socket), |place| {
-            tasks.spawn(async move {
+            tasks.spawn(boxed(async move {
                 let mut question = [0; QUESTION.len()];
                 if socket.read_exact(&mut question).await.is_ok() && question == QUESTION {
                     // If the write fails, the leader reports the missing answer.
                     let _ = socket.write_all(&nonce).await;
                 }
                 drop(place);
-            })
+            }))
         });
     }
 }

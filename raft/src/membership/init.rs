@@ -9,6 +9,7 @@ use std::{
 use quorumsql_proto::log as log_pb;
 use quorumsql_store::command::{AcceptAll, Channel, Origin, RequestId, now_ms, random_id};
 use quorumsql_store::state_machine::{ApplyOutcome, ApplyResult};
+use quorumsql_tasks::BoxFuture;
 
 use super::{
     JoinToken,
@@ -50,10 +51,15 @@ pub struct InitReport {
 ///
 /// # Errors
 /// The directory is not empty, or storage fails.
-pub async fn init(options: &RaftOptions, seed: Vec<SeedRow>) -> Result<InitReport, StartError> {
-    refuse_formed(options)?;
-    let options = options.clone();
-    on_own_runtime(async move { found(options, seed).await }).await
+pub fn init(
+    options: &RaftOptions,
+    seed: Vec<SeedRow>,
+) -> BoxFuture<'_, Result<InitReport, StartError>> {
+    Box::pin(async move {
+        refuse_formed(options)?;
+        let options = options.clone();
+        on_own_runtime(async move { found(options, seed).await }).await
+    })
 }
 
 /// Reads the identity of the data directory.

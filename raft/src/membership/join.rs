@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use quorumsql_proto::peer::{self as pb, internal_client::InternalClient};
 use quorumsql_store::command::random_id;
 use quorumsql_store::tables;
+use quorumsql_tasks::BoxFuture;
 use tokio::net::TcpListener;
 use tonic::{Code, transport::ClientTlsConfig};
 
@@ -50,28 +51,30 @@ pub struct JoinReport {
 /// # Errors
 /// The directory is not empty, the token is refused, `replaces` is not a member, nobody answers, or the leader cannot
 /// call this node at the advertised address.
-pub async fn join(
-    options: &RaftOptions,
-    token: &str,
-    peer: &str,
+pub fn join<'a>(
+    options: &'a RaftOptions,
+    token: &'a str,
+    peer: &'a str,
     replaces: Option<u64>,
-) -> Result<JoinReport, StartError> {
-    let is_back = is_removed_satellite(options, token);
-    if !is_back {
-        refuse_formed(options)?;
-    }
-    let listener = match TcpListener::bind(&options.peer_listen).await {
-        Ok(listener) => Some(listener),
-        // The member that is replaced may still run on this port.
-        Err(e) if e.kind() == ErrorKind::AddrInUse && replaces.is_some() && !is_back => None,
-        Err(e) => {
-            return Err(StartError::Listen {
-                address: options.peer_listen.clone(),
-                reason: e.to_string(),
-            });
+) -> BoxFuture<'a, Result<JoinReport, StartError>> {
+    Box::pin(async move {
+        let is_back = is_removed_satellite(options, token);
+        if !is_back {
+            refuse_formed(options)?;
         }
-    };
-    join_on(listener.as_ref(), options, token, peer, replaces).await
+        let listener = match TcpListener::bind(&options.peer_listen).await {
+            Ok(listener) => Some(listener),
+            // The member that is replaced may still run on this port.
+            Err(e) if e.kind() == ErrorKind::AddrInUse && replaces.is_some() && !is_back => None,
+            Err(e) => {
+                return Err(StartError::Listen {
+                    address: options.peer_listen.clone(),
+                    reason: e.to_string(),
+                });
+            }
+        };
+        join_on(listener.as_ref(), options, token, peer, replaces).await
+    })
 }
 
 /// Whether the directory belongs to a satellite that the token's cluster has removed. Such a node has

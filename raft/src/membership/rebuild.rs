@@ -8,6 +8,7 @@ use std::{fs, path::PathBuf};
 
 use openraft::storage::RaftLogStorage;
 use quorumsql_store::state_machine::StateMachine;
+use quorumsql_tasks::BoxFuture;
 
 use crate::{
     convert,
@@ -34,9 +35,11 @@ pub struct RebuildReport {
 ///
 /// # Errors
 /// The log is intact or in use, or the node is not the only voter; nothing is changed then. Storage may fail too.
-pub async fn rebuild(options: &RaftOptions) -> Result<RebuildReport, StartError> {
-    let options = options.clone();
-    on_own_runtime(async move { renew(&options).await }).await
+pub fn rebuild(options: &RaftOptions) -> BoxFuture<'_, Result<RebuildReport, StartError>> {
+    Box::pin(async move {
+        let options = options.clone();
+        on_own_runtime(async move { renew(&options).await }).await
+    })
 }
 
 async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
@@ -44,7 +47,7 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     let identity = Identity::read(&layout)?;
     let _peer_port = options.reserve_peer_port()?;
     let (directory, kind, owned_by) = (layout.raft(), options.log_store, owner(&identity));
-    match tokio::task::spawn_blocking(move || {
+    match quorumsql_tasks::spawn_blocking(move || {
         LogStore::reopen(&directory, kind, &owned_by).map(|log| log.map(drop))
     })
     .await

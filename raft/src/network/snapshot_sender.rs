@@ -86,7 +86,7 @@ fn chunks(
                 buffer
             })
         };
-        match tokio::task::spawn_blocking(read).await {
+        match quorumsql_tasks::spawn_blocking(read).await {
             Ok(Ok(chunk)) if chunk.is_empty() => None,
             Ok(Ok(chunk)) => {
                 let next = at + chunk.len() as u64;

@@ -35,7 +35,7 @@ pub(crate) fn incoming(
     limiter: StreamLimiter,
 ) -> ReceiverStream<Connection> {
     let (ready, connections) = mpsc::channel(1);
-    tokio::spawn(async move {
+    quorumsql_tasks::spawn(async move {
         tokio::select! {
             () = accept(listener, core, limiter, ready.clone()) => {}
             () = ready.closed() => {}
@@ -80,7 +80,7 @@ async fn accept(
                     Err(e) => refuse(&core.refusals, peer, &e),
                 }
             };
-            tokio::spawn(task).abort_handle()
+            quorumsql_tasks::spawn(task).abort_handle()
         });
         if crowded {
             log.log(

@@ -74,7 +74,7 @@ pub(crate) fn serve(core: Arc<Core>, listener: TcpListener) -> JoinHandle<()> {
         .max_concurrent_streams(MAX_STREAMS)
         .add_service(Gate::members_only(admission.clone(), transport))
         .add_service(Gate::with_join(admission, internal, join));
-    tokio::spawn(async move {
+    quorumsql_tasks::spawn(async move {
         if let Err(e) = router.serve_with_incoming(incoming).await {
             tracing::error!(error = %e, "peer port failed");
         }
@@ -93,7 +93,6 @@ fn stopped(e: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("consensus stopped: {e}"))
 }
 
-#[tonic::async_trait]
 impl RaftTransport for Service {
     async fn append(
         &self,
@@ -215,10 +214,11 @@ async fn receive(
         let Some(Part::Data(data)) = chunk.part else {
             return Err(malformed());
         };
-        incoming = tokio::task::spawn_blocking(move || incoming.write(&data).map(|()| incoming))
-            .await
-            .map_err(|e| Status::internal(e.to_string()))?
-            .map_err(refused)?;
+        incoming =
+            quorumsql_tasks::spawn_blocking(move || incoming.write(&data).map(|()| incoming))
+                .await
+                .map_err(|e| Status::internal(e.to_string()))?
+                .map_err(refused)?;
     }
     let last = or_zero(meta.last_log_id);
     let whole = move || {
@@ -231,7 +231,7 @@ async fn receive(
         })?;
         Ok(data)
     };
-    let data = tokio::task::spawn_blocking(whole)
+    let data = quorumsql_tasks::spawn_blocking(whole)
         .await
         .map_err(|e| Status::internal(e.to_string()))?
         .map_err(refused)?;
@@ -244,7 +244,6 @@ async fn receive(
     ))
 }
 
-#[tonic::async_trait]
 impl Internal for Service {
     async fn report_status(
         &self,
@@ -291,7 +290,7 @@ impl Internal for Service {
     ) -> Result<Response<pb::ConfigState>, Status> {
         peer(&request)?;
         let core = self.core.clone();
-        let read = tokio::task::spawn_blocking(move || core.config_state())
+        let read = quorumsql_tasks::spawn_blocking(move || core.config_state())
             .await
             .map_err(|e| Status::internal(e.to_string()))?;
         read.map(Response::new)

@@ -117,7 +117,7 @@ impl Proposer {
         validator: Arc<dyn Validator>,
     ) -> Self {
         let (proposer, task) = Self::new(state, log, validator);
-        tokio::spawn(task);
+        quorumsql_tasks::spawn(task);
         proposer
     }
 

@@ -10,6 +10,7 @@ use quorumsql_proto::log as pb;
 use quorumsql_store::command::now_ms;
 use quorumsql_store::state_machine::StateMachine;
 use quorumsql_store::state_machine::new_cluster::{self, ClusterSeed};
+use quorumsql_tasks::BoxFuture;
 
 use super::backup::{self, BackupManifest};
 use crate::{
@@ -46,9 +47,14 @@ pub(super) struct FormerMember {
 ///
 /// # Errors
 /// The directory is not empty, the backup is damaged, or storage fails.
-pub async fn restore(options: &RaftOptions, file: &Path) -> Result<NewCluster, StartError> {
-    refuse_formed(options)?;
-    found(options, file, None).await
+pub fn restore<'a>(
+    options: &'a RaftOptions,
+    file: &'a Path,
+) -> BoxFuture<'a, Result<NewCluster, StartError>> {
+    Box::pin(async move {
+        refuse_formed(options)?;
+        found(options, file, None).await
+    })
 }
 
 /// Creates the cluster's files. The identity file comes last, so that an incomplete directory does not start.

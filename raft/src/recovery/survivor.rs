@@ -10,6 +10,7 @@ use std::{
 use openraft::{RaftLogReader, storage::RaftLogStorage};
 use quorumsql_store::command::now_ms;
 use quorumsql_store::state_machine::{ApplyEntry, StateMachine};
+use quorumsql_tasks::BoxFuture;
 
 use super::{
     backup,
@@ -67,32 +68,34 @@ struct Survivor {
 ///
 /// # Errors
 /// The node is running, or the files are damaged.
-pub async fn inspect(options: &RaftOptions) -> Result<SurvivorReport, StartError> {
-    let Survivor {
-        identity,
-        state,
-        unapplied,
-        ..
-    } = open(options).await?;
-    let applied = state.applied();
-    let membership =
-        convert::decode_membership(&applied.membership).map_err(StartError::storage)?;
-    let others = membership
-        .nodes()
-        .filter(|(id, _)| **id != identity.node_id);
-    let others = others
-        .map(|(_, node)| (node.name.clone(), node.raft_addr.clone()))
-        .collect();
-    let last = unapplied
-        .last()
-        .map_or((applied.term, applied.index), |entry| {
-            (entry.term, entry.index)
-        });
-    Ok(SurvivorReport {
-        identity,
-        last,
-        applied_index: applied.index,
-        others,
+pub fn inspect(options: &RaftOptions) -> BoxFuture<'_, Result<SurvivorReport, StartError>> {
+    Box::pin(async move {
+        let Survivor {
+            identity,
+            state,
+            unapplied,
+            ..
+        } = open(options).await?;
+        let applied = state.applied();
+        let membership =
+            convert::decode_membership(&applied.membership).map_err(StartError::storage)?;
+        let others = membership
+            .nodes()
+            .filter(|(id, _)| **id != identity.node_id);
+        let others = others
+            .map(|(_, node)| (node.name.clone(), node.raft_addr.clone()))
+            .collect();
+        let last = unapplied
+            .last()
+            .map_or((applied.term, applied.index), |entry| {
+                (entry.term, entry.index)
+            });
+        Ok(SurvivorReport {
+            identity,
+            last,
+            applied_index: applied.index,
+            others,
+        })
     })
 }
 
@@ -101,34 +104,38 @@ pub async fn inspect(options: &RaftOptions) -> Result<SurvivorReport, StartError
 /// # Errors
 /// As for [`inspect`], or storage fails. Once any file is moved, the directory of the old files has a `backup` for
 /// [`super::restore()`].
-pub async fn force_new_cluster(options: &RaftOptions) -> Result<(NewCluster, PathBuf), StartError> {
-    let Survivor {
-        identity,
-        state,
-        unapplied,
-        peer_port: _held,
-    } = open(options).await?;
-    let kept = options.data_dir.join(format!("old-cluster-{}", now_ms()));
-    fs::create_dir(&kept).map_err(StartError::storage)?;
-    let file = kept.join("backup");
-    back_up(state, unapplied, &file)?;
-    set_aside(&options.data_dir, &kept).map_err(StartError::storage)?;
-    let predecessor = FormerMember {
-        node_id: identity.node_id,
-        files: Layout::new(&kept),
-    };
-    let unfinished = |e| {
-        StartError::Backup(format!(
-            "{e}; go on with quorumsql restore {} into an empty data directory",
-            file.display()
+pub fn force_new_cluster(
+    options: &RaftOptions,
+) -> BoxFuture<'_, Result<(NewCluster, PathBuf), StartError>> {
+    Box::pin(async move {
+        let Survivor {
+            identity,
+            state,
+            unapplied,
+            peer_port: _held,
+        } = open(options).await?;
+        let kept = options.data_dir.join(format!("old-cluster-{}", now_ms()));
+        fs::create_dir(&kept).map_err(StartError::storage)?;
+        let file = kept.join("backup");
+        back_up(state, unapplied, &file)?;
+        set_aside(&options.data_dir, &kept).map_err(StartError::storage)?;
+        let predecessor = FormerMember {
+            node_id: identity.node_id,
+            files: Layout::new(&kept),
+        };
+        let unfinished = |e| {
+            StartError::Backup(format!(
+                "{e}; go on with quorumsql restore {} into an empty data directory",
+                file.display()
+            ))
+        };
+        Ok((
+            restore::found(options, &file, Some(&predecessor))
+                .await
+                .map_err(unfinished)?,
+            kept,
         ))
-    };
-    Ok((
-        restore::found(options, &file, Some(&predecessor))
-            .await
-            .map_err(unfinished)?,
-        kept,
-    ))
+    })
 }
 
 async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {

@@ -22,7 +22,8 @@ pub struct MariaDb {
     pub port: u16,
     /// The server process, which a test may signal or kill.
     pub process: Process,
-    pub(super) argv: Vec<String>,
+    /// The command that starts the server.
+    pub argv: Vec<String>,
     dir: TempDir,
     group: Group,
 }

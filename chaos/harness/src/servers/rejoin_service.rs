@@ -128,6 +128,17 @@ impl RejoinService {
         self.process = spawn(&self.argv, &self.dir);
     }
 
+    /// Adds a section to the service's file, and restarts the service.
+    ///
+    /// # Panics
+    /// When the file cannot be written.
+    pub fn add_section(&mut self, section: &str) {
+        let file = self.path("rejoin.toml");
+        let config = crate::own_file::read_to_string(&file).expect("the service's file");
+        fs::write(file, config + section).expect("the directory is ours");
+        self.restart();
+    }
+
     /// The files of discarded WAL or binary log that the service has kept.
     #[must_use]
     pub fn kept_files(&self) -> Vec<PathBuf> {

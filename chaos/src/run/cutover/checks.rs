@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use quorumsql_harness::ledger::{self, Write};
 use quorumsql_harness::wait::try_eventually;
 use tokio::time::sleep;
 
 use super::trial::Answer;
 use super::{Primaries, Scenario, side_of, superuser, values};
-use crate::ledger::{self, Write};
 use crate::site::{CONNECTION_LIMIT, Host, NEW_SERVERS, NODES, POLLING, SPARE};
 
 const WATCH_PAUSE: Duration = Duration::from_millis(25);

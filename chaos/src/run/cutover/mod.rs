@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorumsql_harness::client::Client;
+use quorumsql_harness::client::Protocol;
+use quorumsql_harness::ledger::{Ledger, Pace};
 
 use self::trial::Trial;
-use crate::bench::rig::Protocol;
-use crate::ledger::{Ledger, Pace};
 use crate::site::{Host, NEW_SERVERS, NODES, Release, SERVERS, Sandbox, Site};
 
 /// A step must outlast an election, and a busy machine must cause no failover and no client error.

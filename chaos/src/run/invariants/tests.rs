@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use quorumsql_harness::client::Protocol;
+
 use super::{INVARIANTS, check};
-use crate::bench::rig::Protocol;
 use crate::run::history::{
     AdminAnswer, AdminOperation, Episode, FinalState, History, Resources, Role, StatusSample,
     Transaction,

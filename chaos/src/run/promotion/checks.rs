@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use quorumsql_harness::ledger::{self, Write};
 use quorumsql_harness::wait::try_eventually;
 use tokio::time::sleep;
 
 use super::Scenario;
-use crate::ledger::{self, Write};
 use crate::site::{Host, NODES, POLLING, Product, Record, SERVERS, SPARE, set_archive_delays};
 
 /// Longer than a cycle of the executor's timeout and a retry.

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 use parking_lot::Mutex;
+use quorumsql_harness::ledger;
 use quorumsql_harness::wait::try_eventually;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::SimpleQueryMessage;
 
 use super::Scenario;
-use crate::ledger;
 use crate::site::{Host, NODES, POLLING, servers_besides};
 
 /// Makes the slot on the writer.

@@ -8,9 +8,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{CancelToken, NoTls};
 
-use crate::bench::clients::Client;
-use crate::bench::rig::Protocol;
-use crate::ledger::Writer;
+use quorumsql_harness::client::Protocol;
+use quorumsql_harness::demo_client::DemoClient;
+use quorumsql_harness::ledger::Writer;
 
 /// How long a write may take.
 pub(super) const WRITE_LIMIT: Duration = Duration::from_millis(200);
@@ -35,7 +35,7 @@ pub(super) struct ImpatientClient {
 
 /// A connection that is closed when this is dropped, even while a statement runs.
 struct Session {
-    client: Client,
+    client: DemoClient,
     cancel: Cancel,
     /// The task that owns the socket of a PostgreSQL connection.
     _socket: JoinSet<Result<(), tokio_postgres::Error>>,
@@ -92,17 +92,17 @@ impl Session {
     async fn open(protocol: Protocol, host: &str, port: u16) -> anyhow::Result<Self> {
         let mut socket = JoinSet::new();
         let client = match protocol {
-            Protocol::Mysql => Client::connect(protocol, host, port).await?,
+            Protocol::Mysql => DemoClient::connect(protocol, host, port).await?,
             Protocol::Pgsql => {
                 let url = format!("postgres://demo:demo@{host}:{port}/demo");
                 let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
                 socket.spawn(connection);
-                Client::Pgsql(client)
+                DemoClient::Pgsql(client)
             }
         };
         let cancel = match &client {
-            Client::Mysql(conn) => Cancel::KillQuery(conn.id()),
-            Client::Pgsql(client) => Cancel::Request(Box::new(client.cancel_token())),
+            DemoClient::Mysql(conn) => Cancel::KillQuery(conn.id()),
+            DemoClient::Pgsql(client) => Cancel::Request(Box::new(client.cancel_token())),
         };
         Ok(Self {
             client,
@@ -116,7 +116,7 @@ impl Cancel {
     async fn send(&self, host: &str, port: u16) -> anyhow::Result<()> {
         match self {
             Self::KillQuery(id) => {
-                let mut killer = Client::connect(Protocol::Mysql, host, port).await?;
+                let mut killer = DemoClient::connect(Protocol::Mysql, host, port).await?;
                 killer.read(&format!("KILL QUERY {id}")).await.map(drop)
             }
             Self::Request(token) => Ok(token.cancel_query(NoTls).await?),

@@ -20,12 +20,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorumsql_harness::ledger::{Ledger, Pace};
 use quorumsql_harness::random::SeededRandom;
 
 use self::actions::Action;
 use self::consumer::Consumer;
 use self::impatient::{HURRIED, ImpatientClient, WRITE_LIMIT};
-use crate::ledger::{Ledger, Pace};
 use crate::site::{NODES, Product, Release, SERVERS, Sandbox, Site};
 
 #[derive(Args)]

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use quorumsql_harness::demo_client::DemoClient;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::bench::clients::Client;
 use crate::site::{Host, Product, servers_besides};
 
 /// The pause before a job that has failed or was ended runs again.
@@ -56,8 +56,8 @@ impl Reports {
     }
 }
 
-async fn take_lock(product: Product, server: Host, lock: &str) -> anyhow::Result<Client> {
-    let mut client = Client::connect_as(
+async fn take_lock(product: Product, server: Host, lock: &str) -> anyhow::Result<DemoClient> {
+    let mut client = DemoClient::connect_as(
         product.protocol(),
         server.0,
         product.server_port(),
@@ -72,7 +72,7 @@ async fn take_lock(product: Product, server: Host, lock: &str) -> anyhow::Result
 }
 
 /// A lock that has outlasted a promotion would block the ledger's writes.
-async fn require_replica(product: Product, client: &mut Client) -> anyhow::Result<()> {
+async fn require_replica(product: Product, client: &mut DemoClient) -> anyhow::Result<()> {
     let sql = match product {
         Product::Postgresql => "SELECT 1 WHERE pg_is_in_recovery()",
         Product::Mariadb | Product::Mysql => {

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_harness::client;
+use quorumsql_harness::client::Protocol;
 
 use super::WorkloadContext;
-use crate::bench::rig::Protocol;
 use crate::run::features::{Access, http, sql};
 use crate::run::history::SessionError;
 use crate::run::links::Link;
@@ -21,7 +20,7 @@ pub(super) async fn sessions(
     protocol: Protocol,
 ) {
     let (host, _) = context.layout.entrance(Link::Client(node, protocol));
-    let (recorder, protocol) = (&context.recorder, client::Protocol::BOTH[protocol as usize]);
+    let recorder = &context.recorder;
     let feature = format!("{}: {}", protocol.name(), sql::FEATURES);
     for number in (1..).take_while(|_| context.running()) {
         let start = recorder.now();

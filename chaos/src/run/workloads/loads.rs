@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_harness::admin;
+use quorumsql_harness::demo_client::execute;
 use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
-use crate::bench::clients::execute;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Pairs of a module and a change, with `$n` for a number.

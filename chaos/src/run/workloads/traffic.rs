@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::client::Protocol;
+use quorumsql_harness::demo_client::DemoClient;
 use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
-use crate::bench::clients::Client;
-use crate::bench::rig::Protocol;
 use crate::run::history::Transaction;
 use crate::run::links::Link;
 
@@ -36,7 +36,7 @@ pub(super) async fn run(
                 .filter(|_| random.below(TRANSACTIONS_PER_LOGIN) > 0)
             {
                 Some(client) => client,
-                None => Client::connect(protocol, &host, port).await?,
+                None => DemoClient::connect(protocol, &host, port).await?,
             };
             let rows = write_and_read(&mut client, row, ending).await?;
             connection = Some(client);
@@ -64,7 +64,7 @@ pub(super) async fn run(
 
 /// Writes by text, reads by a prepared statement.
 async fn write_and_read(
-    client: &mut Client,
+    client: &mut DemoClient,
     row: i64,
     ending: Option<&str>,
 ) -> anyhow::Result<Vec<i64>> {
@@ -78,11 +78,11 @@ async fn write_and_read(
         client.read(ending).await?;
     }
     Ok(match client {
-        Client::Mysql(conn) => {
+        DemoClient::Mysql(conn) => {
             conn.exec("SELECT id FROM ledger WHERE id = ?", (row,))
                 .await?
         }
-        Client::Pgsql(client) => client
+        DemoClient::Pgsql(client) => client
             .query("SELECT id FROM ledger WHERE id = $1", &[&row])
             .await?
             .iter()

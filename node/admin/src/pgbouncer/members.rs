@@ -7,6 +7,7 @@ use quorumsql_config::Protocol;
 use quorumsql_raft::MemberStatus;
 use quorumsql_stats::excerpt::Excerpt;
 use quorumsql_stats::members::{MAX_BYTES, PGBOUNCER_PREFIX};
+use quorumsql_tasks::boxed;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -113,7 +114,7 @@ async fn ask(
     request: Request,
 ) -> Result<String, Silence> {
     if member.node_id == context.consensus.identity().node_id {
-        let own = tokio::task::spawn_blocking(move || answer(&context, &request, usize::MAX));
+        let own = quorumsql_tasks::spawn_blocking(move || answer(&context, &request, usize::MAX));
         let own = own.await.unwrap_or_else(|error| Err(error.to_string()));
         return own.map_err(Silence::Failed);
     }
@@ -143,13 +144,13 @@ pub(crate) async fn ask_all<Row: DeserializeOwned + Send + 'static>(
     let mut calls = JoinSet::new();
     for member in context.consensus.status().expected_members() {
         let (context, request) = (Arc::clone(context), request.clone());
-        calls.spawn(async move {
+        calls.spawn(boxed(async move {
             let read = |text: String| {
                 serde_json::from_str(&text).map_err(|error| Silence::Failed(error.to_string()))
             };
             let answer = ask(context, &member, request).await.and_then(read);
             (member.name, answer)
-        });
+        }));
     }
     let mut answers = calls.join_all().await;
     answers.sort_by(|(one, _), (other, _)| one.cmp(other));

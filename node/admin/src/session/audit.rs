@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorumsql_sql::{SqlError, StatementResult};
 use quorumsql_stats::audit::AuditEvent;
 use quorumsql_store::command::RequestId;
+use quorumsql_tasks::BoxFuture;
 use rusqlite::types::Value;
 
 use super::AdminSession;
@@ -61,46 +62,49 @@ pub(crate) fn only_reads(command: &Command) -> bool {
 }
 
 impl AdminSession {
-    pub(super) async fn carry_out_audited(
-        &mut self,
+    pub(super) fn carry_out_audited<'a>(
+        &'a mut self,
         command: Command,
-        sql: &str,
-        params: &[Value],
-    ) -> Result<StatementResult, SqlError> {
-        let scope = scope(&command);
-        if scope == StatementScope::Nothing {
-            return self.carry_out(command, sql, params).await;
-        }
-        // The error message of a statement with values may quote a value, so only the code is
-        // recorded.
-        let has_values =
-            matches!(command, Command::Write { .. } | Command::Set(_)) || masking::is_suspect(sql);
-        let statement = masking::outline(sql);
-        let _progress = (scope == StatementScope::Tables).then(|| self.show_progress(&statement));
-        // The command is recorded first: the command may end the process, or the client may leave
-        // early.
-        if scope == StatementScope::Node {
-            self.context
-                .audit
-                .record(AuditEvent::Command, &self.origin(), &statement, "");
-        }
-        let result = self.carry_out(command, sql, params).await;
-        if let Err(SqlError {
-            mysql_code,
-            message,
-            ..
-        }) = &result
-        {
-            let text = if has_values {
-                mysql_code.to_string()
-            } else {
-                format!("{mysql_code} {message}")
-            };
-            self.context
-                .audit
-                .record(AuditEvent::Error, &self.origin(), &statement, &text);
-        }
-        result
+        sql: &'a str,
+        params: &'a [Value],
+    ) -> BoxFuture<'a, Result<StatementResult, SqlError>> {
+        Box::pin(async move {
+            let scope = scope(&command);
+            if scope == StatementScope::Nothing {
+                return self.carry_out(command, sql, params).await;
+            }
+            // The error message of a statement with values may quote a value, so only the code is
+            // recorded.
+            let has_values = matches!(command, Command::Write { .. } | Command::Set(_))
+                || masking::is_suspect(sql);
+            let statement = masking::outline(sql);
+            let _progress =
+                (scope == StatementScope::Tables).then(|| self.show_progress(&statement));
+            // The command is recorded first: the command may end the process, or the client may leave
+            // early.
+            if scope == StatementScope::Node {
+                self.context
+                    .audit
+                    .record(AuditEvent::Command, &self.origin(), &statement, "");
+            }
+            let result = self.carry_out(command, sql, params).await;
+            if let Err(SqlError {
+                mysql_code,
+                message,
+                ..
+            }) = &result
+            {
+                let text = if has_values {
+                    mysql_code.to_string()
+                } else {
+                    format!("{mysql_code} {message}")
+                };
+                self.context
+                    .audit
+                    .record(AuditEvent::Error, &self.origin(), &statement, &text);
+            }
+            result
+        })
     }
 
     /// Lists this connection's next change as under way, until the returned value is dropped.

@@ -6,6 +6,7 @@ use quorumsql_sql::SqlError;
 use quorumsql_store::command::ReadLevel;
 use quorumsql_store::revisions::{self, RevisionError, RowDiff};
 use quorumsql_store::tables::Schema;
+use quorumsql_tasks::BoxFuture;
 use rusqlite::Connection;
 
 use super::{AdminSession, ChangeSet};
@@ -86,120 +87,124 @@ impl AdminSession {
 
     /// Plans the change on this node and commits through the leader, which refuses if the modules have changed
     /// meanwhile.
-    pub async fn commit_document(
+    pub fn commit_document(
         &mut self,
         document: Document,
         goal: Goal,
         staged: StagedEdits,
         options: ChangeSet,
-    ) -> Result<CommitReport, ConfigError> {
-        let planning = self.read_config(ReadLevel::Linearizable, move |connection| {
-            let plan =
-                DocumentPlan::new(Schema::of(connection)?, &document, goal, |table, layer| {
-                    stored::rows(connection, table, layer)
-                })?;
-            let index: i64 =
-                connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| {
-                    row.get(0)
-                })?;
-            Ok((plan, revisions::current(connection)?, index.unsigned_abs()))
-        });
-        let (
-            DocumentPlan {
-                modules,
-                changes,
-                discarded,
-                statements,
-                without_password,
-            },
-            revision,
-            index,
-        ) = planning.await?;
-        check_revision(options.if_revision, revision)?;
-        if let Some(RowDiff { table, key, .. }) = discarded.first() {
-            let edits = format!(
-                "MEMORY has edits that are not loaded ({} in all, first {table} {key})",
-                discarded.len()
-            );
-            match staged {
-                StagedEdits::Discard => self.warn(format!("{edits}: applying discards them")),
-                StagedEdits::Refuse => {
-                    return Err(conflict(format!(
-                        "{edits}: load them, undo them, or use `ctl apply --discard-staged`"
-                    )));
+    ) -> BoxFuture<'_, Result<CommitReport, ConfigError>> {
+        Box::pin(async move {
+            let planning = self.read_config(ReadLevel::Linearizable, move |connection| {
+                let plan =
+                    DocumentPlan::new(Schema::of(connection)?, &document, goal, |table, layer| {
+                        stored::rows(connection, table, layer)
+                    })?;
+                let index: i64 =
+                    connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| {
+                        row.get(0)
+                    })?;
+                Ok((plan, revisions::current(connection)?, index.unsigned_abs()))
+            });
+            let (
+                DocumentPlan {
+                    modules,
+                    changes,
+                    discarded,
+                    statements,
+                    without_password,
+                },
+                revision,
+                index,
+            ) = planning.await?;
+            check_revision(options.if_revision, revision)?;
+            if let Some(RowDiff { table, key, .. }) = discarded.first() {
+                let edits = format!(
+                    "MEMORY has edits that are not loaded ({} in all, first {table} {key})",
+                    discarded.len()
+                );
+                match staged {
+                    StagedEdits::Discard => self.warn(format!("{edits}: applying discards them")),
+                    StagedEdits::Refuse => {
+                        return Err(conflict(format!(
+                            "{edits}: load them, undo them, or use `ctl apply --discard-staged`"
+                        )));
+                    }
                 }
             }
-        }
-        if let [first, others @ ..] = &without_password[..] {
-            let others = if others.is_empty() {
-                String::new()
-            } else {
-                format!(" (and {} more)", others.len())
-            };
-            self.warn(format!(
+            if let [first, others @ ..] = &without_password[..] {
+                let others = if others.is_empty() {
+                    String::new()
+                } else {
+                    format!(" (and {} more)", others.len())
+                };
+                self.warn(format!(
                 "new user without a password, as whom anybody can log in: {first}{others}; `password: \"\"` says that it is meant"
             ));
-        }
-        if changes.is_empty() && statements.is_empty() {
-            return Ok(CommitReport {
+            }
+            if changes.is_empty() && statements.is_empty() {
+                return Ok(CommitReport {
+                    changes,
+                    revision,
+                    committed: false,
+                });
+            }
+            let (load, dry_run) = (goal == Goal::Apply, options.dry_run);
+            if !dry_run {
+                self.check_writable().await?;
+            }
+            let done = self
+                .commit_changes(ChangeSet {
+                    statements,
+                    modules,
+                    load,
+                    unchanged_since: load.then_some(index),
+                    ..options
+                })
+                .await?;
+            let made = done.revision.filter(|_| !dry_run);
+            Ok(CommitReport {
                 changes,
-                revision,
-                committed: false,
-            });
-        }
-        let (load, dry_run) = (goal == Goal::Apply, options.dry_run);
-        if !dry_run {
-            self.check_writable().await?;
-        }
-        let done = self
-            .commit_changes(ChangeSet {
-                statements,
-                modules,
-                load,
-                unchanged_since: load.then_some(index),
-                ..options
+                revision: made.unwrap_or(revision),
+                committed: made.is_some(),
             })
-            .await?;
-        let made = done.revision.filter(|_| !dry_run);
-        Ok(CommitReport {
-            changes,
-            revision: made.unwrap_or(revision),
-            committed: made.is_some(),
         })
     }
 
     /// Runs `ROLLBACK CONFIG TO revision`, and reports the result like [`Self::commit_document`].
-    pub async fn commit_rollback(
+    pub fn commit_rollback(
         &mut self,
         to: u64,
         module: Option<&'static str>,
         options: ChangeSet,
-    ) -> Result<CommitReport, ConfigError> {
-        let checking = self.read_config(ReadLevel::Linearizable, move |connection| {
-            revisions::check_known(connection, to)?;
-            Ok(revisions::current(connection)?)
-        });
-        let revision = checking.await?;
-        let ChangeSet {
-            if_revision,
-            dry_run,
-            force,
-            comment,
-            ..
-        } = options;
-        let load = CopyCommand {
-            if_revision,
-            dry_run,
-            force,
-            comment,
-            ..CopyCommand::load(module.into_iter().collect())
-        };
-        let (done, changes) = self.roll_back(to, load).await?;
-        let made = done.revision.filter(|_| !dry_run);
-        Ok(CommitReport {
-            changes,
-            revision: made.unwrap_or(revision),
-            committed: made.is_some(),
+    ) -> BoxFuture<'_, Result<CommitReport, ConfigError>> {
+        Box::pin(async move {
+            let checking = self.read_config(ReadLevel::Linearizable, move |connection| {
+                revisions::check_known(connection, to)?;
+                Ok(revisions::current(connection)?)
+            });
+            let revision = checking.await?;
+            let ChangeSet {
+                if_revision,
+                dry_run,
+                force,
+                comment,
+                ..
+            } = options;
+            let load = CopyCommand {
+                if_revision,
+                dry_run,
+                force,
+                comment,
+                ..CopyCommand::load(module.into_iter().collect())
+            };
+            let (done, changes) = self.roll_back(to, load).await?;
+            let made = done.revision.filter(|_| !dry_run);
+            Ok(CommitReport {
+                changes,
+                revision: made.unwrap_or(revision),
+                committed: made.is_some(),
+            })
         })
     }
 

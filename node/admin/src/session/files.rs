@@ -189,7 +189,7 @@ fn write_private(directory: &Path, path: &Path, text: &str) -> std::io::Result<(
 async fn blocking<T: Send + 'static, E: ToString>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, String> {
-    tokio::task::spawn_blocking(|| work().map_err(|error| error.to_string()))
+    quorumsql_tasks::spawn_blocking(|| work().map_err(|error| error.to_string()))
         .await
         .unwrap_or_else(|error| Err(error.to_string()))
 }

@@ -192,7 +192,7 @@ impl AdminSession {
 
     async fn reload_tls(&self) -> Result<StatementResult, SqlError> {
         let context = self.context.clone();
-        let reloaded = tokio::task::spawn_blocking(move || context.facts.reload_tls()).await;
+        let reloaded = quorumsql_tasks::spawn_blocking(move || context.facts.reload_tls()).await;
         match reloaded.unwrap_or_else(|error| Err(error.to_string())) {
             Ok(()) => Ok(done(Done {
                 tag: "RELOAD".into(),
@@ -204,7 +204,7 @@ impl AdminSession {
 
     async fn flush_logs(&self) -> Result<StatementResult, SqlError> {
         let context = self.context.clone();
-        let flushed = tokio::task::spawn_blocking(move || context.facts.reopen_logs()).await;
+        let flushed = quorumsql_tasks::spawn_blocking(move || context.facts.reopen_logs()).await;
         flushed.map_err(|error| handler_error(error.to_string()))?;
         Ok(done(Done {
             tag: "FLUSH".into(),

@@ -78,7 +78,7 @@ impl AdminSession {
         write: impl FnOnce(&Dumps) -> Result<PathBuf, String> + Send + 'static,
     ) -> Result<StatementResult, SqlError> {
         let dumps = self.context.facts.statistics().dumps.clone();
-        let written = tokio::task::spawn_blocking(move || write(&dumps))
+        let written = quorumsql_tasks::spawn_blocking(move || write(&dumps))
             .await
             .unwrap_or_else(|error| Err(error.to_string()));
         let info = format!("{kind}: {}", written.map_err(handler_error)?.display());

@@ -7,14 +7,14 @@
 //!
 //! 1. **Configure.** The node reads the tables `mcp_*` and the tokens (`node/runtime/src/mcp`),
 //!    opens port 6071, starts the worker with that socket, and streams it a [`Config`]
-//!    (`node/src/ai/supervisor.rs`).
+//!    (`node/ai/src/supervisor.rs`).
 //! 2. **Admit.** `http` checks TLS, the token (the node's own, or one of [`oauth`]) and the caps on
 //!    requests. The library `rmcp` decodes the protocol and calls `handler`, which shows only the
 //!    built-in and [`curated`] tools of the caller's scopes. `pipeline` checks the arguments, the
 //!    target, the [`rules`] and the limits.
 //! 3. **Read.** One of the `tools` runs. Tools on databases connect through the data plane with
 //!    `quorumsql_ai_sql`. Tools on statistics and configuration ask the node instead
-//!    (`node/src/ai/service.rs`, `node/admin/src/agents.rs`).
+//!    (`node/ai/src/service.rs`, `node/admin/src/agents.rs`).
 //! 4. **Report.** `audit` reports the begin and the end of the call. The node
 //!    (`node/stats/src/mcp`) writes the audit and keeps the counters, so that they outlive a
 //!    worker.

@@ -53,7 +53,7 @@ impl Server {
         });
         server.follow_issuer(&config);
         let reporting = server.clone();
-        tokio::spawn(async move { reporting.audit.report(&reporting, records).await });
+        quorumsql_tasks::spawn(async move { reporting.audit.report(&reporting, records).await });
         server
     }
 

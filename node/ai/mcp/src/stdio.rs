@@ -14,6 +14,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use quorumsql_host::user_file;
+use quorumsql_tasks::{LocalBoxFuture, boxed};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde_json::{Value, json};
@@ -58,29 +59,31 @@ pub struct StdioArgs {
 }
 
 /// Relays until the input ends and every request has its answer.
-pub async fn run(args: &StdioArgs) -> anyhow::Result<()> {
-    let server = Arc::new(Server::new(args)?);
-    let mut lines = FramedRead::new(
-        tokio::io::stdin(),
-        LinesCodec::new_with_max_length(MAX_LINE_BYTES),
-    );
-    let (mut bridge, mut output) = (Bridge::default(), tokio::io::stdout());
-    let mut is_open = true;
-    loop {
-        let answer = tokio::select! {
-            line = lines.next(), if is_open && bridge.tasks.len() < MAX_REQUESTS => {
-                let line = line.transpose().context("cannot read the input")?;
-                is_open = line.is_some();
-                line.and_then(|line| bridge.on_line(&server, line))
+pub fn run(args: &StdioArgs) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let server = Arc::new(Server::new(args)?);
+        let mut lines = FramedRead::new(
+            tokio::io::stdin(),
+            LinesCodec::new_with_max_length(MAX_LINE_BYTES),
+        );
+        let (mut bridge, mut output) = (Bridge::default(), tokio::io::stdout());
+        let mut is_open = true;
+        loop {
+            let answer = tokio::select! {
+                line = lines.next(), if is_open && bridge.tasks.len() < MAX_REQUESTS => {
+                    let line = line.transpose().context("cannot read the input")?;
+                    is_open = line.is_some();
+                    line.and_then(|line| bridge.on_line(&server, line))
+                }
+                Some(ended) = bridge.tasks.join_next() => ended.ok().flatten().inspect(|answer| bridge.on_answer(answer)),
+                else => return Ok(()),
+            };
+            if let Some(answer) = answer {
+                output.write_all(format!("{answer}\n").as_bytes()).await?;
+                output.flush().await?;
             }
-            Some(ended) = bridge.tasks.join_next() => ended.ok().flatten().inspect(|answer| bridge.on_answer(answer)),
-            else => return Ok(()),
-        };
-        if let Some(answer) = answer {
-            output.write_all(format!("{answer}\n").as_bytes()).await?;
-            output.flush().await?;
         }
-    }
+    })
 }
 
 #[derive(Default)]
@@ -128,9 +131,9 @@ impl Bridge {
             self.version.clone(),
             message["id"].to_string(),
         );
-        let task = self
-            .tasks
-            .spawn(async move { server.answer(&message, version, line).await });
+        let task = self.tasks.spawn(boxed(async move {
+            server.answer(&message, version, line).await
+        }));
         self.running.retain(|_, task| !task.is_finished());
         self.running.insert(id, task);
         None

@@ -16,11 +16,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorumsql_host::own_file;
 use quorumsql_proto::ai::Topic;
+use quorumsql_tasks::spawn_blocking;
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{Notify, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -145,11 +145,11 @@ impl Copies {
         let (sender, receiver) = watch::channel(None);
         open.insert(ticket, (Instant::now(), receiver));
         self.opened.notify_one();
-        spawn_blocking(move || {
+        drop(spawn_blocking(move || {
             let made = make(&store, &path, min_index);
             let _absent = fs::remove_file(path);
             sender.send_replace(Some(made));
-        });
+        }));
         Ok(())
     }
 

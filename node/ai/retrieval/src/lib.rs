@@ -16,7 +16,7 @@
 //! 3. **Embed.** `ingest::vectors` asks [`embed`] for the texts that have no vector. If the model
 //!    is down, the vectors follow in a later batch.
 //! 4. **Ship.** Documents, vectors and the cursor after them are one [`batch`]. The node
-//!    (`node/src/ai/feeds`) puts the batch's file on the disks of a majority, then proposes its
+//!    (`node/ai/src/feeds`) puts the batch's file on the disks of a majority, then proposes its
 //!    number and hash. A new leader continues from the last cursor. `sink` writes committed chunks
 //!    to a database table.
 //! 5. **Apply.** Every worker applies the batches to its stores (`replica`, `store`). If the feed
@@ -27,7 +27,7 @@
 //! # Access, upgrades and other users
 //!
 //! The leader checks each source's account on new connections (`ingest::access`, which asks
-//! `node/src/ai/access.rs`), because pooled connections keep working after an account is locked.
+//! `node/ai/src/access.rs`), because pooled connections keep working after an account is locked.
 //! The verdict is a feed of its own, which every read of documents consults first.
 //!
 //! An index stores how its vectors were made ([`batch::Recipe`]) and the defaults that it was

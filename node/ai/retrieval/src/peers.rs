@@ -1,5 +1,5 @@
 //! Questions between workers. A question goes through the asking worker's node and the other
-//! member's node (`node/src/ai/link.rs`), so it travels over the members' TLS, and no worker
+//! member's node (`node/ai/src/link.rs`), so it travels over the members' TLS, and no worker
 //! listens on the network for it.
 
 use std::time::Duration;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorumsql_ai_sql::account::Accounts;
 use quorumsql_proto::ai::Topic;
+use quorumsql_tasks::BoxFuture;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -47,9 +48,9 @@ impl Retrieval {
             accounts,
         });
         let ingest = Arc::new(Ingest::new(rag.clone()));
-        tokio::spawn(copies.clone().sweep());
-        tokio::spawn(ingest.clone().supervise());
-        tokio::spawn(watch_endpoints(rag.clone()));
+        quorumsql_tasks::spawn(copies.clone().sweep());
+        quorumsql_tasks::spawn(ingest.clone().supervise());
+        quorumsql_tasks::spawn(watch_endpoints(rag.clone()));
         Self {
             rag,
             configs,
@@ -75,20 +76,26 @@ impl Retrieval {
     ///
     /// # Errors
     /// The status that the asking side receives; `UNIMPLEMENTED` for an unknown topic.
-    pub async fn answer(&self, topic: Topic, body: &[u8]) -> Result<Vec<u8>, Status> {
-        let Self {
-            rag, ingest, runs, ..
-        } = self;
-        match topic {
-            Topic::Copy => self.copies.answer(decode(body)?).await,
-            Topic::Nearest => nearest::answer(rag, body).await,
-            Topic::Search => query::answer_peer(rag, body).await,
-            Topic::Indexing => encode(&control::indexing(rag, ingest).await?),
-            Topic::Status => encode(&control::sources(rag, |_| true).await?),
-            Topic::StartIngest => encode(&runs.start(rag, ingest, &decode(body)?).await?),
-            Topic::GetIngest => encode(&runs.follow(&decode(body)?).await?),
-            Topic::Query => encode(&control::query(rag, decode(body)?).await?),
-            other => Err(Status::unimplemented(other.as_str_name())),
-        }
+    pub fn answer<'a>(
+        &'a self,
+        topic: Topic,
+        body: &'a [u8],
+    ) -> BoxFuture<'a, Result<Vec<u8>, Status>> {
+        Box::pin(async move {
+            let Self {
+                rag, ingest, runs, ..
+            } = self;
+            match topic {
+                Topic::Copy => self.copies.answer(decode(body)?).await,
+                Topic::Nearest => nearest::answer(rag, body).await,
+                Topic::Search => query::answer_peer(rag, body).await,
+                Topic::Indexing => encode(&control::indexing(rag, ingest).await?),
+                Topic::Status => encode(&control::sources(rag, |_| true).await?),
+                Topic::StartIngest => encode(&runs.start(rag, ingest, &decode(body)?).await?),
+                Topic::GetIngest => encode(&runs.follow(&decode(body)?).await?),
+                Topic::Query => encode(&control::query(rag, decode(body)?).await?),
+                other => Err(Status::unimplemented(other.as_str_name())),
+            }
+        })
     }
 }

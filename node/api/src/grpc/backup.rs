@@ -30,7 +30,7 @@ impl Backups {
             Status::resource_exhausted(format!("this node is sending {AT_ONCE} backups already"))
         };
         let place = self.0.clone().try_acquire_owned().map_err(crowded)?;
-        let made = tokio::task::spawn_blocking(move || {
+        let made = quorumsql_tasks::spawn_blocking(move || {
             consensus
                 .backup()
                 .map(|file| (tokio::fs::File::from_std(file), place))

@@ -150,13 +150,12 @@ impl ClusterAdminService {
     }
 }
 
-#[tonic::async_trait]
 impl ClusterAdmin for ClusterAdminService {
     #[tracing::instrument(name = "grpc.status", skip_all)]
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let status = self.consensus.status();
         let consensus = self.consensus.clone();
-        let modules = tokio::task::spawn_blocking(move || modules::read(&consensus.reader()?))
+        let modules = quorumsql_tasks::spawn_blocking(move || modules::read(&consensus.reader()?))
             .await
             .map_err(|error| Status::internal(error.to_string()))?
             .map_err(|error| {

@@ -79,7 +79,6 @@ impl FailoverService {
     }
 }
 
-#[tonic::async_trait]
 impl Failover for FailoverService {
     type WatchDecisionsStream = BoxStream<'static, Result<Decision, Status>>;
 

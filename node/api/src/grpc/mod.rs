@@ -41,6 +41,7 @@ use quorumsql_runtime::tls::Certificates;
 use quorumsql_setup::Checker;
 use quorumsql_stats::audit::Audit;
 use quorumsql_store::command::Channel;
+use quorumsql_tasks::BoxFuture;
 use tokio::net::{TcpListener, UnixListener};
 use tonic::service::interceptor::InterceptedService;
 use tonic::service::{InterceptorLayer, Routes};
@@ -102,7 +103,23 @@ impl Services {
     pub fn new(
         operator: Operator,
         admin: &AdminServer,
-        retrieval: Arc<dyn Retrieval>,
+        retrieval: Arc<impl Retrieval>,
+        checker: Arc<Checker>,
+        credentials: Credentials,
+    ) -> Self {
+        let retrieval = RetrievalServer::new(RetrievalService {
+            node: retrieval,
+            credentials: credentials.clone(),
+        });
+        let routes = Routes::new(retrieval.max_decoding_message_size(MAX_QUERY_BYTES));
+        Self::beside(routes, operator, admin, checker, credentials)
+    }
+
+    /// Adds the other services to `routes`. Not generic, so that this crate compiles them.
+    fn beside(
+        routes: Routes,
+        operator: Operator,
+        admin: &AdminServer,
         checker: Arc<Checker>,
         credentials: Credentials,
     ) -> Self {
@@ -116,10 +133,6 @@ impl Services {
             audit: admin.audit(),
             consensus: consensus.clone(),
             operator,
-            credentials: credentials.clone(),
-        });
-        let retrieval = RetrievalServer::new(RetrievalService {
-            node: retrieval,
             credentials: credentials.clone(),
         });
         let traffic = TrafficServer::new(traffic::TrafficService {
@@ -149,9 +162,9 @@ impl Services {
             sql.max_decoding_message_size(MAX_SQL_BYTES),
             sessions(Right::Read),
         );
-        let routes = Routes::new(cluster.max_decoding_message_size(MAX_MESSAGE_BYTES))
+        let routes = routes
+            .add_service(cluster.max_decoding_message_size(MAX_MESSAGE_BYTES))
             .add_service(failover.max_decoding_message_size(MAX_MESSAGE_BYTES))
-            .add_service(retrieval.max_decoding_message_size(MAX_QUERY_BYTES))
             .add_service(traffic.max_decoding_message_size(MAX_MESSAGE_BYTES))
             .add_service(setup.max_decoding_message_size(MAX_MESSAGE_BYTES))
             .add_service(config)
@@ -166,88 +179,95 @@ impl Services {
 }
 
 /// Serves until the future is dropped.
-pub async fn serve(
+pub fn serve(
     listener: TcpListener,
     protection: Protection,
     services: Services,
-) -> anyhow::Result<()> {
-    let Services {
-        routes,
-        credentials,
-        audit,
-        consensus,
-    } = services;
-    let server = Server::builder()
-        .tcp_nodelay(true)
-        .http2_keepalive_interval(Some(Duration::from_secs(20)))
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
-        .max_concurrent_streams(MAX_STREAMS)
-        .timeout(CALL_TIME);
-    let node = consensus.identity().node_id;
-    let (health, health_updates) = health::service(consensus);
-    let router = server
-        .layer(InterceptorLayer::new(move |request: tonic::Request<()>| {
-            credentials.audit(&request, &audit, node);
-            anonymous_only_from_loopback(request, &credentials)
-        }))
-        .add_routes(routes)
-        .add_service(health.max_decoding_message_size(MAX_MESSAGE_BYTES))
-        .add_service(reflection::v1()?.max_decoding_message_size(MAX_MESSAGE_BYTES))
-        .add_service(reflection::v1alpha()?.max_decoding_message_size(MAX_MESSAGE_BYTES));
-    let served = async {
-        match protection {
-            Protection::Plain => {
-                router
-                    .serve_with_incoming(
-                        PreauthListener::open(listener, STREAM_LIMITS).into_stream(),
-                    )
-                    .await
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let Services {
+            routes,
+            credentials,
+            audit,
+            consensus,
+        } = services;
+        let server = Server::builder()
+            .tcp_nodelay(true)
+            .http2_keepalive_interval(Some(Duration::from_secs(20)))
+            .initial_stream_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES)
+            .max_concurrent_streams(MAX_STREAMS)
+            .timeout(CALL_TIME);
+        let node = consensus.identity().node_id;
+        let (health, health_updates) = health::service(consensus);
+        let router = server
+            .layer(InterceptorLayer::new(move |request: tonic::Request<()>| {
+                credentials.audit(&request, &audit, node);
+                anonymous_only_from_loopback(request, &credentials)
+            }))
+            .add_routes(routes)
+            .add_service(health.max_decoding_message_size(MAX_MESSAGE_BYTES))
+            .add_service(reflection::v1()?.max_decoding_message_size(MAX_MESSAGE_BYTES))
+            .add_service(reflection::v1alpha()?.max_decoding_message_size(MAX_MESSAGE_BYTES));
+        let served = async {
+            match protection {
+                Protection::Plain => {
+                    router
+                        .serve_with_incoming(
+                            PreauthListener::open(listener, STREAM_LIMITS).into_stream(),
+                        )
+                        .await
+                }
+                Protection::Tls(certificates) => {
+                    router
+                        .serve_with_incoming(
+                            PreauthListener::open_tls(listener, STREAM_LIMITS, certificates)
+                                .into_stream(),
+                        )
+                        .await
+                }
             }
-            Protection::Tls(certificates) => {
-                router
-                    .serve_with_incoming(
-                        PreauthListener::open_tls(listener, STREAM_LIMITS, certificates)
-                            .into_stream(),
-                    )
-                    .await
-            }
+        };
+        tokio::select! {
+            served = served => served?,
+            () = health_updates => {}
         }
-    };
-    tokio::select! {
-        served = served => served?,
-        () = health_updates => {}
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Serves the socket in the data directory until the future is dropped.
-pub async fn serve_owner(listener: UnixListener, services: Services) -> anyhow::Result<()> {
-    let node = services.consensus.identity().node_id;
-    let admit = move |mut request: Request<()>| {
-        // The services identify a client by its address, so give this client a local address.
-        request.extensions_mut().insert(TcpConnectInfo {
-            local_addr: None,
-            remote_addr: Some((Ipv4Addr::LOCALHOST, 0).into()),
-        });
-        credentials::trust_owner(&mut request);
-        services.credentials.audit(&request, &services.audit, node);
-        Ok(request)
-    };
-    let clients = futures::stream::unfold(listener, async |listener| {
-        loop {
-            match listener.accept().await {
-                Ok((client, _)) => return Some((std::io::Result::Ok(client), listener)),
-                Err(_) => tokio::time::sleep(PAUSE).await,
+pub fn serve_owner(
+    listener: UnixListener,
+    services: Services,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let node = services.consensus.identity().node_id;
+        let admit = move |mut request: Request<()>| {
+            // The services identify a client by its address, so give this client a local address.
+            request.extensions_mut().insert(TcpConnectInfo {
+                local_addr: None,
+                remote_addr: Some((Ipv4Addr::LOCALHOST, 0).into()),
+            });
+            credentials::trust_owner(&mut request);
+            services.credentials.audit(&request, &services.audit, node);
+            Ok(request)
+        };
+        let clients = futures::stream::unfold(listener, async |listener| {
+            loop {
+                match listener.accept().await {
+                    Ok((client, _)) => return Some((std::io::Result::Ok(client), listener)),
+                    Err(_) => tokio::time::sleep(PAUSE).await,
+                }
             }
-        }
-    });
-    let mut server = Server::builder()
-        .max_concurrent_streams(MAX_STREAMS)
-        .timeout(CALL_TIME)
-        .layer(InterceptorLayer::new(admit));
-    let router = server.add_routes(services.routes);
-    Ok(router.serve_with_incoming(clients).await?)
+        });
+        let mut server = Server::builder()
+            .max_concurrent_streams(MAX_STREAMS)
+            .timeout(CALL_TIME)
+            .layer(InterceptorLayer::new(admit));
+        let router = server.add_routes(services.routes);
+        Ok(router.serve_with_incoming(clients).await?)
+    })
 }
 
 /// Requires an account from other machines, even for calls that only read.

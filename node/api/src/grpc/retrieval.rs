@@ -12,13 +12,12 @@ use tonic::{Request, Response, Status};
 
 use super::credentials::{Credentials, Right};
 
-pub(super) struct RetrievalService {
-    pub(super) node: Arc<dyn Retrieval>,
+pub(super) struct RetrievalService<R> {
+    pub(super) node: Arc<R>,
     pub(super) credentials: Credentials,
 }
 
-#[tonic::async_trait]
-impl Retrieval for RetrievalService {
+impl<R: Retrieval> Retrieval for RetrievalService<R> {
     async fn get_status(
         &self,
         request: Request<RetrievalStatusRequest>,

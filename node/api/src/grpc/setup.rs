@@ -27,7 +27,6 @@ pub(super) struct SetupService {
     pub(super) sessions: Sessions,
 }
 
-#[tonic::async_trait]
 impl Setup for SetupService {
     #[tracing::instrument(name = "grpc.setup", skip_all)]
     async fn run(&self, request: Request<SetupRequest>) -> Result<Response<SetupResponse>, Status> {

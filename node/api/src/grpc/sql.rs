@@ -15,7 +15,6 @@ pub(super) const MAX_SQL_BYTES: usize = 4 << 20;
 
 pub(super) struct SqlService(pub(super) Sessions);
 
-#[tonic::async_trait]
 impl Sql for SqlService {
     async fn execute(
         &self,

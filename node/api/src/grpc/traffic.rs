@@ -22,14 +22,13 @@ impl TrafficService {
     ) -> Result<Response<T>, Status> {
         self.credentials.check(&request, Right::Read)?;
         let admin = self.admin.clone();
-        tokio::task::spawn_blocking(move || ask(admin.statistics(), request.into_inner()))
+        quorumsql_tasks::spawn_blocking(move || ask(admin.statistics(), request.into_inner()))
             .await
             .map_err(|error| Status::internal(error.to_string()))?
             .map(Response::new)
     }
 }
 
-#[tonic::async_trait]
 impl Traffic for TrafficService {
     async fn get_digests(
         &self,

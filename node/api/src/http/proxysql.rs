@@ -119,7 +119,7 @@ pub(super) async fn render(facts: &HealthFacts, pools: &[PoolRow]) -> String {
 async fn member(out: &mut Families, facts: &HealthFacts) {
     let statistics = facts.statistics.clone();
     let Ok(Ok(Some((admin, figures, modules)))) =
-        tokio::task::spawn_blocking(move || statistics.as_member()).await
+        quorumsql_tasks::spawn_blocking(move || statistics.as_member()).await
     else {
         return;
     };

@@ -174,7 +174,7 @@ impl EmbeddedSession {
     ) -> Result<T, SqlError> {
         let cancel = Cancel::default();
         let (connection, flag, face) = (self.connection.clone(), cancel.flag(), self.login.face);
-        let (result, in_transaction) = tokio::task::spawn_blocking(move || {
+        let (result, in_transaction) = quorumsql_tasks::spawn_blocking(move || {
             let mut connection = connection.lock();
             let result = engine::limit(&mut connection, STATEMENT_TIME, flag)
                 .map_err(|error| errors::from_engine(face, &error))

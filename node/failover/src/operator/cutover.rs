@@ -10,6 +10,7 @@ use quorumsql_proto::admin::{CutoverFinding, Decision, Plan, PrepareCutoverReque
 use quorumsql_store::command::Channel;
 use quorumsql_store::failover::CUTOVER_LEVEL;
 use quorumsql_store::tables::needs_upgrade;
+use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::cutover::{Cause, Failure};
 use quorumsql_topology::decide::{Action, AlertKind};
 use quorumsql_topology::{Domain, Reason};
@@ -79,39 +80,41 @@ pub struct FollowingSide {
 
 impl Operator {
     /// The findings of the leader's checks. Dropping the future ends a comparison within seconds.
-    pub async fn prepare_cutover(
-        &self,
-        check: &CutoverCheck,
+    pub fn prepare_cutover<'a>(
+        &'a self,
+        check: &'a CutoverCheck,
         channel: Channel,
-    ) -> Result<Vec<CutoverFinding>, CommandError> {
-        if check.compares {
-            self.consensus.refuse_on_satellite().map_err(rejected)?;
-        }
-        let (effective, began) = (self.current().await?, Instant::now());
-        let selector = check.selector.preferring_pgsql();
-        let domains = selector.select(&effective.committed.domains)?;
-        self.check_cutover(domains[0])?;
-        let domain = with_server(&domains, &check.server)?[0];
-        let request = HolderRequest::CheckCutover {
-            domain: domain.id.to_string(),
-            server: check.server.clone(),
-            comparison: check.compares.then(random_key).transpose()?,
-        };
-        let is_admin_port = matches!(channel, Channel::Mysql | Channel::Pgsql);
-        while is_admin_port || began.elapsed() < LONGEST_WAIT {
-            let answer = self.failover.ask(request.clone(), CHECK_TIME + CHANGE_TIME);
-            match answer.await?? {
-                Outcome::Findings(findings) => return Ok(findings),
-                Outcome::Pending => {}
-                _ => return Err(unexpected_answer()),
+    ) -> BoxFuture<'a, Result<Vec<CutoverFinding>, CommandError>> {
+        Box::pin(async move {
+            if check.compares {
+                self.consensus.refuse_on_satellite().map_err(rejected)?;
             }
-        }
-        let text = format!(
-            "the comparison takes longer than a gRPC or REST call may; send {check} to an admin port"
-        );
-        Err(CommandError::Refused {
-            reason: "timeout".into(),
-            text,
+            let (effective, began) = (self.current().await?, Instant::now());
+            let selector = check.selector.preferring_pgsql();
+            let domains = selector.select(&effective.committed.domains)?;
+            self.check_cutover(domains[0])?;
+            let domain = with_server(&domains, &check.server)?[0];
+            let request = HolderRequest::CheckCutover {
+                domain: domain.id.to_string(),
+                server: check.server.clone(),
+                comparison: check.compares.then(random_key).transpose()?,
+            };
+            let is_admin_port = matches!(channel, Channel::Mysql | Channel::Pgsql);
+            while is_admin_port || began.elapsed() < LONGEST_WAIT {
+                let answer = self.failover.ask(request.clone(), CHECK_TIME + CHANGE_TIME);
+                match answer.await?? {
+                    Outcome::Findings(findings) => return Ok(findings),
+                    Outcome::Pending => {}
+                    _ => return Err(unexpected_answer()),
+                }
+            }
+            let text = format!(
+                "the comparison takes longer than a gRPC or REST call may; send {check} to an admin port"
+            );
+            Err(CommandError::Refused {
+                reason: "timeout".into(),
+                text,
+            })
         })
     }
 
@@ -131,30 +134,33 @@ impl Operator {
     }
 
     /// The domain's following side; empty unless the leader knows one.
-    pub async fn following_side(&self, domain: &Domain) -> FollowingSide {
-        let effective = self.runtime.effective();
-        let mut servers: Vec<_> = (effective.states.of(domain).roles.iter())
-            .filter(|(_, assignment)| assignment.reason == Reason::WrongCluster)
-            .map(|(server, _)| server.to_string())
-            .collect();
-        if servers.is_empty() {
-            return FollowingSide::default();
-        }
-        let plans = self.evaluations(&[domain]).await.unwrap_or_default();
-        let Some(plan) = plans.iter().find(|plan| !plan.follower.is_empty()) else {
-            return FollowingSide::default();
-        };
-        let alerts = |kind: AlertKind| {
-            plan.alerts
-                .iter()
-                .filter(move |alert| alert.name == kind.as_str())
-        };
-        servers
-            .retain(|server| alerts(AlertKind::WrongCluster).all(|alert| alert.server != *server));
-        let fault = alerts(AlertKind::FollowerBroken)
-            .next()
-            .map(|alert| alert.message.clone());
-        FollowingSide { servers, fault }
+    pub fn following_side<'a>(&'a self, domain: &'a Domain) -> BoxFuture<'a, FollowingSide> {
+        Box::pin(async move {
+            let effective = self.runtime.effective();
+            let mut servers: Vec<_> = (effective.states.of(domain).roles.iter())
+                .filter(|(_, assignment)| assignment.reason == Reason::WrongCluster)
+                .map(|(server, _)| server.to_string())
+                .collect();
+            if servers.is_empty() {
+                return FollowingSide::default();
+            }
+            let plans = self.evaluations(&[domain]).await.unwrap_or_default();
+            let Some(plan) = plans.iter().find(|plan| !plan.follower.is_empty()) else {
+                return FollowingSide::default();
+            };
+            let alerts = |kind: AlertKind| {
+                plan.alerts
+                    .iter()
+                    .filter(move |alert| alert.name == kind.as_str())
+            };
+            servers.retain(|server| {
+                alerts(AlertKind::WrongCluster).all(|alert| alert.server != *server)
+            });
+            let fault = alerts(AlertKind::FollowerBroken)
+                .next()
+                .map(|alert| alert.message.clone());
+            FollowingSide { servers, fault }
+        })
     }
 
     /// The answer to `CUTOVER` or `ABORT`, whose own decision is `first`. The answer comes from this

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorumsql_proto::admin::{Alert, DomainStatus};
+use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::decide::AlertKind;
 use quorumsql_topology::{Domain, DomainId, DomainState, PromotionRule, Role};
 
@@ -16,34 +17,36 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl Operator {
     /// Returns the alerts that say why the handover has failed: none if the domain is protected, or
     /// if an operator has suspended the executor. What has failed before is tried again.
-    pub async fn await_handover(&self, id: DomainId) -> Result<Vec<Alert>, CommandError> {
-        let selector = Selector::new(id.protocol_name(), Some(id.writer.0))?;
-        let (began, mut is_first) = (Instant::now(), true);
-        loop {
-            let status = self.status(selector).await?.pop().unwrap_or_default();
-            let effective = self.current().await?;
-            let domains = selector.select(&effective.committed.domains)?;
-            let acts = |it: &&Domain| it.is_managed() && it.policy.active && !status.frozen;
-            let Some(domain) = domains.into_iter().find(acts) else {
-                return Ok(Vec::new());
-            };
-            let failures: Vec<_> = alerts(&status, AlertKind::Ineffective).cloned().collect();
-            let is_late = began.elapsed() >= LIMIT;
-            if std::mem::take(&mut is_first) && !failures.is_empty() {
-                self.retry(domain).await?;
-            } else if (status.protected || !failures.is_empty())
-                && (is_late || is_settled(domain, effective.states.of(domain), &status))
-            {
-                return Ok(failures);
-            } else if is_late {
-                let causes = status.alerts.iter().map(|it| format!("; {}", it.message));
-                let causes: String = causes.collect();
-                return Err(CommandError::Unknown(format!(
-                    "{id} is not protected yet{causes}"
-                )));
+    pub fn await_handover(&self, id: DomainId) -> BoxFuture<'_, Result<Vec<Alert>, CommandError>> {
+        Box::pin(async move {
+            let selector = Selector::new(id.protocol_name(), Some(id.writer.0))?;
+            let (began, mut is_first) = (Instant::now(), true);
+            loop {
+                let status = self.status(selector).await?.pop().unwrap_or_default();
+                let effective = self.current().await?;
+                let domains = selector.select(&effective.committed.domains)?;
+                let acts = |it: &&Domain| it.is_managed() && it.policy.active && !status.frozen;
+                let Some(domain) = domains.into_iter().find(acts) else {
+                    return Ok(Vec::new());
+                };
+                let failures: Vec<_> = alerts(&status, AlertKind::Ineffective).cloned().collect();
+                let is_late = began.elapsed() >= LIMIT;
+                if std::mem::take(&mut is_first) && !failures.is_empty() {
+                    self.retry(domain).await?;
+                } else if (status.protected || !failures.is_empty())
+                    && (is_late || is_settled(domain, effective.states.of(domain), &status))
+                {
+                    return Ok(failures);
+                } else if is_late {
+                    let causes = status.alerts.iter().map(|it| format!("; {}", it.message));
+                    let causes: String = causes.collect();
+                    return Err(CommandError::Unknown(format!(
+                        "{id} is not protected yet{causes}"
+                    )));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        })
     }
 
     async fn retry(&self, domain: &Domain) -> Result<(), CommandError> {

@@ -2,6 +2,7 @@
 
 use futures::{Stream, TryStreamExt as _, stream};
 use quorumsql_proto::admin::Decision;
+use quorumsql_tasks::BoxFuture;
 use rusqlite::{Connection, Row, params};
 
 use super::{Operator, Selector, number, servers};
@@ -24,28 +25,30 @@ const SELECT: &str =
 
 impl Operator {
     /// Lists decisions, the newest first. A `limit` of 0 selects the default.
-    pub async fn history(
+    pub fn history(
         &self,
         selector: Selector,
         limit: u32,
         id: Option<String>,
-    ) -> Result<Vec<Decision>, CommandError> {
-        if limit > MAX_LIMIT {
-            return Err(CommandError::Invalid(format!(
-                "the limit is at most {MAX_LIMIT}; the table failover_decisions has all decisions"
-            )));
-        }
-        let limit = if limit == 0 { DEFAULT_LIMIT } else { limit };
-        let (protocol, hostgroup) = self.filter(selector).await?;
-        self.read(move |connection| {
-            let mut statement = connection.prepare(&format!(
-                "{SELECT} AND (?3 IS NULL OR decision_id = ?3) ORDER BY seq DESC LIMIT ?4"
-            ))?;
-            statement
-                .query_map(params![protocol, hostgroup, id, limit], decision)?
-                .collect()
+    ) -> BoxFuture<'_, Result<Vec<Decision>, CommandError>> {
+        Box::pin(async move {
+            if limit > MAX_LIMIT {
+                return Err(CommandError::Invalid(format!(
+                    "the limit is at most {MAX_LIMIT}; the table failover_decisions has all decisions"
+                )));
+            }
+            let limit = if limit == 0 { DEFAULT_LIMIT } else { limit };
+            let (protocol, hostgroup) = self.filter(selector).await?;
+            self.read(move |connection| {
+                let mut statement = connection.prepare(&format!(
+                    "{SELECT} AND (?3 IS NULL OR decision_id = ?3) ORDER BY seq DESC LIMIT ?4"
+                ))?;
+                statement
+                    .query_map(params![protocol, hostgroup, id, limit], decision)?
+                    .collect()
+            })
+            .await
         })
-        .await
     }
 
     /// The committed steps and openings of a domain after the decision `first`, oldest first.

@@ -28,6 +28,7 @@ use quorumsql_raft::Consensus;
 use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_store::command::{Origin, Rejection, random_id};
 use quorumsql_store::tables::needs_upgrade;
+use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::{Domain, Reason};
 use quorumsql_wire::pgsql::sqlstate;
 use rusqlite::Connection;
@@ -67,25 +68,32 @@ pub struct Operator {
 
 impl Operator {
     /// The nodes' votes and the verdict on each server.
-    pub async fn verdicts(&self, selector: Selector) -> Result<Vec<ServerVerdict>, CommandError> {
-        let effective = self.current().await?;
-        match self
-            .question(
-                HolderRequest::Verdicts,
-                &selector.select(&effective.committed.domains)?,
-            )
-            .await?
-        {
-            Outcome::Verdicts(verdicts) => Ok(verdicts),
-            _ => Err(unexpected_answer()),
-        }
+    pub fn verdicts(
+        &self,
+        selector: Selector,
+    ) -> BoxFuture<'_, Result<Vec<ServerVerdict>, CommandError>> {
+        Box::pin(async move {
+            let effective = self.current().await?;
+            match self
+                .question(
+                    HolderRequest::Verdicts,
+                    &selector.select(&effective.committed.domains)?,
+                )
+                .await?
+            {
+                Outcome::Verdicts(verdicts) => Ok(verdicts),
+                _ => Err(unexpected_answer()),
+            }
+        })
     }
 
     /// The decisions that the leader would make now.
-    pub async fn evaluate(&self, selector: Selector) -> Result<Vec<Plan>, CommandError> {
-        let effective = self.current().await?;
-        self.evaluations(&selector.select(&effective.committed.domains)?)
-            .await
+    pub fn evaluate(&self, selector: Selector) -> BoxFuture<'_, Result<Vec<Plan>, CommandError>> {
+        Box::pin(async move {
+            let effective = self.current().await?;
+            self.evaluations(&selector.select(&effective.committed.domains)?)
+                .await
+        })
     }
 
     /// The leader's plan for each domain, with the alerts and the rehearsal.
@@ -97,48 +105,50 @@ impl Operator {
     }
 
     /// Carries out `command` in one domain after the other, and stops at the first error.
-    pub async fn change(
-        &self,
-        command: &OperatorCommand,
+    pub fn change<'a>(
+        &'a self,
+        command: &'a OperatorCommand,
         origin: Origin,
-    ) -> Result<Vec<Plan>, CommandError> {
-        let effective = self.current().await?;
-        let domains = self.concerned(command, &effective).await?;
-        let Effect::Decision(action) = &command.effect else {
-            return Ok(vec![
-                self.save_placement(domains[0], &effective, &command.options, origin)
-                    .await?,
-            ]);
-        };
-        self.check_rebuild(action, &effective.committed.domains, domains[0])?;
-        if matches!(action, Action::Cutover { .. }) {
-            self.check_cutover(domains[0])?;
-        }
-        // A request needs an id even if the operator gave none, because the request is sent again
-        // when the leader changes.
-        let request_id = command.request_id.clone().unwrap_or(random_key()?);
-        let (action, options) = (action.clone(), command.options.clone());
-        let order = ChangeOrder {
-            action,
-            options,
-            user: origin.actor,
-            address: origin.client_addr,
-            request_id,
-        };
-        let mut plans = Vec::new();
-        for (done, domain) in domains.iter().enumerate() {
-            match self.order(domain, &order).await {
-                Ok(plan) => plans.push(plan),
-                Err(error) if done == 0 || order.options.dry_run => return Err(error),
-                Err(error) => {
-                    return Err(error.with_note(&format!(
-                        "already done in {}",
-                        listed(domains[..done].iter().map(|one| one.id))
-                    )));
+    ) -> BoxFuture<'a, Result<Vec<Plan>, CommandError>> {
+        Box::pin(async move {
+            let effective = self.current().await?;
+            let domains = self.concerned(command, &effective).await?;
+            let Effect::Decision(action) = &command.effect else {
+                return Ok(vec![
+                    self.save_placement(domains[0], &effective, &command.options, origin)
+                        .await?,
+                ]);
+            };
+            self.check_rebuild(action, &effective.committed.domains, domains[0])?;
+            if matches!(action, Action::Cutover { .. }) {
+                self.check_cutover(domains[0])?;
+            }
+            // A request needs an id even if the operator gave none, because the request is sent again
+            // when the leader changes.
+            let request_id = command.request_id.clone().unwrap_or(random_key()?);
+            let (action, options) = (action.clone(), command.options.clone());
+            let order = ChangeOrder {
+                action,
+                options,
+                user: origin.actor,
+                address: origin.client_addr,
+                request_id,
+            };
+            let mut plans = Vec::new();
+            for (done, domain) in domains.iter().enumerate() {
+                match self.order(domain, &order).await {
+                    Ok(plan) => plans.push(plan),
+                    Err(error) if done == 0 || order.options.dry_run => return Err(error),
+                    Err(error) => {
+                        return Err(error.with_note(&format!(
+                            "already done in {}",
+                            listed(domains[..done].iter().map(|one| one.id))
+                        )));
+                    }
                 }
             }
-        }
-        Ok(plans)
+            Ok(plans)
+        })
     }
 
     /// The domains that `command` changes: at least one.
@@ -249,7 +259,7 @@ impl Operator {
         let unreadable = |error: &dyn std::error::Error| {
             CommandError::Unavailable(format!("cannot read the failover tables: {error}"))
         };
-        let result = tokio::task::spawn_blocking(move || work(&consensus.reader()?)).await;
+        let result = quorumsql_tasks::spawn_blocking(move || work(&consensus.reader()?)).await;
         result
             .map_err(|error| unreadable(&error))?
             .map_err(|error| unreadable(&error))

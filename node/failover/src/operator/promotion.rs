@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorumsql_proto::admin::{Decision, Plan, ServerProblem};
+use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::decide::Action;
 use quorumsql_topology::promotion::Cause;
 use quorumsql_topology::{Domain, DomainState};
@@ -22,57 +23,67 @@ const VERIFY_LEVEL: u32 = 8;
 impl Operator {
     /// The grants and settings that each server lacks for `executor = 'managed'`, and the problems
     /// that the rehearsal of a managed domain has found.
-    pub async fn prepare(&self, selector: Selector) -> Result<Vec<ServerProblem>, CommandError> {
-        let effective = self.current().await?;
-        let domain = match selector.select(&effective.committed.domains)?[..] {
-            [domain] if selector.hostgroup.is_some() => domain,
-            _ => return Err(CommandError::Invalid("PREPARE needs a hostgroup".into())),
-        };
-        if domain.kind.group().is_some() || domain.has_independent_writers() {
-            return Err(CommandError::Refused {
-                reason: "configured".into(),
-                text: format!(
-                    "{} cannot be managed: that takes a replication domain with writers = 'single'",
-                    domain.id
-                ),
-            });
-        }
-        if domain.is_managed() && self.consensus.schema().version >= VERIFY_LEVEL {
-            // Without an answer, the last rehearsal is shown.
-            let request = HolderRequest::Verify(domain.id.to_string());
-            drop(self.failover.ask(request, executor::REFRESH_TIME).await);
-        }
-        let (lacks, mut problems, following) = tokio::join!(
-            executor::problems(&self.dataplane, &effective, domain),
-            self.rehearsed(domain),
-            self.following_side(domain)
-        );
-        let mut lacks = lacks.map_err(CommandError::Unavailable)?;
-        lacks.retain(|lack| !following.servers.contains(&lack.server));
-        let is_lack = |one: &ServerProblem| {
-            (lacks.iter()).any(|lack| (&lack.server, &lack.problem) == (&one.server, &one.problem))
-        };
-        problems.retain(|problem| !is_lack(problem));
-        Ok([problems, lacks].concat())
+    pub fn prepare(
+        &self,
+        selector: Selector,
+    ) -> BoxFuture<'_, Result<Vec<ServerProblem>, CommandError>> {
+        Box::pin(async move {
+            let effective = self.current().await?;
+            let domain = match selector.select(&effective.committed.domains)?[..] {
+                [domain] if selector.hostgroup.is_some() => domain,
+                _ => return Err(CommandError::Invalid("PREPARE needs a hostgroup".into())),
+            };
+            if domain.kind.group().is_some() || domain.has_independent_writers() {
+                return Err(CommandError::Refused {
+                    reason: "configured".into(),
+                    text: format!(
+                        "{} cannot be managed: that takes a replication domain with writers = 'single'",
+                        domain.id
+                    ),
+                });
+            }
+            if domain.is_managed() && self.consensus.schema().version >= VERIFY_LEVEL {
+                // Without an answer, the last rehearsal is shown.
+                let request = HolderRequest::Verify(domain.id.to_string());
+                drop(self.failover.ask(request, executor::REFRESH_TIME).await);
+            }
+            let (lacks, mut problems, following) = tokio::join!(
+                executor::problems(&self.dataplane, &effective, domain),
+                self.rehearsed(domain),
+                self.following_side(domain)
+            );
+            let mut lacks = lacks.map_err(CommandError::Unavailable)?;
+            lacks.retain(|lack| !following.servers.contains(&lack.server));
+            let is_lack = |one: &ServerProblem| {
+                (lacks.iter())
+                    .any(|lack| (&lack.server, &lack.problem) == (&one.server, &one.problem))
+            };
+            problems.retain(|problem| !is_lack(problem));
+            Ok([problems, lacks].concat())
+        })
     }
 
     /// The problems of the leader's last rehearsal, without the servers' lacks. The leader's copy
     /// of the lacks is up to two seconds old, so the caller reads them directly.
-    pub async fn rehearsed(&self, domain: &Domain) -> Vec<ServerProblem> {
-        if !domain.is_managed() {
-            return Vec::new();
-        }
-        match self.evaluations(&[domain]).await {
-            Ok(plans) => (plans.into_iter().flat_map(|plan| plan.rehearsal_problems))
-                .filter(|problem| problem.cause != Cause::Requirement.as_str())
-                .collect(),
-            Err(_) => vec![ServerProblem {
-                problem: "no leader answers this node, so the result of the rehearsal is unknown"
-                    .into(),
-                remedy: "see stats_cluster_nodes: a failover needs a majority of the nodes".into(),
-                ..ServerProblem::default()
-            }],
-        }
+    pub fn rehearsed<'a>(&'a self, domain: &'a Domain) -> BoxFuture<'a, Vec<ServerProblem>> {
+        Box::pin(async move {
+            if !domain.is_managed() {
+                return Vec::new();
+            }
+            match self.evaluations(&[domain]).await {
+                Ok(plans) => (plans.into_iter().flat_map(|plan| plan.rehearsal_problems))
+                    .filter(|problem| problem.cause != Cause::Requirement.as_str())
+                    .collect(),
+                Err(_) => vec![ServerProblem {
+                    problem:
+                        "no leader answers this node, so the result of the rehearsal is unknown"
+                            .into(),
+                    remedy: "see stats_cluster_nodes: a failover needs a majority of the nodes"
+                        .into(),
+                    ..ServerProblem::default()
+                }],
+            }
+        })
     }
 
     /// The answer to a command whose first decision is `first`: that decision, or the opening of

@@ -5,6 +5,7 @@ use quorumsql_proto::admin::{Plan, RebuildOrder, RebuildReport};
 use quorumsql_store::command::Origin;
 use quorumsql_store::failover::REBUILD_LEVEL;
 use quorumsql_store::tables::needs_upgrade;
+use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::promotion::rebuild::obstacle;
 use quorumsql_topology::rejoin::Standing;
 use quorumsql_topology::{Domain, DomainState};
@@ -25,44 +26,46 @@ const FORCED_AT: &str = "SELECT max(min(role_version_before),
 
 impl Operator {
     /// Passes a host's report to the leader.
-    pub async fn report_rebuild(
+    pub fn report_rebuild(
         &self,
         report: RebuildReport,
         origin: Origin,
-    ) -> Result<Vec<Plan>, CommandError> {
-        let selector = Selector::new(&report.protocol, None)?;
-        let event = (!report.event.is_empty()).then(|| report.event.parse());
-        let event = event.transpose().map_err(CommandError::Invalid)?;
-        let replaced_at = match event {
-            Some(_) => self.replaced_at(selector, &report.server).await?,
-            None => None,
-        };
-        let progress = report.progress.chars().take(MAX_PROGRESS_CHARS);
-        let action = Action::ReportRebuild {
-            report: HostReport {
-                id: report.id,
-                event,
-                progress: progress
-                    .map(|it| if it.is_control() { ' ' } else { it })
-                    .collect(),
-                has_stopped: report.has_stopped,
-                has_written: report.has_written,
-                replaced_at,
-            },
-            server: report.server,
-        };
-        let command = OperatorCommand {
-            selector,
-            decision_id: None,
-            effect: Effect::Decision(action),
-            options: Options {
-                reason: String::new(),
-                dry_run: false,
-                expected_role_version: None,
-            },
-            request_id: None,
-        };
-        self.change(&command, origin).await
+    ) -> BoxFuture<'_, Result<Vec<Plan>, CommandError>> {
+        Box::pin(async move {
+            let selector = Selector::new(&report.protocol, None)?;
+            let event = (!report.event.is_empty()).then(|| report.event.parse());
+            let event = event.transpose().map_err(CommandError::Invalid)?;
+            let replaced_at = match event {
+                Some(_) => self.replaced_at(selector, &report.server).await?,
+                None => None,
+            };
+            let progress = report.progress.chars().take(MAX_PROGRESS_CHARS);
+            let action = Action::ReportRebuild {
+                report: HostReport {
+                    id: report.id,
+                    event,
+                    progress: progress
+                        .map(|it| if it.is_control() { ' ' } else { it })
+                        .collect(),
+                    has_stopped: report.has_stopped,
+                    has_written: report.has_written,
+                    replaced_at,
+                },
+                server: report.server,
+            };
+            let command = OperatorCommand {
+                selector,
+                decision_id: None,
+                effect: Effect::Decision(action),
+                options: Options {
+                    reason: String::new(),
+                    dry_run: false,
+                    expected_role_version: None,
+                },
+                request_id: None,
+            };
+            self.change(&command, origin).await
+        })
     }
 
     /// The present role version, if the standing of `server` is `replaced`.

@@ -2,6 +2,7 @@
 
 use quorumsql_config::ServerAddress;
 use quorumsql_proto::admin::{ServerStanding, StandingList};
+use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::decide::AlertKind;
 use quorumsql_topology::rejoin::{PastDecision, Standing, standing};
 use quorumsql_topology::{Domain, DomainState, Role};
@@ -21,33 +22,36 @@ const HISTORY: &str = r#"SELECT action, reason, writers_before, writers_after,
 
 impl Operator {
     /// The standing of one server, or of all. The caller has passed a linearizable barrier.
-    pub async fn standings(
-        &self,
+    pub fn standings<'a>(
+        &'a self,
         selector: Selector,
-        server: Option<&str>,
-    ) -> Result<StandingList, CommandError> {
-        let applied = self.consensus.watch().borrow().failover_index;
-        let effective = self.current().await?;
-        let index = effective.states.index;
-        if index < applied {
-            let why = "this node has not put the newest roles in force yet";
-            return Err(CommandError::Unavailable(why.into()));
-        }
-        let mut domains = selector.select(&effective.committed.domains)?;
-        if let Some(server) = server {
-            domains = with_server(&domains, server)?;
-        }
-        let mut servers = Vec::new();
-        for domain in domains {
-            let state = effective.states.of(domain);
-            let is_refused = state.promotion.step.is_some() && self.is_refused(domain).await;
-            let members = domain.members.iter().map(|member| &member.address);
-            for member in members.filter(|it| server.is_none_or(|name| it.to_string() == name)) {
-                let answer = self.standing(domain, state, member, is_refused, index);
-                servers.push(answer.await?);
+        server: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<StandingList, CommandError>> {
+        Box::pin(async move {
+            let applied = self.consensus.watch().borrow().failover_index;
+            let effective = self.current().await?;
+            let index = effective.states.index;
+            if index < applied {
+                let why = "this node has not put the newest roles in force yet";
+                return Err(CommandError::Unavailable(why.into()));
             }
-        }
-        Ok(StandingList { servers, index })
+            let mut domains = selector.select(&effective.committed.domains)?;
+            if let Some(server) = server {
+                domains = with_server(&domains, server)?;
+            }
+            let mut servers = Vec::new();
+            for domain in domains {
+                let state = effective.states.of(domain);
+                let is_refused = state.promotion.step.is_some() && self.is_refused(domain).await;
+                let members = domain.members.iter().map(|member| &member.address);
+                for member in members.filter(|it| server.is_none_or(|name| it.to_string() == name))
+                {
+                    let answer = self.standing(domain, state, member, is_refused, index);
+                    servers.push(answer.await?);
+                }
+            }
+            Ok(StandingList { servers, index })
+        })
     }
 
     async fn is_refused(&self, domain: &Domain) -> bool {

@@ -3,6 +3,7 @@
 
 use quorumsql_config::Placement;
 use quorumsql_proto::admin::{Alert, DomainLock, DomainStatus, Plan};
+use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::{Domain, DomainId, DomainKind, MinorityPolicy, Phase};
 use rusqlite::{OptionalExtension as _, Row};
 
@@ -11,46 +12,51 @@ use crate::command::CommandError;
 
 impl Operator {
     /// The committed state of each domain, the leader's alerts, and whether this node is fenced.
-    pub async fn status(&self, selector: Selector) -> Result<Vec<DomainStatus>, CommandError> {
-        let effective = self.current().await?;
-        let domains = selector.select(&effective.committed.domains)?;
-        let plans = self.evaluations(&domains).await.unwrap_or_else(|error| {
-            let alerts = vec![Alert {
-                name: "no_holder".into(),
-                message: error.to_string(),
-                ..Alert::default()
-            }];
-            vec![
-                Plan {
-                    alerts,
-                    ..Plan::default()
-                };
-                domains.len()
-            ]
-        });
-        let states = self
-            .row_of_each(
-                &domains,
-                "failover_state LEFT JOIN failover_locks USING (protocol, writer_hostgroup)",
-                state,
-            )
-            .await?;
-        let all = domains.iter().zip(states).zip(plans);
-        Ok(all
-            .filter_map(|((domain, state), plan)| {
-                let status = DomainStatus {
-                    alerts: plan.alerts,
-                    rehearsal: plan.rehearsal,
-                    rehearsal_problems: plan.rehearsal_problems,
-                    unverified: plan.unverified,
-                    zone_loss: plan.zone_loss,
-                    follower: plan.follower,
-                    follower_lag_bytes: plan.follower_lag_bytes,
-                    ..state?
-                };
-                Some(self.complete(domain, status))
-            })
-            .collect())
+    pub fn status(
+        &self,
+        selector: Selector,
+    ) -> BoxFuture<'_, Result<Vec<DomainStatus>, CommandError>> {
+        Box::pin(async move {
+            let effective = self.current().await?;
+            let domains = selector.select(&effective.committed.domains)?;
+            let plans = self.evaluations(&domains).await.unwrap_or_else(|error| {
+                let alerts = vec![Alert {
+                    name: "no_holder".into(),
+                    message: error.to_string(),
+                    ..Alert::default()
+                }];
+                vec![
+                    Plan {
+                        alerts,
+                        ..Plan::default()
+                    };
+                    domains.len()
+                ]
+            });
+            let states = self
+                .row_of_each(
+                    &domains,
+                    "failover_state LEFT JOIN failover_locks USING (protocol, writer_hostgroup)",
+                    state,
+                )
+                .await?;
+            let all = domains.iter().zip(states).zip(plans);
+            Ok(all
+                .filter_map(|((domain, state), plan)| {
+                    let status = DomainStatus {
+                        alerts: plan.alerts,
+                        rehearsal: plan.rehearsal,
+                        rehearsal_problems: plan.rehearsal_problems,
+                        unverified: plan.unverified,
+                        zone_loss: plan.zone_loss,
+                        follower: plan.follower,
+                        follower_lag_bytes: plan.follower_lag_bytes,
+                        ..state?
+                    };
+                    Some(self.complete(domain, status))
+                })
+                .collect())
+        })
     }
 
     /// Completes `status` from the configuration and the data plane.
@@ -126,19 +132,24 @@ impl Operator {
     }
 
     /// The holder of each domain's lock.
-    pub async fn locks(&self, selector: Selector) -> Result<Vec<DomainLock>, CommandError> {
-        let effective = self.current().await?;
-        let domains = selector.select(&effective.committed.domains)?;
-        Ok(self
-            .row_of_each(
-                &domains,
-                "failover_locks JOIN cluster_nodes ON node_id = holder",
-                lock,
-            )
-            .await?
-            .into_iter()
-            .flatten()
-            .collect())
+    pub fn locks(
+        &self,
+        selector: Selector,
+    ) -> BoxFuture<'_, Result<Vec<DomainLock>, CommandError>> {
+        Box::pin(async move {
+            let effective = self.current().await?;
+            let domains = selector.select(&effective.committed.domains)?;
+            Ok(self
+                .row_of_each(
+                    &domains,
+                    "failover_locks JOIN cluster_nodes ON node_id = holder",
+                    lock,
+                )
+                .await?
+                .into_iter()
+                .flatten()
+                .collect())
+        })
     }
 
     async fn row_of_each<T: Send + 'static>(

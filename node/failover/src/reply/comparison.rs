@@ -35,7 +35,7 @@ impl Comparison {
         let (sender, result) = watch::channel(None);
         let asked = Arc::new(Notify::new());
         let questions = asked.clone();
-        tokio::spawn(async move {
+        quorumsql_tasks::spawn(async move {
             let idle = async { while timeout(IDLE_TIME, questions.notified()).await.is_ok() {} };
             tokio::select! {
                 found = work => drop(sender.send(Some(found))),

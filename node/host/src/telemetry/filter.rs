@@ -6,9 +6,10 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
 /// Log targets that bootstrap files may name below `quorumsql::`, each with the real target in that
 /// code's crate.
-const ALIASES: [(&str, &str); 25] = [
+const ALIASES: [(&str, &str); 27] = [
     ("admin", "quorumsql_admin"),
     ("admin_password", "quorumsql_host::admin_password"),
+    ("ai", "quorumsql_ai"),
     ("allocator", "quorumsql_host::allocator"),
     ("config", "quorumsql_host::config"),
     ("ctl", "quorumsql_ctl"),
@@ -26,6 +27,7 @@ const ALIASES: [(&str, &str); 25] = [
     ("operator", "quorumsql_failover::operator"),
     ("process", "quorumsql_host::process"),
     ("programs", "quorumsql_host::programs"),
+    ("rejoin", "quorumsql_rejoin"),
     ("runtime", "quorumsql_runtime"),
     ("sql_server", "quorumsql_sql"),
     ("stats", "quorumsql_stats"),

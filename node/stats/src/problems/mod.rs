@@ -30,8 +30,8 @@ use quorumsql_proto::admin::{Alert, Problem, ProblemList};
 use quorumsql_runtime::Runtime;
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_store::command::now_ms;
+use quorumsql_tasks::{BoxFuture, spawn_blocking};
 use quorumsql_topology::DomainId;
-use tokio::task::spawn_blocking;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use self::finding::Kind;
@@ -109,20 +109,22 @@ impl Statistics {
 
 /// Keeps the list up to date until the future is dropped. The tasks run concurrently, so that a
 /// hanging node, disk or resolver delays nothing else.
-pub async fn run(
+pub fn run(
     statistics: Arc<Statistics>,
     runtime: Arc<Runtime>,
     certificates: Arc<Certificates>,
     alerts: impl Fn() -> FailoverAlerts + Send + Sync + 'static,
-) {
-    let observer = Observer::new(statistics.clone(), runtime.clone(), Box::new(alerts));
-    let hosts = || hosts(&statistics, &runtime);
-    tokio::join!(
-        judge(&statistics, observer),
-        gather(&statistics),
-        measure(&statistics, &certificates),
-        dns::watch(hosts, &statistics.problems.dns_failures),
-    );
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let observer = Observer::new(statistics.clone(), runtime.clone(), Box::new(alerts));
+        let hosts = || hosts(&statistics, &runtime);
+        tokio::join!(
+            judge(&statistics, observer),
+            gather(&statistics),
+            measure(&statistics, &certificates),
+            dns::watch(hosts, &statistics.problems.dns_failures),
+        );
+    })
 }
 
 fn timer(period: Duration) -> Interval {

@@ -60,7 +60,7 @@ impl Views {
         })?;
         let statistics = statistics.clone();
         let make = async move {
-            let body = tokio::task::spawn_blocking(move || collect(&statistics, view));
+            let body = quorumsql_tasks::spawn_blocking(move || collect(&statistics, view));
             body.await.map_err(ApiError::internal)
         };
         let max_age = if refuses_cache(headers) {

@@ -112,7 +112,7 @@ pub(crate) async fn start(
         row,
         run,
     };
-    Ok((run_id, tokio::spawn(job.run())))
+    Ok((run_id, quorumsql_tasks::spawn(job.run())))
 }
 
 fn with_body(row: &WriteRequest, error: Option<String>) -> WriteRequest {

@@ -8,7 +8,7 @@
 //!
 //! 1. **Read.** Any node's worker reads a target's schemas (`discovery`), and hands them to its
 //!    node as one batch of the target's *feed*.
-//! 2. **Ship.** The node (`node/src/ai/feeds`) puts the batch's file on the disks of a majority,
+//! 2. **Ship.** The node (`node/ai/src/feeds`) puts the batch's file on the disks of a majority,
 //!    then proposes its number and hash to Raft. A feed does not know what its batches contain.
 //! 3. **Apply.** Each worker loads committed batches into its `mcp_catalog.db` (`replica`). The
 //!    node fetches a missing file from a peer. If no member has the file, as after a restore, the
@@ -59,7 +59,7 @@ impl Catalog {
             embedding: Arc::default(),
         });
         let following = catalog.clone();
-        tokio::spawn(async move { following.replica.follow().await });
+        quorumsql_tasks::spawn(async move { following.replica.follow().await });
         catalog
     }
 }

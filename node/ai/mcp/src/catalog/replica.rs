@@ -75,7 +75,7 @@ impl Replica {
         work: impl FnOnce(&mut Store) -> Result<T, store::Error> + Send + 'static,
     ) -> Result<T, ToolError> {
         let (mut slot, path) = (self.store.clone().lock_owned().await, self.path.clone());
-        let done = tokio::task::spawn_blocking(move || store::run(&mut slot, &path, work));
+        let done = quorumsql_tasks::spawn_blocking(move || store::run(&mut slot, &path, work));
         done.await.map_err(ToolError::internal)?
     }
 
@@ -174,7 +174,7 @@ impl Replica {
     pub(crate) async fn publish(&self, harvest: Harvest, keep: u32) -> Result<(), ToolError> {
         let feed = format!("{FEED_PREFIX}{}", harvest.run.target_id);
         let cursor = harvest.run.run_id.to_be_bytes().into();
-        let content = tokio::task::spawn_blocking(move || serde_json::to_vec(&harvest))
+        let content = quorumsql_tasks::spawn_blocking(move || serde_json::to_vec(&harvest))
             .await
             .map_err(ToolError::internal)?
             .map_err(ToolError::internal)?;

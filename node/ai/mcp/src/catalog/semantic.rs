@@ -61,7 +61,7 @@ pub(crate) async fn prepare(
             model.clone(),
             target.into(),
         );
-        let done = tokio::spawn(async move {
+        let done = quorumsql_tasks::spawn(async move {
             let _turn = turn;
             work.await
         })

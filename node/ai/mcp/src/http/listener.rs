@@ -9,6 +9,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
+use quorumsql_tasks::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -57,34 +58,36 @@ impl Client {
 }
 
 /// Serves the clients of `listener`. Beyond `mcp-max_connections`, a connection is closed at once.
-pub async fn accept(server: Arc<Server>, listener: TcpListener) {
-    loop {
-        let Ok((socket, address)) = listener.accept().await else {
-            sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        let cap = server.config.borrow().settings.max_connections;
-        let Ok(permit) = server
-            .admission
-            .take(&[Demand::one(Capacity::Connections, cap)])
-        else {
-            server.audit.count("", "connect", 503);
-            continue;
-        };
-        let deadline = Mutex::new(Instant::now() + ANONYMOUS_TIME);
-        let (server, client) = (server.clone(), Arc::new(Client { address, deadline }));
-        tokio::spawn(async move {
-            server.audit.wake();
-            tokio::select! {
-                served = connection(&server, &client, socket) => if let Err(error) = served {
-                    tracing::debug!(client = %address, "an MCP connection has failed: {error}");
-                },
-                () = client.expired() => {}
-            }
-            drop(permit);
-            server.audit.wake();
-        });
-    }
+pub fn accept(server: Arc<Server>, listener: TcpListener) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            let Ok((socket, address)) = listener.accept().await else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let cap = server.config.borrow().settings.max_connections;
+            let Ok(permit) = server
+                .admission
+                .take(&[Demand::one(Capacity::Connections, cap)])
+            else {
+                server.audit.count("", "connect", 503);
+                continue;
+            };
+            let deadline = Mutex::new(Instant::now() + ANONYMOUS_TIME);
+            let (server, client) = (server.clone(), Arc::new(Client { address, deadline }));
+            quorumsql_tasks::spawn(async move {
+                server.audit.wake();
+                tokio::select! {
+                    served = connection(&server, &client, socket) => if let Err(error) = served {
+                        tracing::debug!(client = %address, "an MCP connection has failed: {error}");
+                    },
+                    () = client.expired() => {}
+                }
+                drop(permit);
+                server.audit.wake();
+            });
+        }
+    })
 }
 
 type Served = Result<(), Box<dyn std::error::Error + Send + Sync>>;

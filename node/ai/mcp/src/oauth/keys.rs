@@ -57,7 +57,7 @@ impl Keys {
             state: state.clone(),
             changed,
         };
-        tokio::spawn(fetcher.run(requests));
+        quorumsql_tasks::spawn(fetcher.run(requests));
         Self { state, waiting }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The requests are the messages of the gRPC service `Retrieval`, as JSON. They come from this
 //! worker's node or from another member, which has checked the caller's rights.
-//! `node/src/ai/retrieval.rs` brings the calls of `ctl rag` here, and builds the status itself
+//! `node/ai/src/retrieval.rs` brings the calls of `ctl rag` here, and builds the status itself
 //! while the worker is dead.
 
 mod runs;

@@ -117,7 +117,7 @@ impl Runs {
         });
         self.add(run.clone());
         let (ingest, described) = (ingest.clone(), run.describe());
-        tokio::spawn(async move {
+        quorumsql_tasks::spawn(async move {
             let outcome = tokio::select! {
                 ended = ingest.run(source_id, options, reports) => {
                     ended.map_or_else(Outcome::Failed, Outcome::Done)

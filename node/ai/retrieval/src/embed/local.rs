@@ -137,7 +137,7 @@ impl Folders {
     ) -> Result<(Recipe, TokenCounter), EmbedError> {
         let (_, tokens) = self.loaded(call, path).await?;
         let (folder, endpoint) = (path.to_owned(), call.endpoint.clone());
-        let recipe = tokio::task::spawn_blocking(move || settings::recipe(&folder, &endpoint));
+        let recipe = quorumsql_tasks::spawn_blocking(move || settings::recipe(&folder, &endpoint));
         let recipe = timeout(call.timeout, recipe)
             .await
             .map_err(|_| call.timed_out())?;

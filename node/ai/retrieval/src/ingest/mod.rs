@@ -9,6 +9,8 @@
 //! Vectors are stored under the hash of their text and may follow in later batches: words never
 //! wait for a model that is down, and a new model's vectors are filled in the same way.
 
+use quorumsql_tasks::boxed;
+
 mod access;
 mod chunks;
 mod continuity;
@@ -176,10 +178,10 @@ impl Running {
         let sink = Sink::new(&definition.source, definition.sink_login.clone()).map(Arc::new);
         let mut tasks = JoinSet::new();
         if let Some(sink) = &sink {
-            tasks.spawn(sink.clone().run(rag.replica.clone()));
+            tasks.spawn(boxed(sink.clone().run(rag.replica.clone())));
         }
         let access = Arc::new(Access::new(rag.clone(), definition.clone()));
-        tasks.spawn(access.clone().run());
+        tasks.spawn(boxed(access.clone().run()));
         let task = Task::new(
             rag.clone(),
             definition.clone(),
@@ -187,7 +189,7 @@ impl Running {
             access.clone(),
             statuses,
         );
-        tasks.spawn(task.run(waiting));
+        tasks.spawn(boxed(task.run(waiting)));
         Self {
             definition,
             requests,

@@ -462,7 +462,7 @@ impl Task {
         gone.retain(|key| known.contains_key(key));
         let (mapper, count) = (table.mapper.clone(), rows.len());
         let fit = self.fit().cloned();
-        let mapped = tokio::task::spawn_blocking(move || {
+        let mapped = quorumsql_tasks::spawn_blocking(move || {
             let change = |row: Row| {
                 let (hash, former) = (mapper.row_hash(&row), known.get(&row.key));
                 let change =

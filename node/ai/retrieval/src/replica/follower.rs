@@ -178,7 +178,7 @@ impl Follower {
             tokio::time::sleep(CLOSE_PAUSE).await;
         }
         // Closing writes the journal into the file.
-        drop(tokio::task::spawn_blocking(move || drop(store)).await);
+        drop(quorumsql_tasks::spawn_blocking(move || drop(store)).await);
     }
 
     async fn discard(&mut self) -> Result<(), Error> {

@@ -158,7 +158,7 @@ impl Replica {
             reading: Arc::new(Semaphore::new(MAX_READERS)),
             applying: Semaphore::new(MAX_APPLYING),
         });
-        tokio::spawn(Supervisor::run(replica.clone()));
+        quorumsql_tasks::spawn(Supervisor::run(replica.clone()));
         replica
     }
 
@@ -254,7 +254,7 @@ impl Replica {
         let turn = self.reading.clone().acquire_owned().await;
         let caller = Caller::default();
         let abandoned = caller.abandoned.clone();
-        let (outcome, stores) = tokio::task::spawn_blocking(move || {
+        let (outcome, stores) = quorumsql_tasks::spawn_blocking(move || {
             let _turn = turn;
             let borrowed: Vec<&Store> = stores.iter().map(Arc::as_ref).collect();
             (store::read_all(&borrowed, &abandoned, work), stores)
@@ -347,5 +347,5 @@ impl Drop for Caller {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await?
+    quorumsql_tasks::spawn_blocking(work).await?
 }

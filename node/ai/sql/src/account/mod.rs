@@ -203,7 +203,7 @@ impl Accounts {
             verdict,
             outage: outage.clone(),
             check_now: check_now.clone(),
-            task: tokio::spawn(watch_account(
+            task: quorumsql_tasks::spawn(watch_account(
                 target,
                 sender,
                 outage,

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
 use quorumsql_proto::ai::Target;
+use quorumsql_tasks::boxed;
 use quorumsql_wire::sql::Dialect;
 use serde_json::Value;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -436,12 +437,12 @@ impl Drop for Connection {
             return;
         };
         // The caller has its answer or has gone, so a failure to close is ignored.
-        runtime.spawn(timeout(CLOSE_TIME, async {
+        runtime.spawn(boxed(timeout(CLOSE_TIME, async {
             match client {
                 Client::Mysql(client) => client.close().await,
                 Client::Pgsql(client) => client.close().await,
             }
-        }));
+        })));
     }
 }
 

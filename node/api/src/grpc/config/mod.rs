@@ -30,7 +30,6 @@ pub(super) struct ConfigService {
     pub(super) sessions: Sessions,
 }
 
-#[tonic::async_trait]
 impl Config for ConfigService {
     type WatchStream = BoxStream<'static, Result<Revision, Status>>;
 
@@ -136,7 +135,8 @@ impl Config for ConfigService {
             options,
             discard_staged,
         } = request.into_inner();
-        let parsed = tokio::task::spawn_blocking(move || yaml::parse_with_lines(&document)).await;
+        let parsed =
+            quorumsql_tasks::spawn_blocking(move || yaml::parse_with_lines(&document)).await;
         let (document, lines) = parsed
             .map_err(|error| Status::internal(error.to_string()))?
             .map_err(ConfigError::from)

@@ -1,0 +1,223 @@
+//! `quorumsql rebuild-step`: one step of a rebuild, which the service runs as the server's owner.
+//! The owner controls the links in a data directory, so root must not follow them.
+//!
+//! The job is the first line of the standard input. When that input closes, as at the service's
+//! death, the process kills its own group. Every step can be repeated after that.
+
+mod clone;
+mod mysql;
+mod pgsql;
+pub(super) mod places;
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use std::{env, thread};
+
+use anyhow::{Context as _, ensure};
+use quorumsql_config::ServerAddress;
+use quorumsql_host::own_file;
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::process::{Pid, Signal, getpid, kill_process_group};
+use serde::{Deserialize, Serialize};
+
+use self::places::Plan;
+use super::programs::wait_until;
+use super::{files, source};
+
+/// The time that the killed programs of an earlier step have to end.
+const EXIT_TIME: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Step {
+    /// Checks the source, and makes the plan. The server may run.
+    Survey,
+    /// Only ends the programs of an earlier step, as every step does first.
+    EndPrograms,
+    SetAside,
+    Copy,
+    /// Removes an incomplete copy.
+    Wipe,
+    PutBack,
+    /// Deletes the old data, but not the saved configuration files.
+    Discard,
+    /// Deletes the saved configuration files.
+    Tidy,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Job {
+    pub(super) step: Step,
+    /// The id of the order.
+    pub(super) id: u64,
+    pub(super) plan: Plan,
+    pub(super) source: String,
+    pub(super) data_dir: PathBuf,
+    /// The owner's part of the service's state directory.
+    pub(super) work: PathBuf,
+    pub(super) engine: Engine,
+    /// The host's replacement for the built-in copy.
+    pub(super) command: Option<Vec<String>>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Engine {
+    /// The password is in `PGPASSWORD`.
+    Postgres {
+        bindir: PathBuf,
+        user: String,
+        options: String,
+    },
+    /// MySQL and MariaDB. `program` is the server with its options.
+    Mysql {
+        program: Vec<String>,
+        binlog_index: PathBuf,
+        account: Option<CloneAccount>,
+    },
+}
+
+/// The account on the donor of a clone.
+#[derive(Serialize, Deserialize)]
+pub(super) struct CloneAccount {
+    pub(super) user: String,
+    pub(super) password: String,
+    pub(super) ca: Option<PathBuf>,
+}
+
+/// The standard output of a step.
+pub(super) type Answer = Result<Plan, String>;
+
+/// Runs `quorumsql rebuild-step`.
+pub fn run() -> anyhow::Result<()> {
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    let job: Job = serde_json::from_str(&line)
+        .ok()
+        .context("only rejoin-service runs this command")?;
+    thread::spawn(|| {
+        let _any_end_counts = io::copy(&mut io::stdin(), &mut io::sink());
+        kill_process_group(getpid(), Signal::KILL)
+    });
+    let outcome = job.lock().and_then(|lock| {
+        let plan = job.perform()?;
+        // A daemon of the host's command may have inherited the lock.
+        lock.unlock()?;
+        Ok(plan)
+    });
+    let answer: Answer = outcome.map_err(|error| format!("{error:#}"));
+    writeln!(io::stdout(), "{}", serde_json::to_string(&answer)?)?;
+    Ok(kill_process_group(getpid(), Signal::KILL)?)
+}
+
+impl Job {
+    /// Takes a lock that all programs of this step inherit, after killing those of an earlier step.
+    /// The file's length is their process group, which even a full disk can store.
+    fn lock(&self) -> anyhow::Result<File> {
+        let path = self.work.join("rebuild.lock");
+        let file = OpenOptions::new().append(true).create(true).open(&path)?;
+        if file.try_lock().is_err() {
+            let group = Pid::from_raw(file.metadata()?.len().try_into()?);
+            let _has_ended_meanwhile = group.map(|it| kill_process_group(it, Signal::KILL));
+            file.set_len(0)?;
+            ensure!(
+                wait_until(EXIT_TIME, || file.try_lock().is_ok()),
+                "end the program of an earlier attempt that holds {}",
+                path.display()
+            );
+        }
+        file.set_len(std::process::id().into())?;
+        fcntl_setfd(&file, FdFlags::empty())?;
+        Ok(file)
+    }
+
+    fn perform(&self) -> anyhow::Result<Plan> {
+        let plan = &self.plan;
+        match self.step {
+            Step::Survey => return self.survey(),
+            Step::EndPrograms => {}
+            Step::SetAside => plan.set_aside(&self.saved_files())?,
+            Step::Copy => self.copy()?,
+            Step::Wipe => plan.wipe()?,
+            Step::PutBack => plan.put_back(&self.saved_files())?,
+            Step::Discard => plan.discard()?,
+            Step::Tidy => files::remove(&self.saved_files())?,
+        }
+        Ok(plan.clone())
+    }
+
+    fn survey(&self) -> anyhow::Result<Plan> {
+        let address = self.source()?;
+        let plan = match &self.engine {
+            Engine::Postgres {
+                bindir,
+                user,
+                options,
+            } => pgsql::Server::new(self, bindir, source::Source::new(&address, user, options))?
+                .survey()?,
+            Engine::Mysql {
+                program,
+                binlog_index,
+                account,
+            } => mysql::Server::new(self, program)?.survey(binlog_index, account.as_ref())?,
+        };
+        plan.require_separate(&self.work.canonicalize()?)?;
+        let mounts = own_file::read(Path::new("/proc/self/mounts"))?;
+        plan.require_no_inner_mount(&String::from_utf8_lossy(&mounts))?;
+        Ok(plan)
+    }
+
+    fn copy(&self) -> anyhow::Result<()> {
+        let address = self.source()?;
+        match &self.engine {
+            Engine::Postgres {
+                bindir,
+                user,
+                options,
+            } => pgsql::Server::new(self, bindir, source::Source::new(&address, user, options))?
+                .copy()?,
+            Engine::Mysql {
+                program, account, ..
+            } => mysql::Server::new(self, program)?.copy(account.as_ref())?,
+        }
+        self.plan.flush()
+    }
+
+    /// The writer. Its name is the only text from the cluster, and no shell or program can take a
+    /// name that passes here for anything else.
+    fn source(&self) -> anyhow::Result<ServerAddress> {
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-:".contains(it);
+        let is_name = self.source.chars().all(is_plain) && !self.source.starts_with('-');
+        let address = source::parse_address(&self.source).ok().filter(|_| is_name);
+        address.with_context(|| format!("the writer {:?} is no HOST:PORT", self.source))
+    }
+
+    /// The directory for the server's configuration files, keys and logs.
+    fn saved_files(&self) -> PathBuf {
+        self.work.join(format!("rebuild-{}", self.id))
+    }
+
+    /// Runs the host's command. Its output may hold secrets, so only the service's log gets it.
+    fn run_command(&self) -> anyhow::Result<()> {
+        let words = self.command.as_deref().unwrap_or_default();
+        let (program, arguments) = words.split_first().context("[rebuild] has no `command`")?;
+        let (mut command, source) = (Command::new(program), self.source()?);
+        command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(io::stderr());
+        command.envs(env::home_dir().map(|home| ("HOME", home)));
+        command.env("QUORUMSQL_SOURCE_HOST", &*source.host);
+        command.env("QUORUMSQL_SOURCE_PORT", source.port.to_string());
+        command.env("QUORUMSQL_DATA_DIR", &self.data_dir);
+        let status = command
+            .status()
+            .with_context(|| format!("cannot run {program}"))?;
+        ensure!(
+            status.success(),
+            "the host's command has failed with {status}; see the service's log"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,208 @@
+//! Asks the cluster for an order when a former primary cannot rejoin, on a host that has opted in.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use anyhow::ensure;
+use quorumsql_proto::admin::RebuildOrder;
+use quorumsql_topology::promotion::rebuild::Event;
+use quorumsql_topology::rejoin::{HostAction, HostView, LocalServer, Standing, next_action};
+
+use crate::discarded::Discarded;
+use crate::service::config::Product;
+use crate::service::host::Host;
+use crate::service::{Backoff, Service, binlog, mysql, set_status};
+
+/// The attempts at one action after which a rejoin counts as impossible.
+const MAX_ATTEMPTS: u32 = 3;
+/// The time that a running former primary has to become a replica. GTIDs prove that MySQL and
+/// MariaDB cannot, but only time shows it of PostgreSQL.
+const MYSQL_PATIENCE: Duration = Duration::from_secs(3);
+const PGSQL_PATIENCE: Duration = Duration::from_secs(60);
+const DAY_MS: u64 = 86_400_000;
+
+/// The file with the times of the last day's automatic rebuilds.
+const TIMES: &str = "automatic-rebuilds.json";
+/// The file that says whether the server has committed something since its last use.
+const HAS_WRITTEN: &str = "has-written.json";
+
+/// The signs that a replaced server cannot rejoin.
+#[derive(Default)]
+pub(crate) struct Automatic {
+    /// The rejoin's last action, and how often it was tried.
+    tried: Option<(HostAction, u32)>,
+    running_since: Option<Instant>,
+    backoff: Backoff,
+}
+
+impl Automatic {
+    pub(crate) fn count(&mut self, action: HostAction) {
+        if action != HostAction::Finish {
+            let before = self.tried.filter(|(last, _)| *last == action);
+            self.tried = Some((
+                action,
+                before.map_or(1, |(_, count)| count.saturating_add(1)),
+            ));
+        }
+    }
+
+    fn event(&mut self, view: HostView, patience: Duration, now: Instant) -> Option<Event> {
+        if view.standing != Some(Standing::Replaced) {
+            *self = Self::default();
+            return None;
+        }
+        if view.server == LocalServer::Attachable {
+            return (now >= *self.running_since.get_or_insert(now) + patience)
+                .then_some(Event::Stranded);
+        }
+        self.running_since = None;
+        let (action, count) = self.tried?;
+        (count >= MAX_ATTEMPTS && next_action(view) == Some(action)).then_some(Event::CannotRejoin)
+    }
+}
+
+/// Forgets the `times` that are a day old, and tells whether another rebuild is allowed.
+fn is_allowed(times: &mut Vec<u64>, now_ms: u64, per_day: u8) -> bool {
+    times.retain(|time| now_ms.abs_diff(*time) < DAY_MS);
+    times.len() < usize::from(per_day)
+}
+
+impl Service<'_> {
+    /// Asks for an order if one is due, and returns whether there is one now.
+    pub(in crate::service) async fn rebuild_if_hopeless(
+        &mut self,
+        host: &Host<'_>,
+        view: HostView,
+    ) -> bool {
+        let patience = if self.is_postgres() {
+            PGSQL_PATIENCE
+        } else {
+            MYSQL_PATIENCE
+        };
+        let now = Instant::now();
+        let is_due = self.config.rebuild.automatic_per_day > 0
+            && self.cluster.order().is_none()
+            && !self.automatic.backoff.is_waiting(now);
+        let Some(event) = self.automatic.event(view, patience, now).filter(|_| is_due) else {
+            return false;
+        };
+        if let Err(error) = self.request(host, event).await {
+            self.automatic.backoff.count(Instant::now());
+            let text = format!("no automatic rebuild: {error:#}");
+            tracing::warn!("{text}");
+            set_status(&text);
+            return false;
+        }
+        self.automatic = Automatic::default();
+        true
+    }
+
+    async fn request(&mut self, host: &Host<'_>, event: Event) -> anyhow::Result<()> {
+        let now_ms = u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?;
+        let (mut times, per_day): (Vec<u64>, _) = (
+            self.state.read(TIMES)?,
+            self.config.rebuild.automatic_per_day,
+        );
+        ensure!(
+            is_allowed(&mut times, now_ms, per_day),
+            "automatic_per_day = {per_day} is used up"
+        );
+        host.require_own_address()?;
+        let _lock = self.state.lock()?;
+        // The rebuild counts unless a quorum says that it has not begun.
+        self.state.write(TIMES, &[&times[..], &[now_ms]].concat())?;
+        let order = RebuildOrder {
+            id: now_ms,
+            is_automatic: true,
+            source: self.cluster.writer().into(),
+            ..RebuildOrder::default()
+        };
+        let outcome = self.begin(host, &order, event).await;
+        if self.cluster.standing().is_some() && self.cluster.order().is_none() {
+            self.state.write(TIMES, &times)?;
+        }
+        outcome
+    }
+
+    pub(super) fn has_written(&self) -> anyhow::Result<bool> {
+        self.state.read(HAS_WRITTEN)
+    }
+
+    /// Records that a running MySQL or MariaDB has committed something while out of use. Its GTIDs do
+    /// not tell such errant transactions from the commits that waited when it was replaced.
+    pub(in crate::service) async fn note_writes(&self) -> anyhow::Result<()> {
+        let (Product::MariaDb(settings) | Product::Mysql(settings)) = &self.config.product else {
+            return Ok(());
+        };
+        let before = self.has_written()?;
+        let after = match self.cluster.standing() {
+            Some(Standing::Replica) => false,
+            Some(Standing::Replaced | Standing::Exempt | Standing::Unproven) => {
+                before || mysql::has_committed_alone(settings).await?
+            }
+            Some(Standing::Replaceable | Standing::Needed) | None => before,
+        };
+        if after == before {
+            Ok(())
+        } else {
+            self.state.write(HAS_WRITTEN, &after)
+        }
+    }
+
+    /// Keeps the end of the binary log, as a rejoin would.
+    pub(super) fn keep_binlog(&self, host: &Host<'_>, id: u64) {
+        if let Product::MariaDb(settings) | Product::Mysql(settings) = &self.config.product {
+            let discarded = Discarded::new(self.state.path("discarded"), self.config.keep_mib);
+            let copies = binlog::Copies::new(host, &settings.binlog_index, &discarded);
+            if let Err(error) = copies.keep(&format!("rebuild-{id}")) {
+                tracing::warn!("cannot keep the end of the binary log: {error:#}");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replaced_server_that_keeps_failing_asks_and_only_so_often() {
+        let (mut signs, now) = (Automatic::default(), Instant::now());
+        let view = |server, standing| HostView {
+            server,
+            has_begun: true,
+            standing: Some(standing),
+        };
+        let rewinding = view(LocalServer::Rewinding, Standing::Replaced);
+        for _ in 0..MAX_ATTEMPTS {
+            assert_eq!(signs.event(rewinding, MYSQL_PATIENCE, now), None);
+            signs.count(HostAction::Discard);
+        }
+        for (server, standing, seconds, expected) in [
+            (
+                LocalServer::Rewinding,
+                Standing::Replaced,
+                0,
+                Some(Event::CannotRejoin),
+            ),
+            (LocalServer::Restored, Standing::Replaced, 0, None),
+            (LocalServer::Attachable, Standing::Replaced, 0, None),
+            (
+                LocalServer::Attachable,
+                Standing::Replaced,
+                3,
+                Some(Event::Stranded),
+            ),
+            (LocalServer::Attachable, Standing::Exempt, 9, None),
+            (LocalServer::Attachable, Standing::Unproven, 20, None),
+            (LocalServer::Rewinding, Standing::Replaced, 20, None),
+        ] {
+            let at = now + Duration::from_secs(seconds);
+            assert_eq!(
+                signs.event(view(server, standing), MYSQL_PATIENCE, at),
+                expected
+            );
+        }
+        let mut times = vec![0, 5];
+        assert!(!is_allowed(&mut times, DAY_MS - 1, 2) && is_allowed(&mut times, DAY_MS, 2));
+    }
+}

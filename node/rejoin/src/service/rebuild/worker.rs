@@ -1,0 +1,151 @@
+//! Runs `quorumsql rebuild-step`, and keeps in touch with the cluster meanwhile.
+
+use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use quorumsql_topology::promotion::rebuild::Stage;
+use tokio::time::timeout;
+
+use super::Journal;
+use crate::rebuild::places::{Place, Plan};
+use crate::rebuild::{Answer, CloneAccount, Engine, Job, Step};
+use crate::service::Service;
+use crate::service::config::{Config, MysqlSettings, Product, read_password};
+use crate::service::host::Host;
+
+/// The time between two measurements of a copy.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+
+impl Service<'_> {
+    /// Runs one step as the server's owner, and returns the plan.
+    pub(super) async fn work(
+        &mut self,
+        host: &Host<'_>,
+        step: Step,
+        journal: &Journal,
+    ) -> anyhow::Result<Plan> {
+        let job = Job {
+            step,
+            id: journal.id,
+            plan: journal.plan.clone(),
+            source: journal.source.clone(),
+            data_dir: self.config.data_dir.clone(),
+            work: self.state.owners_directory("work", host)?,
+            engine: engine(self.config)?,
+            command: self.config.rebuild.command.clone(),
+        };
+        let mut command = host.as_owner("/proc/self/exe");
+        command
+            .arg0("quorumsql")
+            .arg("rebuild-step")
+            .process_group(0);
+        if let Product::Postgres(settings) = &self.config.product
+            && let Some(file) = &settings.password_file
+        {
+            command.env("PGPASSWORD", read_password(file)?);
+        }
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        // Dropping the input ends the step.
+        let mut input = child.stdin.take().context("the step has no input")?;
+        let mut ending = quorumsql_tasks::spawn_blocking(move || child.wait_with_output());
+        writeln!(input, "{}", serde_json::to_string(&job)?)?;
+        let output = loop {
+            match timeout(PROGRESS_INTERVAL, &mut ending).await {
+                Ok(output) => break output??,
+                Err(_) if step == Step::Copy => self.watch_copy(journal).await?,
+                Err(_) => {}
+            }
+        };
+        let answer: Answer = serde_json::from_slice(&output.stdout)
+            .ok()
+            .with_context(|| format!("a step has ended with {}", output.status))?;
+        let plan = answer.map_err(anyhow::Error::msg)?;
+        // Root creates these directories, on the word of another user's process.
+        for place in plan.places.iter().filter(|it| !it.keeps_within()) {
+            let is_owners = place.path.metadata().is_ok_and(|it| it.uid() == host.user);
+            ensure!(
+                is_owners && place.aside == Place::beside(&place.path, job.id),
+                "{} is no directory of the server's owner",
+                place.path.display()
+            );
+        }
+        Ok(plan)
+    }
+
+    /// Reports the progress, and fails if the copy is no longer wanted. Without a quorum it goes on.
+    async fn watch_copy(&mut self, journal: &Journal) -> anyhow::Result<()> {
+        ensure!(
+            !self.is_terminated_within(Duration::ZERO).await,
+            "the service is stopping"
+        );
+        if self.cluster.is_outdated(false) {
+            self.cluster.ask().await;
+        }
+        if self.cluster.standing().is_some() {
+            let order = self.cluster.order().unwrap_or_default();
+            ensure!(
+                order.id == journal.id && order.stage == Stage::Copy.as_str(),
+                "the order is withdrawn"
+            );
+            ensure!(
+                order.source.is_empty() || order.source == journal.source,
+                "{} is no longer the writer",
+                journal.source
+            );
+        }
+        let mib =
+            |bytes: fn(&Place) -> u64| journal.plan.places.iter().map(bytes).sum::<u64>() >> 20;
+        let (copied, needed) = (mib(Place::bytes), mib(|it| it.needed));
+        let total = if needed > copied {
+            format!(" of about {needed}")
+        } else {
+            String::new()
+        };
+        self.tell(
+            format!("copying from {}: {copied}{total} MiB", journal.source),
+            false,
+        )
+        .await;
+        Ok(())
+    }
+}
+
+fn engine(config: &Config) -> anyhow::Result<Engine> {
+    let rebuild = &config.rebuild;
+    let of_family = |settings: &MysqlSettings, program: &[String], account| Engine::Mysql {
+        program: program.into(),
+        binlog_index: settings.binlog_index.clone(),
+        account,
+    };
+    Ok(match (&config.product, &rebuild.command) {
+        (Product::Postgres(settings), _) => Engine::Postgres {
+            bindir: settings.bindir.clone(),
+            user: settings.user.clone(),
+            options: settings.replication_options.clone(),
+        },
+        (Product::MariaDb(settings), Some(_)) => of_family(settings, &settings.mariadbd, None),
+        (Product::MariaDb(_), None) => bail!(
+            "MariaDB needs a `command` in the section [rebuild] of the service's file, such as the example rebuild-mariadb"
+        ),
+        (Product::Mysql(settings), Some(_)) => of_family(settings, &settings.mysqld, None),
+        (Product::Mysql(settings), None) => {
+            let (user, file) = rebuild.user.clone().zip(rebuild.password_file.as_ref()).context("a clone needs `user` and `password_file` in the section [rebuild] of the service's file")?;
+            of_family(
+                settings,
+                &settings.mysqld,
+                Some(CloneAccount {
+                    user,
+                    password: read_password(file)?,
+                    ca: rebuild.ca.clone(),
+                }),
+            )
+        }
+    })
+}

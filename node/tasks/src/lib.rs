@@ -1,0 +1,76 @@
+//! Starts the control plane's tasks on tokio, with their types erased.
+//!
+//! tokio's own functions are generic over the work, so the compiler generates tokio's machinery for
+//! a task again at each call. These functions cost one more allocation for each task instead. The
+//! query path has its own executor, and does not use them.
+#![forbid(unsafe_code)]
+
+use std::any::Any;
+use std::pin::Pin;
+
+use tokio::task::{JoinError, JoinHandle};
+
+/// A future whose type is erased.
+///
+/// An `async fn` is compiled in each crate that awaits it, together with all that it awaits. A
+/// public function with much code behind it returns this type instead, and is compiled once.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A [`BoxFuture`] that stays on its thread, such as that of a whole command.
+pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+type AnyValue = Box<dyn Any + Send>;
+
+/// Erases the type of `work`, for a `JoinSet` or the handle of another runtime.
+pub fn boxed<'a, T>(work: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
+    Box::pin(work)
+}
+
+/// Like [`tokio::spawn`].
+pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(boxed(work))
+}
+
+/// Like [`tokio::task::spawn_blocking`]: `work` starts at once, and goes on if the returned future
+/// is dropped.
+pub fn spawn_blocking<T, F>(
+    work: F,
+) -> impl Future<Output = Result<T, JoinError>> + Unpin + use<T, F>
+where
+    T: Send + 'static,
+    F: FnOnce() -> T + Send + 'static,
+{
+    typed(spawn_erased(Box::new(move || Box::new(work()))))
+}
+
+fn spawn_erased(work: Box<dyn FnOnce() -> AnyValue + Send>) -> JoinHandle<AnyValue> {
+    tokio::task::spawn_blocking(work)
+}
+
+fn typed<T: 'static>(
+    mut task: JoinHandle<AnyValue>,
+) -> impl Future<Output = Result<T, JoinError>> + Unpin {
+    std::future::poll_fn(move |context| {
+        let outcome = Pin::new(&mut task).poll(context);
+        outcome.map_ok(|value| *value.downcast().expect("the work has returned this type"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn blocking_work_returns_its_value_or_its_panic() {
+        assert_eq!(spawn_blocking(|| "value").await.unwrap(), "value");
+        let panicked = spawn_blocking(|| -> u8 { panic!("on purpose") }).await;
+        assert!(panicked.unwrap_err().is_panic());
+    }
+
+    #[tokio::test]
+    async fn blocking_work_runs_without_being_awaited() {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        drop(spawn_blocking(move || sender.send(7)));
+        assert_eq!(receiver.await, Ok(7));
+    }
+}
