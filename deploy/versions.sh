@@ -12,7 +12,7 @@ is_of_this_debian() {
 
 install_version() {
     install_nextest
-    debian_servers
+    vector_and_older_servers
     server_packages haproxy mariadb-backup
     install_pgbackrest
     if [ "$1" = mariadb-11.8 ]; then install_newer_mariadb; else is_of_this_debian "$1" || conda_server "$1"; fi

@@ -21,12 +21,10 @@ side_by_side() {
     return "$status"
 }
 
-first_tier_lanes=(debian_servers install_newer_mariadb toxiproxy test_tools install_browser install_embedding_model)
-
-install_first_tier() { side_by_side "${first_tier_lanes[@]}"; }
+install_first_tier() { side_by_side debian_servers install_nextest; }
 
 install_all_tiers() {
-    install_first_tier &&
+    side_by_side vector_and_older_servers install_newer_mariadb toxiproxy test_tools install_browser install_embedding_model &&
         side_by_side debian_programs other_servers_and_clients python_programs go_clients java_programs node_programs \
             install_unigram_tokenizer &&
         if [ -n "${QUORUMSQL_LONG:-}" ]; then
@@ -39,6 +37,10 @@ install_all_tiers() {
 debian_servers() {
     packages curl ca-certificates git iproute2 util-linux nftables libfaketime lsof openssl procps rsync tzdata xz-utils
     install_mariadb_and_postgres
+}
+
+vector_and_older_servers() {
+    debian_servers
     install_pgvector
     install_older_postgres
 }
@@ -52,7 +54,7 @@ benchmark_tools() { packages valgrind; }
 
 debian_programs() {
     packages gdb socat
-    server_packages haproxy sysbench libdbd-mariadb-perl pgbouncer prometheus-pgbouncer-exporter slapd mariadb-backup
+    server_packages haproxy sysbench libdbd-mariadb-perl pgbouncer prometheus-pgbouncer-exporter slapd
     install_package_judges
     install_observers
     install_postgres_extensions

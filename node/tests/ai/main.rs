@@ -49,6 +49,16 @@ const FURTHER_PARTS: &[Part] = &[
 ];
 
 #[test]
+fn an_agent_reads_both_databases_and_changes_neither() {
+    let lab = Lab::start(&PATIENT);
+    for (node, target) in [(1, "my"), (2, "pg")] {
+        assert!(lab.sql(node, target, "DELETE FROM orders").is_err());
+        let counted = lab.sql(node, target, "SELECT COUNT(*) FROM orders");
+        assert_eq!(counted.unwrap(), serde_json::json!([[1000]]));
+    }
+}
+
+#[test]
 fn agents_query_through_three_nodes() {
     run_parts(BASIC_PARTS, || Lab::start(&PATIENT));
 }

@@ -1,5 +1,7 @@
-//! `quorumsql rejoin-service` on each server's host: former primaries return without a person.
+//! `quorumsql rejoin-service` on each server's host: former primaries return without a person, and
+//! replicas are rebuilt.
 
+use std::env::var;
 use std::time::Instant;
 
 use quorumsql_harness::depth;
@@ -11,6 +13,8 @@ use quorumsql_harness::wait::eventually;
 use super::lab::Lab;
 use super::rewinds::{fill_segment, shell, start_archiving};
 use crate::support::{LIMIT, run};
+
+const EXAMPLE_COMMAND: &str = include_str!("../../../../deploy/examples/rebuild-mariadb");
 
 /// A fault of the writer.
 #[derive(Clone, Copy, Debug)]
@@ -295,6 +299,59 @@ impl Hosts {
     }
 }
 
+impl Hosts {
+    /// A crash of the writer, and then a rebuild of the former writer from the new one.
+    async fn promote_and_rebuild(product: Product) {
+        let mut hosts = Self::start(product, 3).await;
+        let [old, ..] = hosts.lab.roles();
+        hosts.survive(Incident::Killed, 0).await;
+        if product == Product::MariaDb {
+            hosts.install_example_command(old);
+        }
+        let stray = hosts.lab[old].data().join("stray");
+        shell(SERVER_ACCOUNT, &hosts.lab[old].data(), "touch stray");
+        let (ledger, address) = (hosts.lab.start_ledger().await, hosts.lab[old].address());
+        let order = format!("FAILOVER REBUILD '{address}' DISCARD");
+        hosts.lab.command(order).await;
+        let is_replaced = async |_: &Self| !stray.exists();
+        hosts.serve_until("the old data to go", is_replaced).await;
+        hosts.wait_back(old).await;
+        hosts.lab.check(ledger).await;
+        hosts.lab.wait_whole().await;
+        assert!(!stray.exists());
+    }
+
+    /// Lets a service copy the present writer with the example `rebuild-mariadb`.
+    fn install_example_command(&mut self, replica: usize) {
+        let ManagedServer::MariaDb(server) = &self.lab[replica] else {
+            panic!("the example is for MariaDB");
+        };
+        let host = self.lab[replica].data().with_file_name("");
+        let socket = self.lab[self.lab.writer].data().with_file_name("s");
+        let options = server.argv.iter().filter(|word| word.contains('='));
+        let options: Vec<_> = options.filter_map(|word| word.strip_prefix("--")).collect();
+        // Both servers are on this host, so this script takes the place of ssh.
+        let ssh = format!(
+            "#!/bin/sh\nexec mariadb-backup --no-defaults --backup --stream=xbstream --user=root \
+             --socket={socket:?} --target-dir={host:?}\n"
+        );
+        for (name, text) in [
+            ("my.cnf", format!("[mysqld]\n{}\n", options.join("\n"))),
+            ("ssh", ssh),
+            ("rebuild", EXAMPLE_COMMAND.to_owned()),
+        ] {
+            std::fs::write(host.join(name), text).expect("the server's directory");
+        }
+        shell("root", &host, "chmod 755 ssh");
+        let [path, libraries] = ["PATH", "LD_LIBRARY_PATH"].map(|name| var(name).expect(name));
+        let host = host.display();
+        self.services[replica].add_section(&format!(
+            "[rebuild]\ncommand = ['env', 'PATH={host}:{path}', 'LD_LIBRARY_PATH={libraries}', \
+             'bash', '{host}rebuild', '--defaults-file={host}my.cnf']\n"
+        ));
+    }
+}
+
 impl Drop for Hosts {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -303,6 +360,16 @@ impl Drop for Hosts {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_and_a_rebuild_lose_no_write_on_postgresql() {
+    Hosts::promote_and_rebuild(Product::Postgres).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_and_a_rebuild_lose_no_write_on_mariadb() {
+    Hosts::promote_and_rebuild(Product::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
