@@ -26,7 +26,7 @@ pub(crate) fn seeds(config: &NodeConfig) -> anyhow::Result<Option<Seeds>> {
 pub(crate) async fn await_cluster(
     config: &NodeConfig,
     options: &RaftOptions,
-    stop: impl Future<Output = ()> + Send,
+    stop: impl Future<Output = ()>,
 ) -> anyhow::Result<bool> {
     let Some(seeds) = &options.seeds else {
         return Ok(true);

@@ -16,7 +16,6 @@ use std::{fs, io, pin::pin, time::Duration};
 
 use futures::future::join_all;
 use quorumsql_descriptors::Position;
-use quorumsql_tasks::{BoxFuture, boxed};
 use tokio::{net::TcpListener, task::JoinSet};
 
 pub(crate) use self::invitation::answer_as_member;
@@ -69,50 +68,48 @@ pub enum Formation {
 ///
 /// # Errors
 /// The directory is damaged, the peer port cannot be opened, or storage fails.
-pub fn form<'a>(
-    options: &'a RaftOptions,
-    seeds: &'a Seeds,
-    newcomer: &'a impl Newcomer,
-    stop: impl Future<Output = ()> + Send + 'a,
-) -> BoxFuture<'a, Result<Formation, StartError>> {
-    Box::pin(async move {
-        let layout = Layout::new(&options.data_dir);
-        if layout.identity().exists() {
-            settle(&layout).map_err(StartError::storage)?;
-            return Ok(Formation::Unchanged);
-        }
-        // The port stays bound to the end, so that no second process works on the directory.
-        let listener = crate::core::listen(&options.peer_listen).await?;
+pub async fn form(
+    options: &RaftOptions,
+    seeds: &Seeds,
+    newcomer: &impl Newcomer,
+    stop: impl Future<Output = ()>,
+) -> Result<Formation, StartError> {
+    let layout = Layout::new(&options.data_dir);
+    if layout.identity().exists() {
         settle(&layout).map_err(StartError::storage)?;
-        init::refuse_formed(options)?;
-        let (mut stop, mut pause) = (pin!(stop), Duration::ZERO);
-        loop {
-            // The node answers no seed while creating or joining, and afterwards has a new instance id.
-            let instance = new_uuid().map_err(StartError::storage)?;
-            let way_in = tokio::select! {
-                () = &mut stop => return Ok(Formation::Stopped),
-                never = answer_as_empty(&listener, seeds, &instance) => match never {},
-                way_in = find_way_in(options, seeds, &instance, newcomer, pause) => way_in,
-            };
-            mark(&layout).map_err(StartError::storage)?;
-            let outcome = match way_in {
-                WayIn::Create => {
-                    let rows = newcomer.first_rows().map_err(StartError::Options)?;
-                    init(options, rows).await.map(|_| Formation::Created)
-                }
-                WayIn::Join(member, Invitation { token, replaces }) => {
-                    let joined = join_on(Some(&listener), options, &token, &member, replaces).await;
-                    joined.map(|_| Formation::Joined)
-                }
-            };
-            settle(&layout).map_err(StartError::storage)?;
-            match outcome {
-                Err(error @ StartError::Join(_)) => tracing::warn!(%error, "this node tries again"),
-                outcome => return outcome,
+        return Ok(Formation::Unchanged);
+    }
+    // The port stays bound to the end, so that no second process works on the directory.
+    let listener = crate::core::listen(&options.peer_listen).await?;
+    settle(&layout).map_err(StartError::storage)?;
+    init::refuse_formed(options)?;
+    let (mut stop, mut pause) = (pin!(stop), Duration::ZERO);
+    loop {
+        // The node answers no seed while creating or joining, and afterwards has a new instance id.
+        let instance = new_uuid().map_err(StartError::storage)?;
+        let way_in = tokio::select! {
+            () = &mut stop => return Ok(Formation::Stopped),
+            never = answer_as_empty(&listener, seeds, &instance) => match never {},
+            way_in = find_way_in(options, seeds, &instance, newcomer, pause) => way_in,
+        };
+        mark(&layout).map_err(StartError::storage)?;
+        let outcome = match way_in {
+            WayIn::Create => {
+                let rows = newcomer.first_rows().map_err(StartError::Options)?;
+                init(options, rows).await.map(|_| Formation::Created)
             }
-            pause = JOIN_PAUSE;
+            WayIn::Join(member, Invitation { token, replaces }) => {
+                let joined = join_on(Some(&listener), options, &token, &member, replaces).await;
+                joined.map(|_| Formation::Joined)
+            }
+        };
+        settle(&layout).map_err(StartError::storage)?;
+        match outcome {
+            Err(error @ StartError::Join(_)) => tracing::warn!(%error, "this node tries again"),
+            outcome => return outcome,
         }
-    })
+        pause = JOIN_PAUSE;
+    }
 }
 
 enum WayIn {
@@ -209,7 +206,7 @@ async fn answer_as_empty(
             },
         };
         let _crowded = pending.admit(Position::of(&socket), |place| {
-            tasks.spawn(boxed(async move {
+            tasks.spawn(async move {
                 let served = async {
                     let stream = acceptor.accept(socket).await?;
                     exchange::serve(stream, |_| std::future::ready(answer)).await
@@ -219,7 +216,7 @@ async fn answer_as_empty(
                     tracing::debug!(%peer, %error, "peer port: no seed");
                 }
                 drop(place);
-            }))
+            })
         });
     }
 }
