@@ -48,13 +48,13 @@ fails run node-new unit
 ran abbab
 shows node-new "failed .*  $first"
 
-: A pass names every commit that it rests on, and is not repeated.
+: A pass names every commit that it rests on, is outdated by any other, and is not repeated.
 second=$(commit)
 echo true >"$STATE/then"
 long run node-new
 long run node-new
 ran abbabb
-shows node-new "passed .*  $first $second"
+shows node-new "outdated .*  $first $second"
 
 : A forgotten part starts afresh, and a part without tests does not pass.
 fails forget typo
@@ -65,5 +65,8 @@ ran abbabbab
 shows node-new "passed .*  $second\+edits"
 shows soak 'failed .*'
 shows unit 'failed .*'
+rm edit
+commit
+shows node-new "outdated .*  $second\+edits"
 long forget
 shows unit 'not run'
