@@ -303,8 +303,12 @@ impl Hosts {
     /// A crash of the writer, and then a rebuild of the former writer from the new one.
     async fn promote_and_rebuild(product: Product) {
         let mut hosts = Self::start(product, 3).await;
-        let [old, ..] = hosts.lab.roles();
-        hosts.survive(Incident::Killed, 0).await;
+        let [old, first, second] = hosts.lab.roles();
+        let ledger = hosts.lab.start_ledger().await;
+        hosts.lab.servers[old].kill();
+        hosts.lab.wait_writer(&[first, second]).await;
+        hosts.lab.check(ledger).await;
+        hosts.wait_back(old).await;
         if product == Product::MariaDb {
             hosts.install_example_command(old);
         }
