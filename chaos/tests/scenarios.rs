@@ -19,7 +19,7 @@ const LIMIT: Duration = Duration::from_secs(105 * 60);
 const SLED: &str = "LOG_STORE=sled HEARTBEAT=400ms ELECTION_MIN=600ms ELECTION_MAX=1200ms";
 const SQLITE: &str = "LOG_STORE=sqlite HEARTBEAT=1s ELECTION_MIN=1500ms ELECTION_MAX=3s";
 
-/// The scenario of the first tier: toxiproxy resets the links between the nodes.
+/// The shortest scenario: toxiproxy resets the links between the nodes.
 const ALONE: &str = "reset";
 const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer silence one-way flapping database-links client-links kill \
     restart pause pause-in-fsync clock-jump full-disk slow-fsync cpu transfers mixed";
