@@ -13,7 +13,7 @@ is_of_this_debian() {
 install_version() {
     install_nextest
     vector_and_older_servers
-    server_packages haproxy mariadb-backup
+    server_packages haproxy
     install_pgbackrest
     if [ "$1" = mariadb-11.8 ]; then install_newer_mariadb; else is_of_this_debian "$1" || conda_server "$1"; fi
 }
