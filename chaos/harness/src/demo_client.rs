@@ -71,15 +71,9 @@ impl DemoClient {
 /// The options of a MySQL login whose password is the user's name.
 #[must_use]
 pub fn mysql_options(host: &str, port: u16, user: &str, database: Option<&str>) -> OptsBuilder {
-    let options = OptsBuilder::default()
-        .ip_or_hostname(host)
-        .tcp_port(port)
-        .user(Some(user))
-        .pass(Some(user))
-        .db_name(database);
-    // The driver would query these two settings at each login.
-    options
-        .prefer_socket(false)
+    // The driver would query the last two settings at each login.
+    crate::client::mysql_login((host, port), (user, user))
+        .db_name(database)
         .max_allowed_packet(Some(16 << 20))
         .wait_timeout(Some(28_800))
 }

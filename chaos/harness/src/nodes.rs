@@ -35,7 +35,7 @@ impl Nodes {
     /// The host and the traffic port of a node.
     #[must_use]
     pub fn address(&self, node: usize) -> (String, u16) {
-        (self.host(node), self.pick(6033, 6133))
+        (self.host(node), self.protocol.node_port())
     }
 
     /// Logs in on the traffic port of a node, with a user name and a password.

@@ -3,21 +3,16 @@
 //! tokio's own functions are generic over the work, so the compiler generates tokio's machinery for
 //! a task again at each call. These functions cost one more allocation for each task instead. The
 //! query path has its own executor, and does not use them.
+//!
+//! An `async fn` is compiled in each crate that awaits it, together with all that it awaits. A
+//! public function with much code behind it returns a [`BoxFuture`] instead, and is compiled once.
 #![forbid(unsafe_code)]
 
 use std::any::Any;
 use std::pin::Pin;
 
+pub use futures::future::{BoxFuture, LocalBoxFuture};
 use tokio::task::{JoinError, JoinHandle};
-
-/// A future whose type is erased.
-///
-/// An `async fn` is compiled in each crate that awaits it, together with all that it awaits. A
-/// public function with much code behind it returns this type instead, and is compiled once.
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// A [`BoxFuture`] that stays on its thread, such as that of a whole command.
-pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 type AnyValue = Box<dyn Any + Send>;
 
