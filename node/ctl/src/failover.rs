@@ -360,8 +360,8 @@ fn step(domain: &DomainStatus) -> Option<String> {
 fn follower(domain: &DomainStatus) -> Option<String> {
     match (domain.follower.as_str(), domain.follower_lag_bytes) {
         ("", _) => None,
-        (server, None) => Some(format!("  follower {server}, lag unknown")),
-        (server, Some(bytes)) => Some(format!("  follower {server}, {bytes} bytes behind")),
+        (server, None) => Some(format!("  following side {server}, lag unknown")),
+        (server, Some(bytes)) => Some(format!("  following side {server}, {bytes} bytes behind")),
     }
 }
 

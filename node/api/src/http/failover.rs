@@ -126,7 +126,7 @@ fn domains(out: &mut Exposition, facts: &HealthFacts) {
     let mut tokens = out.family(
         "quorumsql_failover_token",
         MetricKind::Gauge,
-        "Fencing token of the lock",
+        "Token of the lock, which rises with each new holder",
     );
     for (domain, record) in &records {
         tokens.sample(

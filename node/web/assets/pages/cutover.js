@@ -70,7 +70,7 @@ function abort(domain) {
 /** @param {Domain} domain */
 function followerOf({ follower, follower_lag_bytes: lag }) {
   const behind = typeof lag === "number" ? `${count(lag)} bytes behind` : "lag unknown";
-  return follower && [quiet("Follower:"), code(follower), quiet(behind)];
+  return follower && [quiet("Following side:"), code(follower), quiet(behind)];
 }
 
 /** @param {Domain} domain */
@@ -82,7 +82,7 @@ const alertsOf = ({ alerts }) => alerts.filter(({ name }) => ALERTS.includes(nam
  */
 export function cutovers(context, summaryOf) {
   const box = element("div");
-  const hint = quiet("A follower gets the writer's changes by logical replication.");
+  const hint = quiet("The following side gets the writer's changes by logical replication.");
   const root = panel("Cutover", hint, box);
   root.hidden = true;
 

@@ -44,7 +44,9 @@ pub(super) async fn accounts(
             .iter()
             .filter(|user| primary.catalog.superusers.contains(*user))
         {
-            let problem = format!("the listed user {user} is a superuser, and so passes the fence");
+            let problem = format!(
+                "the listed user {user} is a superuser, and so can log in to the closed side"
+            );
             found.push(primary.place().loss(
                 Cause::Superuser,
                 problem,

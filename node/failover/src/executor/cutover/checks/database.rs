@@ -60,7 +60,7 @@ impl Contents {
             found.push(place.loss(Cause::LargeObjects, problem, "move them into bytea columns"));
         }
         if self.has_cron {
-            let problem = "the jobs of pg_cron stay behind, and can write through the fence";
+            let problem = "the jobs of pg_cron stay behind, and can write to the closed side";
             let remedy =
                 "stop the jobs on both sides until after the cutover, and add ACCEPT 'consumers'";
             found.push(place.advise(Cause::Consumers, problem, remedy));

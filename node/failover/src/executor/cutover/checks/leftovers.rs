@@ -39,7 +39,7 @@ pub(super) fn logical(source: &Primary, target: &Primary, moved: &[String]) -> V
     {
         if one.name != NAME {
             let problem = format!(
-                "the subscription {} stays on this side, and can write through the fence",
+                "the subscription {} stays on this side, and can write to it after it is closed",
                 one.name
             );
             let alternative = "drop it and create it on the target after the cutover";
