@@ -48,6 +48,9 @@ pub struct Variables {
     pub connect_retries_delay: Duration,
     /// `ping_timeout_server`: time for an idle connection to answer its ping.
     pub ping_timeout_server: Duration,
+    /// `ping_after_silence_ms`, in microseconds: how long a worker may have read nothing from a
+    /// writer before a write pings its connection first. Zero disables the ping.
+    pub ping_after_silence_micros: u64,
     /// `log_unhealthy_connections`: log each server connection that a session loses.
     pub log_unhealthy_connections: bool,
     /// The databases that `PAUSE` has paused (PostgreSQL).
@@ -227,6 +230,7 @@ impl Default for Variables {
             connect_retries_on_failure: 10,
             connect_retries_delay: Duration::ZERO,
             ping_timeout_server: Duration::from_millis(200),
+            ping_after_silence_micros: 10_000,
             log_unhealthy_connections: true,
             paused: Paused::default(),
             shun_on_failures: 5,

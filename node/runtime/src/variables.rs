@@ -59,6 +59,9 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             .number("connect_retries_on_failure", d.connect_retries_on_failure),
         connect_retries_delay: from.millis("connect_retries_delay", d.connect_retries_delay),
         ping_timeout_server: from.millis("ping_timeout_server", d.ping_timeout_server),
+        ping_after_silence_micros: from
+            .number("ping_after_silence_ms", d.ping_after_silence_micros / 1000)
+            .saturating_mul(1000),
         log_unhealthy_connections: from
             .flag("log_unhealthy_connections", d.log_unhealthy_connections),
         paused: paused(from, protocol),

@@ -101,6 +101,8 @@ session_counters! {
     acquired_at_once,
     /// Server connections that a session opened or waited for.
     acquired_later,
+    /// Pings that were sent before a write, because the writer had been silent.
+    pinged,
     /// Waits for a server connection that ended by `connect_timeout_server_max`.
     acquire_timeouts,
     /// Server connections that sessions have given back clean.
@@ -206,6 +208,8 @@ pub struct RowCells {
     pub bytes_sent: Counter,
     /// Bytes received.
     pub bytes_recv: Counter,
+    /// When the worker last read from the server, by [`quorumsql_io::ticker::micros`].
+    pub last_read: Counter,
 }
 
 /// All counters of one worker.

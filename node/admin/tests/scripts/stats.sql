@@ -269,6 +269,7 @@ Queries_backends_bytes_sent | 0
 ConnPool_get_conn_immediate | 0
 ConnPool_get_conn_success | 0
 ConnPool_get_conn_failure | 0
+ConnPool_get_conn_pinged | 0
 MyHGM_myconnpoll_get | 0
 MyHGM_myconnpoll_get_ok | 0
 MyHGM_myconnpoll_push | 0
@@ -365,6 +366,7 @@ Queries_backends_bytes_sent | 0
 ConnPool_get_conn_immediate | 0
 ConnPool_get_conn_success | 0
 ConnPool_get_conn_failure | 0
+ConnPool_get_conn_pinged | 0
 PgHGM_pgconnpoll_get | 0
 PgHGM_pgconnpoll_get_ok | 0
 PgHGM_pgconnpoll_push | 0

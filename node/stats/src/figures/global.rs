@@ -215,6 +215,11 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
         |of| Some(of.sessions.acquire_failed),
     ),
     (
+        "ConnPool_get_conn_pinged",
+        "connpool_get_conn_pinged_total",
+        |of| Some(of.sessions.pinged),
+    ),
+    (
         "{MyHGM_my|PgHGM_pg}connpoll_get",
         "myhgm_myconnpool_get_total",
         |of| Some(of.acquired() + of.sessions.acquire_failed),
