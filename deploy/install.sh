@@ -50,7 +50,8 @@ npm_install() {
 python_clients() {
     "$QUORUMSQL_PYTHON" -c 'import pymysql, psycopg, cryptography, mysql.connector, asyncpg' 2>/dev/null && return
     say "installing PyMySQL, mysql-connector-python, psycopg 3 and asyncpg"
-    pip_install "$QUORUMSQL_PYTHON" pymysql==1.2.4 mysql-connector-python==26.10.0 'psycopg[binary]==3.3.9' asyncpg==0.32.0 cryptography==50.0.2
+    pip_install "$QUORUMSQL_PYTHON" --no-compile \
+        pymysql==1.2.4 mysql-connector-python==26.10.0 'psycopg[binary]==3.3.9' asyncpg==0.32.0 cryptography==50.0.2
 }
 
 # Ansible's modules for ProxySQL, beside the Python clients. Of the large package `ansible` only that collection is unpacked.
@@ -103,9 +104,10 @@ go_clients() {
     golang
     fetch_from Go "go-sql-driver/mysql and pgx" go mod download -C node/tests/compatibility/drivers/go
     go build -C node/tests/compatibility/drivers/go -o "$QUORUMSQL_CORPUS_GO" . || die "go build of the corpus drivers failed"
-    local pgx=github.com/jackc/pgx/v5
-    go test -C node/tests/compatibility/drivers/go -c -o "${QUORUMSQL_CORPUS_GO%/*}/" \
-        github.com/go-sql-driver/mysql $pgx $pgx/pgconn $pgx/pgxpool $pgx/stdlib || die "go test -c of the drivers' own tests failed"
+    local suites=(github.com/go-sql-driver/mysql)
+    if [ -n "${QUORUMSQL_LONG:-}" ]; then suites+=(github.com/jackc/pgx/v5{,/pgconn,/pgxpool,/stdlib}); fi
+    go test -C node/tests/compatibility/drivers/go -vet=off -c -o "${QUORUMSQL_CORPUS_GO%/*}/" "${suites[@]}" ||
+        die "go test -c of the drivers' own tests failed"
 }
 
 # Node.js drivers of the corpus, in the versions of their lock file.

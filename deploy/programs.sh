@@ -94,6 +94,11 @@ install_nextest() { cargo_program cargo-nextest 0.9.100; }
 # Checks licences, sources and banned crates (deny.toml).
 install_cargo_deny() { cargo_program cargo-deny 0.19.0; }
 
+# Builds the manual's site. Only conda-forge has it ready-made.
+install_mdbook() {
+    if has_micromamba; then conda_program mdbook 0.5.2; fi
+}
+
 install_grpcurl() {
     if has_micromamba; then conda_program grpcurl 1.9.3; else grpcurl; fi
 }
@@ -106,13 +111,6 @@ install_mysql9() {
 install_kubernetes() {
     has_micromamba || die "--long needs micromamba, for kube-apiserver"
     conda_forge kubernetes kubernetes-server=1.34.3 etcd=3.4.16
-}
-
-# Each version of psql has its own queries behind the meta-commands. Debian 12 has only 15.
-install_newer_psql() {
-    has_micromamba || return 0
-    local name
-    for name in postgresql-{16,17,18}; do conda_server "$name"; done
 }
 
 install_pgvector() {
@@ -183,7 +181,7 @@ install_embedding_model() {
     local model=Xenova/all-MiniLM-L6-v2
     if ! "$QUORUMSQL_PYTHON" -c 'import onnxruntime, tokenizers' 2>/dev/null; then
         say "installing ONNX Runtime"
-        pip_install "$QUORUMSQL_PYTHON" \
+        pip_install "$QUORUMSQL_PYTHON" --no-compile \
             onnxruntime==1.32.0 tokenizers==0.23.3 numpy==2.4.6 huggingface_hub==2.8.0
     fi
     [ -e "$QUORUMSQL_MODEL/model.onnx" ] && [ -e "$QUORUMSQL_MODEL/tokenizer.json" ] && return

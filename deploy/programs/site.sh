@@ -50,7 +50,7 @@ install_older_postgres() {
     if has_micromamba; then conda_server postgresql-15; fi
 }
 
-# For --long: the versions that `--version` chooses, and those on which printed SQL is run.
+# For --long: the versions that `--version` chooses, those on which printed SQL is run, and each psql.
 install_site_versions() {
     local name
     for name in postgresql-{16,17,18} mysql-{5.7,8.0,8.4,9}; do conda_server "$name"; done

@@ -65,10 +65,10 @@ debian_programs() {
 other_servers_and_clients() {
     install_mysql9
     install_site_mysql
-    install_newer_psql
     install_grpcurl
     install_cargo_deny
     install_actionlint
+    install_mdbook
     install_newer_mariadb_plugins
 }
 
