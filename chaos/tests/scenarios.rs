@@ -23,8 +23,11 @@ const SQLITE: &str = "LOG_STORE=sqlite HEARTBEAT=1s ELECTION_MIN=1500ms ELECTION
 const ALONE: &str = "reset";
 const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer silence one-way flapping database-links client-links kill \
     restart pause pause-in-fsync clock-jump full-disk slow-fsync cpu transfers mixed";
-/// Left out to keep CI short. The first three repeat or combine the faults of other scenarios.
-const LONG_ONLY: [&str; 7] = [
+/// Left out to keep CI short. All but the last four vary or combine the faults of other scenarios.
+const LONG_ONLY: [&str; 10] = [
+    "latency",
+    "silence",
+    "pause",
     "jitter",
     "flapping",
     "mixed",
@@ -141,15 +144,8 @@ fn all_invariants_hold_on_three_nodes() {
         .collect();
     let [report, page] = Run::start(SLED, &scenarios.join(" ")).finish(0);
     // The faults do reach the nodes.
-    for scenario in [
-        "kill-all",
-        "one-way",
-        "kill",
-        "restart",
-        "pause",
-        "full-disk",
-        "transfers",
-    ] {
+    let electing = "kill-all one-way kill restart pause full-disk transfers".split(' ');
+    for scenario in electing.filter(|scenario| scenarios.contains(scenario)) {
         assert!(figure(&report, scenario, "elections") > 0, "{scenario}");
     }
     for scenario in ["client-links", "kill"] {
@@ -167,7 +163,9 @@ fn all_invariants_hold_on_three_nodes() {
 
 #[test]
 fn all_invariants_hold_on_five_nodes_with_the_log_in_sqlite() {
-    Run::start(SQLITE, &format!("{ON_FIVE_NODES} --nodes 5")).finish(0);
+    // `a_lost_write_ends_the_run_with_1` has `bridge` too.
+    let scenarios = depth("split kill-majority", ON_FIVE_NODES);
+    Run::start(SQLITE, &format!("{scenarios} --nodes 5")).finish(0);
 }
 
 #[test]
@@ -183,7 +181,7 @@ fn no_acknowledged_write_is_lost_in_a_managed_domain() {
         "mysql --version 8.4",
     ];
     for (servers, seed) in depth(&all[..1], &all).iter().zip(1..) {
-        let arguments = format!("{servers} --seed {seed} --rounds {}", depth(2, 6));
+        let arguments = format!("{servers} --seed {seed} --rounds {}", depth(1, 6));
         let output = Run::start_command("promotion", SQLITE, &arguments).wait(0);
         let (first_round, _) = output.split_once("whole and quiet").expect("a round");
         // MySQL may refuse a failover after a stall.
@@ -209,7 +207,7 @@ fn play(servers: &str, actions: &str) -> String {
 fn postgresql_is_rebuilt_by_a_base_backup_and_by_pgbackrest() {
     play(
         "postgresql",
-        depth("rebuild-failover,rebuild-full,rebuild-empty", ALL_REBUILDS),
+        depth("rebuild-failover,rebuild-empty", ALL_REBUILDS),
     );
 }
 
@@ -240,7 +238,7 @@ fn a_cutover_with_a_fault_leaves_one_side_open_with_every_write() {
     if !is_installed("postgresql-15") {
         return println!("not run: this PostgreSQL 15 is installed only where micromamba is");
     }
-    let trials = depth("fence:kill-source open:pause-leader", "");
+    let trials = depth("fence:kill-source", "");
     let output = Run::start_command("cutover", SQLITE, trials).wait(0);
     assert!(output.contains("the follower is reported as broken"));
 }

@@ -96,7 +96,7 @@ enum DatabaseFault {
 /// For a soak test, set `QUORUMSQL_MINUTES=30`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_faults_never_give_two_writers() {
-    let length = minutes("QUORUMSQL_MINUTES").unwrap_or(Duration::from_secs(depth(30, 120)));
+    let length = minutes("QUORUMSQL_MINUTES").unwrap_or(Duration::from_secs(depth(15, 120)));
     let (mut dice, end) = (SeededRandom(seed()), Instant::now() + length);
     let mut pair = Pair::start(3).await;
     let network = Network::of(&mut pair.cluster.demo, 3);

@@ -382,8 +382,9 @@ async fn postgresql_returns_without_a_person() {
     let mut hosts = Hosts::start(Product::Postgres, 3).await;
     hosts.nothing_needed_is_destroyed().await;
     hosts.crashed_servers_that_are_needed_are_started().await;
+    // `promote_and_rebuild` has a killed primary too.
     let incidents = [Frozen, Killed, Rebooted, SwitchedOver];
-    hosts.survive_in_turn(&incidents, depth(2, 10)).await;
+    hosts.survive_in_turn(&incidents, depth(1, 10)).await;
     hosts
         .nothing_happens_without_a_quorum_or_in_a_downtime()
         .await;
