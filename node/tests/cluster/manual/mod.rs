@@ -132,11 +132,9 @@ fn run_against_demo(page: &Page) -> Result<(), String> {
         .iter()
         .map(|block| block.script("admin"))
         .collect();
-    // MCP costs each demo three processes, and adds revisions.
-    let shows_mcp = ["MCP", "revision"]
-        .iter()
-        .any(|word| page.text.contains(word));
     let commands = blocks.to_lowercase();
+    // MCP costs each demo three processes. It also adds revisions, which commands name by number.
+    let shows_mcp = page.name.starts_with("docs/ai/") || commands.contains("revision");
     let needs_cluster = OF_CLUSTERS.iter().any(|word| commands.contains(word));
     let nodes = if needs_cluster { 3 } else { depth(1, 3) };
     let start = format!(
