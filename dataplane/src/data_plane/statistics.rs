@@ -320,6 +320,12 @@ impl DataPlane {
         self.plane.shared.databases.rows(protocol)
     }
 
+    /// The catalogs in use that have no current verdict although their server runs.
+    #[must_use]
+    pub fn unread_catalogs(&self) -> Vec<quorumsql_servers::sharing::UnreadCatalog> {
+        self.plane.shared.databases.unread()
+    }
+
     /// The causes that have pinned sessions.
     #[must_use]
     pub fn pins(&self, protocol: Protocol) -> Vec<quorumsql_servers::pins::PinRow> {

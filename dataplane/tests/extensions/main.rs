@@ -79,7 +79,7 @@ async fn split(primary: &Postgres, standby: &Postgres) -> Plane {
     let client = plane.client().await;
     eventually("the catalog is read", PATIENCE, async || {
         run(&client, "SELECT 1").await;
-        row(&plane).verdict != "not verified"
+        row(&plane).verdict != "never read"
     })
     .await;
     plane

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use quorumsql_config::Protocol;
+use quorumsql_config::{Protocol, Server, ServerStatus};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_harness::wait::{Polling, equal, eventually};
 use quorumsql_servers::sharing::SharingRow;
 
-use crate::fixtures::block_on;
+use crate::fixtures::{block_on, change_servers};
 use crate::isolation::{close, direct, outcome};
-use crate::support::{Proxy, Setup, run, text};
+use crate::support::{Proxy, Setup, error, run, text};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -233,6 +233,8 @@ async fn all(server: u16, waiting_ddl: &'static str) {
             close(client).await;
         }
     }
+    the_first_statements_come_before_any_server(&start(), server).await;
+    a_guessed_sql_mode_hides_no_code(&start(), server).await;
     only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await;
     users_share_four_catalog_connections(server).await;
     ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await;
@@ -280,6 +282,65 @@ fn a_full_pool_names_the_cause_its_object_and_the_cure() {
             close(holder).await;
         }
     });
+}
+
+/// The first verdict pins the client whose trigger has left state, and frees the other.
+async fn the_first_statements_come_before_any_server(proxy: &Proxy, server: u16) {
+    let mut admin = direct(server).await;
+    run(&mut admin, &ANEW).await;
+    let procedure = "CREATE PROCEDURE clean() BEGIN DECLARE n INT; SET n = 1; END";
+    run(&mut admin, &[REMEMBERS, procedure]).await;
+    let mut writer = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+    let mut caller = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+    let set_status = |status| {
+        change_servers(&proxy.plane, Protocol::Mysql, |server| Server {
+            status,
+            ..server
+        });
+    };
+    set_status(ServerStatus::OfflineHard);
+    let polling = Polling::every_ms(1, PATIENCE);
+    let open = async {
+        eventually("the failed read", polling, async || {
+            let rows = proxy.plane.sharing(Protocol::Mysql);
+            (rows.iter()).any(|row| row.verdict == "never read" && row.problem.is_some())
+        })
+        .await;
+        set_status(ServerStatus::Online);
+    };
+    tokio::join!(
+        run(&mut writer, &["INSERT INTO t (v) VALUES ('mine')"]),
+        run(&mut caller, &["CALL clean()"]),
+        open
+    );
+    eventually("only the writer is pinned", polling, async || {
+        let pins = proxy.plane.pins(Protocol::Mysql);
+        let pinned: u64 = pins.iter().map(|row| row.sessions).sum();
+        let used: u64 = proxy.plane.stats().pool.iter().map(|row| row.used).sum();
+        equal((pinned, used), (1, 1))
+    })
+    .await;
+    assert_eq!(text(&mut caller, "SELECT @all IS NULL").await, "1");
+    assert_eq!(text(&mut writer, "SELECT @all").await, "mine");
+    for client in [writer, caller, admin] {
+        close(client).await;
+    }
+}
+
+/// The client is greeted before the node has reached a server.
+async fn a_guessed_sql_mode_hides_no_code(proxy: &Proxy, server: u16) {
+    let mut admin = direct(server).await;
+    let mut client = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+    run(&mut admin, &["SET GLOBAL sql_mode = NO_BACKSLASH_ESCAPES"]).await;
+    assert_eq!(
+        error(&mut client, r"SELECT 'a\', @secret := 1 -- '").await,
+        1105
+    );
+    run(&mut client, &["SELECT 1"]).await;
+    assert_eq!(text(&mut client, r"SELECT 'a\'").await, r"a\");
+    run(&mut admin, &["SET GLOBAL sql_mode = DEFAULT"]).await;
+    close(client).await;
+    close(admin).await;
 }
 
 /// The catalog is not read again and again meanwhile.

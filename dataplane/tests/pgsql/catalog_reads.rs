@@ -5,11 +5,12 @@ use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_harness::wait::eventually;
+use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 
 use crate::bytes::{Raw, run_unnamed};
+use crate::stored_code::row;
 use crate::support::{POLLING, Plane, READER, Setup, config_at, connect, directly, one, run};
 
 const TABLES: &str = "CREATE TABLE docs (tenant text); CREATE TABLE visits (v int);
@@ -138,6 +139,77 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     let insert = "INSERT INTO visits VALUES (1)";
     assert!(caller.simple_query(insert).await.is_err());
     assert_eq!(one(&direct, "SELECT count(*) FROM visits").await, "0");
+}
+
+#[tokio::test]
+async fn without_a_current_verdict_no_connection_passes_to_another_client() {
+    let server = start();
+    directly(&server, TRIGGER);
+    directly(&server, "CREATE FUNCTION one() RETURNS int RETURN 1");
+    the_first_statement_comes_before_any_server(&server).await;
+    the_first_read_fails(&server).await;
+    directly(&server, "DROP TRIGGER remembers ON docs");
+    a_poll_hangs(&server).await;
+}
+
+/// As just after a setup, when the monitor has not yet placed the servers.
+async fn the_first_statement_comes_before_any_server(server: &Postgres) {
+    let plane = Setup::writer(server, 4).reader(server, 4).start();
+    plane.set_status(ServerStatus::OfflineHard);
+    let open = async {
+        eventually("the failed read", POLLING, async || {
+            let rows = plane.plane.sharing(Protocol::Pgsql);
+            (rows.iter()).any(|row| row.verdict == "never read" && row.problem.is_some())
+        })
+        .await;
+        plane.set_status(ServerStatus::Online);
+    };
+    let (writer, other, ()) = tokio::join!(plane.client(), plane.client(), open);
+    run(&writer, "INSERT INTO docs VALUES ('mine')").await;
+    assert_eq!(one(&other, LAST).await, "NULL");
+    let on_reader = format!("/* hostgroup={} */ {LAST}", READER.0);
+    assert_eq!(one(&writer, &on_reader).await, "mine");
+}
+
+async fn the_first_read_fails(server: &Postgres) {
+    let blocker = block_reads(server, "demo").await;
+    directly(server, "ALTER DATABASE demo SET lock_timeout = 10");
+    let plane = Setup::writer(server, 3).start();
+    let (writer, caller, other) = tokio::join!(plane.client(), plane.client(), plane.client());
+    run(&writer, "INSERT INTO docs VALUES ('mine')").await;
+    run(&caller, "SELECT one()").await;
+    run(&caller, "DO $$ BEGIN EXECUTE 'SELECT ' || 1; END $$").await;
+    assert_eq!(one(&other, LAST).await, "NULL");
+    assert_eq!(row(&plane).verdict, "never read");
+    let unread = plane.plane.unread_catalogs();
+    assert!(unread[0].cause.contains("lock timeout"), "{unread:?}");
+    eventually("all are held, and none is pinned", POLLING, async || {
+        equal((plane.used(), pinned(&plane)), (3, 0))
+    })
+    .await;
+
+    drop(blocker);
+    eventually("only the writer is pinned", POLLING, async || {
+        equal((plane.used(), pinned(&plane)), (1, 1))
+    })
+    .await;
+    assert_eq!(one(&other, LAST).await, "NULL");
+    assert_eq!(one(&writer, LAST).await, "mine");
+    assert!(plane.plane.unread_catalogs().is_empty());
+    directly(server, "ALTER DATABASE demo RESET lock_timeout");
+}
+
+async fn a_poll_hangs(server: &Postgres) {
+    let plane = Setup::writer(server, 2).start();
+    let (writer, other) = tokio::join!(plane.client(), plane.client());
+    run(&writer, "SELECT 1").await;
+    let _blocker = block_reads(server, "demo").await;
+    directly(server, TRIGGER);
+    while row(&plane).verdict != "outdated" {
+        run(&writer, "SELECT pg_sleep(0.1)").await;
+    }
+    run(&writer, "INSERT INTO docs VALUES ('mine')").await;
+    assert_eq!(one(&other, LAST).await, "NULL");
 }
 
 #[tokio::test]

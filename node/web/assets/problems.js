@@ -22,6 +22,7 @@ const KINDS = {
     "server_offline",
     "server_shunned",
     "pool_full",
+    "catalog_unread",
     "server_logins_refused",
     "replica_lagging",
     "replica_unproven",

@@ -9,7 +9,7 @@ use super::Catalogs;
 use super::database::Database;
 use crate::backend::mysql::ServerLogin;
 use crate::passwords::ServerUser;
-use crate::pool::{ConnectError, Fault, PoolKey};
+use crate::pool::{ConnectError, Fault, PoolKey, ServerError};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 
 /// The most bytes of a response.
@@ -62,8 +62,14 @@ pub(super) enum AccountKind {
 /// Why a catalog query has no result.
 #[derive(Clone, Debug)]
 pub(super) enum Failure {
-    /// The server refuses the account's login or query.
-    Refused(String),
+    /// The account has logged in, and lacks a privilege for the query. No other failure lets
+    /// sessions share connections without a catalog.
+    NotGranted(String),
+    /// The account cannot log in, or may run no query at all.
+    Denied(String),
+    /// The server runs, but the read has failed for another reason, such as a lock timeout.
+    Failed(String),
+    /// The server is down or cannot be reached.
     Unreachable(String),
     /// The server has no room for the connection.
     Full(String),
@@ -71,8 +77,39 @@ pub(super) enum Failure {
 
 impl Failure {
     pub(super) fn text(&self) -> &str {
-        let (Self::Refused(text) | Self::Unreachable(text) | Self::Full(text)) = self;
+        let (Self::NotGranted(text)
+        | Self::Denied(text)
+        | Self::Failed(text)
+        | Self::Unreachable(text)
+        | Self::Full(text)) = self;
         text
+    }
+
+    /// Whether the server responds, so that another account or query may succeed.
+    pub(super) fn is_refusal(&self) -> bool {
+        !matches!(self, Self::Unreachable(_) | Self::Full(_))
+    }
+
+    /// Classifies the error of a query. The numbers are from MySQL's "Server Error Message
+    /// Reference"; PostgreSQL's errors have the number 0.
+    fn of_query(error: &ServerError) -> Self {
+        let text = error.message.clone();
+        match (error.code, &error.sqlstate) {
+            (0, b"42501") | (1044 | 1142 | 1143 | 1227 | 1370, _) => Self::NotGranted(text),
+            // The account has used up its queries of this hour, or its password has expired.
+            (1226 | 1820, _) => Self::Denied(text),
+            _ => Self::Failed(text),
+        }
+    }
+
+    /// Classifies the error of a login that is neither the account's fault nor a full server's.
+    fn of_connect(error: &ConnectError) -> Self {
+        match error {
+            ConnectError::Tls(_) | ConnectError::UnknownServer(_) => {
+                Self::Failed(error.to_string())
+            }
+            _ => Self::Unreachable(error.to_string()),
+        }
     }
 }
 
@@ -120,7 +157,7 @@ impl<'a> Accounts<'a> {
     }
 
     pub(super) fn has_catalog(&self) -> bool {
-        self.database.state.lock().catalog.is_read
+        self.database.state.lock().catalog.is_read()
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -162,12 +199,11 @@ impl<'a> Accounts<'a> {
             };
             let answer = match connection.query_up_to(sql, MAX_ANSWER).await {
                 Ok(answer) => Ok(answer.rows),
-                Err(ConnectError::Server { error, .. })
-                    if is_refusal(self.server.protocol, error.sqlstate) =>
-                {
-                    Err(Failure::Refused(error.message))
+                Err(ConnectError::Server { error, .. }) if !ends_connection(&error) => {
+                    Err(Failure::of_query(&error))
                 }
-                Err(error) if is_new => return Err(Failure::Unreachable(error.to_string())),
+                // The server has just accepted a login, so this is no outage.
+                Err(error) if is_new => return Err(Failure::Failed(error.to_string())),
                 Err(_) => continue,
             };
             self.open = Some((who, connection));
@@ -242,29 +278,23 @@ impl<'a> Accounts<'a> {
                 }
                 Err(known.last_refusal())
             }
-            Err(error) => Err(Failure::Unreachable(error.to_string())),
+            Err(error) => Err(Failure::of_connect(&error)),
         }
     }
 }
 
 impl Account {
     fn last_refusal(&self) -> Failure {
-        Failure::Refused(
-            self.refused
-                .as_ref()
-                .map(|(.., text)| text.clone())
-                .unwrap_or_default(),
-        )
+        let text = self.refused.as_ref().map(|(.., text)| text.as_str());
+        Failure::Denied(text.unwrap_or("no account to log in with").into())
     }
 }
 
-/// Whether an error concerns the account or the query, so that a retry would fail again.
-fn is_refusal(protocol: Protocol, [first, second, ..]: [u8; 5]) -> bool {
-    match protocol {
-        // Every error except a lost or killed connection.
-        Protocol::Mysql => !matches!(&[first, second], b"08" | b"70"),
-        Protocol::Pgsql => matches!(&[first, second], b"42" | b"28" | b"0A"),
-    }
+/// Whether an error says that the connection is lost or killed, or that the server shuts down.
+fn ends_connection(error: &ServerError) -> bool {
+    /// MariaDB's `ER_CONNECTION_KILLED`.
+    const KILLED: u16 = 1927;
+    error.code == KILLED || error.sqlstate.starts_with(b"08") || error.sqlstate.starts_with(b"57P")
 }
 
 /// Overrides the account's own settings, so that they do not affect the catalog queries. Errors are
@@ -273,7 +303,8 @@ fn is_refusal(protocol: Protocol, [first, second, ..]: [u8; 5]) -> bool {
 async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeConnection {
     let statements: &[&str] = match protocol {
         Protocol::Mysql => &[
-            "SET NAMES utf8mb4, sql_mode = '', sql_select_limit = 18446744073709551615, autocommit = 1, sql_big_selects = 1",
+            "SET NAMES utf8mb4, sql_mode = '', sql_select_limit = 18446744073709551615, autocommit = 1, sql_big_selects = 1 \
+             /*M! , max_statement_time = 0 */ /*!50708 , max_execution_time = 0 */",
         ],
         Protocol::Pgsql => &[
             "SET search_path = pg_catalog; SET statement_timeout = 0",
@@ -286,4 +317,34 @@ async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeCon
         let _is_known = connection.query(sql).await;
     }
     connection
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_privilege_counts_as_a_missing_grant() {
+        let is_not_granted = |code, sqlstate: &[u8; 5]| {
+            let error = ServerError {
+                code,
+                sqlstate: *sqlstate,
+                message: String::new(),
+                raw: Vec::new(),
+            };
+            matches!(Failure::of_query(&error), Failure::NotGranted(_))
+        };
+        assert!(is_not_granted(0, b"42501") && is_not_granted(1142, b"42000"));
+        for (code, sqlstate) in [
+            (0, b"42883"),
+            (0, b"55P03"),
+            (0, b"0A000"),
+            (1064, b"42000"),
+            (1205, b"HY000"),
+            (1226, b"42000"),
+            (1969, b"70100"),
+        ] {
+            assert!(!is_not_granted(code, sqlstate), "{code} {sqlstate:?}");
+        }
+    }
 }

@@ -24,6 +24,19 @@ pub(super) struct Schema {
     pub(super) problem: Option<String>,
 }
 
+/// Where a catalog comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Source {
+    /// No server has answered yet. Such a catalog pins nobody, and clears nobody: each connection
+    /// stays in its session's [`Hold`](super::Hold), where the first verdict judges its statements.
+    #[default]
+    NeverRead,
+    /// The accounts lack a grant. Sessions share connections on trust, but each call pins.
+    NotGranted,
+    /// A server has listed its code, so the catalog has every routine that a client can call.
+    Read,
+}
+
 /// The stored code of a database, reduced to its effects on sessions.
 #[derive(Debug, Default)]
 pub struct Catalog {
@@ -49,8 +62,7 @@ pub struct Catalog {
     reads_numbers: bool,
     /// PostgreSQL: a sequence has `CACHE` above 1.
     pub(super) has_cached_sequence: bool,
-    /// The catalog has been read, so `routines` has every routine that a client can call.
-    pub(super) is_read: bool,
+    pub(super) source: Source,
     /// MySQL: the monitor sees all objects, so the catalog is valid for all users.
     pub(super) is_for_everybody: bool,
     pub(super) account: String,
@@ -109,7 +121,7 @@ impl Catalog {
     ) -> Self {
         let graph = Graph::new(protocol, objects);
         let mut catalog = Self {
-            is_read: true,
+            source: Source::Read,
             schemas,
             ..Self::default()
         };
@@ -179,7 +191,7 @@ impl Catalog {
             hiding_routine: self.hiding_routine.clone(),
             types: BTreeSet::new(),
             dynamic_labels: self.dynamic_labels.clone(),
-            is_read: false,
+            source: Source::NotGranted,
             account: self.account.clone(),
             schemas: self.schemas.clone(),
             ..*self
@@ -192,6 +204,7 @@ impl Catalog {
         match self.reach.pins(schema) {
             Some(Runs::Always) => "kept",
             Some(Runs::OnWrite) => "kept after a write",
+            _ if self.is_never_read() => "never read",
             _ if !self.is_verified(schema) => "not verified",
             _ if self.freezes_settings => "plans discarded",
             Some(Runs::OnDdl) => "kept after DDL",
@@ -210,7 +223,7 @@ impl Catalog {
 
     /// Whether dynamic SQL may call a routine whose state the server can neither show nor reset.
     pub fn may_hide_state(&self) -> bool {
-        self.hiding_routine.is_some() || !self.is_read
+        self.hiding_routine.is_some() || self.source == Source::NotGranted
     }
 
     /// Whether some read in `schema` pins its session without calling a routine. Transactions there
@@ -222,7 +235,7 @@ impl Catalog {
 
     /// Whether all objects of this schema are known. `schema` is its name in lower case.
     pub fn is_verified(&self, schema: &str) -> bool {
-        self.is_read
+        self.is_read()
             && self
                 .schemas
                 .get(schema)
@@ -230,24 +243,37 @@ impl Catalog {
     }
 
     /// Whether the catalog was read from a server, and so knows all callable routines.
+    #[inline]
     pub fn is_read(&self) -> bool {
-        self.is_read
+        self.source == Source::Read
+    }
+
+    /// Whether no server has shown the catalog yet, nor refused it for lack of a grant.
+    #[inline]
+    pub fn is_never_read(&self) -> bool {
+        self.source == Source::NeverRead
+    }
+
+    /// Whether all objects are known, and only explicitly called routines can leave state.
+    pub(super) fn is_harmless(&self) -> bool {
+        let is_complete = self.schemas.values().all(|schema| schema.problem.is_none());
+        self.is_read() && is_complete && self.has_no_hidden_code()
     }
 
     /// Whether a cached plan may contain the value of a setting.
     pub fn may_freeze_settings(&self) -> bool {
-        self.freezes_settings
+        self.freezes_settings || self.is_never_read()
     }
 
     /// Whether implicitly run code may read the session's last generated id.
     pub fn may_read_last_id(&self) -> bool {
-        self.reads_numbers || !self.is_read
+        self.reads_numbers || !self.is_read()
     }
 
     /// Whether `DISCARD SEQUENCES` is known to waste numbers, because a sequence has a cache.
     #[inline]
     pub fn has_cached_sequence(&self) -> bool {
-        self.has_cached_sequence && self.is_read
+        self.has_cached_sequence && self.is_read()
     }
 
     /// Whether the catalog has no routine with this key.
@@ -269,6 +295,13 @@ impl Catalog {
         let unproved = CodeEffects {
             keeps: true,
             writes: true,
+            ..CodeEffects::default()
+        };
+        // A pin would outlast the first verdict, which judges the call again.
+        let deferred = CodeEffects {
+            writes: true,
+            reads_numbers: true,
+            sets_locally: true,
             ..CodeEffects::default()
         };
         let sets = facts.sets.as_deref();
@@ -295,7 +328,8 @@ impl Catalog {
                         || name.starts_with("service_get_"));
             match self.routines.get(&key) {
                 Some(effects) => *effects,
-                None if self.is_read && !must_exist && is_absent(&key) => CodeEffects::default(),
+                None if self.is_never_read() => deferred,
+                None if self.is_read() && !must_exist && is_absent(&key) => CodeEffects::default(),
                 None => unproved,
             }
         };

@@ -41,6 +41,8 @@ pub(super) struct ChangeDetector {
     due: Due,
     /// When the catalog was last read; `None` if it never was.
     read: Option<Instant>,
+    /// The server has refused the monitor's last poll.
+    lacks_monitor: bool,
 }
 
 /// The work that the DDL since the last read or check requires. Each variant includes those before.
@@ -76,19 +78,27 @@ impl ChangeDetector {
     /// Polls the server's counters and, if needed, its running statements.
     pub(super) async fn poll(&mut self, accounts: &mut Accounts<'_>) -> Result<(), Failure> {
         let (who, counters) = match accounts.query(AccountKind::Monitor, COUNTERS).await {
-            Err(Failure::Refused(_)) => (
+            Err(failure) if failure.is_refusal() => (
                 AccountKind::Client,
                 accounts.query(AccountKind::Client, COUNTERS).await?,
             ),
             counters => (AccountKind::Monitor, counters?),
         };
+        // A monitor that can log in again may see more than the client's account has seen.
+        if self.lacks_monitor && who == AccountKind::Monitor {
+            self.require_read();
+        }
+        self.lacks_monitor = who == AccountKind::Client;
         let counters = split(counters);
         let watches = self.watches();
         let has_moved = (watches.iter().zip(&counters)).any(|(watch, rows)| watch.has_moved(rows));
         let needs_list = if !has_moved {
             (watches.iter()).any(|watch| matches!(watch.unfinished, Unfinished::Listed(_)))
         } else {
-            let grants = accounts.grants(who).await?;
+            let grants = match accounts.grants(who).await {
+                Err(failure) if failure.is_refusal() => Vec::new(),
+                grants => grants?,
+            };
             Grants::parse(grants.iter().map(String::as_str)).allow("PROCESS", None)
         };
         let running = if needs_list {
@@ -216,7 +226,7 @@ impl Unfinished {
 /// The running statements, sorted; `None` if the server refuses to list them.
 async fn running(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<Option<Rows>, Failure> {
     match accounts.query(who, RUNNING).await {
-        Err(Failure::Refused(_)) => Ok(None),
+        Err(failure) if failure.is_refusal() => Ok(None),
         rows => {
             let mut rows = rows?;
             rows.sort_unstable();

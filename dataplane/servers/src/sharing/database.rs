@@ -11,10 +11,11 @@ use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 use tokio::sync::{Notify, Semaphore, watch};
 
+use super::accounts::Failure;
 use super::catalog::{Catalog, Schema};
 use super::quota::Quota;
-use super::state::{Answer, Freshness, ReaderEvent, State};
-use super::{Ddl, SharingRow};
+use super::state::{Answer, Freshness, ReaderEvent, State, Verdict};
+use super::{Ddl, SharingRow, UnreadCatalog};
 use crate::hashing::Hashing;
 
 /// The most databases that have a catalog reader at the same time.
@@ -85,8 +86,37 @@ impl Database {
         }
     }
 
+    /// Records that a statement has got a connection while the verdict is in doubt. Returns the
+    /// ticket that must be cleared before the connection passes to another client.
+    pub(super) fn note_held(&self) -> u64 {
+        let mut state = self.state.lock();
+        if state.note_held(Instant::now()) {
+            self.advance_epoch();
+            self.wake.notify_one();
+        }
+        state.requests.doubted
+    }
+
+    fn unread(&self) -> Option<UnreadCatalog> {
+        let state = self.state.lock();
+        let now = Instant::now();
+        // A server that is down and a refused login are problems of their own.
+        let is_explained = matches!(
+            state.problem,
+            Some(Failure::Unreachable(_) | Failure::Denied(_))
+        );
+        if is_explained || !state.reader.has_task() || state.verdict(now) == Verdict::Current {
+            return None;
+        }
+        Some(UnreadCatalog {
+            key: self.key.clone(),
+            cause: state.explanation(now)?,
+        })
+    }
+
     fn rows(&self) -> Vec<SharingRow> {
         let state = self.state.lock();
+        let now = Instant::now();
         let catalog = &state.catalog;
         let row = |key: &str, schema: &Schema| SharingRow {
             hostgroup: self.key.hostgroup,
@@ -95,6 +125,7 @@ impl Database {
                 Protocol::Pgsql => self.key.scope.to_string(),
             },
             verdict: match catalog.verdict(key) {
+                _ if state.verdict(now) == Verdict::Outdated => "outdated",
                 "shared" if matches!(state.answer, Answer::Refused(_)) => "not verified",
                 verdict => verdict,
             },
@@ -102,11 +133,9 @@ impl Database {
             routines: schema.routines.iter().cloned().collect(),
             account: catalog.account.clone(),
             age: state.answer.time().map(|answered| answered.elapsed()),
-            problem: (state.problem.as_ref())
-                .map(|failure| failure.text().to_owned())
-                .or_else(|| schema.problem.clone()),
+            problem: state.explanation(now).or_else(|| schema.problem.clone()),
         };
-        if catalog.is_read || !catalog.schemas.is_empty() {
+        if catalog.is_read() || !catalog.schemas.is_empty() {
             catalog
                 .schemas
                 .iter()
@@ -229,6 +258,17 @@ impl Databases {
         }
     }
 
+    /// The catalogs in use that have no current verdict although their server runs, sorted by key.
+    pub fn unread(&self) -> Vec<UnreadCatalog> {
+        let all = self.all.lock();
+        let unread = all.values().filter_map(|database| database.unread());
+        let mut unread: Vec<_> = unread.collect();
+        unread.sort_by_cached_key(|UnreadCatalog { key, .. }| {
+            (key.protocol.index(), key.hostgroup, key.scope.clone())
+        });
+        unread
+    }
+
     /// The rows of `stats_*_sharing`: one for each database, or for each schema that a MySQL user
     /// sees.
     pub fn rows(&self, protocol: Protocol) -> Vec<SharingRow> {
@@ -260,6 +300,8 @@ pub fn may_add_code(protocol: Protocol, facts: &StatementFacts) -> bool {
     match facts.class {
         // The types of the new table's columns may lead to code.
         _ if facts.selects_into => true,
+        // The digest text may end before the words that tell.
+        _ if facts.is_uncertain => facts.has_ddl,
         StatementClass::Ddl | StatementClass::Other => has_words_of_code(protocol, facts),
         _ => false,
     }

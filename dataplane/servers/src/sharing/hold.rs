@@ -128,7 +128,7 @@ impl<D: Dialect> Hold<D> {
             }))
         });
         let database = Arc::clone(&view.database.borrow());
-        let ticket = database.state.lock().requests.doubted;
+        let ticket = database.note_held();
         let held = &mut *held.borrow_mut();
         let record = held.in_use.get_or_insert_with(|| Record {
             origin: Arc::clone(origin),
@@ -364,7 +364,9 @@ impl<D: Dialect> Aside<D> {
         let (is_too_old, is_full) = (self.born < state.connections.oldest, state.is_server_full());
         drop(state);
         let is_cleared = requests.cleared >= record.ticket;
-        if (is_cleared || !Arc::ptr_eq(&catalog, &record.catalog))
+        debug_assert!(!is_cleared || !catalog.is_never_read());
+        let is_newer = !Arc::ptr_eq(&catalog, &record.catalog) && !catalog.is_never_read();
+        if (is_cleared || is_newer)
             && let Some((reason, (schema, statement))) = record.judge_again(catalog)
         {
             if !self.may_pin {
@@ -431,6 +433,9 @@ impl Record {
     /// reason.
     fn judge_again(&mut self, catalog: Arc<Catalog>) -> Option<(&'static str, Recorded)> {
         let older = std::mem::replace(&mut self.catalog, catalog);
+        // The record lacks what ran outside its statements, such as a login trigger or the event
+        // trigger of DDL, and what a server has reported of a call.
+        self.must_close |= older.is_never_read() && !self.catalog.is_harmless();
         self.statements.iter().find_map(|(schema, statement)| {
             let judgement = self.view.judge_by(&self.catalog, schema, statement);
             // The session has not followed effects that the older catalog did not show.

@@ -14,6 +14,9 @@
 //! pin to the writer. The statement waits for the reader only if there is no recent verdict, after
 //! its own session's DDL, and when it calls a routine that the catalog lacks. After another
 //! session's DDL it runs at once, and its connection stays in the session's [`Hold`].
+//!
+//! The same hold protects while a catalog has never been read, or its reader fails or hangs
+//! (`state::Verdict`). Only a missing grant lets sessions share connections without a catalog.
 
 mod accounts;
 mod borrowed;
@@ -61,8 +64,8 @@ pub struct SharingRow {
     pub hostgroup: HostgroupId,
     /// The database or, for MySQL, the schema.
     pub database: String,
-    /// `shared`, `plans discarded`, `kept after DDL`, `kept after a write`, `kept` or
-    /// `not verified`.
+    /// `shared`, `plans discarded`, `kept after DDL`, `kept after a write`, `kept`,
+    /// `not verified`, `never read` or `outdated`.
     pub verdict: &'static str,
     /// The objects that cause the verdict, each with its reason.
     pub objects: Vec<String>,
@@ -74,6 +77,15 @@ pub struct SharingRow {
     pub age: Option<Duration>,
     /// Why the catalog is not verified or not current, and how to fix that.
     pub problem: Option<String>,
+}
+
+/// A catalog in use whose reader fails or hangs, so that connections stay with their clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UnreadCatalog {
+    /// The catalog.
+    pub key: Key,
+    /// Why there is no current verdict.
+    pub cause: String,
 }
 
 /// Whether a statement for the hostgroup `wanted` would do work in another failover domain than

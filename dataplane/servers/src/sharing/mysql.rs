@@ -94,7 +94,7 @@ impl LastRead {
             ];
             for (sql, known, _) in checks.into_iter().filter(|(.., is_needed)| *is_needed) {
                 match accounts.query(who, &sql).await {
-                    Err(Failure::Refused(_)) => return Ok(false),
+                    Err(failure) if failure.is_refusal() => return Ok(false),
                     rows => {
                         if hash_rows(&rows?, "") != known {
                             return Ok(false);
@@ -168,10 +168,11 @@ pub(super) async fn read(
     let mut views = Vec::new();
     for who in [AccountKind::Monitor, AccountKind::Client] {
         match read_as(accounts, who).await {
-            // Ignore a client's refusal only before the first catalog. Later, that would drop the
-            // objects that only the client's account sees.
-            Err(Failure::Refused(_))
-                if who == AccountKind::Monitor || !views.is_empty() && !accounts.has_catalog() => {}
+            // Any other failure ends the attempt, because the remaining account may not see the
+            // objects that this account would have shown.
+            Err(Failure::NotGranted(_) | Failure::Denied(_)) if who == AccountKind::Monitor => {}
+            // After the first catalog, that would drop the objects that only the client sees.
+            Err(Failure::NotGranted(_)) if !views.is_empty() && !accounts.has_catalog() => {}
             view => views.push((who, view?)),
         }
         if views

@@ -47,7 +47,7 @@ pub(super) struct ReadResult {
     pub(super) catalog: Option<Catalog>,
     /// See [`Connections::accounts`](super::state::Connections::accounts).
     pub(super) accounts: Option<String>,
-    /// Why the server refuses to show its code.
+    /// The grant for lack of which the server does not show its code.
     pub(super) refusal: Option<String>,
 }
 
@@ -98,7 +98,7 @@ pub(super) fn ensure(catalogs: &Rc<Catalogs>, database: &Arc<Database>, state: &
     let place = Arc::clone(&catalogs.databases.readers).try_acquire_owned();
     if place.is_err() {
         let text = format!("more than {MAX_READERS} databases wait for a read");
-        state.problem = Some(Failure::Unreachable(text));
+        state.problem = Some(Failure::Failed(text));
     }
     let Some(place) = place.ok().filter(|_| !uses.is_empty()) else {
         state.requests.attempted = state.requests.issued;
@@ -153,9 +153,13 @@ impl Reader<'_> {
                 let failure = Failure::Unreachable("no server of the hostgroup is ONLINE".into());
                 publish(self.catalogs, self.database, attempt, Err(failure));
             }
-            // A doubt that an attempt has left is retried, but not at once.
-            let is_in_doubt = self.database.state.lock().requests.is_in_doubt();
-            if !self.next_attempt(|| is_in_doubt).await {
+            // An attempt that has left no verdict is repeated, but not at once.
+            let lacks_verdict = {
+                let state = self.database.state.lock();
+                state.requests.is_in_doubt() || state.has_lapsed()
+            };
+            let is_due = self.next_attempt(|| lacks_verdict).await;
+            if !is_due || self.database.state.lock().awaits_login() {
                 break;
             }
         }
@@ -290,7 +294,8 @@ impl Reader<'_> {
         accounts.disconnect().await;
     }
 
-    /// Runs an attempt within its limits. Returns `None` if it was slow and had to give way.
+    /// Runs an attempt within its limits. Returns `None` if it must begin again, because it was
+    /// slow and had to give way, or because another server is now the one to read from.
     async fn limit<'q>(
         &self,
         read: impl Future<Output = Result<ReadResult, Failure>>,
@@ -312,7 +317,8 @@ impl Reader<'_> {
             () = self.interrupted(server, is_over) => {}
         }
         let text = format!("{} has not answered", server.address);
-        (!gives_way).then_some(Err(Failure::Unreachable(text)))
+        let is_given_up = !gives_way && self.server().as_ref() == Some(server);
+        is_given_up.then_some(Err(Failure::Failed(text)))
     }
 
     /// Completes when `is_over`, or when another server becomes the one to read from, because this
@@ -362,7 +368,8 @@ impl Reader<'_> {
         (state.clients.uses.iter()).any(|used| is_drained(self.catalogs, self.database, used))
     }
 
-    /// The server to read from: the writer or, while there is none, one of its replicas.
+    /// The server to read from: the writer or, while there is none, one of its replicas. A
+    /// shunned server comes last, because the others of its hostgroup go on serving clients.
     fn server(&self) -> Option<ProbedServer> {
         let (worker, key) = (&self.catalogs.worker, &self.database.key);
         let (config, candidates) = (worker.config(), worker.candidates());
@@ -374,7 +381,8 @@ impl Reader<'_> {
         std::iter::once(key.hostgroup)
             .chain(readers)
             .flat_map(|hostgroup| candidates.of(key.protocol, hostgroup))
-            .find(|candidate| candidate.open && candidate.server.status == ServerStatus::Online)
+            .filter(|candidate| candidate.open && candidate.server.status == ServerStatus::Online)
+            .min_by_key(|candidate| candidate.row.health.is_shunned())
             .map(|candidate| ProbedServer::of(key.protocol, &candidate.server))
     }
 }
@@ -406,7 +414,7 @@ async fn snapshot(
     for who in [AccountKind::Monitor, AccountKind::Client] {
         let asked = Instant::now();
         match accounts.query(who, pgsql::SNAPSHOT).await {
-            Err(Failure::Refused(_)) => {}
+            Err(failure) if failure.is_refusal() => {}
             rows => {
                 let text = rows?.concat().pop();
                 return Ok(text.map(|text| Snapshot::new(quota, asked, text)));
@@ -422,5 +430,5 @@ pub(super) async fn judge_off_worker(
     judge: impl FnOnce() -> Catalog + Send + 'static,
 ) -> Result<Catalog, Failure> {
     let judged = catalogs.databases.judging.run("", judge).await;
-    judged.ok_or_else(|| Failure::Unreachable("the node has no thread to read the catalog".into()))
+    judged.ok_or_else(|| Failure::Failed("the node has no thread to read the catalog".into()))
 }

@@ -11,13 +11,13 @@ use super::Ddl;
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
 /// The tickets of one catalog.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Requests {
     /// The newest ticket.
     pub(super) issued: u64,
     /// The newest ticket whose attempt has ended, perhaps in failure. Waits end with it.
     pub(super) attempted: u64,
-    /// The newest ticket that has a verdict.
+    /// The newest ticket that has a verdict; 0 before the first verdict.
     pub(super) cleared: u64,
     /// The ticket for a missing or outdated verdict, which all statements wait for.
     pub(super) outdated: u64,
@@ -34,6 +34,24 @@ pub(super) struct Requests {
     waits_until: Option<Instant>,
 }
 
+impl Default for Requests {
+    /// A catalog begins in doubt: ticket 1 stands for its first verdict.
+    fn default() -> Self {
+        Self {
+            issued: 1,
+            attempted: 1,
+            cleared: 0,
+            outdated: 0,
+            doubted: 1,
+            must_read: false,
+            overdue: 0,
+            ddl: 0,
+            code: 0,
+            waits_until: None,
+        }
+    }
+}
+
 impl Requests {
     /// Issues a ticket.
     pub(super) fn issue(&mut self, now: Instant) -> u64 {
@@ -48,6 +66,11 @@ impl Requests {
     pub(super) fn note_outdated(&mut self, now: Instant) {
         self.outdated = self.issue(now);
         self.doubted = self.outdated;
+    }
+
+    /// Keeps connections with their sessions until the next verdict. No statement waits for it.
+    pub(super) fn note_doubt(&mut self, now: Instant) {
+        self.doubted = self.issue(now);
     }
 
     pub(super) fn note_ddl(&mut self, ddl: Ddl, now: Instant) {
@@ -94,9 +117,11 @@ impl Requests {
         self.ddl > self.cleared
     }
 
-    /// Whether the read after the last [`Ddl::Code`] is still under way.
+    /// Whether there has been no verdict yet, or the read after the last [`Ddl::Code`] is still
+    /// under way.
+    #[inline]
     pub(super) fn has_unread_code(&self) -> bool {
-        self.code > self.attempted
+        self.cleared == 0 || self.code > self.attempted
     }
 
     /// Whether the reader has brought no verdict in the time that statements wait.
@@ -118,6 +143,8 @@ mod tests {
     #[test]
     fn only_a_verdict_from_after_the_ddl_ends_the_doubt() {
         let (mut requests, now) = (Requests::default(), Instant::now());
+        assert!(requests.is_in_doubt() && requests.has_unread_code());
+        requests.note_attempt(requests.issued, true, now);
         let earlier = requests.issue(now);
         assert!(!requests.is_in_doubt());
         requests.note_ddl(Ddl::Code, now);

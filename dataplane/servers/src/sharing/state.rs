@@ -26,12 +26,30 @@ pub(super) struct State {
     pub(super) answer: Answer,
     /// Why the last attempt failed.
     pub(super) problem: Option<Failure>,
+    /// The last attempt has failed, and no earlier verdict holds in its place.
+    has_lapsed: bool,
+    /// [`Self::note_held`] has asked for a read since the last verdict.
+    has_asked_again: bool,
+    /// How long the attempt took that has brought `catalog`.
+    pub(super) read_time: Duration,
     pub(super) requests: Requests,
     pub(super) reader: ReaderPhase,
     /// The last reader's knowledge of the server.
     pub(super) memory: Option<Box<Memory>>,
     pub(super) clients: Clients,
     pub(super) connections: Connections,
+}
+
+/// How far a database's catalog can be relied on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Verdict {
+    /// No connection that has run a statement passes to another client.
+    NeverRead,
+    /// The catalog decides which connections pass to another client.
+    Current,
+    /// The reader fails or hangs. The catalog still pins, but clears no connection once it is
+    /// older than [`MAX_AGE`].
+    Outdated,
 }
 
 /// The phase of a database's catalog reader.
@@ -99,7 +117,7 @@ pub(super) enum Answer {
     #[default]
     None,
     Shown(Instant),
-    /// The server has refused to show its code, so the catalog may lack new objects.
+    /// The accounts lack a grant, so the catalog may lack new objects.
     Refused(Instant),
 }
 
@@ -130,7 +148,7 @@ pub(super) struct Connections {
     /// Connections opened before this value of `Dialer::new_defaults` were shared under a verdict
     /// that proved too lenient, and must not be reused.
     pub(super) oldest: u64,
-    /// Statements have run without a catalog.
+    /// Connections have been shared without a catalog.
     pub(super) were_unjudged: bool,
     /// PostgreSQL: a hash of the roles and defaults that decide who may log in, and with which
     /// settings.
@@ -142,16 +160,53 @@ impl State {
         self.reader = self.reader.after(event);
     }
 
-    /// Records that statements use the verdict. Returns `true` if the verdict is too old, so that
-    /// they must wait for a new one. A database without a turn is thus polled only while in use.
+    pub(super) fn verdict(&self, now: Instant) -> Verdict {
+        if self.catalog.is_never_read() {
+            Verdict::NeverRead
+        } else if self.has_lapsed || self.is_reader_late(now) {
+            Verdict::Outdated
+        } else {
+            Verdict::Current
+        }
+    }
+
+    /// Why the verdict is missing, outdated or incomplete.
+    pub(super) fn explanation(&self, now: Instant) -> Option<String> {
+        let late = (self.is_reader_late(now)).then_some("the catalog queries have not ended yet");
+        let text = self.problem.as_ref().map(Failure::text).or(late);
+        text.map(str::to_owned)
+    }
+
+    fn is_reader_late(&self, now: Instant) -> bool {
+        self.reader.has_task() && self.requests.is_in_doubt() && self.requests.is_late(now)
+    }
+
+    /// The age that a verdict does not reach while its reader polls. The age counts from the start
+    /// of one attempt to the end of the next, and both may read the whole catalog.
+    fn max_polled_age(&self) -> Duration {
+        MAX_AGE + 2 * self.read_time
+    }
+
+    /// Records that statements use the verdict. Returns `true` if the verdict is too old, and so has
+    /// come into doubt. A database without a turn is thus polled only while in use.
     pub(super) fn note_use(&mut self, now: Instant) -> bool {
+        let was_in_use = self.is_in_use(now);
         self.clients.last_use = Some(now);
-        if self.reader == ReaderPhase::Polling || self.requests.outdated > self.requests.cleared {
+        // Statements wait once for a missing verdict, unless its reader has given up meanwhile.
+        if was_in_use && self.requests.outdated > self.requests.cleared {
             return false;
         }
         let Freshness { verified, snapshot } = &mut self.freshness;
         *verified = (*verified).max(snapshot.as_ref().and_then(Snapshot::unchanged_until));
         let age = verified.map_or(Duration::MAX, |since| now - since);
+        if self.reader == ReaderPhase::Polling {
+            // The reader hangs or fails, so statements would wait for it in vain.
+            let is_stalled = age >= self.max_polled_age() && !self.requests.is_in_doubt();
+            if is_stalled {
+                self.requests.note_doubt(now);
+            }
+            return is_stalled;
+        }
         if age >= MAX_AGE {
             self.requests.must_read |= age >= IDLE_LIMIT;
             self.requests.note_outdated(now);
@@ -161,27 +216,63 @@ impl State {
         age >= MAX_AGE
     }
 
-    /// Records that the server has answered, perhaps with a `refusal` to show its code.
+    /// Records that a statement has got a connection while the verdict is in doubt. If the last
+    /// attempt has failed, the server is probably back, so the next attempt begins at once and
+    /// statements wait for it. Returns whether that is so, which happens once for each lapse.
+    pub(super) fn note_held(&mut self, now: Instant) -> bool {
+        let asks = self.has_lapsed && !self.has_asked_again && !self.requests.is_pending();
+        if asks {
+            self.has_asked_again = true;
+            self.requests.note_outdated(now);
+        }
+        asks
+    }
+
+    /// Records that the server has answered, perhaps with a `refusal` for lack of a grant.
     pub(super) fn note_answer(&mut self, refusal: Option<String>, now: Instant) {
-        self.connections.were_unjudged |= refusal.is_some() && !self.catalog.is_read;
+        self.connections.were_unjudged |= refusal.is_some() && !self.catalog.is_read();
         self.answer = match refusal {
             Some(_) => Answer::Refused(now),
             None => Answer::Shown(now),
         };
-        self.problem = refusal.map(Failure::Refused);
+        self.problem = refusal.map(Failure::NotGranted);
+        self.has_lapsed = false;
+        self.has_asked_again = false;
     }
 
-    /// Records an attempt that got no answer. Returns whether the last verdict holds, as it does
-    /// during an outage. A full server still runs DDL, though.
-    pub(super) fn note_failure(&mut self, failure: Failure, now: Instant) -> bool {
-        self.problem = Some(failure);
-        self.connections.were_unjudged |= !self.catalog.is_read;
-        let may_be_wrong = self.is_server_full() || self.requests.has_unread_ddl();
-        let holds = !self.catalog.is_read || !may_be_wrong;
+    /// Records that the attempt which `began` then has got no answer. Returns whether the last
+    /// verdict holds.
+    ///
+    /// A server that is down runs no DDL, so a verdict outlasts an outage if it was current when
+    /// the outage was noticed. After any other failure the server may be running DDL.
+    pub(super) fn note_failure(&mut self, failure: Failure, began: Instant, now: Instant) -> bool {
+        let is_outage = matches!(failure, Failure::Unreachable(_));
+        let is_recent = |verified: Instant| began - verified < self.max_polled_age();
+        let was_current =
+            self.freshness.verified.is_some_and(is_recent) && !self.requests.has_unread_ddl();
+        let holds = match self.verdict(now) {
+            Verdict::NeverRead => false,
+            Verdict::Current | Verdict::Outdated => is_outage && was_current,
+        };
         if holds {
             self.freshness.verified = Some(now);
         }
+        self.problem = Some(failure);
+        self.has_lapsed = !holds;
         holds
+    }
+
+    /// Whether the last attempt has failed, and no earlier verdict holds in its place.
+    pub(super) fn has_lapsed(&self) -> bool {
+        self.has_lapsed
+    }
+
+    /// Whether another attempt is pointless until a session offers its login, as after a client has
+    /// named a database that does not exist.
+    pub(super) fn awaits_login(&self) -> bool {
+        matches!(self.problem, Some(Failure::Denied(_)))
+            && self.clients.login.is_none()
+            && !self.requests.is_pending()
     }
 
     /// Whether the last attempt failed because the server has too many connections.
@@ -197,20 +288,41 @@ impl State {
 
     /// Whether the reader should go on with its routine polls.
     pub(super) fn needs_polls(&self, now: Instant) -> bool {
-        self.reader != ReaderPhase::Stopping
-            && (self.clients.last_use).is_some_and(|last| now - last < IDLE_LIMIT)
+        self.reader != ReaderPhase::Stopping && self.is_in_use(now)
+    }
+
+    fn is_in_use(&self, now: Instant) -> bool {
+        (self.clients.last_use).is_some_and(|last| now - last < IDLE_LIMIT)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sharing::Ddl;
+    use crate::sharing::catalog::Source;
 
     fn verified_at(time: Instant) -> State {
-        let (mut state, mut catalog) = (State::default(), Catalog::default());
-        catalog.is_read = true;
-        (state.catalog, state.freshness.verified) = (Arc::new(catalog), Some(time));
+        let mut catalog = Catalog::default();
+        catalog.source = Source::Read;
+        let mut state = State {
+            catalog: Arc::new(catalog),
+            ..State::default()
+        };
+        state.freshness.verified = Some(time);
+        (state.requests).note_attempt(state.requests.issued, true, time);
         state
+    }
+
+    fn outage() -> Failure {
+        Failure::Unreachable("connection refused".into())
+    }
+
+    /// Ends an attempt that serves all tickets, and takes no time.
+    fn fail(state: &mut State, failure: Failure, now: Instant) -> bool {
+        let holds = state.note_failure(failure, now, now);
+        (state.requests).note_attempt(state.requests.issued, holds, now);
+        holds
     }
 
     #[test]
@@ -232,15 +344,68 @@ mod tests {
         assert!(!state.note_use(now + POLL_AGE) && state.needs_reader());
         state.note_reader(ReaderEvent::Started);
         state.note_reader(ReaderEvent::KeptTurn);
+        state.read_time = Duration::from_secs(1);
         assert!(!state.note_use(now + MAX_AGE));
         state.note_reader(ReaderEvent::LeftTurn);
         assert!(state.note_use(now + MAX_AGE) && state.requests.is_in_doubt());
     }
 
     #[test]
-    fn a_verdict_outlasts_an_outage_but_not_a_full_server() {
+    fn a_catalog_that_was_never_read_stays_in_doubt_and_delays_statements_at_most_twice() {
         let now = Instant::now();
-        assert!(verified_at(now).note_failure(Failure::Unreachable(String::new()), now));
-        assert!(!verified_at(now).note_failure(Failure::Full(String::new()), now));
+        let mut state = State::default();
+        assert!(state.requests.is_in_doubt() && state.note_use(now));
+        assert!(!fail(&mut state, outage(), now));
+        assert!(state.requests.is_in_doubt() && !state.note_use(now + MAX_AGE));
+        assert_eq!(state.verdict(now), Verdict::NeverRead);
+        assert_eq!(state.explanation(now).unwrap(), "connection refused");
+        assert_eq!(state.requests.wait(state.requests.outdated, now), None);
+
+        assert!(state.note_held(now) && state.requests.is_pending());
+        assert!(!fail(&mut state, outage(), now));
+        assert!(!state.note_held(now) && state.requests.is_in_doubt());
+        assert!(state.note_use(now + 2 * IDLE_LIMIT));
+    }
+
+    #[test]
+    fn a_current_verdict_outlasts_an_outage_and_no_other_failure() {
+        let now = Instant::now();
+        let mut state = verified_at(now);
+        for poll in 1..100 {
+            assert!(fail(&mut state, outage(), now + poll * POLL_AGE));
+        }
+        assert_eq!(state.verdict(now), Verdict::Current);
+        for failure in [Failure::Full, Failure::Denied, Failure::Failed] {
+            let mut state = verified_at(now);
+            assert!(!fail(&mut state, failure(String::new()), now));
+            assert_eq!(state.verdict(now), Verdict::Outdated);
+            assert!(state.note_use(now + MAX_AGE) && state.requests.is_in_doubt());
+        }
+    }
+
+    #[test]
+    fn an_outage_does_not_renew_an_outdated_verdict() {
+        let now = Instant::now();
+        assert!(!fail(&mut verified_at(now), outage(), now + MAX_AGE));
+        let mut after_ddl = verified_at(now);
+        after_ddl.requests.note_ddl(Ddl::Code, now);
+        assert!(!fail(&mut after_ddl, outage(), now));
+        let mut vacated = verified_at(now);
+        vacated.freshness = Freshness::default();
+        assert!(!fail(&mut vacated, outage(), now));
+    }
+
+    #[test]
+    fn a_hanging_poll_puts_the_verdict_in_doubt_and_delays_nobody() {
+        let now = Instant::now();
+        let mut state = verified_at(now);
+        state.note_reader(ReaderEvent::Started);
+        state.note_reader(ReaderEvent::KeptTurn);
+        assert!(!state.note_use(now + POLL_AGE));
+        assert!(state.note_use(now + MAX_AGE) && state.requests.is_in_doubt());
+        assert!(state.requests.outdated <= state.requests.cleared);
+        let later = now + 2 * MAX_AGE;
+        assert!(!state.note_use(later) && state.explanation(later).is_some());
+        assert_eq!(state.verdict(later), Verdict::Outdated);
     }
 }

@@ -146,7 +146,17 @@ fn a_view_pins_reads_and_a_replaced_routine_is_stricter() {
         Some(pins::STORED_CODE)
     );
     assert!(after.is_stricter_than(&before) && !before.is_stricter_than(&after));
-    assert_eq!(Catalog::default().verdict("shop"), "not verified");
+}
+
+#[test]
+fn a_call_pins_for_lack_of_a_grant_but_not_before_the_first_verdict() {
+    let never_read = Catalog::default();
+    let not_granted = never_read.without_proofs();
+    assert_eq!(never_read.verdict("shop"), "never read");
+    assert_eq!(not_granted.verdict("shop"), "not verified");
+    assert_eq!(pin(&never_read, "shop", "CALL p()"), None);
+    assert_eq!(pin(&not_granted, "shop", "CALL p()"), Some(pins::ROUTINE));
+    assert!(catalog(&[]).is_harmless() && !never_read.is_harmless() && !not_granted.is_harmless());
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn renew_connections(catalogs: &Catalogs) -> u64 {
 /// unnoticed code may have left state on them since the last read. Returns `false` if that is not
 /// needed, or has been done.
 pub(super) fn retire_unchecked(catalogs: &Catalogs, state: &mut State) -> bool {
-    let is_due = state.catalog.is_read && state.requests.note_overdue();
+    let is_due = state.catalog.is_read() && state.requests.note_overdue();
     if is_due {
         state.connections.oldest = renew_connections(catalogs);
     }
@@ -63,14 +63,18 @@ pub(super) fn publish(
     let mut state = database.state.lock();
     let (catalog, was_in_doubt) = (Arc::clone(&state.catalog), state.requests.is_in_doubt());
     let outcome = outcome.or_else(|failure| match failure {
-        Failure::Refused(text) => Ok(ReadResult {
+        Failure::NotGranted(text) => Ok(ReadResult {
             refusal: Some(text),
             ..ReadResult::default()
         }),
-        Failure::Unreachable(_) | Failure::Full(_) => Err(failure),
+        other => Err(other),
     });
+    let had_lapsed = state.has_lapsed();
     let is_cleared = match outcome {
         Ok(result) => {
+            if result.catalog.is_some() {
+                state.read_time = attempt.began.elapsed();
+            }
             adopt(catalogs, &database.key, &mut state, result);
             state.freshness = Freshness {
                 verified: Some(attempt.began),
@@ -80,13 +84,13 @@ pub(super) fn publish(
         }
         Err(failure) => {
             state.requests.must_read |= attempt.must_read;
-            let holds = state.note_failure(failure, Instant::now());
-            if holds {
-                retire_unchecked(catalogs, &mut state);
-            }
-            holds
+            state.note_failure(failure, attempt.began, Instant::now())
         }
     };
+    debug_assert!(!is_cleared || !state.catalog.is_never_read());
+    if state.has_lapsed() != had_lapsed {
+        log_lapse(&database.key, &state);
+    }
     (state.requests).note_attempt(attempt.ticket, is_cleared, Instant::now());
     if was_in_doubt || !Arc::ptr_eq(&catalog, &state.catalog) {
         database.advance_epoch();
@@ -105,7 +109,8 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
         accounts,
         refusal,
     } = result;
-    if refusal.is_some() && state.catalog.is_read && key.protocol == Protocol::Pgsql {
+    let loses_proofs = state.catalog.is_read() && key.protocol == Protocol::Pgsql;
+    if refusal.is_some() && (loses_proofs || state.catalog.is_never_read()) {
         state.catalog = Arc::new(state.catalog.without_proofs());
     }
     state.note_answer(refusal, Instant::now());
@@ -121,11 +126,28 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
     if let Some(catalog) = catalog {
         if catalog.is_stricter_than(&state.catalog) {
             log_verdicts(key, &state.catalog, &catalog);
-            if state.catalog.is_read || state.connections.were_unjudged {
+            if state.catalog.is_read() || state.connections.were_unjudged {
                 state.connections.oldest = renew_connections(catalogs);
             }
         }
         state.catalog = Arc::new(catalog);
+    }
+}
+
+/// Logs that a catalog cannot be read, or can be read again.
+fn log_lapse(key: &Key, state: &State) {
+    let hostgroup = key.hostgroup.0;
+    let catalog = &*key.scope;
+    match state.problem.as_ref().filter(|_| state.has_lapsed()) {
+        // A client has a wrong password or database, and is told so.
+        Some(Failure::Denied(_)) if state.catalog.is_never_read() => {}
+        Some(failure) => tracing::warn!(
+            hostgroup,
+            catalog,
+            cause = failure.text(),
+            "stored code cannot be checked, so connections stay with their clients; see stats_*_sharing"
+        ),
+        None => tracing::info!(hostgroup, catalog, "stored code is checked again"),
     }
 }
 

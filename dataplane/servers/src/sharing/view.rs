@@ -18,7 +18,7 @@ use super::database::{Database, Databases, Key};
 use super::object::routine_key;
 use super::reader;
 use super::requests::Requests;
-use super::state::{Answer, State};
+use super::state::State;
 use super::verdicts::retire_unchecked;
 use crate::backend::pgsql::Pgsql;
 use crate::pool::{Pool, WorkerResources};
@@ -223,7 +223,7 @@ impl View {
         }
     }
 
-    /// Whether DDL has defined code that [`Self::catalog`] does not know yet.
+    /// Whether [`Self::catalog`] was never read, or DDL has defined code that it does not know yet.
     #[inline]
     pub fn has_unread_code(&self) -> bool {
         self.requests.get().has_unread_code()
@@ -315,8 +315,7 @@ impl View {
     }
 
     /// Requests a new read if the catalog lacks a routine that the statement calls, because the
-    /// routine may be new. Each name causes one read, unless the server could not be reached.
-    /// Returns the ticket for [`Self::wait`].
+    /// routine may be new. Each name causes one read. Returns the ticket for [`Self::wait`].
     pub fn ask_for_calls(
         &self,
         catalogs: &Rc<Catalogs>,
@@ -331,8 +330,7 @@ impl View {
             reader::ensure(catalogs, &database, state);
             ticket
         };
-        let is_unanswered = !catalog.is_read && database.state.lock().answer == Answer::None;
-        let mut ticket = if is_unanswered { ask() } else { 0 };
+        let mut ticket = 0;
         if missed.len() >= LIMIT {
             missed.clear();
         }
@@ -379,6 +377,6 @@ impl View {
         let lacks = |name: &str| {
             !name.is_empty() && catalog.lacks(&routine_key(self.key.protocol, schema, name))
         };
-        catalog.is_read && facts.calls.iter().all(|name| lacks(name))
+        catalog.is_read() && facts.calls.iter().all(|name| lacks(name))
     }
 }

@@ -322,7 +322,7 @@ impl SessionState {
         };
         note_answer(&mut capture.tally, answer);
         let copy = MysqlCopy::of(self, request, &capture.plan);
-        let leaves_state = request.pin.is_some();
+        let leaves_state = request.pin.is_some() || request.basis.is_provisional();
         mirror.submit(
             core.scope(),
             &core.account,

@@ -53,11 +53,12 @@ impl SessionState {
         server: &mut PooledConnection<Mysql>,
         request: &Request,
     ) -> bool {
-        let is_verified = |view: Rc<View>| {
-            view.catalog()
-                .is_verified(&self.schema_of(request).to_lowercase())
+        // Before the first verdict the connection is held, and that verdict judges the request.
+        let decides = |view: Rc<View>| {
+            let catalog = view.catalog();
+            catalog.is_never_read() || catalog.is_verified(&self.schema_of(request).to_lowercase())
         };
-        let is_proved = request.pin.is_none() && request.view(core).is_some_and(is_verified);
+        let is_proved = request.pin.is_none() && request.view(core).is_some_and(decides);
         let has_call = request.traits.class == StatementClass::Call
             || (request.facts.sets.as_ref()).is_some_and(|sets| sets.has_call());
         if has_call && request.traits.is_opaque() && is_proved {

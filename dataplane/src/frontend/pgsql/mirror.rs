@@ -175,7 +175,9 @@ impl AttachedServer {
             &core.account,
             original,
             copy,
-            judgement.pin.is_some() || self.pins.has(Pin::Unchecked),
+            judgement.pin.is_some()
+                || self.pins.has(Pin::Unchecked)
+                || self.request.verdict.basis.is_provisional(),
         );
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct Verdict {
     pub(super) may_hide_state: bool,
     /// The catalog of the request's database has been read.
     pub(super) is_verified: bool,
+    /// The database has had no verdict yet. The first verdict decides about the connection.
+    is_never_read: bool,
     /// Cached plans in the database may depend on the settings of the session that made them.
     freezes_settings: bool,
     /// Stored code in the database may read a session's sequence state.
@@ -81,6 +83,7 @@ impl Verdict {
     pub(super) fn for_begin(&self) -> Self {
         Self {
             is_verified: self.is_verified,
+            is_never_read: self.is_never_read,
             freezes_settings: self.freezes_settings,
             sequences: self.sequences,
             ..Self::default()
@@ -101,6 +104,7 @@ impl AttachedServer {
             self.pins.add(pin);
         } else if self.conn.state.has_login_trigger
             && !request.verdict.is_verified
+            && !request.verdict.is_never_read
             && mode == UserSharing::Verified
         {
             self.pins.add(Pin::StoredCode);
@@ -365,6 +369,7 @@ impl Request {
         (self.verdict.freezes_settings, self.verdict.may_read_last_id) =
             (catalog.may_freeze_settings(), catalog.may_read_last_id());
         self.verdict.is_verified = catalog.is_read();
+        self.verdict.is_never_read = catalog.is_never_read();
         self.verdict.may_hide_state = catalog.may_hide_state();
         self.verdict.needs_writer =
             (self.begins || has_deferred_begin) && catalog.reads_may_pin("");

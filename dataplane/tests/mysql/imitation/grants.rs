@@ -121,7 +121,7 @@ pub(super) async fn all(server: u16, product: Product) {
     )
     .await;
     wait_for("a refusal", PATIENCE, || {
-        row(&proxy).filter(|row| row.verdict == "not verified")
+        row(&proxy).filter(|row| row.verdict == "outdated")
     });
     close(client).await;
     close(admin).await;

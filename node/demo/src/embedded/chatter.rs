@@ -53,6 +53,9 @@ pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Ch
     let word = |at: usize, text: &str| tokens.get(at).is_some_and(|token| token.is(text));
     Ok(Some(match verb(sql).as_str() {
         "SET" => set(&tokens[1..], facts.face)?,
+        // A node shares connections without a catalog of stored code only for lack of a grant.
+        "SHOW" if word(1, "GRANTS") => return Err(catalog_denied()),
+        "WITH" if tokens.iter().any(|token| token.is("pg_attrdef")) => return Err(catalog_denied()),
         "SHOW" => show(&tokens[1..], facts)?,
         "USE" => Chatter::Use(tokens.get(1).map(Token::unquoted).unwrap_or_default()),
         "SHUTDOWN" => Chatter::Shutdown,
@@ -80,6 +83,11 @@ pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Ch
         "DISCARD" | "RESET" | "LISTEN" | "UNLISTEN" | "ANALYZE" | "FLUSH" => Chatter::Ignored,
         _ => return Ok(None),
     }))
+}
+
+fn catalog_denied() -> SqlError {
+    let message = "the embedded backend of the demo shows no grants and no stored code";
+    SqlError::new(1227, "42000", "42501", message)
 }
 
 /// Answers one of the [`MACHINE_QUERIES`], without which no position counts. A pooled PostgreSQL

@@ -37,6 +37,7 @@ words! {
         ReplicaLagging = "replica_lagging",
         ReplicaUnproven = "replica_unproven",
         PoolFull = "pool_full",
+        CatalogUnread = "catalog_unread",
         ServerLoginsRefused = "server_logins_refused",
         LoginsRefused = "logins_refused",
         PasswordUnreadable = "password_unreadable",
@@ -66,7 +67,7 @@ impl Kind {
     /// pool all cause brief findings.
     pub(super) fn patience(self) -> Duration {
         Duration::from_millis(match self {
-            Self::NodeNotServing => 9500,
+            Self::NodeNotServing | Self::CatalogUnread => 9500,
             // The other nodes may take some seconds longer to notice a death.
             Self::NodeCutOff => 5500,
             // A single failed lookup at the default interval is no problem.

@@ -12,6 +12,7 @@ use quorumsql_raft::MemberStatus;
 use quorumsql_runtime::DiscoveryFault;
 use quorumsql_servers::consistency::UnprovenReplica;
 use quorumsql_servers::passwords::UnreadablePassword;
+use quorumsql_servers::sharing::UnreadCatalog;
 use quorumsql_topology::discovery::Source;
 use quorumsql_topology::{DomainId, DomainKind};
 
@@ -39,6 +40,8 @@ pub(super) struct Observations {
     pub(super) empty_hostgroups: Vec<EmptyHostgroup>,
     pub(super) servers: Vec<ServerState>,
     pub(super) unproven_replicas: Vec<UnprovenReplica>,
+    /// Sorted by protocol and hostgroup.
+    pub(super) unread_catalogs: Vec<UnreadCatalog>,
     pub(super) pools: Vec<PoolState>,
     pub(super) limits: Vec<LimitState>,
     /// The clients' activity for each protocol.

@@ -142,6 +142,7 @@ impl Observer {
             empty_hostgroups: Vec::new(),
             servers: self.statistics.servers(&effective),
             unproven_replicas: self.statistics.dataplane.unproven_replicas(),
+            unread_catalogs: self.statistics.dataplane.unread_catalogs(),
             pools: self.pools(window),
             limits: window.limits(),
             clients: PROTOCOLS.map(|protocol| self.clients(protocol, window)),

@@ -34,24 +34,37 @@ pub(super) async fn read(
     accounts: &mut Accounts<'_>,
     poll_state: &mut PollState,
 ) -> Result<ReadResult, Failure> {
-    let (mut answer, mut refusals) = (ReadResult::default(), Vec::new());
-    for who in [AccountKind::Monitor, AccountKind::Client] {
-        match read_as(accounts, who, poll_state, &mut answer).await {
-            Err(Failure::Refused(text)) => refusals.extend((!text.is_empty()).then_some(text)),
-            Err(unreachable) => return Err(unreachable),
-            Ok(()) => {
-                if who == AccountKind::Monitor {
-                    accounts.close(AccountKind::Client);
-                }
-                return Ok(answer);
-            }
+    let mut answer = ReadResult::default();
+    let of_monitor = match read_as(accounts, AccountKind::Monitor, poll_state, &mut answer).await {
+        Ok(()) => {
+            accounts.close(AccountKind::Client);
+            return Ok(answer);
         }
+        Err(failure) if failure.is_refusal() => failure,
+        Err(failure) => return Err(failure),
+    };
+    let of_client = match read_as(accounts, AccountKind::Client, poll_state, &mut answer).await {
+        Ok(()) => return Ok(answer),
+        Err(failure) if failure.is_refusal() => failure,
+        Err(failure) => return Err(failure),
+    };
+    let both = format!(
+        "as the monitor: {}; as a client: {}",
+        of_monitor.text(),
+        of_client.text()
+    );
+    // A refused login proves no lack of a grant: the next client's account may see the catalog.
+    match (of_monitor, of_client) {
+        (Failure::NotGranted(_) | Failure::Denied(_), Failure::NotGranted(_)) => {}
+        (Failure::NotGranted(_) | Failure::Denied(_), Failure::Denied(_)) => {
+            return Err(Failure::Denied(both));
+        }
+        _ => return Err(Failure::Failed(both)),
     }
     poll_state.pgsql.require_read();
     let monitor = Some(accounts.user(AccountKind::Monitor)).filter(|name| !name.is_empty());
     answer.refusal = Some(format!(
-        "{}. The account needs CONNECT on the database, and: GRANT SELECT ON {TABLES} TO {}",
-        refusals.join("; "),
+        "{both}. The account needs CONNECT on the database, and: GRANT SELECT ON {TABLES} TO {}",
         pgsql_identifier(monitor.unwrap_or(accounts.user(AccountKind::Client))),
     ));
     Ok(answer)
@@ -65,7 +78,7 @@ async fn read_as(
 ) -> Result<(), Failure> {
     match accounts.query(who, ACCOUNTS).await {
         Ok(rows) => answer.accounts = Some(rows.concat().concat()),
-        Err(Failure::Refused(_)) if accounts.is_connected() => {}
+        Err(failure) if failure.is_refusal() && accounts.is_connected() => {}
         Err(failure) => return Err(failure),
     }
     let progress = &mut poll_state.pgsql;

@@ -2,6 +2,7 @@
 
 mod acks;
 mod agents;
+mod catalogs;
 mod clients;
 mod decay;
 mod discovery;
@@ -31,6 +32,7 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
         all.extend(discovery::findings(seen));
         all.extend(servers::findings(seen));
         all.extend(positions::findings(seen));
+        all.extend(catalogs::findings(seen));
         all.extend(clients::findings(seen, &all));
         all.extend(agents::findings(seen, &all));
     }

@@ -8,6 +8,7 @@ use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_observe::stats::{LoginFailure, LoginFailureKind};
 use quorumsql_proto::admin::{Alert, Problem};
 use quorumsql_servers::passwords::UnreadablePassword;
+use quorumsql_servers::sharing::{Key, UnreadCatalog};
 use quorumsql_topology::{CheckType, DomainId, DomainKind};
 
 use super::findings;
@@ -32,6 +33,16 @@ fn address(host: &str) -> ServerAddress {
         host: host.into(),
         port: 5432,
     }
+}
+
+fn fail_catalog(seen: &mut Observations, database: &str) {
+    let key = Key {
+        protocol: Protocol::Pgsql,
+        hostgroup: DOMAIN.writer,
+        scope: database.into(),
+    };
+    let cause = "lock timeout".into();
+    seen.unread_catalogs.push(UnreadCatalog { key, cause });
 }
 
 fn fail_target(seen: &mut Observations, fault: LoginFault) {
@@ -280,6 +291,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { kill_primary(it); refuse(it, None, RefusalCause::Unchecked); }, "critical no_writer: logins_refused server_down"),
         (|it| { lose_password(it); refuse(it, Some("shop"), RefusalCause::Denied); }, "critical password_unreadable: logins_refused"),
         (|it| { lose_password(it); fail_logins(it, 9, LoginFailureKind::UnreadablePassword, ""); it.clients[1].outages = 9; }, "critical password_unreadable: statements_failing"),
+        (|it| { fail_catalog(it, "blog"); fail_catalog(it, "shop"); }, "warning catalog_unread"),
         // Agents.
         (|it| fail_target(it, LoginFault::NoPassword), "warning target_failing"),
         (|it| { fail_target(it, LoginFault::Refused); fail_logins(it, 1, LoginFailureKind::AccessDenied, "db"); }, "warning target_failing: server_logins_refused"),

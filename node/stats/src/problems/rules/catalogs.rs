@@ -1,0 +1,37 @@
+//! Catalogs of stored code that a node cannot read, so that their connections are not shared.
+
+use quorumsql_config::Protocol;
+use quorumsql_servers::sharing::UnreadCatalog;
+
+use crate::problems::finding::{Finding, Kind, Severity, Subject, prefix};
+use crate::problems::observations::Observations;
+
+/// One finding for each hostgroup, because one fault can affect thousands of databases.
+pub(super) fn findings(seen: &Observations) -> impl Iterator<Item = Finding> {
+    let is_same_hostgroup = |first: &UnreadCatalog, second: &UnreadCatalog| {
+        first.key.protocol == second.key.protocol && first.key.hostgroup == second.key.hostgroup
+    };
+    let by_hostgroup = seen.unread_catalogs.chunk_by(is_same_hostgroup);
+    by_hostgroup.map(|catalogs| finding(&catalogs[0], catalogs.len() - 1))
+}
+
+fn finding(UnreadCatalog { key, cause }: &UnreadCatalog, others: usize) -> Finding {
+    let mut clients = match key.protocol {
+        Protocol::Mysql => format!("user {}", key.scope),
+        Protocol::Pgsql => format!("database {}", key.scope),
+    };
+    if others > 0 {
+        clients = format!("{clients} and {others} more");
+    }
+    let subject = Subject::Hostgroup(key.protocol, key.hostgroup);
+    Finding {
+        summary: format!("Clients of {subject} do not share server connections."),
+        cause: format!("The stored code cannot be checked for {clients}: {cause}."),
+        action: format!(
+            "Remove the cause, which stats_{}_sharing shows for each catalog. If no stored code \
+             leaves session state, you can set the users' attribute sharing to always.",
+            prefix(key.protocol)
+        ),
+        ..Finding::new(Kind::CatalogUnread, Severity::Warning, subject)
+    }
+}
