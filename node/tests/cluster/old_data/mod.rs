@@ -3,6 +3,7 @@
 mod level_5;
 mod level_6;
 mod level_7;
+mod level_8;
 mod mcp;
 
 use std::path::Path;
@@ -67,8 +68,8 @@ fn archive(level: u32) -> String {
 }
 
 /// Unpacks a data directory of `old_data`. The directories were made by the builds of commits
-/// abe981f (level 1), 58d1bab (2), d75e992 (3), c4bc6b0 (4), 46e3fedc (5), 97a59d29 (6) and
-/// d50ee7bc (7), each killed after the last entry.
+/// abe981f (level 1), 58d1bab (2), d75e992 (3), c4bc6b0 (4), 46e3fedc (5), 97a59d29 (6),
+/// d50ee7bc (7) and 90510bed (8), each killed after the last entry.
 fn unpack(level: u32) -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let unpacked = Command::new("tar")

@@ -2,7 +2,7 @@
 # Builds the Debian package of the previous feature level's last commit into $1/packages, with that
 # commit's own scripts. QUORUMSQL_OLD_BIN names a build of the commit, which saves compiling it.
 set -o pipefail
-commit=d50ee7bc
+commit=90510bed
 source=$1/$commit
 if [ ! -e "$source/unpacked" ]; then
     mkdir -p "$source"
