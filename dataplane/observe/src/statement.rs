@@ -25,6 +25,14 @@ const MAX_BYTES: usize = 2 << 20;
 /// would displace all others.
 const MAX_SHORT: usize = 4096;
 
+/// The SQL dialect of a protocol's statements.
+pub fn dialect_of(protocol: Protocol) -> Dialect {
+    match protocol {
+        Protocol::Mysql => Dialect::Mysql,
+        Protocol::Pgsql => Dialect::Pgsql,
+    }
+}
+
 /// The scan of a statement text, with caches for its rules and its counters. Derefs to the scan.
 #[derive(Debug, Default)]
 pub struct KnownStatement {

@@ -58,6 +58,47 @@ fn results_of_any_size_and_number_stream_through() {
         assert_eq!(text(&mut client, "SELECT 5").await, "5");
         client.disconnect().await.unwrap();
     });
+    crate::large::prepared_statements_run_on_a_new_connection(&server);
+}
+
+/// Each list of statements runs in a session of its own.
+async fn no_mode_shows_values(proxy: &crate::support::Proxy) {
+    for statements in [
+        &["SELECT 1 AS `Owner's`, 'secret', 'secret'"][..],
+        &[
+            "SET sql_mode = 'NO_BACKSLASH_ESCAPES'",
+            "SELECT 'C:\\', 'secret', 'D:\\'",
+        ],
+        &["SET sql_mode = 'NO_BACKSLASH_ESCAPES'; SELECT 'C:\\', 'secret' -- '"],
+        &[
+            "SET sql_mode = 'ANSI_QUOTES'",
+            "SELECT 1 AS \"a\\\", 'secret', 2 AS \"b\\\"",
+        ],
+        &[
+            "SET sql_mode = 'ANSI_QUOTES'",
+            "SET @a = 1, sql_mode = ''",
+            "SELECT \"secret\"",
+        ],
+        &[
+            "SET @a = 1, NAMES gbk",
+            "SELECT _binary'€\\', 'secret', _binary'€\\'",
+        ],
+    ] {
+        run(&mut proxy.client().await, statements).await;
+    }
+    let rows = counted(proxy, false).await;
+    let texts: Vec<_> = rows.iter().map(|(text, ..)| text.as_str()).collect();
+    assert!(
+        texts.iter().all(|text| !text.contains("secret")),
+        "{texts:?}"
+    );
+    for text in [
+        "SELECT ? AS `Owner's`,?,?",
+        "SELECT ?,?,?",
+        "SELECT _binary?,?,_binary?",
+    ] {
+        assert!(texts.contains(&text), "{text}: {texts:?}");
+    }
 }
 
 #[test]
@@ -119,7 +160,28 @@ fn rules_and_the_guard_decide_where_statements_go() {
             text(&mut client, "SELECT @@server_id").await,
             server("reader")
         );
-        assert_eq!(error(&mut client, "DELETE FROM t").await, 1148);
+        run(&mut proxy.client().await, &["CREATE TABLE ids (a INT)"]).await;
+        let limited = "/* a */ SET STATEMENT max_statement_time=60 FOR";
+        for (statement, place) in [
+            ("SELECT @@server_id", "reader"),
+            ("SELECT @@server_id FOR UPDATE", "writer"),
+            ("SELECT @@server_id + LAST_INSERT_ID()", "writer"),
+            ("INSERT INTO ids VALUES (@@server_id) RETURNING a", "writer"),
+            ("SELECT @@server_id", "reader"),
+        ] {
+            let mut client = proxy.client().await;
+            let sql = format!("{limited} {statement}");
+            assert_eq!(text(&mut client, &sql).await, server(place), "{sql}");
+        }
+        for sql in [
+            "DELETE FROM t",
+            "SET STATEMENT max_statement_time=60 FOR DELETE FROM t",
+            "/*!99999 x */ DELETE FROM t",
+            "/*!99999 ' */ DELETE FROM t -- '",
+        ] {
+            assert_eq!(error(&mut client, sql).await, 1148, "{sql}");
+        }
+        no_mode_shows_values(&proxy).await;
         run(&mut client, &["PLEASE"]).await;
         assert_eq!(error(&mut client, "SELECT 1 FROM elsewhere").await, 9001);
         assert_eq!(text(&mut client, "SELECT @x := 4").await, "4");

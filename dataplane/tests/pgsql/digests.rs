@@ -74,6 +74,14 @@ async fn queries_and_executions_are_counted_with_their_rows() {
     assert_eq!(of("SELECT ?+?"), (400, 0, 400));
     assert_eq!(of("SELECT ?/ $1::int"), (400, 0, 0));
     assert!(plane.plane.digests(Protocol::Pgsql, false).await.is_empty());
+
+    let client = plane.client().await;
+    run(&client, "SELECT 'C:\\', 'secret', 'D:\\'").await;
+    run(&client, "SET standard_conforming_strings = off").await;
+    run(&client, "SELECT 'a\\' secret', $$'$$, E'\\' secret'").await;
+    let rows = plane.plane.digests(Protocol::Pgsql, true).await;
+    let selects = rows.iter().filter(|row| row.text == b"SELECT ?,?,?");
+    assert_eq!(selects.map(|row| row.count).sum::<u64>(), 2);
 }
 
 /// A client that sends a Sync ahead of the COPY data, which the server ignores.

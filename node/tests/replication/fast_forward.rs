@@ -52,11 +52,22 @@ pub(crate) async fn check(lab: &Lab) {
 }
 
 async fn check_digests(lab: &Lab) {
+    let (mode, observed) = lab.pick(
+        (
+            "SET sql_mode = 'NO_BACKSLASH_ESCAPES'",
+            "SELECT 'a\\' AS observed",
+        ),
+        (
+            "SET standard_conforming_strings = off",
+            "SELECT 'a\\'b' AS observed",
+        ),
+    );
     let counted = async || {
         let mut client = lab.client(2).await;
+        client.query(mode).await.unwrap();
         let long = format!("SELECT '{}' AS observed_long", "x".repeat(200));
         for form in FORMS {
-            client.values(form, "SELECT 1 AS observed").await;
+            client.values(form, observed).await;
             client.values(form, &long).await;
         }
         // This statement is planned only after the earlier statements have been counted.

@@ -1,5 +1,7 @@
 //! The conditions on which a rule matches a statement.
 
+use quorumsql_wire::sql::{inner_statement, spooky_hash64};
+
 use super::evaluate::RuleInput;
 use super::pattern::Pattern;
 
@@ -28,19 +30,32 @@ impl Criterion {
         matches!(self, Self::ClientAddr(_))
     }
 
+    pub(super) fn is_of_digest(&self) -> bool {
+        matches!(self, Self::Digest(_) | Self::MatchDigest(_))
+    }
+
     /// Whether the statement meets the criterion. `negate` inverts pattern matches. A pattern that
     /// hits the backtracking limit fails, negated or not.
+    ///
+    /// A rule for a statement also matches after MariaDB's `SET STATEMENT … FOR`. A negated pattern
+    /// lists what is exempt from its rule, and so sees only the whole text.
     pub(super) fn holds(&self, input: &RuleInput<'_>, negate: bool) -> bool {
         let origin = input.origin;
         let is_found =
             |pattern: &Pattern, text| pattern.is_match(text).is_some_and(|found| found != negate);
+        let inner = || inner_statement(input.digest_text);
         match self {
             Self::User(user) => *user == origin.user,
             Self::Schema(schema) => *schema == origin.schema,
             Self::ProxyAddr(address) => *address == origin.proxy_addr,
             Self::ProxyPort(port) => *port == origin.proxy_port,
-            Self::Digest(digest) => *digest == input.digest,
-            Self::MatchDigest(pattern) => is_found(pattern, input.digest_text),
+            Self::Digest(digest) => {
+                *digest == input.digest || inner().map(spooky_hash64) == Some(*digest)
+            }
+            Self::MatchDigest(pattern) => {
+                is_found(pattern, input.digest_text)
+                    || !negate && inner().is_some_and(|text| is_found(pattern, text))
+            }
             Self::ClientAddr(address) => match address.strip_suffix('%') {
                 Some(prefix) => origin.client_addr.starts_with(prefix),
                 None => *address == origin.client_addr,

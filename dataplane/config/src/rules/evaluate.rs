@@ -161,6 +161,20 @@ impl RuleSet {
         self.run(input, &self.candidates(input), |_| {}).destination
     }
 
+    /// Whether any rule blocks the statements that its `digest` or `match_digest` names.
+    pub fn blocks_digests(&self) -> bool {
+        self.rules.iter().any(Rule::blocks_digest)
+    }
+
+    /// Whether a rule of [`Self::blocks_digests`] blocks this statement. Counts no hits and uses no
+    /// cache.
+    pub fn blocks_digest(&self, input: &RuleInput<'_>) -> bool {
+        let mut is_named = false;
+        let hit = |position: usize| is_named |= self.rules[position].blocks_digest();
+        let outcome = self.run(input, &self.candidates(input), hit);
+        is_named && outcome.ok_msg.is_none()
+    }
+
     /// Tries every `match_pattern` on the text now, so that [`Self::evaluate`] need not read it.
     /// The result holds only for this very text. It is `None` if a rule may rewrite the text.
     pub fn match_text(&self, input: &RuleInput<'_>) -> Option<CandidateRules> {
@@ -298,6 +312,12 @@ impl RuleSet {
 }
 
 impl Rule {
+    fn blocks_digest(&self) -> bool {
+        self.error_msg.is_some()
+            && !self.negate
+            && self.criteria.iter().any(Criterion::is_of_digest)
+    }
+
     fn matches(&self, input: &RuleInput<'_>, are_tried: impl Fn(&Criterion) -> bool) -> bool {
         self.criteria
             .iter()

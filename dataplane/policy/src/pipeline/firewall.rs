@@ -13,8 +13,9 @@ use quorumsql_config::origin::Origin;
 use quorumsql_config::rules::RuleOutcome;
 use quorumsql_config::whitelist::{Account, Mode};
 use quorumsql_config::{Protocol, ProtocolConfig};
+use quorumsql_observe::statement::dialect_of;
 use quorumsql_wire::sql::{
-    Dialect, ScanOptions, StatementClass, StatementFacts, Transaction, spooky_hash64, strict_digest,
+    ScanOptions, StatementClass, StatementFacts, Transaction, spooky_hash64, strict_digest,
 };
 
 use super::route::RouteError;
@@ -65,11 +66,7 @@ pub(super) fn whitelist_digest(
     options: &ScanOptions,
     facts: &StatementFacts,
 ) -> u64 {
-    let dialect = match protocol {
-        Protocol::Mysql => Dialect::Mysql,
-        Protocol::Pgsql => Dialect::Pgsql,
-    };
-    strict_digest(sql, dialect, options, facts)
+    strict_digest(sql, dialect_of(protocol), options, facts)
 }
 
 /// Checks a protocol command that has no SQL text. `name` serves as its digest text.

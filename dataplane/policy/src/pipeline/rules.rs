@@ -7,7 +7,8 @@ use std::sync::Arc;
 use quorumsql_config::origin::Origin;
 use quorumsql_config::rules::{Multiplex, RuleInput, RuleOutcome};
 use quorumsql_config::{HostgroupId, ProtocolConfig};
-use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::statement::{KnownStatement, dialect_of};
+use quorumsql_wire::sql::{StatementFacts, other_readings};
 
 use super::{Context, SessionFacts, hints};
 
@@ -30,10 +31,48 @@ pub fn apply(
         ..input(session.origin(), sql, facts)
     };
     let mut rules = context.evaluate(session.protocol(), side, &input, facts);
+    if facts.may_hide_code() {
+        block_hidden_code(context, side, session, &input, facts, &mut rules);
+    }
     if facts.hints.is_some() && !session.is_private() {
         hints::apply(context, side, session.origin(), facts, &mut rules);
     }
     rules
+}
+
+/// Blocks a statement if a rule blocks any other way in which a server may read it. That reading
+/// then goes through `context`, so that the rule's hits and `EXPLAIN RULES` show the reason.
+#[cold]
+fn block_hidden_code(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    input: &RuleInput<'_>,
+    facts: &KnownStatement,
+    rules: &mut RuleOutcome,
+) {
+    if rules.is_answer() || !side.rules.blocks_digests() {
+        return;
+    }
+    let protocol = session.protocol();
+    let mut options = side.variables.digest_options;
+    let sql = session.text_mode(input.sql, &mut options).plain(input.sql);
+    for digest_text in other_readings(&sql, dialect_of(protocol), &options, facts) {
+        let reading = KnownStatement::new(StatementFacts {
+            digest: options.hash(&digest_text),
+            digest_text,
+            ..StatementFacts::clone(facts)
+        });
+        let input = RuleInput {
+            digest: reading.digest,
+            digest_text: &reading.digest_text,
+            ..*input
+        };
+        if side.rules.blocks_digest(&input) {
+            rules.error_msg = context.evaluate(protocol, side, &input, &reading).error_msg;
+            return;
+        }
+    }
 }
 
 /// Turns `sticky_conn` into a pin, unless `multiplex` is set. Returns the `flagIN` for the

@@ -7,12 +7,16 @@ use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, sql_mode};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::track::{Change, changes};
-use quorumsql_wire::sql::{Effects, ExecutedSets, SettingChanges};
+use quorumsql_wire::sql::{Effects, ExecutedSets, SettingChanges, StatementClass};
 
 use super::request::Request;
 
 /// The values read back after a SET: the computed variables, then `sql_mode` if that was read.
 pub(super) type SetValues = Vec<Option<String>>;
+
+const CLIENT_CHARSET: &str = "character_set_client";
+/// A statement with these effects may report a mode that has ended with the statement.
+const OWN_MODE: Effects = Effects::SETS_FOR_ITSELF.with(Effects::CALLS_UNKNOWN);
 
 impl Request {
     /// The tracked settings that the request has changed, given its `answer`.
@@ -25,6 +29,32 @@ impl Request {
             return Some(Cow::Owned(self.executed_sets(answer)?.changes));
         }
         (self.changes().filter(|_| answer.error.is_none())).map(Cow::Borrowed)
+    }
+
+    /// The `sql_mode` and the client's character set that the server reports after a SET that the
+    /// session cannot follow. They decide which parts of later texts are values.
+    #[cold]
+    pub(super) fn reported_text_mode(&self, answer: &ServerResponse) -> SettingChanges {
+        let mut known = SettingChanges::default();
+        let effects = self.facts.effects;
+        let is_lasting = if self.facts.class == StatementClass::Set {
+            !effects.contains(Effects::SETS_FOR_ITSELF)
+        } else {
+            let may_set = Effects::SESSION_SETTING | Effects::EXECUTE_TEXT | Effects::AMBIGUOUS;
+            effects.intersects(may_set) && !effects.intersects(OWN_MODE)
+        };
+        if !is_lasting {
+            return known;
+        }
+        let mode = told_sql_mode(answer).and_then(sql_mode);
+        known.variables.extend(mode.map(|mode| (SQL_MODE, mode)));
+        let charset = told_value(answer, CLIENT_CHARSET)
+            .filter(|name| !name.is_empty() && name.iter().all(u8::is_ascii_alphanumeric))
+            .map(|name| String::from_utf8_lossy(name).into_owned());
+        known
+            .variables
+            .extend(charset.map(|name| (CLIENT_CHARSET, name)));
+        known
     }
 
     /// The SETs of a multi-statement text that have run.
@@ -60,7 +90,6 @@ impl Request {
     /// Whether the answer may lack the new `sql_mode`. The SET may turn off its report, as the
     /// first SET of MariaDB's Connector/J does, or a later statement may report a mode of its own.
     fn hides_sql_mode(&self, set: &SettingChanges, answer: &ServerResponse) -> bool {
-        const OWN_MODE: Effects = Effects::SETS_FOR_ITSELF.with(Effects::CALLS_UNKNOWN);
         let is_in_doubt =
             || self.facts.effects.intersects(OWN_MODE) || told_sql_mode(answer).is_none();
         set.sql_mode && (set.sets_reports || self.facts.statements > 1 && is_in_doubt())
@@ -113,11 +142,13 @@ impl Request {
 }
 
 fn told_sql_mode(answer: &ServerResponse) -> Option<&[u8]> {
+    told_value(answer, SQL_MODE)
+}
+
+/// The last value that `answer` reports for `variable`.
+fn told_value<'a>(answer: &'a ServerResponse, variable: &str) -> Option<&'a [u8]> {
     let values = changes(&answer.state).filter_map(|change| match change {
-        Ok(Change::Variable {
-            name: b"sql_mode",
-            value,
-        }) => Some(value),
+        Ok(Change::Variable { name, value }) if name == variable.as_bytes() => Some(value),
         _ => None,
     });
     values.last()

@@ -1,10 +1,13 @@
 //! Statement text: digest, routing class and effects, in one call per statement.
 //!
 //! [`scan_mysql`] and [`scan_pgsql`] look at the bytes of a statement and fill a [`StatementFacts`]
-//! that the session reuses, so that a statement costs no allocation. Two readings of the text
-//! happen in one call, because they differ on purpose: the *digest* follows ProxySQL's
-//! normalisation with its quirks, since users store its hashes; the *class and effects* come from a
-//! lexer that reads the text as the server does, since a wrong route is worse than an error.
+//! that the session reuses, so that a statement costs no allocation. The *class and effects* come
+//! from a lexer that reads the text as the server does. The *digest* has a pass of its own, which
+//! follows ProxySQL's normalisation with its quirks, since users store its hashes.
+//!
+//! Statistics and logs show the digest text, and rules match it. So strings, quoted names and
+//! comments end at the same byte for the digest and for the lexer, in the session's mode. Where the
+//! lexer cannot tell values from code, the digest text ends, and [`other_readings`] has the rest.
 //!
 //! Nothing here fails or panics, whatever the bytes: text that is not understood is
 //! [`StatementClass::Other`]. Nesting is counted, not recursed into; memory is bounded by
@@ -25,6 +28,7 @@ mod names;
 mod output;
 mod pgsql;
 pub mod quote;
+mod readings;
 mod skeleton;
 mod spooky;
 mod strict;
@@ -32,6 +36,8 @@ mod token;
 mod values;
 mod workload;
 
+#[cfg(test)]
+mod no_values;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
@@ -47,9 +53,9 @@ pub use lexeme::{Lexeme, LexemeKind, lexemes};
 pub use mysql::{
     ACCESS_MODE, DistanceCall, DistanceFrom, ExecutedSets, FoundRows, ISOLATION, MysqlCommand,
     MysqlSet, NAMES, NAMES_COLLATE, NearestRows, Offset, SelectedDistance, SessionValue,
-    SetStatements, SettingChanges, TableName, TemporaryTables, TlsVariable, is_mysql_builtin,
-    local_files, lock_names, nearest_rows, optional_setting, read_mysql_code, scan_mysql,
-    skipped_rows, temporary_tables,
+    SetStatements, SettingChanges, TableName, TemporaryTables, TlsVariable, Unsupported,
+    inner_statement, is_mysql_builtin, local_files, lock_names, nearest_rows, optional_setting,
+    read_mysql_code, scan_mysql, skipped_rows, temporary_tables,
 };
 pub use names::{FIRST_USER_OID, NameKey, Names};
 pub use pgsql::{
@@ -57,6 +63,7 @@ pub use pgsql::{
     exclusive_database, is_pgsql_builtin, note_pgsql_call, read_pgsql_code, scan_pgsql,
     stateful_pgsql_builtins,
 };
+pub use readings::other_readings;
 pub use skeleton::{Dialect, NoSkeleton, Skeleton};
 pub use spooky::spooky_hash64;
 pub use strict::strict_digest;
@@ -82,11 +89,9 @@ pub struct ScanOptions {
     /// `query_digests_max_digest_length`: the most bytes of digest text that are hashed.
     pub max_digest_length: usize,
     /// Backslash escapes in plain strings: false under MySQL's NO_BACKSLASH_ESCAPES and
-    /// PostgreSQL's `standard_conforming_strings=on`. The MySQL digest ignores this option, as
-    /// ProxySQL does.
+    /// PostgreSQL's `standard_conforming_strings=on`.
     pub backslash_escapes: bool,
-    /// MySQL's `ANSI_QUOTES`: double quotes hold a name. The digest ignores this option, as
-    /// ProxySQL does.
+    /// MySQL's `ANSI_QUOTES`: double quotes hold a name.
     pub ansi_quotes: bool,
 }
 
@@ -110,6 +115,12 @@ impl ScanOptions {
         backslash_escapes: false,
         ..Self::MYSQL
     };
+
+    /// The digest of a digest text.
+    #[must_use]
+    pub fn hash(&self, digest_text: &[u8]) -> u64 {
+        spooky_hash64(&digest_text[..digest_text.len().min(self.max_digest_length)])
+    }
 }
 
 /// The result of scanning one text. A session keeps one and refills it for each text.
@@ -117,8 +128,12 @@ impl ScanOptions {
 pub struct StatementFacts {
     /// Normalised text: literals are `?`, blanks and comments folded.
     pub digest_text: Vec<u8>,
-    /// `digest_text` has reached `max_query_length`, and may lack the end of the statement.
+    /// `digest_text` may lack the end of the text: it has reached `max_query_length`, or the text
+    /// `is_uncertain`.
     pub is_cut: bool,
+    /// From some byte on, the scan cannot tell values from code: a quote is never closed, or a
+    /// server may end a quote elsewhere. `digest_text` ends before that byte, with `...`.
+    pub is_uncertain: bool,
     /// The SpookyHash of the first `max_digest_length` bytes of `digest_text`.
     pub digest: u64,
     /// Class of all statements together.
@@ -239,11 +254,16 @@ impl StatementFacts {
 
     /// Completes the facts once the digest text and the class are known.
     fn finish(&mut self, options: &ScanOptions) {
+        if self.is_uncertain {
+            // Without the mark, the text could have the digest of a harmless statement.
+            self.digest_text.extend_from_slice(b" ...");
+            self.digest_text.truncate(options.max_query_length);
+            self.is_cut = true;
+        }
         if (self.effects).intersects(Effects::AMBIGUOUS | Effects::EXECUTE_TEXT) {
             self.names.open();
         }
-        let hashed = self.digest_text.len().min(options.max_digest_length);
-        self.digest = spooky_hash64(&self.digest_text[..hashed]);
+        self.digest = options.hash(&self.digest_text);
     }
 
     /// Whether the first statement begins a transaction.

@@ -1,9 +1,10 @@
 //! A digest that a firewall can rely on.
 //!
 //! The ordinary digest covers only the start of a long text, takes the code in `DO '…'` for a
-//! value, and for MySQL follows ProxySQL's reading of quotes and comments, which is not always the
-//! server's. So two texts that do different things can have one digest. Such texts get another
-//! hash here; all others keep their digest.
+//! value, and for MySQL replaces numbers in quoted names and drops the marks of executable
+//! comments. So two texts that do different things can have one digest. Such texts get another
+//! hash here. So do MySQL texts with unusual names or comments, because whitelists hold those
+//! hashes. All others keep their digest.
 
 use super::bytes::{self, DIGIT, HIGH, SPACE, WORD};
 use super::token::Token;
@@ -29,7 +30,7 @@ pub fn strict_digest(
     facts: &StatementFacts,
 ) -> u64 {
     let identity = match dialect {
-        _ if facts.effects.contains(Effects::AMBIGUOUS) => Identity::Text,
+        _ if facts.is_uncertain || facts.effects.contains(Effects::AMBIGUOUS) => Identity::Text,
         Dialect::Mysql => mysql_identity(sql, options, facts),
         Dialect::Pgsql => pgsql_identity(sql, options),
     };
@@ -49,10 +50,7 @@ fn mysql_identity(sql: &[u8], options: &ScanOptions, facts: &StatementFacts) -> 
         end = span.end;
         is_plain &= match token {
             Token::End => break,
-            Token::Word(..) | Token::Number(_) => true,
-            Token::String(_) => {
-                bytes::quoted_end(sql, span.start, true).is_some_and(|(_, behind)| behind == end)
-            }
+            Token::Word(..) | Token::Number(_) | Token::String(_) => true,
             Token::Symbol(_) if span.len() == 1 => true,
             _ => is_plain_name(&sql[span]),
         };
@@ -67,7 +65,7 @@ fn mysql_identity(sql: &[u8], options: &ScanOptions, facts: &StatementFacts) -> 
     }
 }
 
-/// Whether the digest, too, finds nothing but blanks and comments between two of MySQL's tokens.
+/// Whether only usual blanks and comments stand between two of MySQL's tokens.
 fn is_plain_gap(sql: &[u8], mut at: usize, end: usize) -> bool {
     let sql = &sql[..end];
     loop {
@@ -84,7 +82,6 @@ fn is_plain_gap(sql: &[u8], mut at: usize, end: usize) -> bool {
             at = bytes::comment_end(sql, at + 2).0;
             continue;
         }
-        // For the digest a carriage return ends the comment.
         let line_end = bytes::find(sql, at, b'\n');
         if sql[at..line_end].trim_ascii_end().contains(&b'\r') {
             return false;
@@ -93,7 +90,7 @@ fn is_plain_gap(sql: &[u8], mut at: usize, end: usize) -> bool {
     }
 }
 
-/// Whether the digest, which ignores the quotes of names, finds no value or comment in `name`.
+/// Whether `name` has nothing that looks like a value or a comment.
 fn is_plain_name(name: &[u8]) -> bool {
     let is_value = |pair: &[u8]| !bytes::is(pair[0], WORD) && bytes::is(pair[1], DIGIT);
     name.iter()
@@ -139,6 +136,9 @@ fn tokens(sql: &[u8], dialect: Dialect, options: &ScanOptions) -> Vec<u8> {
         };
         match token {
             Token::End => return out,
+            Token::Number(name) if dialect == Dialect::Mysql && !mysql::lexer::is_value(name) => {
+                put(name)
+            }
             Token::String(_) | Token::Number(_) => put(b""),
             _ => put(&sql[span]),
         }
@@ -183,6 +183,7 @@ mod tests {
             ),
             (MYSQL, "BEGIN; UPDATE t SET a = a - 1; COMMIT"),
             (MYSQL, &list),
+            ((Dialect::Mysql, ANSI), "SELECT 'C:\\', 'a'"),
             (
                 PGSQL,
                 "INSERT INTO \"t'\" VALUES ($1, $$a$$) ON CONFLICT DO NOTHING -- end",
@@ -211,7 +212,6 @@ mod tests {
             (PGSQL, &listed, &other),
             (MYSQL, &cut, &other_cut),
             (PGSQL, &cut, &other_cut),
-            (MYSQL, filtered, "SELECT a FROM t -- \rWHERE b = 1"),
             (
                 MYSQL,
                 "SELECT a FROM t LIMIT x",
@@ -221,11 +221,6 @@ mod tests {
                 MYSQL,
                 filtered,
                 "SELECT /*+ SET_VAR(sql_mode='') */ a FROM t WHERE b = 1",
-            ),
-            (
-                MYSQL,
-                "SELECT `1` FROM t",
-                "SELECT `'` FROM u UNION SELECT `'` FROM t",
             ),
             (MYSQL, "SELECT a FROM `1`", "SELECT a FROM `2`"),
             (
@@ -238,8 +233,12 @@ mod tests {
                 "EXECUTE IMMEDIATE 'DO 1'",
                 "EXECUTE IMMEDIATE 'DELETE FROM t'",
             ),
-            (ansi, "SELECT 'a'", "SELECT 'a\\'; DELETE FROM t; -- '"),
-            (ansi, "SELECT a FROM \"t\"", "SELECT a FROM \"u\""),
+            (ansi, "SELECT a FROM \"1\"", "SELECT a FROM \"2\""),
+            (
+                MYSQL,
+                "DO 1 /*!99999 '*/'",
+                "DO 1 /*!99999 '*/; DELETE FROM t; -- '",
+            ),
             (PGSQL, "DO 'BEGIN END'", "DO 'BEGIN DELETE FROM t; END'"),
             (
                 PGSQL,
@@ -252,6 +251,14 @@ mod tests {
             assert_eq!(one.0, two.0, "one digest: {other:.100}");
             assert!(two.1 != one.1 && two.1 != one.0, "{other:.100}");
         }
+    }
+
+    #[test]
+    fn a_name_that_begins_with_a_digit_counts_where_the_tokens_do() {
+        assert_ne!(
+            digests(MYSQL, "SELECT `it's` FROM 2fa").1,
+            digests(MYSQL, "SELECT `it's` FROM 3d").1
+        );
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::sync::atomic::AtomicU64;
 
 use quorumsql_config::Protocol;
 use quorumsql_io::ticker::micros;
-use quorumsql_wire::sql::StatementClass;
+use quorumsql_wire::sql::StatementFacts;
 
 use super::{QueryEvent, WorkerLogs, within_rate};
 use crate::stats::commands;
@@ -124,7 +124,8 @@ impl WorkerLogs {
     /// Exports the span of a statement that has ended, if it is sampled and the rate allows it.
     pub(super) fn export_span(
         &self,
-        (protocol, class): (Protocol, StatementClass),
+        protocol: Protocol,
+        facts: &StatementFacts,
         candidate: &SpanCandidate,
         is_slow: bool,
         event: impl FnOnce() -> QueryEvent,
@@ -138,11 +139,11 @@ impl WorkerLogs {
             return self.cells.protocol(protocol).over_span_rate.add(1);
         }
         self.cells.protocol(protocol).spanned.add(1);
-        let masked = text::without_literals(protocol, &candidate.text);
+        let masked = text::without_literals(protocol, &candidate.text, facts);
         (sink.export)(StatementSpan {
             protocol,
             parent: candidate.parent,
-            command: commands::name(protocol, class, masked.as_bytes()),
+            command: commands::name(protocol, facts.class, masked.as_bytes()),
             text: if candidate.shows_literals {
                 String::from_utf8_lossy(&candidate.text).into_owned()
             } else {

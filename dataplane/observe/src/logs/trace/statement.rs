@@ -191,11 +191,10 @@ impl Execution {
             logs.cells.protocol(protocol).server_micros.add(server);
         }
         if let Some(span) = statement.span.as_deref().filter(|_| may_be_slow) {
-            let (kind, is_slow) = (
-                (protocol, statement.facts.class),
-                duration > statement.slow_after,
-            );
-            logs.export_span(kind, span, is_slow, || self.event(now, false));
+            let is_slow = duration > statement.slow_after;
+            logs.export_span(protocol, &statement.facts, span, is_slow, || {
+                self.event(now, false)
+            });
         }
         let has_failed = self.error.is_some();
         if settings.errors && has_failed || settings.warnings && self.warnings > 0 {

@@ -97,6 +97,7 @@ pub(super) async fn serve(
                         Arc::clone(&origin),
                         server.hostgroup(),
                         length,
+                        server.state.reports(),
                     )
                 });
             drop(config);

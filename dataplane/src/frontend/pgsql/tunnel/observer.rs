@@ -10,7 +10,7 @@ use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::pipeline::scan::scan;
-use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::backend::{decode_parameter_status, tag};
 use quorumsql_wire::pgsql::frame::Frame;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::startup::NAME_LENGTH;
@@ -33,6 +33,10 @@ pub(super) struct Observer {
     hostgroup: HostgroupId,
     /// `ffto_max_buffer_size`.
     pub(super) max_length: usize,
+    /// The server has reported that `standard_conforming_strings` is off.
+    has_backslash_escapes: bool,
+    /// The `client_encoding` that the server has reported.
+    encoding: Encoding,
     statements: Names,
     portals: Names,
     pending: VecDeque<Pending>,
@@ -49,21 +53,37 @@ struct Pending {
 }
 
 impl Observer {
-    pub(super) fn new(
+    /// `reports` are the parameters that the server has reported at the login.
+    pub(super) fn new<'a>(
         ctx: Rc<WorkerContext>,
         origin: Arc<Origin>,
         hostgroup: HostgroupId,
         max_length: usize,
+        reports: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     ) -> Self {
-        Self {
+        let mut observer = Self {
             ctx,
             origin,
             hostgroup,
             max_length,
+            has_backslash_escapes: false,
+            encoding: Encoding::Plain,
             statements: Names::new(),
             portals: Names::new(),
             pending: VecDeque::new(),
             rows: RowCounts::default(),
+        };
+        reports.for_each(|(name, value)| observer.note_parameter(name, value));
+        observer
+    }
+
+    fn note_parameter(&mut self, name: &[u8], value: &[u8]) {
+        match name {
+            b"standard_conforming_strings" => self.has_backslash_escapes = value == b"off",
+            b"client_encoding" => {
+                self.encoding = Encoding::of_pgsql(&String::from_utf8_lossy(value))
+            }
+            _ => {}
         }
     }
 
@@ -116,6 +136,12 @@ impl Observer {
         match message {
             tag::DATA_ROW => return self.rows.sent += 1,
             tag::COMMAND_COMPLETE => self.rows.affected += affected(body),
+            tag::PARAMETER_STATUS => {
+                if let Ok((name, value)) = decode_parameter_status(body) {
+                    self.note_parameter(name, value);
+                }
+                return;
+            }
             tag::EMPTY_QUERY | tag::PORTAL_SUSPENDED | tag::ERROR => {}
             // After an error, the server skips the rest of the batch.
             tag::READY => {
@@ -133,7 +159,10 @@ impl Observer {
 
     fn scan(&self, sql: &[u8]) -> Rc<KnownStatement> {
         let side = &self.ctx.config().pgsql;
-        scan(&*self.ctx, Protocol::Pgsql, side, sql, |_| Encoding::Plain)
+        scan(&*self.ctx, Protocol::Pgsql, side, sql, |options| {
+            options.backslash_escapes = self.has_backslash_escapes;
+            self.encoding
+        })
     }
 
     fn count_first(&mut self) {

@@ -1,18 +1,36 @@
 //! First pass of the MySQL digest: replaces literals and removes comments.
 //!
-//! This is ProxySQL's reading of the text, not the server's: backticks do not quote, `"` always
-//! does, backslashes always escape. Hashes that users have stored depend on this reading.
+//! The output is ProxySQL's wherever ProxySQL reads a text as the server does, because users store
+//! its hashes. Quotes and comments end where the [lexer](super::lexer) ends them.
 
+use super::lexer::{self, ExecutableMark, Lexer};
 use crate::sql::ScanOptions;
-use crate::sql::bytes::{self, DIGIT, SPACE, WORD};
+use crate::sql::bytes::{self, DIGIT, HIGH, SPACE, WORD};
 use crate::sql::output::Output;
+use crate::sql::pgsql::block_comment_end;
+use crate::sql::token::Token;
+
+/// How to read the executable comments that only some servers run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::sql) enum VersionedComments {
+    Run,
+    Skip,
+}
 
 /// Fills `text` with the digest text of `sql`. Returns whether the digest text was truncated.
-pub(super) fn normalize(sql: &[u8], options: &ScanOptions, text: &mut Vec<u8>) -> bool {
+pub(in crate::sql) fn normalize(
+    sql: &[u8],
+    options: &ScanOptions,
+    versioned: VersionedComments,
+    text: &mut Vec<u8>,
+) -> bool {
     let mut pass = Pass {
         sql,
         at: 0,
         previous: 0,
+        is_in_name: false,
+        is_executable: false,
+        versioned,
         options,
         out: Output::new(text, options, false),
     };
@@ -27,13 +45,18 @@ struct Pass<'a> {
     at: usize,
     /// The previous input byte, or its substitute after a replaced piece.
     previous: u8,
+    /// The pass is within a quoted name.
+    is_in_name: bool,
+    /// The pass is within an executable comment.
+    is_executable: bool,
+    versioned: VersionedComments,
     options: &'a ScanOptions,
     out: Output<'a>,
 }
 
 impl Pass<'_> {
-    fn peek(&self, offset: usize) -> u8 {
-        self.sql.get(self.at + offset).copied().unwrap_or(0)
+    fn peek(&self, offset: usize) -> Option<u8> {
+        self.sql.get(self.at + offset).copied()
     }
 
     fn step(&mut self) {
@@ -42,22 +65,22 @@ impl Pass<'_> {
             return self.word(byte);
         }
         match byte {
-            b' ' | b'\t' | b'\n' | b'\r' => {
+            b' ' | b'\t'..=b'\r' => {
                 self.out.blank();
                 self.advance(1, byte);
             }
-            b'/' if self.peek(1) == b'*' => self.comment(),
+            b'/' if self.peek(1) == Some(b'*') => self.comment(),
+            b'*' if self.is_executable && self.peek(1) == Some(b'/') => self.end_executable(),
             b',' => {
                 self.at = self.out.comma_and_values(self.sql, self.at);
                 self.previous = self.sql[self.at - 1];
             }
             b'#' => self.line_comment(),
-            b'-' if self.peek(1) == b'-'
-                && self.previous != b'-'
-                && bytes::is(self.peek(2), SPACE) =>
-            {
+            b'-' if self.peek(1) == Some(b'-') && lexer::begins_line_comment(self.peek(2)) => {
                 self.line_comment()
             }
+            b'`' => self.name(byte),
+            b'"' if self.options.ansi_quotes => self.name(byte),
             b'\'' | b'"' => self.string(),
             _ => {
                 self.out.byte(byte);
@@ -71,6 +94,7 @@ impl Pass<'_> {
         self.previous = previous;
     }
 
+    #[inline(always)]
     fn word(&mut self, first: u8) {
         let starts = !bytes::is(self.previous, WORD);
         if starts && bytes::is(first, DIGIT) {
@@ -86,11 +110,36 @@ impl Pass<'_> {
         self.advance(word.len(), word[word.len() - 1]);
     }
 
+    /// Reads a quoted name. As in ProxySQL, its blanks are folded and its numbers replaced. A
+    /// doubled quote ends the name and begins another, which gives the same output.
+    fn name(&mut self, quote: u8) {
+        self.out.byte(quote);
+        self.advance(1, quote);
+        self.is_in_name = true;
+        while let Some(byte) = self.peek(0) {
+            if bytes::is(byte, WORD) {
+                self.word(byte);
+                continue;
+            }
+            if bytes::is(byte, SPACE) {
+                self.out.blank();
+            } else {
+                self.out.byte(byte);
+            }
+            self.advance(1, byte);
+            if byte == quote {
+                break;
+            }
+        }
+        self.is_in_name = false;
+    }
+
     fn number(&mut self) {
         let mut end = self.at;
         while let Some(&byte) = self.sql.get(end) {
-            let signed_exponent =
-                matches!(byte, b'+' | b'-') && matches!(self.sql[end - 1], b'e' | b'E');
+            let signed_exponent = matches!(byte, b'+' | b'-')
+                && matches!(self.sql[end - 1], b'e' | b'E')
+                && !self.sql[end..].starts_with(b"--");
             let point = byte == b'.' && end + 1 < self.sql.len();
             if !bytes::is(byte, WORD) && !point && !signed_exponent {
                 break;
@@ -101,14 +150,51 @@ impl Pass<'_> {
         if is_number(candidate) {
             self.out.literal();
             self.advance(candidate.len(), b'?');
-        } else {
+        } else if self.is_in_name {
             self.out.copy_candidate(candidate);
             self.advance(candidate.len(), candidate[candidate.len() - 1]);
+        } else {
+            self.touching_tokens(end);
         }
     }
 
+    /// Reads the bytes up to `end`, which begin with a digit but are no number for ProxySQL. They
+    /// may be a name such as `2fa`, or hold a value, as `0b101`, `1.5AND` and `0x1e+1` do.
+    #[cold]
+    fn touching_tokens(&mut self, end: usize) {
+        let before = &self.sql[..self.at];
+        let start = self.at - usize::from(before.ends_with(b"."));
+        let run = &self.sql[start..end];
+        // After a name and a point, digits begin another name.
+        let mut follows_name = self.sql[..start]
+            .last()
+            .is_some_and(|byte| bytes::is(*byte, WORD | HIGH) || *byte == b'`');
+        let mut is_qualified = false;
+        let mut lexer = Lexer::new(run, false, false);
+        if start < self.at {
+            lexer.next();
+            is_qualified = follows_name;
+        }
+        loop {
+            let token = lexer.next();
+            let is_value = match token {
+                Token::End => break,
+                Token::Number(number) => !is_qualified && lexer::is_value(number),
+                _ => false,
+            };
+            if is_value {
+                self.out.literal();
+            } else {
+                self.out.copy_candidate(&run[lexer.span()]);
+            }
+            is_qualified = follows_name && token == Token::Symbol(b'.');
+            follows_name = !is_value && !matches!(token, Token::Symbol(_));
+        }
+        self.advance(end - self.at, self.sql[end - 1]);
+    }
+
     fn string(&mut self) {
-        match bytes::quoted_end(self.sql, self.at, true) {
+        match bytes::quoted_end(self.sql, self.at, self.options.backslash_escapes) {
             Some((_, end)) => {
                 self.out.literal();
                 self.at = end;
@@ -119,34 +205,53 @@ impl Pass<'_> {
     }
 
     fn line_comment(&mut self) {
-        let rest = &self.sql[self.at..];
-        let length = rest
-            .iter()
-            .position(|byte| matches!(byte, b'\n' | b'\r'))
-            .unwrap_or(rest.len());
-        self.advance(length, b' ');
+        self.advance(bytes::find(self.sql, self.at, b'\n') - self.at, b' ');
     }
 
     fn comment(&mut self) {
+        if let Some(mark) = ExecutableMark::read(self.sql, self.at) {
+            return self.begin_executable(&mark);
+        }
         let (end, closed) = bytes::comment_end(self.sql, self.at + 2);
         if closed {
-            let body = &self.sql[self.at + 2..end - 2];
             if self.options.keep_comment {
-                self.out.copy(b"/*");
-                self.out.copy(body.strip_prefix(b"!").unwrap_or(body));
-                self.out.copy(b"*/");
-            } else if let [b'!', body @ ..] | [b'M', b'!', body @ ..] = body {
-                // MariaDB executes `/*M!`. ProxySQL drops such a comment, which hides its contents
-                // from `match_digest`.
-                let start = body
-                    .iter()
-                    .position(|byte| !matches!(byte, b'/' | b'*' | b'!' | b' ' | b'0'..=b'9'))
-                    .unwrap_or(body.len());
-                self.out.copy(&body[start..]);
+                self.out.copy(&self.sql[self.at..end]);
             }
             self.out.blank();
         }
         self.advance(end - self.at, b' ');
+    }
+
+    /// The contents of an executable comment are code. ProxySQL copies those of `/*!` with their
+    /// values, and drops those of MariaDB's `/*M!`.
+    fn begin_executable(&mut self, mark: &ExecutableMark) {
+        if mark.is_skippable && self.versioned == VersionedComments::Skip {
+            self.out.blank();
+            // A skipped comment may hold another, as PostgreSQL's comments do.
+            return self.advance(block_comment_end(self.sql, self.at) - self.at, b' ');
+        }
+        self.is_executable = true;
+        let mut end = mark.end;
+        if self.options.keep_comment {
+            let version = &self.sql[self.at + 2..end];
+            self.out.copy(b"/*");
+            self.out.copy(version.strip_prefix(b"!").unwrap_or(version));
+        } else {
+            end = bytes::skip(self.sql, end, SPACE);
+            if bytes::is(self.previous, WORD | HIGH) {
+                self.out.blank();
+            }
+        }
+        self.advance(end - self.at, b' ');
+    }
+
+    fn end_executable(&mut self) {
+        self.is_executable = false;
+        if self.options.keep_comment {
+            self.out.copy(b"*/");
+        }
+        self.out.blank();
+        self.advance(2, b' ');
     }
 }
 

@@ -1,15 +1,59 @@
-//! Reads MySQL text as the server does (MySQL 8.4 and MariaDB 10.11, `sql_lex.cc`), not as the
-//! digest does.
+//! Reads MySQL text as the server does (MySQL 8.4 and MariaDB 10.11, `sql_lex.cc`).
 
 use std::ops::Range;
 
 use crate::sql::bytes::{self, DIGIT, HIGH, RARE_SPACE, SPACE, WORD};
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
-use crate::sql::{Names, values};
+use crate::sql::{Names, readings, values};
 
 /// MariaDB skips comments for versions from 5.7 on. Servers older than that are not in use.
 const FIRST_SKIPPED: &[u8] = b"50700";
+
+/// The start of a comment whose contents a server executes: `/*!` or `/*M!`, and any version.
+pub(super) struct ExecutableMark {
+    pub(super) end: usize,
+    /// Some servers skip the comment. The scan does not know which server will get the text.
+    pub(super) is_skippable: bool,
+}
+
+impl ExecutableMark {
+    /// Reads the comment that begins at `at`; `None` for an ordinary comment.
+    #[inline]
+    pub(super) fn read(text: &[u8], at: usize) -> Option<Self> {
+        let (start, needs_mariadb) = match text[at + 2..] {
+            [b'!', ..] => (at + 3, false),
+            [b'M', b'!', ..] => (at + 4, true),
+            _ => return None,
+        };
+        let end = bytes::skip(text, start, DIGIT).min(start + 6);
+        let version = &text[start..end];
+        let is_old = version.is_empty() || version.len() == 5 && version < FIRST_SKIPPED;
+        Some(Self {
+            end,
+            is_skippable: needs_mariadb || !is_old,
+        })
+    }
+}
+
+/// Whether two dashes begin a comment if `next` follows. The server requires a space, a control
+/// character or the end of the text.
+#[inline]
+pub(super) fn begins_line_comment(next: Option<u8>) -> bool {
+    next.is_none_or(|byte| byte <= b' ' || byte == 0x7f)
+}
+
+/// Whether the text of a [`Token::Number`] is a value, and not a name that begins with a digit.
+pub(crate) fn is_value(number: &[u8]) -> bool {
+    match number {
+        [b'0', b'x', digits @ ..] => !digits.is_empty() && digits.iter().all(u8::is_ascii_hexdigit),
+        [b'0', b'b', digits @ ..] => {
+            !digits.is_empty() && digits.iter().all(|bit| b"01".contains(bit))
+        }
+        [.., b'e' | b'E'] => false,
+        _ => number.iter().all(|byte| b"0123456789.eE+-".contains(byte)),
+    }
+}
 
 /// Cursor over a statement text.
 #[derive(Debug)]
@@ -20,7 +64,12 @@ pub(crate) struct Lexer<'a> {
     backslash: bool,
     ansi_quotes: bool,
     executable: bool,
+    /// Some servers skip the last executable comment.
+    is_skippable: bool,
     ambiguous: bool,
+    /// The first token or comment in which a skipped executable comment may end.
+    first_doubt: usize,
+    is_unclosed: bool,
     sets_variables: bool,
     first_comment: Option<&'a [u8]>,
 }
@@ -36,7 +85,10 @@ impl<'a> Lexer<'a> {
             backslash,
             ansi_quotes,
             executable: false,
+            is_skippable: false,
             ambiguous: false,
+            first_doubt: text.len(),
+            is_unclosed: false,
             sets_variables: false,
             first_comment: None,
         }
@@ -50,6 +102,18 @@ impl<'a> Lexer<'a> {
     /// Whether servers of different versions may read the text up to here differently.
     pub(crate) fn is_ambiguous(&self) -> bool {
         self.ambiguous
+    }
+
+    /// At the end of the text: the length of the part in which values and code can be told apart.
+    #[inline]
+    pub(super) fn certain_end(&self) -> usize {
+        if !self.is_unclosed {
+            return self.first_doubt;
+        }
+        let mut lexer = Self::new(self.text, self.backslash, self.ansi_quotes);
+        let next = || (lexer.next(), lexer.span());
+        self.first_doubt
+            .min(readings::first_unpaired_quote(self.text, next))
     }
 
     /// Whether a hint has set variables for the statement.
@@ -123,11 +187,7 @@ impl<'a> Lexer<'a> {
                     self.at += 2;
                 }
                 (Some(b'#'), _) => self.line_comment(),
-                // The server requires a space, a control character or the end of the text after the
-                // dashes.
-                (Some(b'-'), Some(b'-'))
-                    if self.peek(2).is_none_or(|byte| byte <= b' ' || byte == 0x7f) =>
-                {
+                (Some(b'-'), Some(b'-')) if begins_line_comment(self.peek(2)) => {
                     self.line_comment()
                 }
                 _ => return,
@@ -137,33 +197,27 @@ impl<'a> Lexer<'a> {
 
     /// At `/*`.
     fn comment(&mut self) {
-        let bang = match (self.peek(2), self.peek(3)) {
-            (Some(b'!'), _) => 3,
-            (Some(b'M'), Some(b'!')) => 4,
-            _ => {
-                self.ambiguous |= self.executable;
-                let body = self.at + 2;
-                self.at = bytes::comment_end(self.text, body).0;
-                self.first_comment
-                    .get_or_insert(&self.text[body - 2..self.at]);
-                let is_hint = self.text.get(body) == Some(&b'+');
-                self.sets_variables |= is_hint
-                    && self.text[body..self.at]
-                        .windows(7)
-                        .any(|word| word.eq_ignore_ascii_case(b"set_var"));
-                return;
-            }
-        };
         self.ambiguous |= self.executable;
-        self.executable = true;
-        self.at += bang;
-        let version = &self.text[self.at..bytes::skip(self.text, self.at, DIGIT).min(self.at + 6)];
-        self.at += version.len();
-        // The scan does not know which server will get the text. A server that skips the comment
-        // may read a different statement.
-        let is_for_all =
-            bang == 3 && (version.is_empty() || version.len() == 5 && version < FIRST_SKIPPED);
-        self.ambiguous |= !is_for_all;
+        if let Some(mark) = ExecutableMark::read(self.text, self.at) {
+            if self.executable {
+                self.note_comment_marks(self.at..mark.end);
+            }
+            self.executable = true;
+            self.is_skippable = mark.is_skippable;
+            // A server that skips the comment may read a different statement.
+            self.ambiguous |= mark.is_skippable;
+            self.at = mark.end;
+            return;
+        }
+        let body = self.at + 2;
+        self.at = bytes::comment_end(self.text, body).0;
+        self.first_comment
+            .get_or_insert(&self.text[body - 2..self.at]);
+        let is_hint = self.text.get(body) == Some(&b'+');
+        self.sets_variables |= is_hint
+            && self.text[body..self.at]
+                .windows(7)
+                .any(|word| word.eq_ignore_ascii_case(b"set_var"));
     }
 
     /// At `#` or `--`.
@@ -172,19 +226,37 @@ impl<'a> Lexer<'a> {
         // A NUL ends the comment for a server. Old servers also let an executable comment end
         // inside a line comment.
         self.ambiguous |= self.executable || self.text[self.at..end].contains(&0);
+        if self.executable {
+            self.note_comment_marks(self.at..end);
+        }
         self.at = end;
     }
 
     /// At a quote: returns the bytes up to the closing quote, or the rest of the text.
     fn quoted(&mut self, backslash: bool) -> &'a [u8] {
         let start = self.at;
-        let (close, end) = bytes::quoted_end(self.text, start, backslash)
-            .unwrap_or((self.text.len(), self.text.len()));
+        let (close, end) = bytes::quoted_end(self.text, start, backslash).unwrap_or_else(|| {
+            self.is_unclosed = true;
+            (self.text.len(), self.text.len())
+        });
         self.at = end;
         let inner = &self.text[(start + 1).min(close)..close];
-        // A server that skips the executable comment would end it inside this string.
-        self.ambiguous |= self.executable && bytes::comment_end(inner, 0).1;
+        if self.executable {
+            // A server that skips the executable comment would end it inside this string.
+            self.ambiguous |= bytes::comment_end(inner, 0).1;
+            self.note_comment_marks(start..end);
+        }
         inner
+    }
+
+    /// A server that skips an executable comment sees no quotes there, only the marks that end or
+    /// nest a comment (`consume_comment` in `sql_lex.cc`).
+    #[cold]
+    fn note_comment_marks(&mut self, span: Range<usize>) {
+        let is_mark = |pair: &[u8]| pair == b"*/" || pair == b"/*";
+        if self.is_skippable && self.text[span.clone()].windows(2).any(is_mark) {
+            self.first_doubt = self.first_doubt.min(span.start);
+        }
     }
 
     fn word(&mut self) -> &'a [u8] {

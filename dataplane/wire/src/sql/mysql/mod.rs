@@ -3,14 +3,16 @@
 mod classify;
 mod code;
 mod command;
-mod digest;
+pub(super) mod digest;
 mod files;
 mod found_rows;
 mod functions;
+mod inner;
 pub(super) mod lexer;
 mod named;
 mod nearest;
 mod questions;
+mod quoting;
 mod schemas;
 mod set;
 mod similarity;
@@ -19,21 +21,31 @@ pub use code::{is_mysql_builtin, read_mysql_code};
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
 pub use files::local_files;
 pub use found_rows::{FoundRows, Offset, skipped_rows};
+pub use inner::inner_statement;
 pub(super) use lexer::Lexer;
 pub use named::{TableName, TemporaryTables, lock_names, temporary_tables};
-pub use nearest::{DistanceCall, DistanceFrom, NearestRows, SelectedDistance, nearest_rows};
+pub use nearest::{
+    DistanceCall, DistanceFrom, NearestRows, SelectedDistance, Unsupported, nearest_rows,
+};
 pub use set::{
     ACCESS_MODE, ExecutedSets, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SetStatements,
     SettingChanges, optional_setting,
 };
 
 use super::{ScanOptions, StatementFacts};
+use digest::VersionedComments;
 
 /// Fills `scan` from the text of a COM_QUERY or COM_STMT_PREPARE.
 pub fn scan_mysql(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) {
     scan.clear();
-    scan.is_cut = digest::normalize(sql, options, &mut scan.digest_text);
-    classify::classify(sql, options, scan);
+    let certain = &sql[..classify::classify(sql, options, scan)];
+    scan.is_uncertain = certain.len() < sql.len();
+    scan.is_cut = digest::normalize(
+        certain,
+        options,
+        VersionedComments::Run,
+        &mut scan.digest_text,
+    );
     scan.finish(options);
     scan.command = command::read(sql, options, scan).map(Box::new);
 }

@@ -6,7 +6,7 @@ use crate::sql::bytes::{self, DIGIT, SPACE};
 use crate::sql::output::Output;
 
 /// Fills `text` with the digest text of `sql`. Returns whether the digest text was truncated.
-pub(super) fn normalize(sql: &[u8], options: &ScanOptions, text: &mut Vec<u8>) -> bool {
+pub(in crate::sql) fn normalize(sql: &[u8], options: &ScanOptions, text: &mut Vec<u8>) -> bool {
     let mut pass = Pass {
         sql,
         at: 0,
@@ -45,7 +45,7 @@ impl Pass<'_> {
     fn step(&mut self) {
         let byte = self.sql[self.at];
         if bytes::is(byte, DIGIT) || (byte == b'.' && self.starts_fraction()) {
-            return self.number();
+            return self.replace(number_end(self.sql, self.at));
         }
         match byte {
             b',' => {
@@ -109,7 +109,7 @@ impl Pass<'_> {
             return;
         }
         // A parameter such as `$1` is copied.
-        let end = bytes::skip(self.sql, self.at, IDENTIFIER);
+        let end = bytes::skip(self.sql, self.at + 1, DIGIT);
         self.out.copy(&self.sql[self.at..end]);
         self.goto(end, b'$');
     }
@@ -150,23 +150,6 @@ impl Pass<'_> {
         self.goto(end, word[word.len() - 1]);
     }
 
-    fn number(&mut self) {
-        if bytes::is(self.previous, IDENTIFIER) && self.sql[self.at] != b'.' {
-            // Digits of an identifier that a dollar sign or a replaced piece has split.
-            let end = bytes::skip(self.sql, self.at, IDENTIFIER);
-            self.out.copy(&self.sql[self.at..end]);
-            return self.goto(end, self.sql[end - 1]);
-        }
-        let end = number_end(self.sql, self.at);
-        let candidate = &self.sql[self.at..end];
-        if is_number(candidate) {
-            self.replace(end);
-        } else {
-            self.out.copy_candidate(candidate);
-            self.goto(end, candidate[candidate.len() - 1]);
-        }
-    }
-
     /// Writes one `?` for the literal that ends at `end`, and for the casts after it.
     fn replace(&mut self, end: usize) {
         self.out.literal();
@@ -203,46 +186,56 @@ impl Pass<'_> {
     /// After the word UESCAPE.
     fn uescape(&mut self, end: usize) {
         let quote = bytes::skip(self.sql, end, SPACE);
-        let end = match bytes::quoted_end(self.sql, quote, false) {
-            Some((_, close)) if self.sql[quote] == b'\'' => close,
-            _ => end,
-        };
-        self.goto(end, b'?');
+        let string = (self.sql.get(quote) == Some(&b'\''))
+            .then(|| literal::string_end(self.sql, quote, self.options.backslash_escapes));
+        self.goto(string.flatten().map_or(end, |(_, end)| end), b'?');
     }
 }
 
-/// End of the number, or of the word that begins with a digit, at `at`.
+/// The end of the number that begins at `at`, with a digit or a point.
+///
+/// PostgreSQL 16 added underscores and the prefixes `0x`, `0o` and `0b`. A word that touches a
+/// number is an error since 15. Before, the word began at the first byte that is not decimal.
 fn number_end(sql: &[u8], at: usize) -> usize {
-    let mut end = at;
-    while let Some(&byte) = sql.get(end) {
-        let signed_exponent =
-            end > at && matches!(byte, b'+' | b'-') && matches!(sql[end - 1], b'e' | b'E');
-        if !bytes::is(byte, IDENTIFIER) && byte != b'.' && !signed_exponent {
-            break;
+    let end = match sql[at..] {
+        [b'0', b'x' | b'X' | b'o' | b'O' | b'b' | b'B', ..] => {
+            let is_digit = |byte: &&u8| byte.is_ascii_hexdigit() || **byte == b'_';
+            at + 2 + sql[at + 2..].iter().take_while(is_digit).count()
         }
-        end += 1;
+        _ => decimal_end(sql, at, |byte| byte.is_ascii_digit() || byte == b'_'),
+    };
+    if sql
+        .get(end)
+        .is_some_and(|next| bytes::is(*next, IDENTIFIER))
+    {
+        decimal_end(sql, at, |byte| byte.is_ascii_digit())
+    } else {
+        end
     }
-    end
 }
 
-/// Decimal with points, exponent and underscores, or `0x`, `0o`, `0b` and digits.
-fn is_number(text: &[u8]) -> bool {
-    if let [b'0', b'x' | b'X' | b'o' | b'O' | b'b' | b'B', digits @ ..] = text {
-        return !digits.is_empty()
-            && digits
-                .iter()
-                .all(|byte| byte.is_ascii_hexdigit() || *byte == b'_');
+/// The end of the digits, the fraction and the exponent at `at`.
+#[inline]
+fn decimal_end(sql: &[u8], at: usize, is_digit: impl Fn(u8) -> bool) -> usize {
+    let digits_end = |from: usize| {
+        from + sql[from..]
+            .iter()
+            .take_while(|byte| is_digit(**byte))
+            .count()
+    };
+    let mut end = digits_end(at);
+    if sql.get(end) == Some(&b'.') {
+        end += 1;
+        if sql.get(end).is_some_and(u8::is_ascii_digit) {
+            end = digits_end(end);
+        }
     }
-    let mut previous = 0;
-    text.iter().all(|&byte| {
-        let fits = match byte {
-            b'0'..=b'9' | b'.' | b'e' | b'E' | b'_' => true,
-            b'+' | b'-' => matches!(previous, b'e' | b'E'),
-            _ => false,
-        };
-        previous = byte;
-        fits
-    })
+    match sql[end..] {
+        [b'e' | b'E', b'0'..=b'9', ..] | [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] => {
+            digits_end(end + 2)
+        }
+        _ => end,
+    }
 }
 
 /// At a literal's end: the index after `::type`, `::type(n,m)` or `::type[]`, if a cast follows.
@@ -280,9 +273,10 @@ fn type_name_end(sql: &[u8], start: usize) -> Option<usize> {
     loop {
         let end = match sql.get(from) {
             Some(b'"') => bytes::quoted_end(sql, from, false)?.1,
+            Some(b'$' | b'0'..=b'9') => return None,
             _ => bytes::skip(sql, from, IDENTIFIER),
         };
-        if end == from {
+        if end == from || literal::prefix(sql, from, end).is_some() {
             return None;
         }
         if sql.get(end) != Some(&b'.') {
@@ -354,19 +348,14 @@ fn constant_array(sql: &[u8], at: usize, options: &ScanOptions) -> Result<usize,
                     .ok_or(at)?
                     .1
             }
+            b'-' if sql.get(at + 1) == Some(&b'-') => return Err(at),
             b',' | b' ' | b'\t' | b'\n' | b'\r' | b'-' | b'+' => {
                 if depth == 0 && byte != b' ' {
                     return Err(at);
                 }
                 at += 1;
             }
-            _ if bytes::is(byte, DIGIT) || byte == b'.' => {
-                let end = number_end(sql, at);
-                if !is_number(&sql[at..end]) {
-                    return Err(end);
-                }
-                at = end;
-            }
+            _ if bytes::is(byte, DIGIT) || byte == b'.' => at = number_end(sql, at),
             _ => {
                 let end = bytes::skip(sql, at, IDENTIFIER);
                 let word = &sql[at..end];

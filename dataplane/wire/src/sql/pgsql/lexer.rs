@@ -4,7 +4,7 @@ use super::literal::{self, IDENTIFIER, Prefix};
 use crate::sql::bytes::{self, DIGIT, RARE_SPACE, SPACE};
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
-use crate::sql::{Names, values};
+use crate::sql::{Names, readings, values};
 
 /// Cursor over a statement text.
 #[derive(Debug)]
@@ -13,6 +13,7 @@ pub(crate) struct Lexer<'a> {
     at: usize,
     backslash: bool,
     has_escaped_names: bool,
+    is_unclosed: bool,
     first_comment: Option<&'a [u8]>,
 }
 
@@ -24,6 +25,7 @@ impl<'a> Lexer<'a> {
             at: 0,
             backslash,
             has_escaped_names: false,
+            is_unclosed: false,
             first_comment: None,
         }
     }
@@ -31,6 +33,16 @@ impl<'a> Lexer<'a> {
     /// Whether a name with Unicode escapes has been seen. Such names are not decoded.
     pub(crate) fn has_escaped_names(&self) -> bool {
         self.has_escaped_names
+    }
+
+    /// At the end of the text: the length of the part in which values and code can be told apart.
+    #[inline]
+    pub(super) fn certain_end(&self) -> usize {
+        if !self.is_unclosed {
+            return self.text.len();
+        }
+        let mut lexer = Self::new(self.text, self.backslash);
+        readings::first_unpaired_quote(self.text, || lexer.next_with_span())
     }
 
     /// The first block comment so far.
@@ -124,16 +136,22 @@ impl<'a> Lexer<'a> {
     }
 
     fn inside(&mut self, start: usize, end: Option<(usize, usize)>) -> &'a [u8] {
-        let (close, end) = end.unwrap_or((self.text.len(), self.text.len()));
+        let (close, end) = end.unwrap_or_else(|| self.note_unclosed());
         self.at = end;
         &self.text[(start + 1).min(close)..close]
+    }
+
+    /// Lets a quote that is never closed reach to the end of the text.
+    fn note_unclosed(&mut self) -> (usize, usize) {
+        self.is_unclosed = true;
+        (self.text.len(), self.text.len())
     }
 
     fn dollar(&mut self) -> Token<'a> {
         let start = self.at;
         if let Some(inner) = literal::dollar_quote_start(self.text, start) {
             let (close, end) = literal::dollar_quote_end(self.text, start, inner)
-                .unwrap_or((self.text.len(), self.text.len()));
+                .unwrap_or_else(|| self.note_unclosed());
             self.at = end;
             return Token::String(&self.text[inner..close]);
         }

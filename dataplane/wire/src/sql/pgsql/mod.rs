@@ -5,7 +5,7 @@ mod classify;
 mod code;
 mod composed;
 mod database;
-mod digest;
+pub(super) mod digest;
 mod functions;
 mod kill;
 pub(super) mod lexer;
@@ -33,8 +33,9 @@ use super::{ScanOptions, StatementClass, StatementFacts};
 /// Fills `scan` from the text of a Query or Parse message.
 pub fn scan_pgsql(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) {
     scan.clear();
-    scan.is_cut = digest::normalize(sql, options, &mut scan.digest_text);
-    classify::classify(sql, options.backslash_escapes, scan);
+    let certain = &sql[..classify::classify(sql, options.backslash_escapes, scan)];
+    scan.is_uncertain = certain.len() < sql.len();
+    scan.is_cut = digest::normalize(certain, options, &mut scan.digest_text);
     if scan.statements == 1 && scan.class == StatementClass::Write {
         scan.effects |= kill::effect(sql, options.backslash_escapes).unwrap_or_default();
     }

@@ -4,8 +4,8 @@
 //! differ from an earlier one only in numbers, strings and comments. A [`Skeleton`] removes these
 //! in one cheap pass, so that the earlier [`StatementFacts`] can be reused.
 //!
-//! The pass handles only text whose literals and comments end at the same byte for the digest and
-//! for the server. Any other text has no skeleton. Neither has a text with executable comments,
+//! The pass handles only text whose literals and comments are easy to find, and have the same
+//! digest whatever they hold. Any other text has no skeleton. Neither has a text with executable comments,
 //! dollar quotes, or MySQL's variables and double quotes.
 
 mod lists;
@@ -16,7 +16,7 @@ mod stops;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
-mod samples;
+pub(super) mod samples;
 #[cfg(test)]
 mod tests;
 

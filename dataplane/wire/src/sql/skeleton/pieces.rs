@@ -1,4 +1,4 @@
-//! Finds where literals and comments end, if the digest and the server agree on that.
+//! Finds where literals and comments end, if that takes no full scan.
 
 use super::Dialect::{Mysql, Pgsql};
 use super::NoSkeleton::{self, NeedsScan, NeedsSession};
@@ -27,8 +27,8 @@ impl Pass<'_> {
         }
     }
 
-    /// The piece at a stop within a quoted name. MySQL's digest does not know these quotes, so
-    /// nothing may look like a string or a comment.
+    /// The piece at a stop within a quoted name. A name with anything that looks like a string or a
+    /// comment is left to the scan.
     #[inline(never)]
     pub(super) fn piece_of_name(&self, at: usize) -> Found {
         match self.sql[at] {
@@ -152,8 +152,8 @@ impl Pass<'_> {
         if is_vector { VECTOR } else { STRING }
     }
 
-    /// Backslashes always escape for MySQL's digest. In PostgreSQL that depends on the text before
-    /// the string, so both readings must agree.
+    /// Both readings of a backslash must agree, unless a MySQL session has backslash escapes. In
+    /// PostgreSQL, escapes also depend on the text before the string.
     #[inline(never)]
     fn escaped_string_end(&self, at: usize) -> Result<usize, NoSkeleton> {
         self.need_session()?;

@@ -36,10 +36,10 @@ const VALUES: [&[u8]; 8] = [
 
 /// A sequence of choices that its seed decides.
 #[derive(Clone)]
-pub(super) struct Choices(pub(super) u64);
+pub(in crate::sql) struct Choices(pub(in crate::sql) u64);
 
 impl Choices {
-    fn below(&mut self, count: usize) -> usize {
+    pub(in crate::sql) fn below(&mut self, count: usize) -> usize {
         self.0 = self
             .0
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -47,13 +47,13 @@ impl Choices {
         (self.0 >> 33) as usize % count
     }
 
-    fn among(&mut self, parts: &'static [u8]) -> &'static [u8] {
+    pub(in crate::sql) fn among(&mut self, parts: &'static [u8]) -> &'static [u8] {
         let parts = || parts.split(|byte| *byte == b'|');
         parts().nth(self.below(parts().count())).unwrap_or_default()
     }
 
     /// The options that all sessions share.
-    pub(super) fn options(&mut self) -> ScanOptions {
+    pub(in crate::sql) fn options(&mut self) -> ScanOptions {
         ScanOptions {
             lowercase: self.below(4) == 0,
             replace_null: self.below(4) == 0,
@@ -66,7 +66,7 @@ impl Choices {
         }
     }
 
-    pub(super) fn session(
+    pub(in crate::sql) fn session(
         &mut self,
         dialect: Dialect,
         mut options: ScanOptions,

@@ -7,11 +7,11 @@ mod words;
 use self::accounts::AccountChange;
 use self::kill::KillSearch;
 use super::found_rows::{Clauses, FoundRows};
-use super::functions;
 use super::lexer::Lexer;
 use super::questions::Questions;
 use super::set::SetFinder;
 use super::similarity::Similarity;
+use super::{functions, quoting};
 use crate::sql::code::lower;
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
@@ -26,8 +26,9 @@ const MAX_NAMES: usize = 32;
 /// Deeper parentheses are not followed: such a statement is never a plain read.
 const MAX_DEPTH: u32 = 1000;
 
-/// Reads all of `sql` and fills class, effects and count of `scan`.
-pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) {
+/// Reads all of `sql` and fills class, effects and count of `scan`. Returns the length of the part
+/// in which values and code can be told apart.
+pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) -> usize {
     let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
     let (mut statement, mut has_set) = (Statement::default(), false);
     let (mut sets, mut start) = (SetFinder::default(), 0);
@@ -79,11 +80,16 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
     if lexer.sets_variables() {
         scan.effects |= Effects::SETS_FOR_ITSELF;
     }
+    let mut certain = lexer.certain_end();
     if has_set && scan.statements > 1 {
         let sets = sets.finish(sql, options.backslash_escapes, scan.effects);
         scan.sets = sets.map(Box::new);
         if scan.sets.is_none() {
             scan.effects |= Effects::SESSION_SETTING;
+        }
+        // SETs that the session can follow change no character set in a way that matters.
+        if scan.sets.as_ref().is_none_or(|sets| sets.has_sql_mode()) {
+            certain = certain.min(quoting::certain_end(sql, options));
         }
     }
     if scan.effects.contains(Effects::AMBIGUOUS) {
@@ -96,6 +102,7 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
             .without(Effects::UNLOCK_TABLES | Effects::RELEASE_LOCKS)
             .with(Effects::MULTI);
     }
+    certain
 }
 
 /// The position in a statement, which decides the meaning of the next word.
@@ -260,7 +267,7 @@ impl<'a> Statement<'a> {
             _ => {}
         }
         if let (
-            Lead::Set,
+            Lead::Set | Lead::SetStatement,
             Token::Word(_, name) | Token::Quoted(name) | Token::SystemVariable(_, name),
         ) = (self.lead, token)
             && RECORDERS

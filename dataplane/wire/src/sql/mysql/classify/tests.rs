@@ -158,6 +158,11 @@ fn statements_with_effects() {
             Effects::SETS_FOR_ITSELF,
         ),
         (
+            "SET STATEMENT optimizer_trace='enabled=on' FOR SELECT 1",
+            Read,
+            Effects::SETS_FOR_ITSELF | Effects::CONNECTION_ID,
+        ),
+        (
             "SET STATEMENT max_statement_time=1 FOR DELETE FROM t",
             Write,
             Effects::SETS_FOR_ITSELF,

@@ -44,6 +44,11 @@ impl SetStatements {
         !self.uses.is_empty()
     }
 
+    /// Whether one of the SETs changes `sql_mode`.
+    pub(in crate::sql::mysql) fn has_sql_mode(&self) -> bool {
+        self.sets.iter().any(|(_, changes)| changes.sql_mode)
+    }
+
     /// Whether the text also has a CALL or an EXECUTE.
     #[must_use]
     pub fn has_call(&self) -> bool {

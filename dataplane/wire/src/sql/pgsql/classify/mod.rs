@@ -20,7 +20,8 @@ const MAX_DEPTH: u32 = 1000;
 const FOREIGN_NAME: &[u8] = b"\"";
 
 /// Reads all of `sql` and fills class, effects and count of `scan`.
-pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
+/// Returns the length of the part in which values and code can be told apart.
+pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) -> usize {
     let mut lexer = Lexer::new(sql, backslash);
     let (mut statement, mut start) = (Statement::default(), 0);
     let mut has_transaction_control = false;
@@ -76,6 +77,7 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
     if scan.effects.contains(Effects::AMBIGUOUS) {
         scan.class = StatementClass::Other;
     }
+    lexer.certain_end()
 }
 
 /// The position in a statement, which decides the meaning of the next word.
