@@ -112,3 +112,28 @@ pub fn may_write(class: StatementClass, effects: Effects, in_write_transaction: 
         || effects.intersects(UNSEEN_WRITES)
         || in_write_transaction && class != StatementClass::Transaction(Transaction::Rollback)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_need_a_lease_that_was_granted_and_has_not_ended() {
+        let writer = HostgroupId(10);
+        let refusal = |renewed, lease| {
+            let fence = Fence {
+                protocol: Protocol::Pgsql,
+                writer,
+                hostgroups: vec![writer],
+                scope: FenceScope::Writes,
+                renewed,
+                lease,
+            };
+            fence.refusal(Protocol::Pgsql, writer, true)
+        };
+        let never_granted = refusal(None, Duration::MAX);
+        assert!(never_granted.unwrap().contains("since its start"));
+        assert_eq!(refusal(Some(BootTime::now()), Duration::MAX), None);
+        assert!(refusal(Some(BootTime::now()), Duration::ZERO).is_some());
+    }
+}

@@ -329,12 +329,8 @@ impl Supervisor {
 
     /// Why MCP calls must be refused, if they must.
     fn unavailable(&self, settings: &McpSettings) -> Option<String> {
-        let grace = settings.quorum_grace;
-        // Two ticks may pass between two answers of a healthy leader.
-        let is_current = self
-            .current_at
-            .is_some_and(|at| at.elapsed() < grace + 2 * TICK);
-        if !is_current && !grace.is_zero() {
+        let silence = self.current_at.map(|at| at.elapsed());
+        if !knows_revocations(silence, settings.quorum_grace) {
             return Some("no quorum, so this node cannot know which tokens are revoked".into());
         }
         self.shared.audit_error.lock().clone()
@@ -493,4 +489,24 @@ impl Supervisor {
 
 async fn ended(process: Option<&mut Process>) -> Option<String> {
     Some(process?.ended().await)
+}
+
+/// Whether a node may accept tokens. `silence` is the time since a quorum last confirmed that the
+/// node is current, if one ever has. A `grace` of zero turns the check off.
+fn knows_revocations(silence: Option<Duration>, grace: Duration) -> bool {
+    // Two ticks may pass between two answers of a healthy leader.
+    grace.is_zero() || silence.is_some_and(|silence| silence < grace + 2 * TICK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_need_a_recent_answer_of_a_quorum() {
+        let grace = Duration::from_secs(30);
+        assert!(!knows_revocations(None, grace));
+        assert!(knows_revocations(Some(grace), grace));
+        assert!(!knows_revocations(Some(2 * grace), grace));
+    }
 }

@@ -151,6 +151,7 @@ mod tests {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut file = Source::new(false, start);
+        assert_eq!(file.current(at(0)), Err("it has not been read yet"));
         read(&mut file, Some("a"), None, at(0));
         read(&mut file, None, None, at(1));
         assert_eq!(file.current(at(1)), Err("gone"));

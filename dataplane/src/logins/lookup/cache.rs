@@ -189,6 +189,7 @@ mod tests {
         let (mut cache, start) = (Cache::default(), Instant::now());
         let at = |millis| start + Duration::from_millis(millis);
         let get = |cache: &Cache, millis| cache.get(&key("ann"), None, TTL, at(millis));
+        assert_eq!(get(&cache, 0), Known::Nothing);
         cache.put(key("ann"), None, account("a"), at(0));
         assert_eq!(get(&cache, 9_999), Known::Fresh(account("a")));
         assert_eq!(get(&cache, 10_000), Known::Stale);

@@ -26,7 +26,8 @@ pub struct CancelKey {
     /// The id of the connection's backend process.
     pub pid: u32,
     pub(crate) secret: Box<[u8]>,
-    /// At the connection's login, the server was a primary with synchronous standbys.
+    /// At the connection's login, the server was a primary with synchronous standbys, or did not
+    /// say.
     pub is_synchronous: bool,
 }
 

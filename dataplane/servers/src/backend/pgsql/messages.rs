@@ -168,7 +168,8 @@ impl PgBackend {
         let sql = format!("{}, {IS_SYNCHRONOUS}", machine::PGSQL_QUERY);
         let row = self.select_row(&sql).await?;
         let mut values = backend::decode_data_row(&row).unwrap_or_default();
-        let is_synchronous = values.pop().flatten() == Some(b"t");
+        // A server that rejects the question may have synchronous standbys.
+        let is_synchronous = values.pop().flatten() != Some(b"f");
         self.state.machine = Machine::of_row(&values);
         if let Some(key) = &mut self.state.key {
             key.is_synchronous = is_synchronous;

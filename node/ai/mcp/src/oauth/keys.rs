@@ -46,6 +46,28 @@ struct State {
     error: String,
 }
 
+impl State {
+    fn trusted(&self, now: Instant) -> Result<Arc<[Key]>, AuthError> {
+        match &self.fetched {
+            Some((keys, at)) if now - *at < MAX_AGE => Ok(keys.clone()),
+            _ => Err(AuthError::NoKeys),
+        }
+    }
+
+    /// Takes the outcome of a fetch. Returns whether the error has changed.
+    fn note(&mut self, outcome: Result<Vec<Key>, String>, now: Instant) -> bool {
+        let error = match &outcome {
+            Ok(keys) if keys.is_empty() => "the issuer has no key of a supported algorithm".into(),
+            Ok(_) => String::new(),
+            Err(why) => why.clone(),
+        };
+        if let Ok(keys) = outcome {
+            self.fetched = Some((keys.into(), now));
+        }
+        std::mem::replace(&mut self.error, error) != self.error
+    }
+}
+
 impl Keys {
     /// Starts the task. `changed` is told when [`Self::error`] changes.
     pub(super) fn start(urls: Urls, changed: Arc<Notify>) -> Self {
@@ -63,10 +85,7 @@ impl Keys {
 
     /// The keys that are trusted now.
     pub(super) fn current(&self) -> Result<Arc<[Key]>, AuthError> {
-        match &self.state.lock().fetched {
-            Some((keys, at)) if at.elapsed() < MAX_AGE => Ok(keys.clone()),
-            _ => Err(AuthError::NoKeys),
-        }
+        self.state.lock().trusted(Instant::now())
     }
 
     /// Asks for a fetch, and waits for it. Returns at once if the budget is used up.
@@ -138,23 +157,14 @@ impl Fetcher {
     }
 
     fn publish(&self, outcome: Result<Vec<Key>, String>) {
-        let error = match &outcome {
-            Ok(keys) if keys.is_empty() => "the issuer has no key of a supported algorithm".into(),
-            Ok(_) => String::new(),
-            Err(why) => why.clone(),
-        };
         let mut state = self.state.lock();
-        if let Ok(keys) = outcome {
-            state.fetched = Some((keys.into(), Instant::now()));
-        }
-        if state.error == error {
+        if !state.note(outcome, Instant::now()) {
             return;
         }
-        match error.as_str() {
+        match state.error.as_str() {
             "" => tracing::info!("the OAuth issuer's keys are fetched again"),
             why => tracing::warn!("cannot get the OAuth issuer's keys: {why}"),
         }
-        state.error = error;
         self.changed.notify_one();
     }
 }
@@ -178,6 +188,19 @@ impl Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_are_trusted_for_an_hour_after_a_fetch_and_never_without_one() {
+        let start = Instant::now();
+        let mut state = State::default();
+        assert!(state.trusted(start).is_err());
+        assert!(state.note(Err("refused".into()), start));
+        assert!(state.trusted(start).is_err());
+        state.note(Ok(Vec::new()), start);
+        state.note(Err("refused".into()), start + MAX_AGE / 2);
+        assert!(state.trusted(start + MAX_AGE / 2).is_ok());
+        assert!(state.trusted(start + MAX_AGE).is_err());
+    }
 
     #[test]
     fn the_budget_allows_a_burst_and_then_one_fetch_an_interval() {

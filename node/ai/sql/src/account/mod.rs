@@ -8,7 +8,7 @@ mod grants;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
@@ -23,6 +23,9 @@ const CHECK_TIME: Duration = Duration::from_secs(30);
 
 /// Time until an account that has passed is checked again.
 const AFTER_PASS: Duration = Duration::from_secs(3600);
+
+/// How long a pass holds while later checks fail. The account may have got more privileges since.
+const MAX_PASS_AGE: Duration = Duration::from_secs(2 * 3600);
 
 /// First and longest pause after a check that did not pass.
 const RETRY: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
@@ -215,6 +218,17 @@ impl Accounts {
 }
 
 impl Verdict {
+    /// The verdict after a check has `found` this. `age` is the time since the last check that
+    /// reached a result.
+    fn after(known: Option<Self>, found: Self, age: Duration) -> Self {
+        match (known, found) {
+            // An outage says nothing about the account.
+            (Some(known @ Self::CanWrite(_)), Self::CannotConnect(_)) => known,
+            (Some(known @ Self::Usable(_)), Self::CannotConnect(_)) if age < MAX_PASS_AGE => known,
+            (_, found) => found,
+        }
+    }
+
     fn admit(&self, target: &Target) -> Result<(), ToolError> {
         match self {
             Self::Usable(_) => Ok(()),
@@ -255,6 +269,7 @@ async fn watch_account(
 ) {
     let [first, longest] = RETRY;
     let mut retry = first;
+    let mut judged = Instant::now();
     loop {
         let found = check(&target).await;
         let pause;
@@ -266,17 +281,13 @@ async fn watch_account(
             // A workload limit says nothing about the target.
             Verdict::CannotConnect(error) if error.code == ErrorCode::Busy => {}
             Verdict::CannotConnect(error) => *outage.lock() = Some(error.clone()),
-            Verdict::Usable(_) | Verdict::CanWrite(_) => *outage.lock() = None,
+            Verdict::Usable(_) | Verdict::CanWrite(_) => {
+                *outage.lock() = None;
+                judged = Instant::now();
+            }
         }
-        // An outage says nothing about the account, so the earlier verdict stays.
         let known = verdicts.borrow().clone();
-        let verdict = match (known, found) {
-            (
-                Some(known @ (Verdict::Usable(_) | Verdict::CanWrite(_))),
-                Verdict::CannotConnect(_),
-            ) => known,
-            (_, found) => found,
-        };
+        let verdict = Verdict::after(known, found, judged.elapsed());
         if verdicts.send_replace(Some(verdict.clone())).as_ref() != Some(&verdict)
             && let Err(error) = verdict.admit(&target)
         {
@@ -302,4 +313,26 @@ async fn check(target: &Target) -> Verdict {
     };
     let verdict = verdict.await;
     verdict.unwrap_or_else(Verdict::CannotConnect)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_check_admits_no_account_and_prolongs_no_pass() {
+        let failed = Verdict::CannotConnect(ToolError::new(ErrorCode::BackendUnavailable, "down"));
+        let writes = Verdict::CanWrite("INSERT".into());
+        let usable = Verdict::Usable(Server {
+            version: "15".into(),
+            time_zone: "UTC".into(),
+        });
+        let after_failure =
+            |known: Option<&Verdict>, age| Verdict::after(known.cloned(), failed.clone(), age);
+        assert_eq!(after_failure(None, Duration::ZERO), failed);
+        assert_eq!(after_failure(Some(&usable), AFTER_PASS), usable);
+        assert_eq!(after_failure(Some(&usable), MAX_PASS_AGE), failed);
+        assert_eq!(after_failure(Some(&writes), MAX_PASS_AGE), writes);
+        assert!(failed.admit(&Target::default()).is_err());
+    }
 }
