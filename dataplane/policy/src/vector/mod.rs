@@ -16,7 +16,9 @@ use std::pin::Pin;
 
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
-use quorumsql_wire::sql::{DistanceFrom, Effects, StatementClass, StatementFacts};
+use quorumsql_wire::sql::{
+    DistanceFrom, Effects, StatementClass, StatementFacts, Unsupported, WorkloadClass,
+};
 
 /// The maximum of a statement's LIMIT plus OFFSET.
 pub const MAX_ROWS: usize = 1000;
@@ -118,12 +120,12 @@ pub enum Refusal {
     Vector,
     /// The statement has another form, or its column has no index.
     #[error(
-        "DISTANCE() is supported only for a column in vector_columns, and in this form: SELECT ... \
-         FROM table [WHERE ...] ORDER BY DISTANCE(column, STRING_TO_VECTOR('[1, 0.5]'), 'COSINE') \
-         LIMIT k. The second argument may also be a question as text, or a parameter. The select \
-         list may repeat the call, with the same values"
+        "DISTANCE() is not supported {0}. It is supported only for a column in vector_columns, and \
+         in this form: SELECT ... FROM table [WHERE ...] ORDER BY DISTANCE(column, \
+         STRING_TO_VECTOR('[1, 0.5]'), 'COSINE') LIMIT k. The second argument may also be a \
+         question as text, or a parameter. The select list may repeat the call, with the same values"
     )]
-    Form,
+    Form(Unsupported),
     /// LIMIT plus OFFSET exceeds [`MAX_ROWS`].
     #[error("DISTANCE() is emulated for up to {MAX_ROWS} rows, LIMIT and OFFSET together")]
     Rows,
@@ -158,7 +160,7 @@ impl Refusal {
         match self {
             Self::Index(IndexError::Unavailable(_)) => error_code::UNKNOWN,
             Self::Index(IndexError::Arguments(_)) | Self::Vector => error_code::WRONG_ARGUMENTS,
-            Self::Form
+            Self::Form(_)
             | Self::Rows
             | Self::Filter
             | Self::Length
@@ -170,9 +172,14 @@ impl Refusal {
     }
 }
 
-/// The error that replaces a server's, if that says that `DISTANCE()` does not exist. The server
-/// goes first, because it may have a stored function of that name.
-pub fn form_error(facts: &StatementFacts, error: &ErrPacket) -> Option<ErrPacket> {
+/// The refusal that replaces a server's error, if that says that `DISTANCE()` does not exist. The
+/// server goes first, because it may have a stored function of that name. `unsupported` is the part
+/// that the search has found, if the statement has come that far.
+pub fn form_error(
+    facts: &StatementFacts,
+    unsupported: Option<Unsupported>,
+    error: &ErrPacket,
+) -> Option<Refusal> {
     /// A function is missing, or the account may not know whether it is.
     const NO_FUNCTION: [u16; 3] = [1305, 1370, 1630];
     const DISTANCES: [&str; 2] = ["distance", "vector_distance"];
@@ -184,7 +191,23 @@ pub fn form_error(facts: &StatementFacts, error: &ErrPacket) -> Option<ErrPacket
     let message = error.message.to_ascii_lowercase();
     let mut words = message.split([' ', '.', '\'']);
     let is_meant = words.any(|word| is_distance(word) || CONVERSIONS.contains(&word));
-    is_meant.then(|| ErrPacket::new(Refusal::Form.code(), Refusal::Form.to_string()))
+    is_meant.then(|| Refusal::Form(unsupported.unwrap_or_else(|| why_not_searched(facts))))
+}
+
+/// The part that has kept a statement from the search, which takes only those of the class `vector`
+/// that are [repeatable](is_repeatable).
+fn why_not_searched(facts: &StatementFacts) -> Unsupported {
+    let has = |effects| facts.effects.contains(effects);
+    match facts.class {
+        _ if has(Effects::MULTI) => Unsupported::Statement,
+        StatementClass::LockingRead => Unsupported::Lock,
+        class if class != StatementClass::Read => Unsupported::Statement,
+        _ if facts.workload != WorkloadClass::Vector => Unsupported::Metric,
+        _ if !facts.calls_only_vectors => Unsupported::StoredFunction,
+        _ if has(Effects::CALC_FOUND_ROWS) => Unsupported::FoundRows,
+        _ if has(Effects::AMBIGUOUS) || has(Effects::SETS_FOR_ITSELF) => Unsupported::Comment,
+        _ => Unsupported::SessionState,
+    }
 }
 
 /// Whether parts of the statement can run ahead of it, and repeatedly, without side effects.
@@ -195,4 +218,37 @@ pub fn is_repeatable(facts: &StatementFacts) -> bool {
     facts.class == StatementClass::Read
         && facts.calls_only_vectors
         && facts.effects.without(HARMLESS).is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_wire::sql::{ScanOptions, scan_mysql};
+
+    use super::*;
+
+    #[test]
+    fn a_statement_that_is_not_searched_is_refused_by_name() {
+        let cases = "\
+            Lock | SELECT a FROM t ORDER BY @ LIMIT 1 FOR UPDATE
+            Statement | DELETE FROM t ORDER BY @ LIMIT 1
+            Statement | SELECT 1; SELECT a FROM t ORDER BY @ LIMIT 1
+            Metric | SELECT a FROM t ORDER BY DISTANCE(v, '[1]') LIMIT 1
+            StoredFunction | SELECT mine(a) FROM t ORDER BY @ LIMIT 1
+            FoundRows | SELECT SQL_CALC_FOUND_ROWS a FROM t ORDER BY @ LIMIT 1
+            SessionState | SELECT LAST_INSERT_ID() FROM t ORDER BY @ LIMIT 1";
+        let mut facts = StatementFacts::new();
+        for (expected, sql) in cases.lines().filter_map(|line| line.split_once(" | ")) {
+            let sql = sql.replace('@', "DISTANCE(v, '[1]', 'DOT')");
+            scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts);
+            assert!(
+                facts.workload != WorkloadClass::Vector || !is_repeatable(&facts),
+                "{sql}"
+            );
+            assert_eq!(
+                format!("{:?}", why_not_searched(&facts)),
+                expected.trim(),
+                "{sql}"
+            );
+        }
+    }
 }

@@ -181,7 +181,7 @@ impl<'a> Rewriter<'a> {
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_wire::sql::{Encoding, ScanOptions, nearest_rows};
+    use quorumsql_wire::sql::{Encoding, ScanOptions, Unsupported, nearest_rows};
 
     use super::*;
 
@@ -189,7 +189,7 @@ mod tests {
     fn the_condition_stays_whole_and_the_result_has_no_shape() {
         let sql = b"SELECT DISTANCE(v, TO_VECTOR('[1]'), 'DOT') d FROM t x WHERE a OR b # c\n\
                     ORDER BY d LIMIT 1";
-        let shape = nearest_rows(sql, &ScanOptions::MYSQL, Encoding::Plain, &[]).unwrap();
+        let shape = nearest_rows(sql, &ScanOptions::MYSQL, Encoding::Plain, "", &[]).unwrap();
         let rewriter = Rewriter::new(sql, &shape, "id", KeyType::Number);
         let rows = [Neighbor {
             key: "7".into(),
@@ -202,8 +202,8 @@ mod tests {
              AND (a OR b) ORDER BY (CASE x.`id` WHEN 7 THEN 0 END)  LIMIT 1"
         );
         assert_eq!(
-            nearest_rows(&text, &ScanOptions::MYSQL, Encoding::Plain, &[]),
-            None
+            nearest_rows(&text, &ScanOptions::MYSQL, Encoding::Plain, "", &[]),
+            Err(Unsupported::SortKey)
         );
     }
 }

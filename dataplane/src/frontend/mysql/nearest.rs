@@ -33,7 +33,7 @@ use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
-use quorumsql_wire::sql::{Encoding, NearestRows, ScanOptions, nearest_rows};
+use quorumsql_wire::sql::{Encoding, NearestRows, ScanOptions, Unsupported, nearest_rows};
 
 use super::MysqlCore;
 use super::execute::{prepare_again, send_execute_copy};
@@ -105,10 +105,19 @@ impl Request {
         hostgroups.of(self.route.hostgroup()).emulates_distance
     }
 
-    /// The error that shows the supported form, if the server's says that it lacks the function.
-    pub(super) fn form_error(&self, error: &ErrPacket) -> Option<ErrPacket> {
-        form_error(&self.facts, error).filter(|_| self.hostgroup_emulates())
+    /// The refusal that names the unsupported part, if the server's error says that it lacks the
+    /// function.
+    pub(super) fn form_error(&self, error: &ErrPacket) -> Option<Refusal> {
+        form_error(&self.facts, self.unsupported, error).filter(|_| self.hostgroup_emulates())
     }
+}
+
+/// The text that the server gets.
+enum Rewrite {
+    /// The client's statement with the index's answer in place of the calls.
+    Answer(Vec<u8>),
+    /// The client's own text, which has this part that the index cannot answer.
+    Unchanged(Unsupported),
 }
 
 /// The parts of a session that a search for the nearest rows uses.
@@ -128,20 +137,21 @@ impl NearestSearch<'_> {
     ) -> Result<(), SearchFailure> {
         let rewritten = self.rewrite(server, request).await?;
         match (request.command.statement(self.state), rewritten) {
-            (None, None) => {}
-            (None, Some(sql)) => {
+            (None, Rewrite::Unchanged(part)) => request.unsupported = Some(part),
+            (None, Rewrite::Answer(sql)) => {
                 request.packet.set_text(&sql);
                 request.mirrored.take_if(|_| sql.len() > MAX_STATEMENT);
                 request.stand_in = (!request.command.runs()).then_some(StandIn::Description);
             }
-            (Some(bound), None) => {
+            (Some(bound), Rewrite::Unchanged(part)) => {
+                request.unsupported = Some(part);
                 request.stand_in = None;
                 if !server.state.prepared.has(bound) {
                     self.prepare(server, request, &bound.text, &bound.text.sql)
                         .await?;
                 }
             }
-            (Some(bound), Some(sql)) => {
+            (Some(bound), Rewrite::Answer(sql)) => {
                 let server_id = self.prepare(server, request, &bound.text, &sql).await?;
                 (request.stand_in, request.mirrored) = (Some(StandIn::Statement(server_id)), None);
             }
@@ -149,31 +159,33 @@ impl NearestSearch<'_> {
         Ok(())
     }
 
-    /// The rewritten text; `None` if the request goes to the server unchanged.
     async fn rewrite(
         &mut self,
         server: &mut Server,
         request: &Request,
-    ) -> Result<Option<Vec<u8>>, SearchFailure> {
+    ) -> Result<Rewrite, SearchFailure> {
         let state = self.state;
         let (sql, schema): (&[u8], &str) = match request.command.statement(state) {
             Some(bound) => (&bound.text.sql, &bound.text.schema),
             None => (&request.packet.payload()[1..], &state.settings.schema),
         };
-        let index = self.core.ctx.shared().vector_index.get().map(Arc::clone);
-        let (Some(shape), Some(index)) = (shape_of(state, request, sql), index) else {
-            return Ok(None);
+        let shape = match shape_of(state, request, sql, schema) {
+            Ok(shape) => shape,
+            Err(part) => return Ok(Rewrite::Unchanged(part)),
+        };
+        let Some(index) = self.core.ctx.shared().vector_index.get().map(Arc::clone) else {
+            return Ok(Rewrite::Unchanged(Unsupported::Unindexed));
         };
         let schema = shape.schema.as_deref().unwrap_or(schema);
         let (table, column) = (shape.table.clone(), shape.call.column.clone());
         let described = index.describe(schema.to_owned(), table, column);
         let Some(indexed) = self.await_index(described).await? else {
-            return Ok(None);
+            return Ok(Rewrite::Unchanged(Unsupported::Unindexed));
         };
         if !request.command.runs() {
             // Without rows, the key's type does not matter.
             let rewriter = Rewriter::new(sql, &shape, &indexed.key, KeyType::Number);
-            return Ok(Some(rewriter.answering(&[])));
+            return Ok(Rewrite::Answer(rewriter.answering(&[])));
         }
         let (wanted, search) = search_of(state, &shape, &indexed)?;
         let key_type = self.check_rights(server, request, &indexed).await?;
@@ -185,7 +197,7 @@ impl NearestSearch<'_> {
         if sql.len() > MAX_BYTES {
             return Err(Refusal::Length.into());
         }
-        Ok(Some(sql))
+        Ok(Rewrite::Answer(sql))
     }
 
     /// Has the server confirm that the client may read what was indexed. Returns the key's type.
@@ -299,10 +311,11 @@ impl NearestSearch<'_> {
             Ok(_) if is_stopped => Err(SearchFailure::Stopped),
             Ok(server_id) => Ok(server_id),
             Err(AlignError::Broken(error)) => Err(error.into()),
-            Err(AlignError::Refused(payload)) => Err(match ErrPacket::decode(&payload) {
-                Ok(error) if request.form_error(&error).is_some() => Refusal::Form.into(),
-                _ => SearchFailure::Server(payload),
-            }),
+            Err(AlignError::Refused(payload)) => {
+                let error = ErrPacket::decode(&payload).ok();
+                let refusal = error.and_then(|error| request.form_error(&error));
+                Err(refusal.map_or(SearchFailure::Server(payload), SearchFailure::Refused))
+            }
         }
     }
 
@@ -317,7 +330,10 @@ impl NearestSearch<'_> {
             return self.select(server, sql, 0).await;
         };
         let state = self.state;
-        let statement = state.statements.get(id).ok_or(Refusal::Form)?;
+        let statement = state
+            .statements
+            .get(id)
+            .ok_or(Refusal::Form(Unsupported::Arguments))?;
         let server_id = self
             .prepare(server, request, &statement.bound.text, sql)
             .await?;
@@ -406,16 +422,23 @@ impl NearestSearch<'_> {
     }
 }
 
-/// Matches the request's text `sql`, with the values of an execution.
-fn shape_of(state: &SessionState, request: &Request, sql: &[u8]) -> Option<NearestRows> {
+/// Matches the request's text `sql`, which runs in `schema`, with the values of an execution.
+fn shape_of(
+    state: &SessionState,
+    request: &Request,
+    sql: &[u8],
+    schema: &str,
+) -> Result<NearestRows, Unsupported> {
     let values = match request.command {
-        ServerCommand::Execute { id, .. } => state.values(&request.packet, id)?,
+        ServerCommand::Execute { id, .. } => state
+            .values(&request.packet, id)
+            .ok_or(Unsupported::Arguments)?,
         _ => Vec::new(),
     };
     let texts = values.iter().map(|it| it.to_text().unwrap_or_default());
     let mut options = ScanOptions::MYSQL;
     let encoding = state.text_mode(sql, &mut options);
-    nearest_rows(sql, &options, encoding, &texts.collect::<Vec<_>>())
+    nearest_rows(sql, &options, encoding, schema, &texts.collect::<Vec<_>>())
 }
 
 /// The number of rows that the statement wants, and the first search for them.

@@ -227,7 +227,11 @@ impl RunningRequest {
         };
         let is_timeout = self.is_overdue && error.code == error_code::INTERRUPTED.code;
         let timeout = is_timeout.then(|| ErrPacket::new(error_code::QUERY_TIMEOUT, QUERY_TIMEOUT));
-        let Some(better) = timeout.or_else(|| self.request.form_error(error)) else {
+        let refused = || {
+            let refusal = self.request.form_error(error)?;
+            Some(ErrPacket::new(refusal.code(), refusal.to_string()))
+        };
+        let Some(better) = timeout.or_else(refused) else {
             return;
         };
         let [sent, better] = [error, &better].map(|error| {

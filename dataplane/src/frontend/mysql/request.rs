@@ -13,7 +13,9 @@ use quorumsql_servers::pins::mysql::StatementTraits;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::Basis;
 use quorumsql_wire::mysql::scanner::ResponseKind;
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass};
+use quorumsql_wire::sql::{
+    Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass, Unsupported,
+};
 
 use super::mirror::Mirrored;
 use super::nearest::StandIn;
@@ -46,6 +48,8 @@ pub(super) struct Request {
     pub(super) pin: Option<Pin>,
     /// The statement calls a routine that may write.
     pub(super) calls_write: bool,
+    /// The part that has kept the index from answering a statement with `DISTANCE()`.
+    pub(super) unsupported: Option<Unsupported>,
     /// What the server gets in place of a prepared statement with `DISTANCE()`.
     pub(super) stand_in: Option<StandIn>,
     pub(super) route: Route,

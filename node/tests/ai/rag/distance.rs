@@ -125,6 +125,7 @@ pub(super) fn check(lab: &mut Lab) {
         client.ask(&last) == points.to_string()
     });
     answers_are_exact(&mut client);
+    the_forms_of_orms_get_the_same_answer(&mut client);
     mistakes_are_named(&mut client);
     parameters_are_bound(&mut client);
     questions_are_embedded(lab, &mut client);
@@ -220,6 +221,26 @@ fn answers_are_exact(client: &mut Client<'_>) {
     );
 }
 
+fn the_forms_of_orms_get_the_same_answer(client: &mut Client<'_>) {
+    let forms = "\
+        SELECT n, @ AS d FROM points WHERE n <> 7 ORDER BY d LIMIT 1, 2
+        SELECT `points`.`n`, (@) AS `d` FROM `points` WHERE NOT (n = 7) ORDER BY 2 ASC LIMIT 2 OFFSET 1
+        SELECT n, (@) FROM points WHERE n <> 7 ORDER BY (@) ASC LIMIT 1, 2
+        SELECT n, @ d FROM points WHERE n <> 7 ORDER BY (d) OFFSET 1 ROW FETCH NEXT 2 ROWS ONLY";
+    let calls = [
+        call("[7.25, 0]", "MANHATTAN"),
+        "distance((demo.points.embedding), (_binary X'0000e84000000000'), ('MANHATTAN'))".into(),
+    ];
+    for form in forms.lines() {
+        for call in &calls {
+            client.gives(&form.replace('@', call), "6 1.25 9 1.75");
+        }
+        let sql = form.replace('@', "DISTANCE((embedding), (?), 'MANHATTAN')");
+        let values = vec!["[7.25, 0]"; form.matches('@').count()];
+        assert_eq!(client.execute(&sql, values), "6 1.25 9 1.75", "{sql}");
+    }
+}
+
 fn mistakes_are_named(client: &mut Client<'_>) {
     for (vector, metric, text) in [
         ("[1, 2, 3]", "DOT", "dimension 3"),
@@ -236,15 +257,17 @@ fn mistakes_are_named(client: &mut Client<'_>) {
     client.fails(&nearest("points", "1000 OFFSET 1"), 1235, "up to 1000 rows");
     client.fails(&nearest("points WHERE nothing", "1"), 1054, "nothing");
     assert!(client.ask("SHOW WARNINGS").contains("1054"));
-    for other in [
-        nearest("points", "1").replace(" LIMIT", " DESC LIMIT"),
-        nearest("points", "1").replace("SELECT n", "SELECT MAX(n)"),
-        nearest("points", "1").replace("embedding", "v"),
-        nearest("points", "1").replace(", 'EUCLIDEAN'", ""),
-        nearest("points", "1 FOR UPDATE"),
+    for (old, new, part) in [
+        (" LIMIT", " DESC LIMIT", "with DESC"),
+        ("SELECT n", "SELECT MAX(n)", "with an aggregate"),
+        ("embedding", "v", "runtime_vector_columns lacks"),
+        (", 'EUCLIDEAN'", "", "without a constant metric"),
+        ("LIMIT 1", "LIMIT 1 FOR UPDATE", "FOR UPDATE"),
     ] {
-        client.fails(&other, 1235, FORM);
-        assert!(client.execute(&other, ()).contains(FORM), "{other}");
+        let other = nearest("points", "1").replace(old, new);
+        client.fails(&other, 1235, part);
+        let error = client.execute(&other, ());
+        assert!(error.contains(part) && error.contains(FORM), "{error}");
     }
     client.fails("SELECT no_distance(1)", 1305, "does not exist");
 }
@@ -265,7 +288,7 @@ fn parameters_are_bound(client: &mut Client<'_>) {
     let bytes = [3.0, 0.5].map(f32::to_le_bytes).concat();
     assert_eq!(client.execute(&sql, (&bytes, &bytes)), "3 0.5");
     for (one, other, expected) in [
-        (Some("[1, 0]"), Some("[2, 0]"), FORM),
+        (Some("[1, 0]"), Some("[2, 0]"), "arguments differ"),
         (None, None, "a list of numbers"),
         (Some("why"), Some("why"), "no endpoint"),
     ] {

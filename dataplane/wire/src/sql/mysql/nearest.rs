@@ -1,14 +1,22 @@
 //! Finds the one shape of statement for which `DISTANCE()` can be answered from an index:
 //!
 //! ```text
-//! SELECT list FROM table [[AS] alias] [WHERE condition] ORDER BY call [ASC] LIMIT k [OFFSET o]
+//! SELECT list FROM table [[AS] alias] [WHERE condition] ORDER BY key [ASC] LIMIT k [OFFSET o]
 //! ```
+//! The sort key is the call, or its alias or position in the select list. ORMs put parentheses
+//! around any expression that a programmer supplies, so the call and each argument may have them.
+//!
 //! The statement's result is the same if all rows but the `k + o` nearest are left out. That does
 //! not hold with an aggregate, a join or a distance in the condition, so a doubtful statement does
 //! not match.
 
+#[cfg(test)]
+mod tests;
+mod unsupported;
+
 use std::ops::Range;
 
+pub use self::unsupported::Unsupported;
 use super::files::unescape;
 use super::lexer::Lexer;
 use crate::sql::token::Token;
@@ -19,9 +27,33 @@ const MAX_TEXT: usize = 1 << 20;
 
 const DISTANCES: &str = "distance vector_distance";
 const CONVERSIONS: &str = "string_to_vector to_vector";
+/// The prefixes of a string that leave its bytes as they are, and make them no other text than UTF-8.
+const INTRODUCERS: &str = "_binary _utf8 _utf8mb3 _utf8mb4 n";
+/// The words after `SELECT` that do not change the result.
+const SELECT_OPTIONS: &str = "all high_priority sql_big_result sql_buffer_result sql_cache \
+    sql_no_cache sql_small_result straight_join";
 /// The words that make a select list or condition depend on more than one row.
-const CLAUSES: &str = "distinct distinctrow except fetch group having intersect into limit lock \
-    minus over procedure rownum select sql_calc_found_rows union window";
+const CLAUSES: [(&str, Unsupported); 10] = [
+    ("distinct distinctrow", Unsupported::Distinct),
+    ("group having", Unsupported::Grouping),
+    ("over rownum window", Unsupported::Window),
+    ("select", Unsupported::Subquery),
+    ("except intersect minus union", Unsupported::Union),
+    ("into", Unsupported::Into),
+    ("lock", Unsupported::Lock),
+    ("sql_calc_found_rows", Unsupported::FoundRows),
+    ("fetch limit", Unsupported::NoOrder),
+    ("procedure", Unsupported::Syntax),
+];
+/// The words that may follow a table or the limit. In an expression, they have other meanings.
+const TABLE_CLAUSES: [(&str, Unsupported); 3] = [
+    (
+        "cross inner join left natural right straight_join",
+        Unsupported::Join,
+    ),
+    ("force ignore partition use", Unsupported::IndexHint),
+    ("for", Unsupported::Lock),
+];
 const AGGREGATES: &str = "avg bit_and bit_or bit_xor count group_concat grouping json_arrayagg \
     json_objectagg max median min st_collect std stddev stddev_pop stddev_samp sum var_pop \
     var_samp variance";
@@ -46,7 +78,7 @@ pub struct NearestRows {
     pub qualifier: Range<usize>,
     /// The condition after WHERE.
     pub condition: Option<Range<usize>>,
-    /// The call or the alias after ORDER BY.
+    /// The sort key after ORDER BY.
     pub order: Range<usize>,
     /// The limit and the offset together. A parameter without a value counts as 0.
     pub rows: u64,
@@ -123,18 +155,24 @@ fn is_malformed_list(text: &str) -> bool {
     text.starts_with(['[', '(', '{']) && text.chars().all(is_of_list)
 }
 
-/// Matches a text. `values` are those of its parameters as texts, or none while it is prepared. The
-/// caller must check by the scan that the text calls no stored function and does not change its
-/// session.
-#[must_use]
+/// Matches a text that runs in `default_schema`. `values` are those of its parameters as texts, or
+/// none while it is prepared. The caller must check by the scan that the text calls no stored
+/// function and does not change its session.
+///
+/// # Errors
+/// The first part of the text that does not match.
 pub fn nearest_rows(
     sql: &[u8],
     options: &ScanOptions,
     encoding: Encoding,
+    default_schema: &str,
     values: &[Vec<u8>],
-) -> Option<NearestRows> {
+) -> Result<NearestRows, Unsupported> {
+    if sql.len() > MAX_TEXT {
+        return Err(Unsupported::Length);
+    }
     let plain = encoding.plain(sql);
-    let tokens = tokens(&plain, options)?;
+    let tokens = tokens(&plain, options).ok_or(Unsupported::Comment)?;
     let marks = tokens
         .iter()
         .filter(|(token, _)| *token == Token::Symbol(b'?'));
@@ -149,47 +187,47 @@ pub fn nearest_rows(
             values,
         },
     };
-    text.word("select")?;
-    let mut list = text.until("from")?;
-    text.word("from")?;
+    text.word("select").ok_or(Unsupported::Statement)?;
+    while text.word(SELECT_OPTIONS).is_some() {}
+    let mut list = text.until("from", Unsupported::NoTable)?;
+    text.word("from");
     let start = text.at;
-    let (schema, table) = match &text.path()?[..] {
-        [table] => (None, table.clone()),
-        [schema, table] => (Some(schema.clone()), table.clone()),
-        _ => return None,
+    let (schema, table) = match text.path().as_deref() {
+        Some([table]) => (None, table.clone()),
+        Some([schema, table]) => (Some(schema.clone()), table.clone()),
+        None if text.peek() == Token::Symbol(b'(') => return Err(Unsupported::Subquery),
+        _ => return Err(Unsupported::Syntax),
     };
-    let has_alias = text.word("as").is_some() || !text.is_at("where order");
-    let own_name = if has_alias {
-        text.name()?
-    } else {
-        table.clone()
-    };
+    let own_name = text.table_alias().unwrap_or_else(|| table.clone());
     let (from, qualifier) = (text.span_from(start), text.span_from(text.at - 1));
     let condition = match text.word("where") {
-        Some(()) => Some(text.until("order")?.condition()?),
+        Some(()) => Some(text.until("order", Unsupported::NoOrder)?.condition()?),
         None => None,
     };
+    text.word("order").ok_or_else(|| match text.peek() {
+        Token::Symbol(b',') => Unsupported::Join,
+        Token::Symbol(b';') | Token::End => Unsupported::NoOrder,
+        _ => text.table_clause().unwrap_or(Unsupported::Syntax),
+    })?;
+    text.word("by").ok_or(Unsupported::Syntax)?;
     let owner = Owner {
-        schema: schema.as_deref(),
+        schema: schema.as_deref().unwrap_or(default_schema),
         name: &own_name,
     };
     let selected = list.distances(owner)?;
-    text.word("order")?;
-    text.word("by")?;
     let start = text.at;
-    let call = if text.is_at_call(DISTANCES) {
-        text.distance(owner)?
-    } else {
-        let name = text.name()?.to_lowercase();
-        let is_meant = |one: &&Listed| one.alias.as_ref() == Some(&name);
-        selected.iter().find(is_meant)?.call.clone()
-    };
+    let call = text.sort_key(&selected, owner)?;
     let order = text.span_from(start);
     text.word("asc");
     let rows = text.limit()?;
     text.symbol(b';');
-    let is_whole = text.peek() == Token::End && selected.iter().all(|one| one.call == call);
-    is_whole.then(|| NearestRows {
+    if text.peek() != Token::End {
+        return Err(text.table_clause().unwrap_or(Unsupported::Syntax));
+    }
+    if selected.iter().any(|listed| listed.call != call) {
+        return Err(Unsupported::DifferentCalls);
+    }
+    Ok(NearestRows {
         selected: selected.into_iter().map(|one| one.place).collect(),
         schema,
         table,
@@ -208,9 +246,6 @@ type Placed<'a> = (Token<'a>, Range<usize>);
 /// The tokens with their positions; `None` if a server may read the text differently, or if a part
 /// cannot be copied out on its own.
 fn tokens<'a>(sql: &'a [u8], options: &ScanOptions) -> Option<Vec<Placed<'a>>> {
-    if sql.len() > MAX_TEXT {
-        return None;
-    }
     let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
     let mut tokens: Vec<Placed<'a>> = Vec::new();
     loop {
@@ -235,14 +270,17 @@ fn tokens<'a>(sql: &'a [u8], options: &ScanOptions) -> Option<Vec<Placed<'a>>> {
 /// The names that may qualify a column of the table.
 #[derive(Clone, Copy)]
 struct Owner<'a> {
-    schema: Option<&'a str>,
+    schema: &'a str,
     name: &'a str,
 }
 
-/// A call in the select list, with its alias in lower case.
+/// A call in the select list. Only a call that is a whole column has an alias or a position.
 struct Listed {
     call: DistanceCall,
+    /// The alias in lower case.
     alias: Option<String>,
+    /// The column's number, from 1. It is unknown after a `*`.
+    position: Option<usize>,
     place: SelectedDistance,
 }
 
@@ -259,7 +297,6 @@ impl Constants<'_> {
     fn value(&self, (token, span): &Placed<'_>) -> Option<Vec<u8>> {
         match *token {
             Token::String(plain) => {
-                // A string with a prefix, such as `X'41'`, does not match.
                 let [quote @ (b'\'' | b'"'), written @ .., _] = &self.sql[span.clone()] else {
                     return None;
                 };
@@ -272,6 +309,16 @@ impl Constants<'_> {
             _ => None,
         }
     }
+}
+
+/// The bytes of a hexadecimal literal.
+fn from_hex(digits: &[u8]) -> Option<Vec<u8>> {
+    let (pairs, []) = digits.as_chunks::<2>() else {
+        return None;
+    };
+    let value = |digit: u8| char::from(digit).to_digit(16);
+    let byte = |[high, low]: &[u8; 2]| u8::try_from(value(*high)? << 4 | value(*low)?).ok();
+    pairs.iter().map(byte).collect()
 }
 
 #[derive(Clone, Copy)]
@@ -334,11 +381,49 @@ impl<'a> Cursor<'a> {
         Some(names)
     }
 
-    /// A string or a parameter.
-    fn constant(&mut self) -> Option<Vec<u8>> {
-        let value = self.constants.value(self.tokens.get(self.at)?)?;
-        self.at += 1;
+    /// Runs `read` inside any number of parentheses. Consumes nothing if it fails.
+    fn enclosed<T>(&mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
+        let mut inner = *self;
+        while inner.symbol(b'(').is_some() {}
+        let depth = inner.at - self.at;
+        let value = read(&mut inner)?;
+        for _ in 0..depth {
+            inner.symbol(b')')?;
+        }
+        *self = inner;
         Some(value)
+    }
+
+    /// A string or a parameter. Drivers write bytes as `_binary'…'`, `X'…'` or `0x…`.
+    fn constant(&mut self) -> Option<Vec<u8>> {
+        self.word(INTRODUCERS);
+        let (value, length) = match (self.peek(), self.ahead(1)) {
+            (Token::Word(_, b"x" | b"X"), Token::String(digits)) => (from_hex(digits), 2),
+            (Token::Number([b'0', b'x', digits @ ..]), _) => (from_hex(digits), 1),
+            _ => (self.constants.value(self.tokens.get(self.at)?), 1),
+        };
+        value.inspect(|_| self.at += length)
+    }
+
+    /// The first of `clauses` that has the next word.
+    fn clause(&self, clauses: &[(&str, Unsupported)]) -> Option<Unsupported> {
+        let found = clauses.iter().find(|(words, _)| self.is_at(words));
+        found.map(|(_, part)| *part)
+    }
+
+    /// The unsupported clause that begins here, outside an expression.
+    fn table_clause(&self) -> Option<Unsupported> {
+        self.clause(&TABLE_CLAUSES)
+            .or_else(|| self.clause(&CLAUSES))
+    }
+
+    fn table_alias(&mut self) -> Option<String> {
+        if self.is_at("where order") || self.table_clause().is_some() {
+            return None;
+        }
+        let mut alias = *self;
+        alias.word("as");
+        alias.name().inspect(|_| *self = alias)
     }
 
     fn count(&mut self) -> Option<u64> {
@@ -352,7 +437,20 @@ impl<'a> Cursor<'a> {
         Some(count)
     }
 
-    fn limit(&mut self) -> Option<u64> {
+    /// The number of rows that the clause after the sort key takes or skips.
+    fn limit(&mut self) -> Result<u64, Unsupported> {
+        let rows = match self.peek() {
+            _ if self.is_at("limit") => self.limit_clause(),
+            _ if self.is_at("offset fetch") => self.fetch_clause(),
+            _ if self.is_at("desc") => return Err(Unsupported::Descending),
+            Token::Symbol(b',') => return Err(Unsupported::SecondSortKey),
+            Token::Symbol(b';') | Token::End => return Err(Unsupported::NoLimit),
+            _ => return Err(self.table_clause().unwrap_or(Unsupported::SortKey)),
+        };
+        rows.ok_or(Unsupported::Limit)
+    }
+
+    fn limit_clause(&mut self) -> Option<u64> {
         self.word("limit")?;
         let first = self.count()?;
         match self.word("offset").or_else(|| self.symbol(b',')) {
@@ -361,91 +459,202 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// The standard's `[OFFSET o ROWS] FETCH FIRST [k] ROWS ONLY`, which MariaDB has since 10.6.
+    fn fetch_clause(&mut self) -> Option<u64> {
+        let mut offset = 0;
+        if self.word("offset").is_some() {
+            offset = self.count()?;
+            self.word("row rows")?;
+        }
+        self.word("fetch")?;
+        self.word("first next")?;
+        let count = if self.is_at("row rows") {
+            1
+        } else {
+            self.count()?
+        };
+        self.word("row rows")?;
+        self.word("only")?;
+        Some(offset.saturating_add(count))
+    }
+
     /// Consumes the tokens before the word `end` outside parentheses, if they depend on only one
-    /// row.
-    fn until(&mut self, end: &str) -> Option<Self> {
+    /// row. `missing` is the error for a statement that ends first.
+    fn until(&mut self, end: &str, missing: Unsupported) -> Result<Self, Unsupported> {
         let (start, mut depth) = (self.at, 0_usize);
         while depth > 0 || !self.is_at(end) {
+            if let Some(part) = self.clause(&CLAUSES) {
+                return Err(part);
+            }
             match self.peek() {
                 Token::Symbol(b'(') => depth += 1,
-                Token::Symbol(b')') => depth = depth.checked_sub(1)?,
-                // `:=` assigns, and in MariaDB's mode MSSQL brackets quote a name.
-                Token::End | Token::Symbol(b';' | b':' | b'[') => return None,
-                _ if self.is_at(CLAUSES) || self.is_at_call(AGGREGATES) => return None,
+                Token::Symbol(b')') => depth = depth.checked_sub(1).ok_or(Unsupported::Syntax)?,
+                Token::End | Token::Symbol(b';') => return Err(missing),
+                // The first half of `:=`.
+                Token::Symbol(b':') => return Err(Unsupported::SessionState),
+                // In MariaDB's mode MSSQL, brackets quote a name.
+                Token::Symbol(b'[') => return Err(Unsupported::Syntax),
+                _ if self.is_at_call(AGGREGATES) => return Err(Unsupported::Aggregate),
                 _ => {}
             }
             self.at += 1;
         }
-        let tokens = &self.tokens[start..self.at];
-        (!tokens.is_empty()).then_some(Self {
-            tokens,
+        if self.at == start {
+            return Err(Unsupported::Syntax);
+        }
+        Ok(Self {
+            tokens: &self.tokens[start..self.at],
             at: 0,
             ..*self
         })
     }
 
     /// The span of all tokens, if they form an acceptable condition.
-    fn condition(mut self) -> Option<Range<usize>> {
+    fn condition(mut self) -> Result<Range<usize>, Unsupported> {
         while self.peek() != Token::End {
-            if self.is_at_call(DISTANCES) || self.is_at_call(CHANCES) {
-                return None;
+            if self.is_at_call(DISTANCES) {
+                return Err(Unsupported::DistanceInCondition);
+            }
+            if self.is_at_call(CHANCES) {
+                return Err(Unsupported::RandomCondition);
             }
             self.at += 1;
         }
-        Some(self.span_from(0))
+        Ok(self.span_from(0))
     }
 
     /// Finds the calls in the tokens, which are a select list.
-    fn distances(&mut self, owner: Owner<'_>) -> Option<Vec<Listed>> {
-        let (mut found, mut depth, mut item) = (Vec::new(), 0_usize, 0);
+    fn distances(&mut self, owner: Owner<'_>) -> Result<Vec<Listed>, Unsupported> {
+        let mut found = Vec::new();
+        let mut depth = 0_usize;
+        let mut item_start = 0;
+        let mut position = Some(1);
         while self.peek() != Token::End {
             let start = self.at;
+            if start == item_start
+                && let Some(listed) = self.distance_column(owner, position)
+            {
+                found.push(listed);
+                continue;
+            }
             if self.is_at_call(DISTANCES) {
-                let call = self.distance(owner)?;
-                let (span, is_first) = (self.span_from(start), start == item);
-                let is_unnamed = is_first && self.is_at_end_of_item();
-                let alias = self.alias().filter(|_| is_first);
-                let place = SelectedDistance { span, is_unnamed };
-                found.push(Listed { call, alias, place });
+                found.push(Listed {
+                    call: self.distance(owner).ok_or(Unsupported::Arguments)?,
+                    alias: None,
+                    position: None,
+                    place: SelectedDistance {
+                        span: self.span_from(start),
+                        is_unnamed: false,
+                    },
+                });
                 continue;
             }
             match self.peek() {
                 Token::Symbol(b'(') => depth += 1,
-                Token::Symbol(b')') => depth = depth.checked_sub(1)?,
-                Token::Symbol(b',') if depth == 0 => item = start + 1,
+                Token::Symbol(b')') => depth = depth.checked_sub(1).ok_or(Unsupported::Syntax)?,
+                Token::Symbol(b',') if depth == 0 => {
+                    // Only the server knows how many columns `*` or `table.*` stands for.
+                    let is_star = matches!(self.tokens[..start], [.., (Token::Symbol(b'*'), _)]);
+                    position = position.filter(|_| !is_star).map(|number| number + 1);
+                    item_start = start + 1;
+                }
                 _ => {}
             }
             self.at += 1;
         }
-        Some(found)
+        Ok(found)
+    }
+
+    /// Consumes an item of the select list, if it is only a call with an optional alias.
+    fn distance_column(&mut self, owner: Owner<'_>, position: Option<usize>) -> Option<Listed> {
+        let mut item = *self;
+        let call = item.enclosed(|inner| inner.distance(owner))?;
+        let place = SelectedDistance {
+            span: item.span_from(self.at),
+            is_unnamed: item.is_at_end_of_item(),
+        };
+        let alias = if place.is_unnamed {
+            None
+        } else {
+            Some(item.column_alias()?)
+        };
+        *self = item;
+        Some(Listed {
+            call,
+            alias,
+            position,
+            place,
+        })
     }
 
     fn is_at_end_of_item(&self) -> bool {
         matches!(self.peek(), Token::Symbol(b',') | Token::End)
     }
 
-    /// The alias that comes next and ends its item. Consumes nothing.
-    fn alias(mut self) -> Option<String> {
+    /// An alias that ends its item, in lower case.
+    fn column_alias(&mut self) -> Option<String> {
         self.word("as");
-        let name = self.name()?;
+        let name = match self.peek() {
+            Token::String(_) => String::from_utf8(self.constant()?).ok()?,
+            _ => self.name()?,
+        };
         self.is_at_end_of_item().then(|| name.to_lowercase())
+    }
+
+    /// The call that the key after ORDER BY stands for.
+    fn sort_key(
+        &mut self,
+        selected: &[Listed],
+        owner: Owner<'_>,
+    ) -> Result<DistanceCall, Unsupported> {
+        if let Token::Number(digits) = self.peek() {
+            self.at += 1;
+            if matches!(self.peek(), Token::Symbol(sign) if !b",;".contains(&sign)) {
+                return Err(Unsupported::SortKey);
+            }
+            let number = String::from_utf8_lossy(digits)
+                .parse()
+                .or(Err(Unsupported::SortKey))?;
+            let listed = selected
+                .iter()
+                .find(|listed| listed.position == Some(number));
+            return Ok(listed.ok_or(Unsupported::Position)?.call.clone());
+        }
+        let key = self.enclosed(|inner| {
+            if inner.is_at_call(DISTANCES) {
+                return inner.distance(owner);
+            }
+            let name = Some(inner.name()?.to_lowercase());
+            let listed = selected.iter().find(|listed| listed.alias == name)?;
+            Some(listed.call.clone())
+        });
+        key.ok_or_else(|| {
+            while self.symbol(b'(').is_some() {}
+            if self.is_at_call(DISTANCES) && self.distance(owner).is_none() {
+                Unsupported::Arguments
+            } else {
+                Unsupported::SortKey
+            }
+        })
     }
 
     fn distance(&mut self, owner: Owner<'_>) -> Option<DistanceCall> {
         self.word(DISTANCES)?;
         self.symbol(b'(')?;
-        let is_at_constant = matches!(self.peek(), Token::String(_) | Token::Symbol(b'?'));
-        let (column, (argument, is_converted)) = if is_at_constant || self.is_at_call(CONVERSIONS) {
-            let argument = self.argument()?;
+        let leading = self.enclosed(Self::argument);
+        if leading.is_some() {
             self.symbol(b',')?;
-            (self.column(owner)?, argument)
-        } else {
-            let column = self.column(owner)?;
+        }
+        let column = self.enclosed(|inner| inner.column(owner))?;
+        let (argument, is_converted) = leading.or_else(|| {
             self.symbol(b',')?;
-            (column, self.argument()?)
-        };
+            self.enclosed(Self::argument)
+        })?;
         let metric = match self.symbol(b',') {
-            Some(()) => Some(String::from_utf8_lossy(&self.constant()?).to_ascii_uppercase()),
+            Some(()) => {
+                let name = self.enclosed(Self::constant)?;
+                Some(String::from_utf8_lossy(&name).to_ascii_uppercase())
+            }
             None => None,
         };
         self.symbol(b')')?;
@@ -463,7 +672,7 @@ impl<'a> Cursor<'a> {
             return Some((self.constant()?, false));
         }
         self.symbol(b'(')?;
-        let text = self.constant()?;
+        let text = self.enclosed(Self::constant)?;
         self.symbol(b')').map(|()| (text, true))
     }
 
@@ -473,158 +682,9 @@ impl<'a> Cursor<'a> {
         let is_own = match qualifiers {
             [] => true,
             [table] => table == owner.name,
-            [schema, table] => Some(schema.as_str()) == owner.schema && table == owner.name,
+            [schema, table] => schema == owner.schema && table == owner.name,
             _ => false,
         };
         is_own.then(|| column.to_lowercase())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const CALL: &str = "DISTANCE(v, STRING_TO_VECTOR('[1,2]'), 'cosine')";
-
-    /// Table, qualifier, condition, rows, and a sign for each selected call; `@` stands for a call.
-    fn summary(sql: &str) -> Option<String> {
-        let sql = sql.replace('@', CALL);
-        let shape = nearest_rows(sql.as_bytes(), &ScanOptions::MYSQL, Encoding::Plain, &[])?;
-        let sign = |one: &SelectedDistance| if one.is_unnamed { '-' } else { '+' };
-        Some(format!(
-            "{}.{} {} ({}) {}{}",
-            shape.schema.unwrap_or_default(),
-            shape.table,
-            &sql[shape.qualifier],
-            &sql[shape.condition.unwrap_or_default()],
-            shape.rows,
-            shape.selected.iter().map(sign).collect::<String>()
-        ))
-    }
-
-    #[test]
-    fn the_shape_is_found() {
-        let cases = "\
-            .t t () 5 | SELECT * FROM t ORDER BY @ LIMIT 5
-            s.t`u `t``u` () 7 | select a from s.`t``u` order by @ asc limit 5 offset 2;
-            .t x (a OR (b)) 7 | SELECT a FROM t x WHERE a OR (b) /* c */ ORDER BY @ LIMIT 2, 5
-            .t x (x.order = 'limit') 1 | SELECT x.group FROM t AS x WHERE x.order = 'limit' ORDER BY @ LIMIT 1
-            .t t () 1+ | SELECT a, @ AS D FROM t ORDER BY d LIMIT 1
-            .t t () 1+- | SELECT @ `d`, @ FROM t ORDER BY d LIMIT 1
-            .t t () 1++ | SELECT 1 - @, IF(a, @, 0) FROM t ORDER BY @ LIMIT 1
-            .t t () 1 | SELECT EXTRACT(DAY FROM a), count FROM t ORDER BY @ LIMIT 1
-            s.t t () 1 | SELECT a FROM s.t ORDER BY VECTOR_DISTANCE(TO_VECTOR('[1]'), s.t.v) LIMIT 1
-            .t t (a = ?) 0 | SELECT a FROM t WHERE a = ? ORDER BY DISTANCE(t.v, TO_VECTOR(?), ?) LIMIT ?";
-        for (expected, sql) in cases.lines().filter_map(|line| line.split_once(" | ")) {
-            assert_eq!(summary(sql).as_deref(), Some(expected.trim()), "{sql}");
-        }
-    }
-
-    #[test]
-    fn what_needs_all_rows_has_no_shape() {
-        let cases = "\
-            SELECT a FROM t ORDER BY @
-            SELECT a FROM t ORDER BY @ DESC LIMIT 1
-            SELECT a FROM t ORDER BY @, a LIMIT 1
-            SELECT a FROM t ORDER BY -@ LIMIT 1
-            SELECT a FROM t ORDER BY @ LIMIT 1 FOR UPDATE
-            SELECT a FROM t ORDER BY @ LIMIT 1; SELECT 1
-            SELECT a FROM t ORDER BY @ /*! DESC */ LIMIT 1
-            SELECT a FROM t, u ORDER BY @ LIMIT 1
-            SELECT a FROM t JOIN u ORDER BY @ LIMIT 1
-            SELECT a FROM t WHERE @ < 1 ORDER BY @ LIMIT 1
-            SELECT a FROM t WHERE a) OR (b ORDER BY @ LIMIT 1
-            SELECT a FROM t WHERE a GROUP BY b ORDER BY @ LIMIT 1
-            SELECT a FROM t WHERE a UNION SELECT a FROM u ORDER BY @ LIMIT 1
-            SELECT a FROM t WHERE a IN (SELECT a FROM u) ORDER BY @ LIMIT 1
-            SELECT a FROM t WHERE RAND() < 0.5 ORDER BY @ LIMIT 1
-            SELECT a FROM t WHERE ORDER BY @ LIMIT 1
-            SELECT COUNT (*) FROM t ORDER BY @ LIMIT 1
-            SELECT DISTINCT a FROM t ORDER BY @ LIMIT 1
-            SELECT SQL_CALC_FOUND_ROWS a FROM t ORDER BY @ LIMIT 1
-            SELECT RANK() OVER (ORDER BY a) FROM t ORDER BY @ LIMIT 1
-            SELECT 1 - @ AS d FROM t ORDER BY d LIMIT 1
-            SELECT @ * -1 d FROM t ORDER BY d LIMIT 1
-            SELECT @ AS d FROM t ORDER BY a LIMIT 1
-            SELECT DISTANCE(v, TO_VECTOR('[3]'), 'DOT') FROM t ORDER BY @ LIMIT 1
-            SELECT a FROM t x ORDER BY DISTANCE(t.v, TO_VECTOR('[1]'), 'DOT') LIMIT 1
-            SELECT a FROM t ORDER BY DISTANCE(v, w, 'DOT') LIMIT 1
-            INSERT INTO u SELECT a FROM t ORDER BY @ LIMIT 1";
-        for sql in cases.lines() {
-            assert_eq!(summary(sql), None, "{sql}");
-        }
-    }
-
-    #[test]
-    fn an_argument_is_a_vector_or_a_question() {
-        let read = |argument: &str, value: &[u8]| {
-            let sql = format!("SELECT ? FROM t ORDER BY DISTANCE(v, {argument}, 'DOT') LIMIT 1");
-            let values = [Vec::new(), value.to_vec()];
-            let shape = nearest_rows(
-                sql.as_bytes(),
-                &ScanOptions::MYSQL,
-                Encoding::Plain,
-                &values,
-            );
-            shape.unwrap().call.argument()
-        };
-        let vector = Some(DistanceFrom::Vector(vec![1.0, -0.25]));
-        assert_eq!(read("TO_VECTOR(' [1, -2.5e-1 ] ')", b""), vector);
-        assert_eq!(read("?", b"[1,-0.25]"), vector);
-        assert_eq!(read("?", b"\0\0\x80\x3f\0\0\x80\xbe"), vector);
-        let question = |text: &str| Some(DistanceFrom::Question(text.into()));
-        assert_eq!(read(r"'it''s \'é\''", b""), question("it's 'é'"));
-        assert_eq!(read("?", b"[a] or [b]"), question("[a] or [b]"));
-        assert_eq!(read("?", b"1205"), question("1205"));
-        assert_eq!(read("TO_VECTOR(?)", b"1,2"), None);
-        for text in ["[1, -2.5e", "(1, 0.5)", "{1,0.5}", "[1],[2]"] {
-            assert_eq!(read("?", text.as_bytes()), None, "{text}");
-        }
-        for text in ["", "[]", "[1,]", "[nan]", "[1e39]", "[1 2]", "[[1]]", "\0"] {
-            assert_eq!(read("?", text.as_bytes()), None, "{text}");
-        }
-    }
-
-    /// Inserts random pieces into a matching statement, since random text alone would never match.
-    #[test]
-    fn the_parts_of_any_shape_are_in_order_and_stand_alone() {
-        const PIECES: [&str; 16] = [
-            "(", ")", ",", "'", "`", "\\", "/*", "*/", "/*!", "#", "\n", " a ", ".", ";", CALL, "é",
-        ];
-        let words = format!("SELECT a , {CALL} d FROM s . t x WHERE a = 1 ORDER BY d LIMIT 1");
-        bolero::check!()
-            .with_type::<Vec<(u8, u8)>>()
-            .for_each(|changes| {
-                let mut parts: Vec<_> = words.split_inclusive(' ').collect();
-                for (at, piece) in changes.iter().take(4) {
-                    let piece = PIECES[usize::from(*piece) % PIECES.len()];
-                    parts.insert(usize::from(*at) % (parts.len() + 1), piece);
-                }
-                let (sql, options) = (parts.concat(), &ScanOptions::MYSQL);
-                let Some(shape) = nearest_rows(sql.as_bytes(), options, Encoding::Plain, &[])
-                else {
-                    return;
-                };
-                let spans = shape.selected.iter().map(|one| one.span.clone());
-                let spans = spans.chain([shape.from]).chain(shape.condition);
-                let mut end = 0;
-                for span in spans.chain([shape.order]) {
-                    assert!(end <= span.start && span.start < span.end, "{sql}");
-                    end = span.end;
-                    let enclosed = format!("({}) z", &sql[span]);
-                    let tokens = tokens(enclosed.as_bytes(), options).unwrap();
-                    let mut cursor = Cursor {
-                        tokens: &tokens,
-                        at: 0,
-                        constants: Constants {
-                            sql: enclosed.as_bytes(),
-                            options,
-                            parameters: &[],
-                            values: &[],
-                        },
-                    };
-                    assert!(cursor.until("z").is_some(), "{sql}");
-                }
-            });
     }
 }

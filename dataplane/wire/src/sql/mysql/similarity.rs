@@ -69,8 +69,10 @@ struct DistanceCall {
     /// The parentheses that are open within the call.
     depth: u32,
     commas: u32,
-    /// The last token was a string or a parameter.
+    /// The argument so far ends in a string or a parameter, which parentheses may enclose.
     has_metric: bool,
+    /// The argument so far has a word, so its parentheses may be those of a call.
+    has_word: bool,
 }
 
 /// The signs of vector work that one statement has shown so far.
@@ -135,6 +137,7 @@ impl<'a> Similarity<'a> {
                     depth: 0,
                     commas: 0,
                     has_metric: false,
+                    has_word: false,
                 })
             }
             None => {}
@@ -155,10 +158,18 @@ impl<'a> Similarity<'a> {
             }
             Token::Symbol(b')') => call.depth -= 1,
             Token::Symbol(b'(') => call.depth = call.depth.saturating_add(1),
-            Token::Symbol(b',') if call.depth == 0 => call.commas = call.commas.saturating_add(1),
+            Token::Symbol(b',') if call.depth == 0 => {
+                call.commas = call.commas.saturating_add(1);
+                call.has_word = false;
+            }
+            Token::Word(..) | Token::Quoted(_) => call.has_word = true,
             _ => {}
         }
-        call.has_metric = matches!(token, Token::String(_) | Token::Symbol(b'?'));
+        call.has_metric = match token {
+            Token::String(_) | Token::Symbol(b'?') => true,
+            Token::Symbol(b')') => call.has_metric && !call.has_word,
+            _ => false,
+        };
     }
 
     /// The workload class of the whole statement.
@@ -196,6 +207,8 @@ mod tests {
             vector | select vec_distance (v, ?) from t
             vector+ | SELECT db.`VEC_DISTANCE_EUCLIDEAN`(v, w) FROM t
             vector+ | SELECT DISTANCE(v, STRING_TO_VECTOR('[1,2]'), 'COSINE') FROM t
+            vector+ | SELECT (DISTANCE((v), ('a'), ('DOT'))) FROM t ORDER BY (1)
+            oltp | SELECT DISTANCE(p, q, unit('km')) FROM t
             vector+ | SELECT DISTANCE(v, IF(a, b, c), ?) FROM t
             vector+ | SELECT VECTOR_DISTANCE(v, TO_VECTOR(?), 'DOT') FROM t
             vector+ | SELECT id, myvector_row_distance(id) FROM t WHERE MYVECTOR_IS_ANN('d.t.v', 'id', myvector_construct('[1]'))
