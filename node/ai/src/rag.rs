@@ -1,6 +1,6 @@
 //! Completes the rows of the module RAG with API keys and database logins.
 
-use quorumsql_ai_retrieval::config::{Sink, reader_name, sink_name};
+use quorumsql_ai_retrieval::config::{Sink, Source, reader_name, sink_name};
 use quorumsql_config::{Placement, RuntimeConfig};
 use quorumsql_dataplane::private::Target;
 use quorumsql_host::secrets::SecretReader;
@@ -69,8 +69,45 @@ pub(super) fn warnings(mcp: &Mcp) -> Vec<String> {
             ));
         }
     }
+    let columns = mcp.rag.vector_columns.iter();
+    warnings.extend(columns.filter_map(|column| other_table(mcp, column)));
     if !mcp.has_rag() && !mcp.rag.sources.is_empty() {
         warnings.push("no source is indexed while genai-rag_enabled is false".into());
     }
     warnings
+}
+
+/// Warns of a vector column whose source indexes another table. That is no error, because either
+/// may be a view of the other.
+fn other_table(mcp: &Mcp, column: &ai::VectorColumn) -> Option<String> {
+    let row = mcp
+        .rag
+        .sources
+        .iter()
+        .find(|row| row.id == column.source_id)?;
+    let source = Source::parse(row, &mcp.rag.endpoints).ok()?;
+    let mut targets = mcp.targets.iter().map(|target| &target.public);
+    let target = targets.find(|target| target.id == source.target_id);
+    let is_pgsql = target.is_some_and(|target| target.protocol() == ai::Protocol::Pgsql);
+    let default_schema = target.map(|target| target.default_schema.as_str());
+    let schema = source
+        .schema
+        .as_deref()
+        .or(default_schema.filter(|name| !name.is_empty()));
+    // With `lower_case_table_names`, names that differ in case are the same table.
+    let is_same = source.table.eq_ignore_ascii_case(&column.tablename)
+        && schema.is_none_or(|schema| schema.eq_ignore_ascii_case(&column.schemaname));
+    let indexed = match schema {
+        _ if is_pgsql => format!("{} on PostgreSQL", row.table_name),
+        _ if is_same => return None,
+        Some(schema) => format!("{schema}.{}", source.table),
+        None => source.table.clone(),
+    };
+    let table = format!("{}.{}", column.schemaname, column.tablename);
+    Some(format!(
+        "vector_columns ({table}.{}): source {} ({}) indexes another table, {indexed}. DISTANCE() \
+         ranks the rows of {table} by that table's rows with the same {}; correct source_id, \
+         unless one is a view of the other",
+        column.vector_column, source.id, source.name, column.pk_column
+    ))
 }

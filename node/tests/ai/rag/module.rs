@@ -38,5 +38,32 @@ pub(super) fn check(lab: &mut Lab) {
         "{refusal}"
     );
     assert!(!lab.demo.logs(1).contains("hunter2"));
-    lab.load_rag("DELETE FROM rag_sources");
+    a_vector_column_of_another_table_is_named(lab);
+    lab.load_rag("DELETE FROM vector_columns; DELETE FROM rag_sources");
+}
+
+fn a_vector_column_of_another_table_is_named(lab: &Lab) {
+    let vectors = r#"UPDATE rag_sources SET target_id = 'docs', enabled = 0, embedding_json = '{"column": "v", "dim": 2}'"#;
+    let columns = [("demo", "t"), ("demo", "u"), ("other", "t")].map(|(schema, table)| {
+        let column = json!({
+            "schemaname": schema, "tablename": table, "pk_column": "id",
+            "vector_column": "v", "source_id": 1, "dim": 2,
+        });
+        insert("vector_columns", &column)
+    });
+    let sql = format!(
+        "{vectors}; {}; LOAD RAG TO RUNTIME; SHOW WARNINGS",
+        columns.join("; ")
+    );
+    let warnings = lab.admin(1, &sql).concat().concat();
+    let is_named = |column| {
+        warnings.contains(&format!(
+            "({column}): source 1 (later) indexes another table, demo.t."
+        ))
+    };
+    assert_eq!(
+        ["demo.t.v", "demo.u.v", "other.t.v"].map(is_named),
+        [false, true, true],
+        "{warnings}"
+    );
 }
