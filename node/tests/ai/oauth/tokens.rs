@@ -107,6 +107,19 @@ fn scopes_are_told_and_the_audience_can_differ(lab: &Lab, issuer: &Issuer) {
     assert!(metadata.contains(r#""scopes_supported":["openid","api://app/read"]"#));
     let status = |audience: &str| list(lab, &issuer.token(json!({"aud": audience}))).status;
     assert_eq!(["app", "other", RESOURCE].map(status), [200, 401, 401]);
+    let stranger = issuer.token(json!({"aud": "app", "groups": []}));
+    let mut refusal = Vec::new();
+    let _cut = lab
+        .send(1, &stranger, "tools/list", &json!({}))
+        .read_to_end(&mut refusal);
+    let refusal = String::from_utf8(refusal).unwrap();
+    let challenge = "www-authenticate: Bearer realm=\"quorumsql\", error=\"insufficient_scope\", \
+        resource_metadata=\"https://mcp.test/.well-known/oauth-protected-resource/db/mcp\", \
+        scope=\"openid api://app/read\"\r\n";
+    assert!(
+        refusal.starts_with("HTTP/1.1 403") && refusal.contains(challenge),
+        "{refusal}"
+    );
     load("", "").unwrap();
 }
 

@@ -101,7 +101,9 @@ impl Refusal {
         let fixed = HeaderValue::from_static;
         Some(match self {
             Self::Method => (header::ALLOW, fixed("POST")),
-            Self::Unauthorized(error) if self.codes().0 == StatusCode::UNAUTHORIZED => (
+            // No other token would help at this address.
+            Self::Unauthorized(AuthError::Address) => return None,
+            Self::Unauthorized(error) => (
                 header::WWW_AUTHENTICATE,
                 challenge(*error, oauth, scopes).try_into().ok()?,
             ),
@@ -144,9 +146,13 @@ impl Refusal {
 /// The value of `WWW-Authenticate`. With OAuth, it leads the client to the issuer (RFC 9728).
 fn challenge(error: AuthError, oauth: Option<&Urls>, scopes: &[String]) -> String {
     let mut challenge = String::from(r#"Bearer realm="quorumsql""#);
-    if error != AuthError::Missing {
-        challenge += r#", error="invalid_token""#;
-    }
+    // The codes are those of RFC 6750, section 3.1. After `insufficient_scope`, an MCP client asks
+    // the issuer for a token with the scopes of the challenge.
+    challenge += match error {
+        AuthError::Missing => "",
+        AuthError::NoUser => r#", error="insufficient_scope""#,
+        _ => r#", error="invalid_token""#,
+    };
     if let Some(urls) = oauth {
         challenge += &format!(r#", resource_metadata="{}""#, urls.metadata);
         if !scopes.is_empty() {
