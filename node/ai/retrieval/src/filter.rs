@@ -3,9 +3,13 @@
 //! Stored and wanted values both become *terms*, and are equal if they share one. A store can
 //! therefore index the terms.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
+use quorumsql_ai_sql::raw::ValueKind;
 use quorumsql_ai_sql::time::{parse_time, split_offset};
+use quorumsql_ai_sql::value::{binary_bytes, binary_summary, typed};
+use quorumsql_ai_tool::{large_integer, parse_json};
+use quorumsql_wire::sql::quote::hex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -36,6 +40,9 @@ pub(crate) struct Filter {
     pub created_before: Option<i64>,
     /// The document's metadata has these values.
     pub metadata: Map<String, Value>,
+    /// The metadata fields that are key columns, and so have a binary value as hexadecimal digits.
+    #[serde(default)]
+    pub key_fields: Vec<String>,
 }
 
 /// The part of a document's metadata that a condition is about.
@@ -60,6 +67,10 @@ pub(crate) enum Term {
     Instant(i64),
     /// A time with its offset ignored.
     LocalTime(i64),
+    /// A list or an object, as [`canonical`] writes it.
+    Json(String),
+    /// The term that all lists and objects share.
+    AnyJson,
 }
 
 /// A number's sign, significant digits and power of ten. A double would merge large neighbours.
@@ -97,9 +108,8 @@ impl Filter {
             add(Field::Tags, Test::AnyOf(vec![Term::Text(tag.clone())]));
         }
         if let Some(ids) = &self.post_type_ids {
-            let ids: BTreeSet<Decimal> = ids.iter().filter_map(|id| decimal(id)).collect();
-            let terms = ids.into_iter().map(Term::Number);
-            add(Field::PostType, Test::AnyOf(terms.collect()));
+            let terms: HashSet<Term> = ids.iter().map(|id| post_type(id)).collect();
+            add(Field::PostType, Test::AnyOf(terms.into_iter().collect()));
         }
         if self.created_after.or(self.created_before).is_some() {
             let first = self.created_after.unwrap_or(i64::MIN);
@@ -109,11 +119,21 @@ impl Filter {
         for (name, value) in &self.metadata {
             let test = match value {
                 Value::Null => Test::IsNull,
-                value => Test::AnyOf(wanted_terms(value)),
+                value => Test::AnyOf(match binary_bytes(value) {
+                    Some(bytes) => binary_terms(bytes, self.key_fields.contains(name)),
+                    None => wanted_terms(value),
+                }),
             };
             add(Field::Named(name.clone()), test);
         }
         all
+    }
+
+    /// The metadata fields that must equal a list or an object, other than a binary value.
+    pub(crate) fn json_fields(&self) -> impl Iterator<Item = &String> {
+        let wanted = self.metadata.iter();
+        let lists = wanted.filter(|(_, value)| is_nested(value) && binary_bytes(value).is_none());
+        lists.map(|(name, _)| name)
     }
 }
 
@@ -147,14 +167,19 @@ pub(crate) fn meets(conditions: &[Condition], metadata: &str, types: &FieldTypes
 
 /// The fields of a document's metadata that have terms.
 pub(crate) fn terms(metadata: &str, types: &FieldTypes) -> Vec<(Field, Vec<Term>)> {
-    let fields: Map<String, Value> = serde_json::from_str(metadata).unwrap_or_default();
+    let Ok(Value::Object(fields)) = parse_json(metadata.as_bytes()) else {
+        return Vec::new();
+    };
     let field = |names: [&str; 2]| names.iter().find_map(|name| fields.get(*name));
     let tags = field(TAGS).map(tags).unwrap_or_default();
-    let post_type = field(POST_TYPE).and_then(|it| decimal(&text(it)));
+    let type_id = field(POST_TYPE).filter(|id| !id.is_null()).map(text);
     let created = field(CREATED).and_then(Value::as_str).and_then(parse_time);
     let mut all = vec![
         (Field::Tags, tags.into_iter().map(Term::Text).collect()),
-        (Field::PostType, Vec::from_iter(post_type.map(Term::Number))),
+        (
+            Field::PostType,
+            Vec::from_iter(type_id.as_deref().map(post_type)),
+        ),
         (Field::Created, Vec::from_iter(created.map(Term::Instant))),
     ];
     for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
@@ -168,6 +193,9 @@ pub(crate) fn terms(metadata: &str, types: &FieldTypes) -> Vec<(Field, Vec<Term>
 /// The terms of a value of the field `name`. There is at least one.
 fn stored_terms(name: &String, value: &Value, types: &FieldTypes) -> Vec<Term> {
     let text = text(value);
+    if is_nested(value) {
+        return vec![Term::Json(canonical(value)), Term::AnyJson];
+    }
     let number = decimal(&text);
     if value.is_number() || types.decimals.contains(name) {
         return vec![number.map_or(Term::Text(text), Term::Number)];
@@ -186,6 +214,9 @@ fn stored_terms(name: &String, value: &Value, types: &FieldTypes) -> Vec<Term> {
 
 /// The terms of all stored values that equal `value`, whatever the type of their field.
 fn wanted_terms(value: &Value) -> Vec<Term> {
+    if is_nested(value) {
+        return vec![Term::Json(canonical(value))];
+    }
     let text = text(value);
     let number = decimal(&text);
     let mut terms = Vec::from_iter(number.clone().map(Term::Number));
@@ -200,9 +231,55 @@ fn wanted_terms(value: &Value) -> Vec<Term> {
             Term::Instant
         }));
         terms.push(Term::Unpadded(text.trim_end_matches(' ').into()));
+        // SQL tools show a JSON column as its text.
+        let parsed = Some(typed(ValueKind::Json, &text)).filter(is_nested);
+        terms.extend(parsed.map(|value| Term::Json(canonical(&value))));
     }
     terms.push(Term::Text(text));
     terms
+}
+
+/// The terms of the forms in which metadata has a binary value.
+fn binary_terms(bytes: Vec<u8>, is_key: bool) -> Vec<Term> {
+    let mut terms = vec![Term::Json(canonical(&binary_summary(&bytes, bytes.len())))];
+    if is_key {
+        let of_mysql = hex(&bytes);
+        let of_pgsql = format!("\\x{}", of_mysql.to_lowercase());
+        terms.extend([of_mysql, of_pgsql].map(Term::Text));
+    } else {
+        terms.extend(String::from_utf8(bytes).ok().map(Term::Text));
+    }
+    terms
+}
+
+fn post_type(id: &str) -> Term {
+    decimal(id).map_or_else(|| Term::Text(id.into()), Term::Number)
+}
+
+fn is_nested(value: &Value) -> bool {
+    value.is_array() || value.is_object()
+}
+
+/// A text that equal JSON values share. A client may return `1.0` as `1`, members in another order,
+/// and a large integer as the string that a hit has shown.
+fn canonical(value: &Value) -> String {
+    match value {
+        Value::Array(items) => {
+            let items: Vec<_> = items.iter().map(canonical).collect();
+            format!("[{}]", items.join(","))
+        }
+        Value::Object(members) => {
+            let member = |(name, value)| format!("{name:?}:{}", canonical(value));
+            let mut members: Vec<_> = members.iter().map(member).collect();
+            members.sort_unstable();
+            format!("{{{}}}", members.join(","))
+        }
+        Value::Number(number) => format!("{:?}", decimal(&number.to_string())),
+        Value::String(digits) if large_integer(digits).is_some() => {
+            format!("{:?}", decimal(digits))
+        }
+        other => other.to_string(),
+    }
 }
 
 fn decimal(text: &str) -> Option<Decimal> {

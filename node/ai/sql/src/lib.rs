@@ -9,7 +9,8 @@
 //!
 //! [`read_only`] checks a statement's text as well, to give clear errors and to refuse locks,
 //! sleeps and access to files. [`schema`] and [`plan`] read metadata. Tools get results as JSON
-//! ([`rows`]), and retrieval gets them as bytes ([`raw`], [`key`]).
+//! ([`rows`]), and retrieval gets them as bytes ([`raw`], [`key`]). Both encode values with
+//! [`value`].
 
 pub mod account;
 pub mod connection;
@@ -22,3 +23,4 @@ pub mod rows;
 pub mod schema;
 pub mod skip;
 pub mod time;
+pub mod value;

@@ -2,24 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use base64::Engine;
 use quorumsql_ai_tool::ToolError;
-use quorumsql_wire::sql::quote::hex;
 use serde_json::{Value, json};
 
 use crate::raw::{Cell, Page, PageBuilder, ValueKind, from_hex};
+use crate::value::{SUMMARY_BYTES, binary_in_base64, binary_summary, bits_text, encode};
 
 /// Most columns of a result.
 const MAX_COLUMNS: usize = 512;
 
 /// Most values of a result. Each takes 32 bytes of memory, however short its JSON is.
 const MAX_VALUES: usize = 1_000_000;
-
-/// Largest integer that every reader of JSON keeps exactly.
-const MAX_EXACT_INTEGER: i64 = (1 << 53) - 1;
-
-/// How much of a binary value its summary shows.
-const SUMMARY_BYTES: usize = 64;
 
 /// How many numbers of a vector its summary shows.
 const SUMMARY_NUMBERS: usize = 4;
@@ -231,16 +224,13 @@ impl Collector {
         let is_cut = head.len() < length;
         let value = match self.encoding() {
             Encoding::Text => self.text(head, is_cut).into(),
-            Encoding::Integer => integer(&String::from_utf8_lossy(head)),
-            Encoding::Float => float(&String::from_utf8_lossy(head)),
-            Encoding::Boolean => (head == b"t").into(),
+            Encoding::Integer => encode(ValueKind::Integer, &String::from_utf8_lossy(head)),
+            Encoding::Float => encode(ValueKind::Float, &String::from_utf8_lossy(head)),
+            Encoding::Boolean => encode(ValueKind::Boolean, &String::from_utf8_lossy(head)),
             Encoding::Json => self.json(head, is_cut),
             Encoding::Binary => self.binary(head, length),
             Encoding::Hex => self.binary(&from_hex(head), length.saturating_sub(2) / 2),
-            Encoding::Bits => {
-                let bits = head.iter().fold(0, |n, byte| n << 8 | u64::from(*byte));
-                integer(&bits.to_string())
-            }
+            Encoding::Bits => encode(ValueKind::Bits, &bits_text(head)),
             Encoding::Vector => self.vector(head, length),
         };
         self.add(value);
@@ -287,9 +277,9 @@ impl Collector {
             // An object of one short member takes some 600 bytes of memory.
             self.values += 2 * head.len();
             if self.values <= MAX_VALUES
-                && let Ok(value) = serde_json::from_slice(head)
+                && let Ok(text) = std::str::from_utf8(head)
             {
-                return value;
+                return encode(ValueKind::Json, text);
             }
         }
         self.text(head, is_cut).into()
@@ -298,18 +288,18 @@ impl Collector {
     fn binary(&mut self, head: &[u8], length: usize) -> Value {
         self.values += OBJECT_VALUES;
         if !self.result_options.base64 {
-            return json!({"$bytes": length, "hex": hex(head).to_lowercase()});
+            return binary_summary(head, length);
         }
         if head.len() < length {
             self.result.cut_columns.insert(self.row.len());
         }
-        let base64 = base64::engine::general_purpose::STANDARD.encode(head);
-        json!({"$bytes": length, "base64": base64})
+        binary_in_base64(head, length)
     }
 
     fn vector(&mut self, head: &[u8], length: usize) -> Value {
         let numbers = head.as_chunks::<4>().0.iter();
-        let numbers = numbers.map(|bytes| float(&f32::from_le_bytes(*bytes).to_string()));
+        let numbers =
+            numbers.map(|bytes| encode(ValueKind::Float, &f32::from_le_bytes(*bytes).to_string()));
         if !self.result_options.full_vectors {
             self.values += OBJECT_VALUES;
             let head: Value = numbers.take(SUMMARY_NUMBERS).collect();
@@ -325,21 +315,6 @@ impl Collector {
 
 /// The memory of a small object, counted in values.
 const OBJECT_VALUES: usize = 20;
-
-/// An integer as a JSON number, or as a string if a reader that has only doubles would round it.
-pub fn integer(text: &str) -> Value {
-    let exact = -MAX_EXACT_INTEGER..=MAX_EXACT_INTEGER;
-    match text.parse::<i64>() {
-        Ok(number) if exact.contains(&number) => number.into(),
-        _ => text.into(),
-    }
-}
-
-/// A number, or the server's word for NaN and the infinities.
-fn float(text: &str) -> Value {
-    let number = text.parse().ok().and_then(serde_json::Number::from_f64);
-    number.map_or_else(|| text.into(), Value::Number)
-}
 
 /// The length of `value` as JSON.
 pub fn json_bytes(value: &Value) -> usize {

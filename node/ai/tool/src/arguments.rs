@@ -173,6 +173,19 @@ mod tests {
     }
 
     #[test]
+    fn an_integer_may_be_the_string_that_a_result_has_shown() {
+        let check = |id: &str| {
+            let given = Map::from_iter([("id".to_owned(), id.into())]);
+            Arguments::check(&[Parameter::required("id", Kind::ID)], given)
+                .ok()?
+                .integer("id")
+        };
+        assert_eq!(check("9007199254740993"), Some((1 << 53) + 1));
+        assert_eq!(check("-9007199254740993"), None);
+        assert_eq!(check("7"), None);
+    }
+
+    #[test]
     fn null_is_left_out_and_a_whole_float_is_an_integer() {
         let arguments = check(json!({"sql": "x", "limit": 5.0, "params": null})).unwrap();
         assert_eq!(arguments.count("limit"), Some(5));

@@ -7,6 +7,7 @@
 mod arguments;
 mod clock;
 mod error;
+mod json;
 mod names;
 mod parameter;
 mod schema;
@@ -15,6 +16,9 @@ mod sizes;
 pub use self::arguments::Arguments;
 pub use self::clock::{now_ms, now_us};
 pub use self::error::{ErrorCode, Marker, ToolError};
+pub use self::json::{
+    is_large_integer, large_integer, parse_json, parse_json_with, replace_numbers,
+};
 pub use self::names::{glob, plain_name};
 pub use self::parameter::{Kind, Parameter};
 pub use self::schema::input_schema;

@@ -2,6 +2,8 @@
 
 use serde_json::{Map, Value};
 
+use crate::json::{large_integer, parse_json};
+
 /// The longest JSON text that may stand for an object, and its deepest nesting. The caps on a
 /// request's JSON do not see inside a string.
 const MAX_JSON_TEXT_BYTES: usize = 16 << 10;
@@ -41,12 +43,19 @@ impl Kind {
     pub const ID: Self = Self::Integer(0, i64::MAX);
 
     /// Brings `value` into the form that rules and tools see: an object that came as JSON text is
-    /// parsed, and an `Object` loses its null members.
+    /// parsed, an `Object` loses its null members, and a large integer, which results show as a
+    /// string, becomes a number again.
     pub(crate) fn normalize(&self, value: &mut Value) {
         if matches!(self, Self::Object(..) | Self::Json(_))
             && let Some(object) = value.as_str().and_then(parse_object)
         {
             *value = object;
+        }
+        if matches!(self, Self::Integer(..))
+            && let Some(number) = value.as_str().and_then(large_integer).map(Value::Number)
+            && self.admits(&number)
+        {
+            *value = number;
         }
         match (*self, value) {
             (Self::Object(members, _), Value::Object(given)) => normalize_members(members, given),
@@ -121,7 +130,7 @@ fn parse_object(text: &str) -> Option<Value> {
     if text.len() > MAX_JSON_TEXT_BYTES {
         return None;
     }
-    let value: Value = serde_json::from_str(text).ok()?;
+    let value = parse_json(text.as_bytes()).ok()?;
     (value.is_object() && depth(&value) <= MAX_JSON_TEXT_DEPTH).then_some(value)
 }
 

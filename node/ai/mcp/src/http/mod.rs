@@ -149,6 +149,7 @@ async fn serve(
         config: config.clone(),
         caller,
         group,
+        arguments: Mutex::new(std::mem::take(&mut message.arguments)),
         permits: Mutex::new(vec![permit]),
     });
     Ok(dispatch(request, head, body).await)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorumsql_ai_sql::key;
 use quorumsql_ai_sql::raw::{Cell, Page, ValueKind, from_hex};
 use quorumsql_ai_sql::time::split_offset;
+use quorumsql_ai_sql::value::{SUMMARY_BYTES, binary_summary, bits_text, typed};
 use serde_json::{Map, Value};
 
 use super::chunks;
@@ -230,19 +231,38 @@ impl Mapper {
     fn metadata(&self, row: &Row) -> Result<String, Skip> {
         let mut object = Map::new();
         for (column, name) in &self.source.doc_map.metadata {
-            let text = match (self.kind(column), self.key_value(row, column)) {
-                (ValueKind::Binary | ValueKind::Hex, Some(digits)) => Some(digits.into()),
-                _ => self.text(row, column)?,
-            };
-            within(text.as_deref().unwrap_or_default(), MAX_METADATA_BYTES)?;
-            let value = text.map(|text| json_value(&text, self.kind(column)));
-            object.insert(name.clone(), value.unwrap_or_default());
+            object.insert(name.clone(), self.field(row, column)?);
         }
         if object.is_empty() {
             return Ok(String::new());
         }
         let json = Value::Object(object).to_string();
         within(&json, MAX_METADATA_BYTES).map(|()| json)
+    }
+
+    /// The stored value of a metadata column. A binary key has the digits that the document's id
+    /// has. Other bytes are a string if they are text, because some schemas keep all text so.
+    fn field(&self, row: &Row, column: &str) -> Result<Value, Skip> {
+        let (cell, kind) = self.cell(row, column);
+        if let (ValueKind::Binary | ValueKind::Hex, Some(digits)) =
+            (kind, self.key_value(row, column))
+        {
+            return Ok(digits.into());
+        }
+        let bytes = match (self.text(row, column), cell, kind) {
+            (Ok(None), ..) => return Ok(Value::Null),
+            (Ok(Some(text)), ..) => {
+                return within(&text, MAX_METADATA_BYTES).map(|()| typed(kind, &text));
+            }
+            (Err(_), Cell::Bytes(bytes), ValueKind::Binary) => Cow::Borrowed(&bytes[..]),
+            (Err(_), Cell::Bytes(digits), ValueKind::Hex) => from_hex(digits).into(),
+            (Err(reason), ..) => return Err(reason),
+        };
+        // A filter could not tell values apart whose summaries are cut.
+        if bytes.len() > SUMMARY_BYTES {
+            return Err(Skip::NotText);
+        }
+        Ok(binary_summary(&bytes, bytes.len()))
     }
 
     /// The stored text of the column `name`, if that is a part of the key.
@@ -269,10 +289,7 @@ impl Mapper {
         let text = match self.cell(row, name) {
             (Cell::Null, _) => return Ok(None),
             (Cell::TooLarge, _) => return Err(Skip::TooLarge),
-            (Cell::Bytes(bytes), ValueKind::Bits) => {
-                let number = bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte));
-                Some(number.to_string().into())
-            }
+            (Cell::Bytes(bytes), ValueKind::Bits) => Some(bits_text(bytes).into()),
             (Cell::Bytes(bytes), ValueKind::Hex) => {
                 String::from_utf8(from_hex(bytes)).ok().map(Cow::from)
             }
@@ -334,16 +351,6 @@ fn within(text: &str, limit: usize) -> Result<(), Skip> {
         return Err(Skip::TooLarge);
     }
     Ok(())
-}
-
-fn json_value(text: &str, kind: ValueKind) -> Value {
-    match kind {
-        ValueKind::Boolean => (text == "t").into(),
-        ValueKind::Integer | ValueKind::Bits | ValueKind::Float | ValueKind::Json => {
-            serde_json::from_str(text).unwrap_or_else(|_| text.into())
-        }
-        _ => text.into(),
-    }
 }
 
 /// Reads `[1, 2]` as JSON and pgvector write it, or PostgreSQL's array `{1,2}`.

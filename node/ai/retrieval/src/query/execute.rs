@@ -12,6 +12,7 @@ use super::request::{Request, RequestedSource, Task, VectorQuery};
 use super::results;
 use crate::batch::Model;
 use crate::context::RagContext;
+use crate::filter::{Condition, Field, Filter, Term, Test};
 use crate::search::{Method, Part};
 use crate::store::{self, Snapshots};
 
@@ -143,6 +144,11 @@ pub(super) fn answer(
         return Ok(Step::Done(Err(error)));
     }
     let hits = search.run(stores, &parts)?;
+    if hits.is_empty()
+        && let Some(error) = mismatched_field(stores, &parts, &search.filter)?
+    {
+        return Ok(Step::Done(Err(error)));
+    }
     let mut result = results::hits(stores, request, search, &parts, &hits)?;
     if let (Ok(result), Some(_)) = (&mut result, vector_query) {
         result["degraded"] = (!gaps.is_empty()).into();
@@ -152,6 +158,33 @@ pub(super) fn answer(
         }
     }
     Ok(Step::Done(result))
+}
+
+/// The refusal of a list or an object for a field that has none. Models mean a choice of values or
+/// an operator by it, and would take an empty result for the answer.
+fn mismatched_field(
+    stores: &Snapshots<'_>,
+    parts: &[Part],
+    filter: &Filter,
+) -> Result<Option<ToolError>, store::Error> {
+    for name in filter.json_fields() {
+        let conditions = [Condition {
+            field: Field::Named(name.clone()),
+            test: Test::AnyOf(vec![Term::AnyJson]),
+        }];
+        let mut has_json = false;
+        for part in parts {
+            let chunks = stores.on(part.store, |store| store.select_chunks(None, &conditions))?;
+            has_json |= chunks.is_some_and(|chunks| !chunks.is_empty());
+        }
+        if !has_json {
+            let expected = format!(
+                "an object with a single value for {name}, since no document has a list or an object there"
+            );
+            return Ok(Some(ToolError::argument("metadata", expected)));
+        }
+    }
+    Ok(None)
 }
 
 fn vector_for(

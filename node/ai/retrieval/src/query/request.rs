@@ -25,14 +25,19 @@ const DEFAULT_K: usize = 10;
 const MAX_OFFSET: usize = 1000;
 
 const NUMBERS: Kind = Kind::List(&Kind::Integer(i64::MIN, i64::MAX), 1000);
+/// Tags and types, which a hit shows as numbers or as strings.
+const LABELS: Kind = Kind::List(
+    &Kind::Either(&Kind::Integer(i64::MIN, i64::MAX), &Kind::Text(8192)),
+    1000,
+);
 const WEIGHT: Kind = Kind::Number(0.0, 1e6);
 pub(super) const FILTERS: &[Parameter] = &[
     Parameter::optional("source_ids", NUMBERS),
     Parameter::optional("source_names", IDS),
     Parameter::optional("doc_ids", IDS),
-    Parameter::optional("tags_any", IDS),
-    Parameter::optional("tags_all", IDS),
-    Parameter::optional("post_type_ids", NUMBERS),
+    Parameter::optional("tags_any", LABELS),
+    Parameter::optional("tags_all", LABELS),
+    Parameter::optional("post_type_ids", LABELS),
     Parameter::optional("created_after", Kind::NAME).about("RFC 3339"),
     Parameter::optional("created_before", Kind::NAME),
     Parameter::optional("min_score", Kind::Number(-1e9, 1e9)),
@@ -203,7 +208,7 @@ impl Request {
         caps: &Caps,
     ) -> Result<Self, ToolError> {
         let filters = arguments.members("filters", FILTERS)?;
-        let task = if operation.name == GET_CHUNKS.name {
+        let mut task = if operation.name == GET_CHUNKS.name {
             Task::Chunks(ids(arguments, "chunk_ids", caps.ids)?)
         } else if operation.name == GET_DOCS.name {
             Task::Documents(ids(arguments, "doc_ids", caps.ids)?)
@@ -220,8 +225,9 @@ impl Request {
             snippets: parts.flag("include_snippets").unwrap_or(false),
         };
         let sources = select(sources, &filters)?;
-        if let Task::Search(search, _) = &task {
+        if let Task::Search(search, _) = &mut task {
             check_fields(&search.filter, &sources)?;
+            search.filter.key_fields = key_fields(&sources);
         }
         Ok(Self::new(&sources, task, shown, caps.result_bytes))
     }
@@ -251,6 +257,17 @@ fn select<'a>(sources: &[&'a Source], filters: &Arguments) -> Result<Vec<&'a Sou
         selected.retain(|source| list.is_empty() || list.iter().any(|it| is_meant(source, it)));
     }
     Ok(selected)
+}
+
+/// The metadata fields that are key columns of `sources`.
+fn key_fields(sources: &[&Source]) -> Vec<String> {
+    let mut names = Vec::new();
+    for source in sources {
+        let fields = source.doc_map.metadata.iter();
+        let keys = fields.filter(|(column, _)| source.key_columns.contains(column));
+        names.extend(keys.map(|(_, name)| name.clone()));
+    }
+    names
 }
 
 /// Refuses a condition on a field that none of the searched sources has.
@@ -398,13 +415,6 @@ fn filter(filters: &Arguments) -> Result<Filter, ToolError> {
         filters.text(name).map(parse).transpose()
     };
     let metadata = filters.value("metadata").and_then(Value::as_object);
-    let metadata = metadata.cloned().unwrap_or_default();
-    if metadata.values().any(|it| it.is_array() || it.is_object()) {
-        return Err(ToolError::argument(
-            "metadata",
-            "an object without lists and objects in it",
-        ));
-    }
     Ok(Filter {
         doc_ids: list("doc_ids"),
         tags_any: list("tags_any"),
@@ -412,6 +422,7 @@ fn filter(filters: &Arguments) -> Result<Filter, ToolError> {
         post_type_ids: list("post_type_ids"),
         created_after: time("created_after")?,
         created_before: time("created_before")?,
-        metadata,
+        metadata: metadata.cloned().unwrap_or_default(),
+        key_fields: Vec::new(),
     })
 }

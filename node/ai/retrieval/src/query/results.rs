@@ -1,6 +1,7 @@
 //! The JSON of hits, chunks and documents.
 
-use quorumsql_ai_tool::{ErrorCode, ToolError, count_within, first_chars, now_ms};
+use quorumsql_ai_sql::value::for_client;
+use quorumsql_ai_tool::{ErrorCode, ToolError, count_within, first_chars, now_ms, parse_json};
 use serde_json::{Value, json};
 
 use super::request::{Request, RequestedSource, ResultFields, Task};
@@ -75,7 +76,8 @@ fn item(source: &RequestedSource, passage: Passage, shown: ResultFields) -> Valu
         item["title"] = passage.title.into();
     }
     if shown.metadata {
-        item["metadata"] = serde_json::from_str(&passage.metadata).unwrap_or_else(|_| json!({}));
+        let stored = parse_json(passage.metadata.as_bytes());
+        item["metadata"] = stored.map_or_else(|_| json!({}), for_client);
     }
     if shown.body {
         item["body"] = passage.text.into();

@@ -243,6 +243,63 @@ fn a_broken_endpoint_does_not_fail_the_search_of_other_sources() {
 }
 
 #[test]
+fn a_filter_finds_the_value_that_a_hit_or_a_sql_tool_has_shown() {
+    // The stored form is that of every feature level.
+    let stored = [
+        json!({"id": "61", "big": u64::MAX, "json": {"a": [1.0, u64::MAX]}, "bytes": "a", "tags": [7, u64::MAX], "post_type_id": "faq"}),
+        json!({"id": "3631", "big": u64::MAX - 1, "json": {"a": [1.0, u64::MAX - 1]}, "bytes": "61", "tags": [8], "post_type_id": 1}),
+    ];
+    let with_metadata = |(key, metadata): (&str, &Value)| Document {
+        metadata: metadata.to_string(),
+        ..document(key, "", "a disk")
+    };
+    let batch = Batch {
+        documents: ["1", "2"]
+            .into_iter()
+            .zip(&stored)
+            .map(with_metadata)
+            .collect(),
+        ..Batch::default()
+    };
+    let (mut typed, store) = source(1, "typed", "t", None, batch);
+    let names = stored[0].as_object().unwrap().keys();
+    typed.doc_map.metadata = names.map(|name| (name.clone(), name.clone())).collect();
+    let sources = Sources {
+        all: vec![(typed, store)],
+        ..Sources::new()
+    };
+    let search =
+        |filters: &Value| sources.call(SEARCH_FTS, json!({"query": "disk", "filters": filters}));
+    let shown = search(&json!({"doc_ids": ["t:1"]})).unwrap()["results"][0]["metadata"].take();
+    let large = u64::MAX.to_string();
+    assert_eq!([&shown["big"], &shown["json"]["a"][1]], [&large, &large]);
+    let fields = shown.as_object().unwrap().iter();
+    let as_shown = fields.map(|(name, value)| json!({"metadata": {name: value}}));
+    let other_forms = [
+        json!({"metadata": {"big": u64::MAX}}),
+        json!({"metadata": {"json": {"a": [1, large]}}}),
+        json!({"metadata": {"json": format!(r#"{{"a": [1.0, {large}]}}"#)}}),
+        json!({"metadata": {"id": {"$bytes": 1, "hex": "61"}}}),
+        json!({"metadata": {"bytes": {"$bytes": 1, "base64": "YQ=="}}}),
+        json!({"tags_all": shown["tags"]}),
+        json!({"post_type_ids": [shown["post_type_id"]]}),
+    ];
+    for filters in as_shown.chain(other_forms) {
+        assert_eq!(
+            chunk_ids(&search(&filters).unwrap()),
+            ["t:1#0"],
+            "{filters}"
+        );
+    }
+    let absent = search(&json!({"metadata": {"json": [1]}})).unwrap();
+    assert!(chunk_ids(&absent).is_empty());
+    for mistake in [json!([1, 2]), json!({"$gt": 1})] {
+        let error = search(&json!({"metadata": {"big": mistake}})).unwrap_err();
+        assert!(error.contains("a single value for big"), "{error}");
+    }
+}
+
+#[test]
 fn what_does_not_fit_is_refused_by_name() {
     let mut sources = Sources::new();
     sources.max_bytes = 100;

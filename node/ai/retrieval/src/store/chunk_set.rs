@@ -65,6 +65,10 @@ impl ChunkSet {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.has_other_blocks && self.blocks.values().all(|bitmap| **bitmap == Bitmap::EMPTY)
+    }
+
     pub(super) fn contains(&self, chunk: i64) -> bool {
         let (block, offset) = locate(chunk);
         self.block(block).contains(offset)

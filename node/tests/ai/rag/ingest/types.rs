@@ -52,6 +52,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
     ids_are_in_utc_and_texts_in_local_time(lab);
     offers_are_filtered_and_fetched(lab);
     changes_are_found_in_the_repeated_hour(lab);
+    hits_and_sql_tools_show_values_that_filters_find(lab);
     lab.load_rag(CLEAR);
     remove_targets(lab, "zoned");
     lab.on_mariadb("SET GLOBAL time_zone = DEFAULT");
@@ -163,6 +164,95 @@ fn offers_are_filtered_and_fetched(lab: &Lab) {
         assert_eq!(fetch(lab, &format!("s{source}:o'x:\",:2026-01-02")), "odd");
         let refusal = find(json!({"created_at": 5})).unwrap_err();
         assert!(refusal.starts_with("INVALID_ARGUMENT"), "{refusal}");
+    }
+}
+
+/// The two rows of `kinds` differ as little as each type allows.
+fn hits_and_sql_tools_show_values_that_filters_find(lab: &Lab) {
+    const COLUMNS: [&str; 10] = [
+        "id", "part", "big", "amount", "ratio", "uid", "wall", "flags", "owner", "extra",
+    ];
+    let table = |bytes: &str, big: &str, local: &str, flags: &str, json: &str, rows: [&str; 2]| {
+        format!(
+            "CREATE TABLE kinds (id {bytes}, part BIGINT, big {big}, flags {flags}, owner {bytes}, \
+                 amount DECIMAL(30,10), ratio DOUBLE PRECISION, uid UUID, wall {local}(6), extra {json}, \
+                 body TEXT, PRIMARY KEY (id, part)); \
+             INSERT INTO kinds VALUES \
+                 ({}, 12345678901234567890.0123456789, 25.641025641025642, \
+                  '123e4567-e89b-12d3-a456-426614174000', '2026-01-02 03:04:05.000001', \
+                  '{{\"id\": [9007199254740993]}}', 'kind'), \
+                 ({}, 12345678901234567890.0123456788, 25.64102564102564, \
+                  '123e4567-e89b-12d3-a456-426614174001', '2026-01-02 03:04:05.000002', \
+                  '{{\"id\": [9007199254740992]}}', 'kind'); \
+             GRANT SELECT ON kinds TO zoned",
+            rows[0], rows[1]
+        )
+    };
+    lab.on_mariadb(&table(
+        "VARBINARY(16)",
+        "BIGINT UNSIGNED",
+        "DATETIME",
+        "BIT(64)",
+        "JSON",
+        [
+            "0x00FF, 9007199254740993, 18446744073709551615, 0xFFFFFFFFFFFFFFFF, 0xFF00",
+            "0x00FE, 9007199254740992, 18446744073709551614, 0xFFFFFFFFFFFFFFFE, 0xFF01",
+        ],
+    ));
+    lab.on_postgres(&table(
+        "BYTEA",
+        "BIGINT",
+        "TIMESTAMP",
+        "BOOLEAN",
+        "JSONB",
+        [
+            r"'\x00ff', 9007199254740993, -9223372036854775807, true, '\xff00'",
+            r"'\x00fe', 9007199254740992, -9223372036854775806, false, '\xff01'",
+        ],
+    ));
+    let settings = json!({
+        "pk_column": "id, part", "fetch_columns": COLUMNS.join(","),
+        "doc_map_json": {"body": {"concat": [{"col": "body"}]}, "metadata": {"pick": COLUMNS}},
+    });
+    let sources = [(98, "zoned_my"), (99, "zoned_pg")];
+    let inserts = sources.map(|(id, target)| source(id, target, "kinds", &settings));
+    lab.load_rag(&inserts.join("; "));
+    for (id, target) in sources {
+        await_content(lab, (1, id), &2, |content| content.documents.len());
+        let call = |tool, arguments| lab.call(1, &lab.ann, tool, arguments).unwrap();
+        let filters = json!({"source_ids": [id], "metadata": {"part": "9007199254740993"}});
+        let hit = call(
+            "rag.search_fts",
+            json!({"query": "kind", "filters": filters}),
+        )["results"][0]
+            .take();
+        let doc_id = hit["doc_id"].as_str().unwrap();
+        let sql = "SELECT * FROM kinds WHERE part = 9007199254740993";
+        let arguments =
+            json!({"target_id": target, "sql": sql, "format": "objects", "json": "parsed"});
+        let row = call("run_sql_readonly", arguments)["rows"][0].take();
+        let fetched =
+            call("rag.fetch_from_source", json!({"doc_ids": [doc_id]}))["rows"][0]["row"].take();
+        assert_eq!(row["part"], "9007199254740993");
+        // `serde_json` reads this double as that of the other row, also in the test's own client.
+        let ratio = json!({"metadata": {"ratio": 25.641_025_641_025_642}});
+        assert_eq!(search(lab, id, "kind", ratio).unwrap(), [doc_id]);
+        assert_eq!(hit["metadata"]["ratio"], row["ratio"]);
+        for name in COLUMNS.into_iter().filter(|name| *name != "ratio") {
+            // A hit has a binary key as the document's id has it.
+            assert!(
+                name == "id" || hit["metadata"][name] == row[name],
+                "{name}: {hit} {row}"
+            );
+            for shown in [&hit["metadata"], &row, &fetched] {
+                let filters = json!({"metadata": {name: shown[name]}});
+                assert_eq!(
+                    search(lab, id, "kind", filters).unwrap(),
+                    [doc_id],
+                    "{name}: {shown}"
+                );
+            }
+        }
     }
 }
 

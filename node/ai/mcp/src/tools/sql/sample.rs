@@ -3,9 +3,10 @@
 use std::hash::{BuildHasher, RandomState};
 
 use quorumsql_ai_sql::connection::Family;
+use quorumsql_ai_sql::raw::ValueKind;
 use quorumsql_ai_sql::read_only::{Tokens, check_condition};
-use quorumsql_ai_sql::rows::integer;
 use quorumsql_ai_sql::schema::{Part, TableKind};
+use quorumsql_ai_sql::value::encode;
 use quorumsql_ai_tool::ToolError;
 use serde_json::{Value, json};
 
@@ -102,7 +103,7 @@ pub(super) async fn frequent_values(
     let result = select(call, &mut subject.connection, &sql, limit).await?;
     // SUM returns a decimal, which arrives as a string.
     let scanned_rows = match result.rows.first().and_then(|row| row.last()) {
-        Some(Value::String(digits)) => integer(digits),
+        Some(Value::String(digits)) => encode(ValueKind::Integer, digits),
         Some(number) => number.clone(),
         None => 0.into(),
     };
