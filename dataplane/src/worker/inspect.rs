@@ -77,6 +77,8 @@ pub(crate) struct SessionView {
     /// The summary from before the last dialogue. A session cannot be inspected during a dialogue.
     pub(crate) before_dialogue: Cell<SessionSummary>,
     pub(crate) ids_before_dialogue: RefCell<ServerIds>,
+    /// The session's dialogue only waits for the answer to a ping.
+    pub(crate) awaits_ping: Cell<bool>,
 }
 
 impl SessionView {
@@ -87,10 +89,10 @@ impl SessionView {
         Some(look(&*shown.upgrade()?.try_borrow().ok()?))
     }
 
-    /// [`Inspect::has_work`]. A login or a dialogue counts as work; a tunnel does not.
+    /// [`Inspect::has_work`]. A login or a dialogue counts as work; a tunnel or a ping does not.
     pub(crate) fn has_work(&self) -> bool {
         self.inspect(|session| session.has_work())
-            .unwrap_or(self.tunnel.get().is_none())
+            .unwrap_or(self.tunnel.get().is_none() && !self.awaits_ping.get())
     }
 
     pub(crate) fn server_ids(&self) -> ServerIds {

@@ -1,7 +1,9 @@
 //! The server goes away.
 
-use quorumsql_config::ServerStatus;
+use std::process::Command;
+
 use quorumsql_config::rules::{Multiplex, RuleRow};
+use quorumsql_config::{Protocol, ServerStatus, Variables};
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
@@ -9,10 +11,10 @@ use quorumsql_wire::pgsql::frontend;
 use rustix::process::Signal;
 use tokio_postgres::Client;
 
-use crate::bytes::{Raw, run_unnamed};
+use crate::bytes::{NO_VALUES, Raw, run_unnamed};
 use crate::phases::read;
 use crate::support::{
-    POLLING, Plane, Setup, directly, in_front_of_server, one, run, sqlstate, told,
+    POLLING, Plane, Setup, directly, in_front_of_server, one, quick, run, sqlstate, told,
 };
 
 const KILL: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'demo' AND pid <> pg_backend_pid()";
@@ -268,4 +270,55 @@ async fn a_begin_whose_server_is_lost_runs_on_another_connection() {
         .into_iter()
         .for_each(|signal| signal_pid(backend, signal));
     assert_eq!(raw.tags().await, "CZT");
+}
+
+#[tokio::test]
+async fn pgjdbc_is_told_that_a_first_statement_is_rolled_back() {
+    const PROGRAM: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/pgsql/FirstStatement.java"
+    );
+    let (_server, plane, client) = start_with_table().await;
+    let fatal = "CREATE VIEW fatal AS SELECT \
+        CASE WHEN pg_terminate_backend(pg_backend_pid()) THEN length(pg_sleep(60)::text) END AS i";
+    run(&client, fatal).await;
+    let classes = std::env::var("QUORUMSQL_CORPUS_JAVA").expect("deploy/test sets it");
+    let output = Command::new("java")
+        .args(["-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"])
+        .args(["-cp", &classes, PROGRAM])
+        .arg(format!("jdbc:postgresql://127.0.0.1:{}/demo", plane.port))
+        .args([
+            "SELECT i FROM fatal",
+            "INSERT INTO lost SELECT i FROM fatal",
+            "INSERT INTO lost SELECT i FROM fatal; COMMIT",
+        ])
+        .output()
+        .expect("java starts");
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        "40001 0\n40001 0\n08007 closed\n",
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+#[tokio::test]
+async fn the_ping_before_a_write_leaves_the_unnamed_statement() {
+    let server = Postgres::start(&[]);
+    let variables = Variables {
+        ping_after_silence_micros: 1,
+        ..quick()
+    };
+    let plane = Setup::writer(&server, 1).variables(variables).start();
+    let mut raw = Raw::login(&plane).await;
+    raw.send(|out| {
+        run_unnamed(out, "SELECT 1 FOR SHARE");
+        frontend::sync(out);
+        frontend::bind(out, b"", b"", NO_VALUES);
+        frontend::execute(out, b"", 0);
+        frontend::sync(out);
+    })
+    .await;
+    assert_eq!(read(&mut raw, 2).await.0, "12DCZI2DCZI");
+    assert_eq!(plane.plane.stats().sessions(Protocol::Pgsql).pinged, 2);
 }

@@ -199,6 +199,46 @@ const PHASES: &[Phase] = &[
         then: Some(Then::Failed),
     },
     Phase {
+        name: "BEGIN and a write in one batch, with a further request",
+        before: &[],
+        reach: |out| {
+            run_unnamed(out, "begin");
+            run_unnamed(out, "insert hang");
+            frontend::sync(out);
+            frontend::query(out, b"insert two");
+        },
+        at: "insert hang",
+        ready: 2,
+        tags: "12C12EZEEZE",
+        errors: &[ROLLED_BACK, ABORTED],
+        then: Some(Then::Failed),
+    },
+    Phase {
+        name: "BEGIN and a write in one text",
+        reach: |out| frontend::query(out, b"begin; insert hang"),
+        at: "begin; insert hang",
+        tags: "EZE",
+        errors: &[ROLLED_BACK],
+        then: Some(Then::Failed),
+        ..READ
+    },
+    Phase {
+        name: "BEGIN and COMMIT in one text",
+        reach: |out| frontend::query(out, b"begin; insert one; commit; select hang"),
+        at: "begin; insert one; commit; select hang",
+        ..WRITE
+    },
+    Phase {
+        name: "a write behind a BEGIN that is only prepared",
+        reach: |out| {
+            frontend::parse(out, b"", b"begin", b"");
+            run_unnamed(out, "insert hang");
+            frontend::sync(out);
+        },
+        tags: "112E.",
+        ..WRITE
+    },
+    Phase {
         name: "COPY OUT",
         reach: |out| frontend::query(out, b"copy t to stdout"),
         at: "copy t to stdout",

@@ -13,14 +13,14 @@ use crate::database::Database;
 use crate::moves::unknown;
 use crate::proxy::Proxy;
 
-fn fenced(server: &Database) -> String {
+pub(crate) fn fenced(server: &Database) -> String {
     format!(
         "{} writes to hostgroup 10 are fenced on this node: no contact with the cluster for ",
         server.pick("1290", "25006")
     )
 }
 
-async fn let_the_lease_end(proxy: &Proxy, scope: FenceScope) {
+pub(crate) async fn let_the_lease_end(proxy: &Proxy, scope: FenceScope) {
     proxy.lease(scope, Duration::from_millis(20));
     eventually("the end of the lease", POLLING, async || {
         proxy.plane.fences()[0].remaining().is_zero()

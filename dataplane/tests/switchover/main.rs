@@ -13,6 +13,8 @@ mod fixtures;
 mod kills;
 mod moves;
 mod proxy;
+mod relay;
+mod silence;
 
 use database::{Database, Flavour};
 
@@ -24,6 +26,12 @@ async fn all_cases(flavour: Flavour) {
     moves::sessions_without_work_outlive_the_cut_after_a_drain(&old, &new).await;
     moves::what_hangs_on_a_frozen_writer_ends_at_the_decision(&old, &new).await;
     moves::settings_do_not_wait_for_a_writer(&old, &new).await;
+    silence::new_work_waits_for_the_next_writer(&old, &new).await;
+    silence::so_does_a_deferred_begin(&old, &new).await;
+    silence::a_session_in_session_mode_pings_its_connection(&old, &new).await;
+    silence::a_write_that_fails_during_its_ping_is_never_sent(&old).await;
+    silence::a_write_follows_a_switchover_during_its_ping(&old, &new).await;
+    silence::only_work_that_could_not_run_again_pings(&old).await;
     fences::fence_writes_refuses_all_but_reads(&old).await;
     fences::a_lease_that_ends_during_the_wait_for_a_connection_counts(&old).await;
     fences::a_write_that_ends_after_the_lease_is_not_acknowledged(&old).await;
@@ -31,7 +39,9 @@ async fn all_cases(flavour: Flavour) {
     acks::a_rules_timeout_ends_reads_and_writes(&old).await;
     if flavour == Flavour::Postgres {
         fences::a_copy_that_outlasts_the_lease_is_not_committed(&old).await;
+        silence::a_pause_holds_a_write_whose_ping_is_answered(&old, &new).await;
     } else {
+        silence::no_ping_replaces_a_row_count_that_a_write_reads(&old).await;
         moves::a_transaction_on_a_read_only_writer_is_rolled_back(&old).await;
     }
     if flavour != Flavour::Mysql9 {

@@ -1,5 +1,6 @@
 //! The writer moves.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_harness::wait::{equal, eventually};
@@ -9,7 +10,7 @@ use crate::client::{LIMIT, POLLING, answered};
 use crate::database::Database;
 use crate::proxy::{BURST, Proxy};
 
-const FAILOVER: Duration = Duration::ZERO;
+pub(crate) const FAILOVER: Duration = Duration::ZERO;
 
 fn writer_changed(server: &Database) -> String {
     format!(
@@ -22,7 +23,7 @@ pub(crate) fn unknown(server: &Database) -> &'static str {
     server.pick("2013", "08007 outcome of this transaction is unknown")
 }
 
-fn pin(server: &Database) -> &'static str {
+pub(crate) fn pin(server: &Database) -> &'static str {
     server.pick("SET @mine = 1", "CREATE TEMP TABLE mine ()")
 }
 
@@ -161,7 +162,7 @@ pub(crate) async fn sessions_without_work_outlive_the_cut_after_a_drain(
     let mut open = proxy.client(&["BEGIN", "INSERT INTO t VALUES (80)"]).await;
     let running = proxy.client(&[]).await;
     let running = running.will_get("INSERT INTO t VALUES (81)", "ok");
-    proxy.until_work_on(old, 2).await;
+    proxy.until_work_on(old.port(), 2).await;
     // Each of these clients keeps a connection for a while, without needing any state there.
     let number = "SELECT nextval('s')";
     let mut called = proxy.client(&[old.pick("CALL p()", number)]).await;
@@ -172,7 +173,7 @@ pub(crate) async fn sessions_without_work_outlive_the_cut_after_a_drain(
     open.run(&["COMMIT"]).await;
     lock.run(&["ROLLBACK"]).await;
     answered(running).await;
-    proxy.until_work_on(old, 0).await;
+    proxy.until_work_on(old.port(), 0).await;
     proxy.move_writer(old, new, FAILOVER);
     called.run(&["INSERT INTO t VALUES (82)"]).await;
     unlocked.run(&["INSERT INTO t VALUES (83)"]).await;
@@ -183,7 +184,10 @@ pub(crate) async fn what_hangs_on_a_frozen_writer_ends_at_the_decision(
     old: &Database,
     new: &Database,
 ) {
-    let proxy = Proxy::start(old);
+    // Without the ping, the write below counts as under way when the server stops.
+    let proxy = Proxy::start_with(old, |side| {
+        Arc::make_mut(&mut side.variables).ping_after_silence_micros = 0
+    });
     let (mut reader, mut writer) = (
         proxy.client(&["BEGIN"]).await,
         proxy.client(&["BEGIN"]).await,

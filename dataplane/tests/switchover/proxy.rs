@@ -10,7 +10,7 @@ use quorumsql_config::{
 };
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::wait::eventually;
-use quorumsql_observe::stats::PoolRow;
+use quorumsql_observe::stats::{PoolRow, SessionStats};
 use quorumsql_servers::fence::{BootTime, Fence, FenceScope};
 
 use crate::client::{Client, LIMIT, POLLING};
@@ -33,6 +33,11 @@ impl Proxy {
     /// Statements that contain the word `hurried` have a `timeout`. So has the copy of
     /// `SELECT n AS mirrored`, which inserts `n`.
     pub(crate) fn start(writer: &Database) -> Self {
+        Self::start_with(writer, |_| {})
+    }
+
+    /// Like [`Self::start`], with a `change` of the configuration.
+    pub(crate) fn start_with(writer: &Database, change: impl FnOnce(&mut ProtocolConfig)) -> Self {
         let user = User::new("demo", "demo", WRITER, 5000);
         let rule = RuleRow {
             rule_id: 1,
@@ -64,7 +69,7 @@ impl Proxy {
             default_charset: writer.pick("utf8mb4", "UTF8").into(),
             ..Variables::default()
         };
-        let side = Arc::new(ProtocolConfig {
+        let mut side = ProtocolConfig {
             users: [("demo".to_owned(), Arc::new(user))].into(),
             rules: Arc::new(
                 RuleSet::compile(vec![rule, mirror, copy], CompileOptions::default())
@@ -77,7 +82,9 @@ impl Proxy {
             }],
             variables: Arc::new(variables),
             ..ProtocolConfig::default()
-        });
+        };
+        change(&mut side);
+        let side = Arc::new(side);
         let config = Arc::new(RuntimeConfig {
             index: 1,
             revision: 1,
@@ -132,6 +139,18 @@ impl Proxy {
         self.place(&[new.port()], Some((old.port(), drain)));
     }
 
+    /// Pauses or resumes all PostgreSQL databases.
+    pub(crate) fn pause(&self, is_paused: bool) {
+        let mut config = RuntimeConfig::clone(&self.plane.config());
+        let side = Arc::make_mut(&mut config.pgsql);
+        Arc::make_mut(&mut side.variables).paused.all = is_paused;
+        config.index += 1;
+        self.plane.swap(RuntimeState {
+            config: Arc::new(config),
+            placement: self.plane.placement(),
+        });
+    }
+
     /// Grants a lease from now on.
     pub(crate) fn lease(&self, scope: FenceScope, lease: Duration) {
         let (hostgroups, renewed) = (vec![WRITER, READER], Some(BootTime::now()));
@@ -158,6 +177,10 @@ impl Proxy {
         self.plane.stats().sessions[self.protocol.index()].mirror_failed
     }
 
+    pub(crate) fn counters(&self) -> SessionStats {
+        *self.plane.stats().sessions(self.protocol)
+    }
+
     pub(crate) fn row(&self, port: u16) -> PoolRow {
         self.plane
             .stats()
@@ -167,9 +190,9 @@ impl Proxy {
             .expect("the server has a row")
     }
 
-    /// Waits until a switchover from `server` would wait for `count` sessions.
-    pub(crate) async fn until_work_on(&self, server: &Database, count: usize) {
-        let address = local_address(server.port());
+    /// Waits until a switchover from the server at `port` would wait for `count` sessions.
+    pub(crate) async fn until_work_on(&self, port: u16, count: usize) {
+        let address = local_address(port);
         let counted = async {
             while self.plane.work_on(self.protocol, WRITER, &address).await != count {
                 tokio::task::yield_now().await;
@@ -185,6 +208,14 @@ impl Proxy {
         let goal = all() + count;
         eventually("statements of clients", POLLING, async move || {
             all() >= goal
+        })
+    }
+
+    /// Waits until `count` more requests have sent a ping.
+    pub(crate) fn pinged(&self, count: u64) -> impl Future<Output = ()> {
+        let goal = self.counters().pinged + count;
+        eventually("pings", POLLING, async move || {
+            self.counters().pinged >= goal
         })
     }
 

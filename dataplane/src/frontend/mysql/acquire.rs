@@ -145,7 +145,7 @@ impl MysqlSession {
                 || server
                     .prefer(|other| is_ready(other) && Mysql::fits(other, &self.core.account.login))
         };
-        if is_fit && !request.may_need_index() {
+        if is_fit && !request.may_need_index() && !self.state.needs_ping(&server, request) {
             Acquired::Ready(server)
         } else {
             Acquired::Pending(Some(server))
@@ -210,7 +210,9 @@ impl MysqlSession {
                 };
             }
             // After a wait at a full pool, the connection has usually just served a similar client.
-            let is_plain = !request.on_held && !request.may_need_index();
+            let is_plain = !request.on_held
+                && !request.may_need_index()
+                && !self.state.needs_ping(&server, &request);
             if is_plain && self.state.is_ready(&server, &request) && server.is_quiet() {
                 return self.send(server, request);
             }
@@ -223,6 +225,12 @@ impl MysqlSession {
             }
             unfit = Some(server);
         };
+        if self.state.needs_ping(&server, &request) {
+            (server, request) = match Box::pin(self.ping_before(server, request)).await {
+                Continue(answered) => answered,
+                Break(next) => return next,
+            };
+        }
         let aligned = Box::pin(self.align(&mut server, &request)).await;
         if matches!(aligned, Ok(Ok(()))) {
             self.state.on_begun(&self.core, &self.entry, &mut request);

@@ -70,7 +70,8 @@ impl Request {
     }
 
     /// Whether the request is safe to run twice. With autocommit off, a read begins a transaction.
-    fn is_harmless(&self, autocommit: bool) -> bool {
+    #[inline]
+    pub(super) fn is_harmless(&self, autocommit: bool) -> bool {
         self.retry_after() == Some(Failure::Lost) && (autocommit || !self.is_plain_read())
             || matches!(self.command, ServerCommand::Prepare { .. })
     }

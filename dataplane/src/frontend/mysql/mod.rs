@@ -35,6 +35,7 @@ mod mapping;
 mod mirror;
 mod nearest;
 mod packet;
+mod ping;
 mod pins;
 mod plan;
 mod proof;

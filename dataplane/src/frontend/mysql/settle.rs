@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_config::{ConnectionSetup, Protocol};
+use quorumsql_io::ticker::micros;
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::backend::mysql::{BackendState, Leftovers, Mysql, Product, SessionChanges};
@@ -25,6 +26,7 @@ use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
 use crate::session::mysql::statements::ClientStatement;
+use crate::session::parts::note_answer;
 
 /// Errors at which a server may roll back the whole transaction: record changed, lock wait timeout,
 /// lock table full, and deadlock.
@@ -94,6 +96,11 @@ impl SessionState {
             schema.clone_into(&mut server.state.settings.schema);
         }
         let Some(set) = request.changed_settings(answer) else {
+            if !answer.state.is_empty() {
+                let changes = request.reported_text_mode(answer);
+                self.settings.apply(&changes);
+                server.state.settings.apply(&changes);
+            }
             return;
         };
         let (changes, is_all) = &request.settings_behind(&set, answer, values);
@@ -464,7 +471,8 @@ impl MysqlSession {
             affected: answer.rows_affected,
             sent: answer.rows,
         };
-        self.end_request(&running.request, rows);
+        let ended = self.end_request(&running.request, rows);
+        note_answer(&running.server, ended.unwrap_or_else(micros));
         if enters_schema {
             let schema = &running.server.state.settings.schema;
             if self.identity.is_locked_out(&self.core.origin, schema) {
@@ -484,8 +492,9 @@ impl MysqlSession {
         self.keep_or_release(running.server)
     }
 
-    /// Ends a request: counts its time, notes its write, and drops its long data.
-    pub(super) fn end_request(&mut self, request: &Request, rows: RowCounts) {
+    /// Ends a request: counts its time, notes its write, and drops its long data. Returns the time
+    /// of its end, by [`micros`], if the request is timed.
+    pub(super) fn end_request(&mut self, request: &Request, rows: RowCounts) -> Option<u64> {
         self.entry.log.with(|trace| trace.stop(rows));
         if let ServerCommand::Execute { id, .. } = request.command {
             self.state.long_data.forget(id);
@@ -499,15 +508,14 @@ impl MysqlSession {
                 self.core.note_write(side, request.route.hostgroup());
             }
         }
-        if let Some(started) = request.started {
-            let (hostgroup, class) = (request.route.hostgroup(), request.admission.class());
-            self.log().count(
-                &request.config,
-                Some(hostgroup),
-                (&request.facts, class),
-                started,
-                rows,
-            );
-        }
+        let started = request.started?;
+        let taken = self.log().count(
+            &request.config,
+            Some(request.route.hostgroup()),
+            (&request.facts, request.admission.class()),
+            started,
+            rows,
+        );
+        Some(started + taken)
     }
 }

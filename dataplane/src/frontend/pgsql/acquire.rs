@@ -33,13 +33,16 @@ impl PgsqlSession {
     pub(super) fn acquire(
         &mut self,
         config: &Snapshot,
-        request: &Request,
+        request: &mut Request,
     ) -> ControlFlow<MessageStep> {
         if self.is_in_batch() {
             return Continue(());
         }
         if (self.server.as_ref()).is_some_and(|server| server.pins.has(Pin::Sequence)) {
             self.leave_former_writer(request);
+        }
+        if request.has_pinged {
+            self.resume_after_ping(request);
         }
         let (account, route, attempts) = (&self.core.account, &request.route, &request.attempts);
         if self.server.is_none()
@@ -61,7 +64,11 @@ impl PgsqlSession {
         if !server.conn.has_no_pending_cancel() {
             return Break(MessageStep::Dialogue);
         }
-        if !server.is_ready(&self.state, request) {
+        // A deferred BEGIN does the work of a ping: it goes alone, and can run again.
+        if server.needs_ping(config, request) && self.begin.is_none() {
+            self.entry.log.enter(logs::Phase::Connect);
+            self.send_ping(request);
+        } else if !server.is_ready(&self.state, request) {
             self.entry.log.enter(logs::Phase::Connect);
             server.align(&self.state);
         } else if self.begin.is_some() {
@@ -143,6 +150,9 @@ impl PgsqlSession {
         let has_names = !login.names.is_empty() || !login.upcoming.is_empty();
         if has_names && !effects.contains(Effects::LAST_INSERT_ID) {
             prefer_named(&mut conn, login);
+        }
+        if self.expects_other_strings(&conn.state) {
+            self.identity.is_welcome_guessed = true;
         }
         conn.traffic().assignments.add(1);
         self.server = Some(Box::new(AttachedServer {

@@ -28,6 +28,7 @@ impl PgsqlSession {
     /// begins.
     #[cold]
     pub(super) fn fail(&mut self, fields: &ErrorFields) {
+        self.abandon_ping();
         let request = self.phase.take_waiting();
         if let Some(request) = &request {
             self.planner(&self.config()).count_unsent(request, fields);

@@ -12,7 +12,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 
 use super::{AttachedServer, End, PgsqlSession, shutdown};
-use crate::session::parts::{CANCEL_LIMIT, Cache, Idle, UNACKNOWLEDGED};
+use crate::session::parts::{CANCEL_LIMIT, Cache, Idle, QUERY_TIMEOUT, UNACKNOWLEDGED};
 use crate::worker::session::Signal;
 
 /// How long a sequence's state pins an idle session's connection. This is the default of ProxySQL's
@@ -124,6 +124,11 @@ impl PgsqlSession {
         let cache = self.server.as_ref().map(|server| &server.request.cache);
         let timed_out = Some(cache.map_or(TimeoutKind::Node, Cache::timeout_kind));
         let (code, text) = match self.deadline {
+            Deadline::Query if self.awaits_ping() => {
+                self.deadline = Deadline::New;
+                self.fail(&ErrorFields::error(sqlstate::QUERY_CANCELED, QUERY_TIMEOUT));
+                return Ok(());
+            }
             Deadline::Query => {
                 self.deadline = Deadline::Cancel;
                 self.entry.timer.arm(CANCEL_LIMIT);

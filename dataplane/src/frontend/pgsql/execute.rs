@@ -31,22 +31,26 @@ use crate::worker::session::SessionEntry;
 
 /// The most prepared statements of one client.
 const PER_CLIENT_LIMIT: usize = 10_000;
-/// The most bytes of one client's statement texts. Short texts are accepted beyond this limit.
+/// The most bytes of the texts of one client's named statements, unless `max_allowed_packet` is
+/// larger. Short texts are accepted beyond this limit.
 const TEXTS_LIMIT: usize = 64 << 20;
 /// The most portals that a session tracks at a time.
 const PORTALS: usize = 64;
 
 impl SessionState {
-    /// Whether the session has no room for another statement of `length` bytes.
-    pub(super) fn has_too_many_statements(&self, length: usize) -> bool {
+    /// Whether the session has no room for another named statement of `length` bytes. The unnamed
+    /// statement always has room, because it replaces the previous one.
+    pub(super) fn has_too_many_statements(&self, length: usize, config: &Snapshot) -> bool {
         let texts = || {
             self.statements
-                .values()
-                .map(|statement| statement.text.bytes())
+                .iter()
+                .filter(|(name, _)| !name.is_empty())
+                .map(|(_, statement)| statement.text.bytes())
                 .sum::<usize>()
         };
+        let limit = TEXTS_LIMIT.max(config.pgsql.variables.max_allowed_packet as usize);
         self.statements.len() >= PER_CLIENT_LIMIT
-            || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > TEXTS_LIMIT
+            || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > limit
     }
 }
 
@@ -135,7 +139,9 @@ impl PgsqlSession {
         let allowed = self.evaluate_in_batch(config, &text);
         self.or_refuse(allowed, header)?;
         let is_taken = !parse.name.is_empty() && self.prepared_statement(parse.name).is_some();
-        if is_taken || self.state.has_too_many_statements(text.bytes()) {
+        let lacks_room =
+            !parse.name.is_empty() && self.state.has_too_many_statements(text.bytes(), config);
+        if is_taken || lacks_room {
             // A server reports a syntax error first, so have it parse the text.
             if let Some(server) = &mut self.server {
                 server.parse(0, &text.sql, parse.parameter_types);
@@ -272,6 +278,9 @@ impl PgsqlSession {
             .iter()
             .find(|known| *known.name == *portal)
         else {
+            if let Some(server) = &mut self.server {
+                server.request.runs_begin_first.get_or_insert(false);
+            }
             return self.expect(PendingResponse::new(Expects::Execute));
         };
         let (text, changes, multiplex) = (Rc::clone(text), changes.clone(), *multiplex);
@@ -292,9 +301,10 @@ impl PgsqlSession {
             multiplex,
         );
         let timer = server.timer(&config, &text.scanned, workload);
+        let begins = text.scanned.begins();
+        server.request.runs_begin_first.get_or_insert(begins);
         // A BEGIN takes no time, so the next statement's limit starts at once.
-        let limit = (!text.scanned.begins())
-            .then(|| config.pgsql.query_timeout(timeout, server.conn.hostgroup()));
+        let limit = (!begins).then(|| config.pgsql.query_timeout(timeout, server.conn.hostgroup()));
         server.request.last_limit = limit;
         server.conn.due.push(PendingResponse {
             timer,

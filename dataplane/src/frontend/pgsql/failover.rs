@@ -32,7 +32,16 @@ impl AttachedServer {
         } else {
             Commits::Never
         };
-        commits.is_possible(self.conn.status != TransactionStatus::Idle)
+        let in_transaction = self.conn.status != TransactionStatus::Idle;
+        commits.is_possible(in_transaction || self.runs_in_new_transaction())
+    }
+
+    /// Whether the request in flight is a BEGIN with statements that leave its transaction open, as
+    /// pgjdbc sends them. Such a request commits nothing: within a transaction block, not even a
+    /// procedure can commit (PostgreSQL's manual, "CALL").
+    pub(super) fn runs_in_new_transaction(&self) -> bool {
+        let has_statement = !matches!(self.request.class, StatementClass::Transaction(_));
+        self.request.runs_begin_first == Some(true) && has_statement && !self.request.ends
     }
 
     /// Whether the connection must be given up now.
@@ -42,6 +51,7 @@ impl AttachedServer {
                 && !self.pins.has_state()
                 && !self.conn.due.is_empty()
                 && !self.conn.due.awaits_sync()
+                && !self.is_pinging()
         })
     }
 

@@ -34,7 +34,7 @@ impl Inspect for PgsqlSession {
             let may_ask_for_number = server.pins.has(Pin::Sequence)
                 && !self.is_held_by_cutover()
                 && self.entry.was_just_active(self.core.ctx.ticker());
-            !server.is_idle() || may_ask_for_number
+            !server.is_idle() && !server.is_pinging() || may_ask_for_number
         })
     }
 

@@ -183,13 +183,13 @@ pub(super) fn log_close(log: Log<'_>, client: &Link, end: &End, has_quit: bool) 
     log.close(client, || fields.into(), reason);
 }
 
-/// Counts a statement that has ended.
+/// Counts a statement that has ended, and returns the time of its end, by [`micros`].
 pub(super) fn count(
     log: Log<'_>,
     server: Option<&AttachedServer>,
     config: &Snapshot,
     timer: &StatementTimer,
-) {
+) -> u64 {
     let hostgroup = server.map(|server| server.conn.hostgroup());
     let taken = log.count(
         config,
@@ -206,4 +206,5 @@ pub(super) fn count(
             traffic.transaction_micros.add(taken);
         }
     }
+    timer.started + taken
 }

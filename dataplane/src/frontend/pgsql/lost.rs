@@ -95,6 +95,9 @@ impl AttachedServer {
             TransactionStatus::Idle if has_deferred_begin && self.request.begins => {
                 Stake::NewTransaction
             }
+            TransactionStatus::Idle if is_due && self.runs_in_new_transaction() => {
+                Stake::NewTransaction
+            }
             TransactionStatus::Idle => Stake::Nothing,
             _ => Stake::Transaction,
         };
@@ -148,7 +151,7 @@ impl PgsqlSession {
         let Some(mut server) = self.server.take() else {
             return Ok(());
         };
-        let was_running = !server.conn.due.is_empty();
+        let was_running = !server.conn.due.is_empty() && !server.is_pinging();
         note_loss(
             self.core.scope(),
             &server.conn,
@@ -156,18 +159,20 @@ impl PgsqlSession {
             was_running,
         );
         server.lose_unread();
-        let may_resend = self
-            .phase
-            .waiting()
-            .is_some_and(|unsent| unsent.has_retry(Failure::Unsent));
+        let unfinished = server.conn.due.unfinished();
+        // A request that was held back from a server out of service uses up no retry.
+        let is_attempt = !server.conn.is_cut();
+        // A request that waits within an open batch must not run without that batch.
+        let may_resend = unfinished.is_none()
+            && (self.phase.waiting())
+                .is_some_and(|unsent| !is_attempt || unsent.has_retry(Failure::Unsent));
         let loss = server.loss(may_resend, self.begin.is_some(), &self.core.variables());
         let outcome = loss.outcome();
         if outcome == LossOutcome::RunAgain {
             match &mut self.phase {
-                // A request that was held back from a server out of service uses up no retry.
                 Phase::Waiting(unsent) if may_resend => unsent
                     .attempts
-                    .retry_elsewhere(server.conn.avoid_lost(), !server.conn.is_cut()),
+                    .retry_elsewhere(server.conn.avoid_lost(), is_attempt),
                 _ => self.run_again(*server, &cause),
             }
             return Ok(());
@@ -183,7 +188,6 @@ impl PgsqlSession {
         if self.core.variables().log_unhealthy_connections {
             tracing::info!(session.id = self.entry.id(), server.addr = %server.conn.address(), cause, "lost the server connection");
         }
-        let unfinished = server.conn.due.unfinished();
         match outcome {
             LossOutcome::End(EndCause::WithinMessage) => {
                 let text = "Lost connection to PostgreSQL server within a row";

@@ -35,6 +35,7 @@ mod mapping;
 mod messages;
 mod mirror;
 mod names;
+mod ping;
 mod plan;
 mod prepared;
 mod process_ids;
@@ -51,6 +52,7 @@ mod settle;
 mod sharing;
 mod tunnel;
 mod unread;
+mod weak_commits;
 mod welcome;
 mod worker;
 

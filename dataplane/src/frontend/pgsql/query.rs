@@ -170,6 +170,7 @@ impl PgsqlSession {
             ..Request::default()
         };
         (request.begins, request.sets_context) = (facts.begins(), facts.sets_context());
+        request.runs_begin_first = Some(request.begins);
         request.retry_after = retry_after(Protocol::Pgsql, request.class, request.effects);
         request.follow(&mut run, &facts, &config.pgsql.variables);
         request.place_set(&self.core.ctx, &self.state, &self.identity, &facts);

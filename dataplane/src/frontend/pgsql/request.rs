@@ -54,6 +54,9 @@ pub(super) struct Request {
     pub(super) only_sets: bool,
     /// The first statement begins a transaction.
     pub(super) begins: bool,
+    /// Whether the first statement that the server was told to run is a BEGIN; `None` until there
+    /// is one. Unlike `begins`, this ignores a BEGIN that a batch only prepares.
+    pub(super) runs_begin_first: Option<bool>,
     /// A statement ends a transaction.
     pub(super) ends: bool,
     /// Later requests depend on this one, so the session must end if the proxy fails it.
@@ -87,6 +90,8 @@ pub(super) struct Request {
     pub(super) wait: Option<Wait>,
     /// The failure after which the request may run again.
     pub(super) retry_after: Option<Failure>,
+    /// The request has sent a ping on the connection that its session holds.
+    pub(super) has_pinged: bool,
     /// The request has been sent early, and its answer was discarded.
     pub(super) has_run_early: bool,
     /// Set if the server has terminated the request. The request is repeated only if the cause was

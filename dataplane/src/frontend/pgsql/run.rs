@@ -74,8 +74,11 @@ impl PgsqlSession {
                 if request.route.read().must_wait {
                     self.acquire_early(config, &request, source);
                 }
-                if let Break(step) = self.acquire(config, &request) {
+                if let Break(step) = self.acquire(config, &mut request) {
                     return Break(self.phase.wait(request, step));
+                }
+                if self.identity.is_welcome_guessed {
+                    self.pass_string_mode(source)?;
                 }
                 self.send(config, request);
             }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
+use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
@@ -21,7 +22,7 @@ use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::{Ddl, Judgement, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
-use quorumsql_wire::sql::{DYNAMIC_SQL_CALL, Effects, SessionChange, SettingValue};
+use quorumsql_wire::sql::{DYNAMIC_SQL_CALL, Effects, SessionChange, SettingValue, StatementClass};
 
 use super::log::count;
 use super::names::note_sent;
@@ -30,6 +31,7 @@ use super::{
     AttachedServer, Exchange, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState,
     TransactionChanges,
 };
+use crate::session::parts::note_answer;
 use crate::worker::session::SessionEntry;
 
 /// The effects of statements after which a ParameterStatus is expected.
@@ -48,7 +50,10 @@ impl PgsqlSession {
             self.entry.log.with(|trace| trace.finish());
         }
         if let Some(timer) = &done.timer {
-            count(self.log(), self.server.as_deref(), &self.config(), timer);
+            let ended = count(self.log(), self.server.as_deref(), &self.config(), timer);
+            if let Some(server) = &self.server {
+                note_answer(&server.conn, ended);
+            }
         }
         if let (Some(capture), Some(server)) = (done.mirrored, &self.server) {
             server.end_mirror(
@@ -62,7 +67,9 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
-        if matches!(done.expects, Expects::Query | Expects::OwnCommands) {
+        if matches!(done.expects, Expects::Query | Expects::OwnCommands)
+            && !matches!(done.on_success, OnSuccess::Ping)
+        {
             server.conn.state.prepared.unnamed = 0;
         }
         if done.expects == Expects::Query && !self.state.statements.is_empty() {
@@ -113,6 +120,7 @@ impl PgsqlSession {
                 server.end_replay();
                 self.state.statements.remove(&name);
             }
+            OnSuccess::Ping => note_answer(&server.conn, micros()),
             OnSuccess::Begin => self.begin = None,
             OnSuccess::Align(settings) => server.conn.state.settings = settings,
             OnSuccess::Run(effects) => {
@@ -142,6 +150,10 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
+        // The answer to a timed statement was noted when the statement was counted.
+        if (server.request.config.as_ref()).is_some_and(|config| !config.pgsql.times_statements()) {
+            note_answer(&server.conn, micros());
+        }
         server.is_doubtful |= server.request.effects.intersects(ENDS);
         // PostgreSQL 18 leaves the pipeline's transaction open here. After a Sync that runs
         // nothing, it then reports no transaction, still has one, and fails the next statement.
@@ -500,10 +512,14 @@ impl AttachedServer {
         }
         let is_judged = self.request.verdict.is_verified && !is_declared_stateless;
         self.note_local_settings(text, is_judged.then_some(judgement));
+        if text.class == StatementClass::Write {
+            self.note_weak_write(core, identity);
+        }
         if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
             return OnSuccess::Nothing;
         }
         let changes = bound.as_deref().unwrap_or(&text.changes);
+        self.note_weak_changes(core, text, changes);
         let is_local = |change: &SessionChange| matches!(change, SessionChange::Local(_));
         self.transaction.has_local_settings |= changes.iter().any(is_local);
         // Noted before the answer, because a change that fails or is rolled back counts too.

@@ -103,7 +103,8 @@ mod tests {
             (Uncommitted, Nothing, "retry context", RunAgain),
             (MayHaveCommitted, Nothing, "retry context", RunAgain),
             (Uncommitted, Nothing, "context", End(ContextLost)),
-            // The first statement after a deferred BEGIN, or with autocommit off.
+            // The first statement after a deferred BEGIN, in one request with its BEGIN, or with
+            // autocommit off.
             (Uncommitted, NewTransaction, "retry", RunAgain),
             (Uncommitted, NewTransaction, "", RolledBack),
             (Uncommitted, NewTransaction, "context", End(ContextLost)),

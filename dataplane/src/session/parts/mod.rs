@@ -18,6 +18,7 @@
 //! | [`Cache`] | the request | plan, cache, send, relay, settle |
 //! | [`Admission`] | the request | plan, admit, acquire; freed with the answer |
 //! | [`TransactionSlot`] | the transaction | admit |
+//! | [`ping`] | the request | acquire |
 //! | [`CommitWatch`] | the request | relay |
 //! | [`Loss`] | a lost connection | acquire, send, relay |
 //! | [`Rejection`] | a read-only server's error | relay |
@@ -35,6 +36,7 @@
 //! | admit | the end of its database's pause | at most a cache fill, which only equal statements await |
 //! | admit | a slot under the workload limits | the same |
 //! | acquire | a connection of the pool | the same, and its slot for at most 250 ms |
+//! | acquire | the answer of a silent writer to a ping | the same, its slot and its connection |
 //! | relay | the writer's position, if it has been sent early | its connection, for at most 200 ms |
 //!
 //! No request waits while it holds something that a running session needs. A request that gets no
@@ -68,6 +70,7 @@ mod log;
 mod loss;
 mod mapping;
 mod mirror;
+mod ping;
 mod reader;
 mod rejection;
 mod rules;
@@ -89,6 +92,7 @@ pub(crate) use log::{Log, SESSION_ENDED};
 pub(crate) use loss::{EndCause, Loss, LossOutcome, LostRequest, Stake};
 pub(crate) use mapping::{CannotFollow, Followed};
 pub(crate) use mirror::Mirror;
+pub(crate) use ping::{is_silent_writer, note_answer};
 pub(crate) use reader::Route;
 pub(crate) use rejection::{Rejection, RejectionOutcome};
 pub(crate) use rules::{Attempts, retry_after};

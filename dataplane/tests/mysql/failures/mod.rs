@@ -45,6 +45,8 @@ fn setup(port: u16) -> Setup {
     setup.variables.connect_timeout_server_max = Duration::from_secs(2);
     setup.variables.connect_retries_on_failure = 3;
     setup.variables.shun_on_failures = 0;
+    // Whether a write pings first depends on the time, and the scripts count on each command.
+    setup.variables.ping_after_silence_micros = 0;
     setup
 }
 
@@ -156,6 +158,20 @@ fn an_idle_connection_must_answer_its_pings() {
         .await;
         run(&mut client, &["SELECT 1"]).await;
         assert_eq!(fake.connections(), 2);
+    });
+}
+
+#[test]
+fn a_write_whose_ping_is_lost_runs_on_another_connection() {
+    let fake = Fake::start();
+    let mut setup = setup(fake.port);
+    setup.variables.ping_after_silence_micros = 1;
+    let proxy = setup.start();
+    block_on(async {
+        let mut client = client_of(&proxy).await;
+        fake.script(At::Command("14:"), Act::Close, 1);
+        run(&mut client, &["INSERT INTO t VALUES (1)"]).await;
+        assert_eq!([fake.count("14:"), fake.count("Q:INSERT")], [2, 1]);
     });
 }
 

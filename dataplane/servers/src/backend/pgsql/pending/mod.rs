@@ -142,6 +142,8 @@ pub enum OnSuccess {
     Run(Box<TextEffects>),
     /// The connection has these settings.
     Align(Settings),
+    /// The server has answered the Sync that precedes a write after a silence.
+    Ping,
     /// The server has begun the transaction of a deferred BEGIN.
     Begin,
     /// The rows hold the current values of session settings.

@@ -1,0 +1,108 @@
+//! The ping before a request to a silent writer. `session::parts::ping` has the rule.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
+
+use quorumsql_io::ticker::micros;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pool::{Dialect as _, PooledConnection};
+use quorumsql_wire::mysql::error_code;
+use quorumsql_wire::sql::Effects;
+
+use super::lost::{INTERRUPTED, LossCause};
+use super::request::Request;
+use super::{MysqlSession, Task};
+use crate::frontend::drive::Next;
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::{is_silent_writer, note_answer};
+use crate::worker::session::{Interruption, Signal};
+
+impl SessionState {
+    /// Whether `request` must wait for the answer to a ping.
+    #[inline]
+    pub(super) fn needs_ping(&self, server: &PooledConnection<Mysql>, request: &Request) -> bool {
+        !request.is_harmless(self.settings.autocommit)
+            && request.command.runs()
+            // A deferred BEGIN does the work of a ping: it goes alone, and can run again.
+            && self.begin.is_none()
+            && !self.needs_this_connection(request)
+            && is_silent_writer(&request.config.mysql, server)
+    }
+
+    /// Whether the session has a transaction or state on its connection, or `request` may read what
+    /// the previous statement has left there. COM_PING would set `ROW_COUNT()` to 0.
+    fn needs_this_connection(&self, request: &Request) -> bool {
+        const READS_PREVIOUS: Effects = Effects::FOUND_ROWS.with(Effects::SHOW_WARNINGS);
+        let affinity = &self.affinity;
+        affinity.pins.is_hard()
+            || affinity.is_irreplaceable()
+            || affinity.pins.has(Pin::RoutineCounts)
+            || request.traits.effects.intersects(READS_PREVIOUS)
+    }
+}
+
+impl MysqlSession {
+    /// Pings `server`, and continues if `request` can then be sent there.
+    pub(super) async fn ping_before(
+        &mut self,
+        mut server: PooledConnection<Mysql>,
+        mut request: Request,
+    ) -> ControlFlow<Next, (PooledConnection<Mysql>, Request)> {
+        let mut is_killed = false;
+        match self.await_ping(&mut server, &request, &mut is_killed).await {
+            Err(LossCause::Server(_)) if is_killed => {
+                Break(self.lose(server, request, LossCause::Stopped, None))
+            }
+            Err(cause) => Break(self.lose(server, request, cause, None)),
+            Ok(()) if is_killed => Break(self.fail_on(server, request, |client, sequence| {
+                (client.reply()).error(sequence, error_code::INTERRUPTED, INTERRUPTED)
+            })),
+            Ok(()) if self.core.must_move_after_ping(&server) => {
+                // The dialogue gives the held connection back.
+                self.held = Some(server);
+                request.on_held = false;
+                Break(self.start_dialogue(Task::Acquire(request, None)))
+            }
+            Ok(()) => Continue((server, request)),
+        }
+    }
+
+    /// Sends a ping and waits for its answer. In session mode a KILL QUERY only sets `is_killed`:
+    /// stopping would close the connection, which may have state that no pin shows.
+    async fn await_ping(
+        &mut self,
+        server: &mut PooledConnection<Mysql>,
+        request: &Request,
+        is_killed: &mut bool,
+    ) -> Result<(), LossCause> {
+        self.core.stats().pinged.add(1);
+        self.entry.view.awaits_ping.set(true);
+        let is_reserved = server.is_reserved();
+        let answer = {
+            let mut ping = pin!(Mysql::ping(server));
+            let watched = pin!(async {
+                loop {
+                    match self.entry.watch(&mut self.link, ping.as_mut()).await {
+                        Err(Interruption::Signal(Signal::KillQuery)) if is_reserved => {
+                            *is_killed = true
+                        }
+                        watched => break watched,
+                    }
+                }
+            });
+            let ticker = self.core.ctx.ticker();
+            ticker.guard(request.time_limit(), watched).await
+        };
+        self.entry.view.awaits_ping.set(false);
+        match answer {
+            Ok(Ok(Ok(()))) => {
+                note_answer(server, micros());
+                Ok(())
+            }
+            Ok(Ok(Err(error))) => Err(LossCause::Server(error.to_string())),
+            Ok(Err(interruption)) => Err(interruption.into()),
+            Err(_) => Err(LossCause::TimedOut),
+        }
+    }
+}
