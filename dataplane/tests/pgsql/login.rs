@@ -5,7 +5,7 @@ use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::scram::Verifier;
 use tokio_postgres::NoTls;
 
-use crate::support::{Setup, connect, in_front_of_server, one, run, told};
+use crate::support::{Setup, connect, in_front_of_server, one, run, sqlstate, told};
 
 #[tokio::test]
 async fn clear_scram_and_md5_passwords_log_in() {
@@ -127,11 +127,16 @@ async fn parameters_of_start_up_hold_on_shared_connections() {
 #[tokio::test]
 async fn clients_are_let_in_while_no_server_answers() {
     const ZONE: Option<&str> = Some("Asia/Kolkata");
-    let mut server = Postgres::start(&["timezone=Asia/Kolkata"]);
+    let mut server = Postgres::start(&["timezone=Asia/Kolkata", "standard_conforming_strings=off"]);
     server.process.kill();
     let plane = Setup::writer(&server, 1).start_on(1);
-    let (client, mut connection) = plane.config().connect(NoTls).await.unwrap();
+    let config = plane.config();
+    let (login, misled) = tokio::join!(config.connect(NoTls), plane.client());
+    let (client, mut connection) = login.unwrap();
     server.restart();
+    // The guess finds one statement here, and the server would find three.
+    let hiding = r"SELECT 'a\''; SET app.tenant = 1; SELECT '\''";
+    assert_eq!(sqlstate(&misled, hiding).await, "57P03");
     tokio::select! {
         answer = one(&client, "SELECT 7") => assert_eq!(answer, "7"),
         end = &mut connection => panic!("{end:?}"),

@@ -364,6 +364,11 @@ async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
         ("NULL".into(), r"a\b".into())
     );
 
+    // A session from before the change is told of it, and then reads strings as the server does.
+    assert_eq!(one(&old, "SHOW standard_conforming_strings").await, "off");
+    run(&old, r"SELECT 'a\''; SET app.last = 'old'; SELECT '\''").await;
+    assert_eq!(one(&b, LAST).await, "NULL");
+
     let _set = server.root("demo", "ALTER ROLE app NOLOGIN");
     new_client_has("SELECT 1", "28000").await;
 }

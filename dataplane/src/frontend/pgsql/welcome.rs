@@ -1,5 +1,6 @@
 //! The parameters that a client is told at its login.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -11,8 +12,10 @@ use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::{backend, sqlstate};
 
 use super::login::Refused;
+use super::messages::MessageStep;
+use super::run::Source;
 use super::worker::{Welcome, variables};
-use super::{PgsqlCore, PgsqlIdentity, shutdown};
+use super::{End, PgsqlCore, PgsqlIdentity, PgsqlSession, shutdown};
 use crate::session::parts::ServerAccount;
 use crate::worker::session::{Interruption, NoConnection, SessionGuard};
 
@@ -137,13 +140,45 @@ fn made_up_welcome(core: &PgsqlCore, identity: &PgsqlIdentity, out: &mut Vec<u8>
     }
 }
 
+impl PgsqlSession {
+    /// Whether the session has not set `standard_conforming_strings` itself.
+    pub(super) fn has_default_strings(&self) -> bool {
+        (self.state.settings.get("standard_conforming_strings")).is_none()
+    }
+
+    /// Whether a connection reads backslashes in strings otherwise than the client has been told.
+    #[inline]
+    pub(super) fn expects_other_strings(&self, state: &ConnectionState) -> bool {
+        state.has_legacy_strings != self.identity.has_legacy_strings && self.has_default_strings()
+    }
+
+    /// Ends the session if its connection would find other strings in the request than the driver
+    /// and the node have. A value could then run as code that no rule and no pin has seen.
+    #[cold]
+    pub(super) fn pass_string_mode(&self, source: Source<'_>) -> ControlFlow<MessageStep> {
+        let has_backslash = match source {
+            Source::Query(bytes) | Source::Batch(bytes) => bytes.contains(&b'\\'),
+            Source::FunctionCall(_) => false,
+        };
+        let server = self.server.as_ref();
+        let differs = server.is_some_and(|server| self.expects_other_strings(&server.conn.state));
+        if !has_backslash || !differs {
+            return Continue(());
+        }
+        let text = "the statement has a backslash, and the server's standard_conforming_strings \
+                    is not the one that this session was told; connect again";
+        let fields = ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text);
+        Break(MessageStep::End(End::Fatal(fields)))
+    }
+}
+
 impl PgsqlIdentity {
     /// The messages that correct the parameters that the login has guessed, from a connection
     /// with the session's settings. Drivers convert times and escape strings by these parameters.
     #[cold]
     pub(super) fn correct_welcome(&mut self, state: &ConnectionState) -> Vec<u8> {
         self.is_welcome_guessed = false;
-        self.has_legacy_strings = state.reported("standard_conforming_strings") == Some("off");
+        self.has_legacy_strings = state.has_legacy_strings;
         let mut corrections = Vec::new();
         // The server may be a reader, whose role is not the session's.
         for (name, value) in state

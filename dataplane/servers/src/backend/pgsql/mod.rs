@@ -97,6 +97,8 @@ pub struct ConnectionState {
     at_login: Vec<u8>,
     /// The last value of each reported parameter, in the order of first appearance.
     report: Vec<ReportedParameter>,
+    /// The server has reported `standard_conforming_strings = off`.
+    pub has_legacy_strings: bool,
     /// The machine that the connection has reached; `None` if the server did not say.
     machine: Option<Machine>,
     /// The key for cancel requests; `None` if the server sent none.
@@ -145,6 +147,9 @@ pub enum BackendError {
 impl ConnectionState {
     /// Records a parameter that the server reported.
     pub fn note_parameter(&mut self, name: &[u8], value: &[u8]) {
+        if name == b"standard_conforming_strings" {
+            self.has_legacy_strings = value == b"off";
+        }
         if let Some((_, known)) = self.report.iter_mut().find(|(known, _)| **known == *name) {
             *known = value.into();
         } else if self.report.len() < REPORT_LIMIT {
