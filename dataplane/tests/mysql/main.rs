@@ -8,6 +8,7 @@ mod firewall;
 mod fixtures;
 mod imitation;
 mod isolation;
+mod large;
 mod moves;
 mod mysql9_split;
 mod protocol;

@@ -20,6 +20,7 @@ mod full_pool;
 mod hostile;
 mod isolation;
 mod kill;
+mod large;
 mod login;
 mod loss;
 mod moves;

@@ -105,6 +105,7 @@ fn rule(rule_id: i64, digest: &str) -> RuleRow {
 #[tokio::test]
 async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
     let pair = Pair::start();
+    a_long_read_that_the_standby_refuses_runs_on_the_primary(&pair).await;
     let analyst = User {
         default_hostgroup: READER,
         ..user("loose", "x")
@@ -547,4 +548,12 @@ async fn an_early_answer_is_discarded_unless_the_standby_had_all_writes(
             }
         }
     }
+}
+
+async fn a_long_read_that_the_standby_refuses_runs_on_the_primary(pair: &Pair) {
+    let plane = pair.setup(ReadConsistency::Eventual).start();
+    let client = plane.client().await;
+    pair.until_on_standby(&client).await;
+    let sql = format!("SELECT a FROM cache WHERE '{}' > ''", "x".repeat(3 << 20));
+    assert_eq!(one(&client, &sql).await, "7");
 }

@@ -235,7 +235,7 @@ impl MysqlSession {
 
 /// The size limit for a command. Drivers size their batches by the server's `max_allowed_packet`,
 /// so the default is raised to the server's value. A value that an operator has set stays.
-fn max_packet(ctx: &WorkerContext, config: &Snapshot) -> usize {
+pub(super) fn max_packet(ctx: &WorkerContext, config: &Snapshot) -> usize {
     match config.variables(Protocol::Mysql).max_allowed_packet {
         MAX_PACKET => MAX_PACKET.max(ctx.dialer.max_packet.load(Ordering::Relaxed)) as usize,
         chosen => chosen as usize,

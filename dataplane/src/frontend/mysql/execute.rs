@@ -21,6 +21,7 @@ use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter, WireError};
 use quorumsql_wire::sql::StatementFacts;
 
+use super::commands::max_packet;
 use super::packet::CommandPacket;
 use super::request::ServerCommand;
 use super::{MysqlCore, MysqlSession};
@@ -49,11 +50,10 @@ impl MysqlSession {
             .state
             .scan_prepared(&self.core, &self.entry, &config, &mut packet);
         let sql = &packet.payload()[1..];
-        let Some(id) = self
-            .state
-            .statements
-            .next_id(sql.len() + facts.original_len())
-        else {
+        let Some(id) = self.state.statements.next_id(
+            sql.len() + facts.original_len(),
+            max_packet(&self.core.ctx, &config),
+        ) else {
             let text = "Can't create more than max_prepared_stmt_count statements in this session";
             return self
                 .reply()

@@ -10,7 +10,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use quorumsql_config::Server;
+use quorumsql_config::{MAX_PACKET, Server};
 use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::LoginTarget;
@@ -26,8 +26,9 @@ use super::{AttachedServer, Exchange, PgsqlCore};
 /// The time limit for the login that shows whether a server is alive.
 const LOGIN_LIMIT: Duration = Duration::from_secs(3);
 
-/// The most bytes of a request that are kept for a retry.
-const LIMIT: usize = 1 << 20;
+/// The most bytes of a request that are kept for a retry: the longest statement that the default of
+/// `max_allowed_packet` admits, and the messages that run it.
+const LIMIT: usize = MAX_PACKET as usize + (1 << 20);
 
 /// A server's error 57P01, which it sends both for `pg_terminate_backend` and at a shutdown.
 #[derive(Clone, Debug)]

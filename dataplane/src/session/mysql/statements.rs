@@ -15,7 +15,7 @@ use crate::worker::WorkerContext;
 
 /// The most prepared statements of one session. A server's default limit for all sessions is 16382.
 pub(crate) const MAX_STATEMENTS: usize = 16_382;
-/// The most bytes of one session's statement texts.
+/// The most bytes of one session's statement texts, unless the largest packet is larger.
 const MAX_TEXT: usize = 64 << 20;
 
 /// A statement that a client has prepared.
@@ -122,10 +122,10 @@ impl Statements {
         }
     }
 
-    /// An id for a new statement; `None` = there are too many.
-    pub(crate) fn next_id(&mut self, text: usize) -> Option<u32> {
-        let has_room =
-            self.by_id.len() < MAX_STATEMENTS && self.text_bytes.saturating_add(text) <= MAX_TEXT;
+    /// An id for a new statement of `text` bytes; `None` = there are too many.
+    pub(crate) fn next_id(&mut self, text: usize, max_packet: usize) -> Option<u32> {
+        let has_room = self.by_id.len() < MAX_STATEMENTS
+            && self.text_bytes.saturating_add(text) <= MAX_TEXT.max(max_packet);
         loop {
             self.last_id = (self.last_id.wrapping_add(1) % u32::MAX).max(1);
             if self.find(self.last_id).is_err() {
@@ -192,16 +192,21 @@ pub(crate) struct LongData {
 
 /// The overhead of keeping one parameter, in bytes.
 const PLACE: usize = 64;
+/// A session's long data may fill this many of the largest packets. Drivers send long data because
+/// the values do not fit into one packet, and a server limits only each parameter.
+const MAX_PACKETS: usize = 16;
+/// The most bytes of a session's long data, whatever the largest packet is.
+const MAX_LONG_DATA: usize = 1 << 30;
 
 impl LongData {
-    /// Appends a piece. Returns `false` if the total would exceed `limit` plus the overhead of one
-    /// statement with the most parameters possible. The cost depends only on the piece's length.
+    /// Appends a piece. Returns `false` if the parameter or the session would have too much. The
+    /// cost depends only on the piece's length.
     pub(crate) fn add(
         &mut self,
         statement: u32,
         parameter: u16,
         data: &[u8],
-        limit: usize,
+        max_packet: usize,
     ) -> bool {
         let kept = self
             .parameters
@@ -211,7 +216,11 @@ impl LongData {
                 Vec::new()
             });
         self.size += data.len();
-        let fits = self.size <= limit.saturating_add(PLACE << 16);
+        // The slack covers the overhead of 65,535 parameters. It also lets the server refuse a
+        // parameter that is only a little too long, which does not end the session.
+        let slack = PLACE << 16;
+        let of_session = max_packet.saturating_mul(MAX_PACKETS).min(MAX_LONG_DATA);
+        let fits = kept.len() + data.len() <= max_packet + slack && self.size <= of_session + slack;
         if fits {
             kept.extend_from_slice(data);
         }
@@ -254,22 +263,23 @@ mod tests {
     fn ids_start_at_one_and_skip_live_ones() {
         let mut statements = Statements::default();
         for expected in 1..=3 {
-            let id = statements.next_id(1).unwrap();
+            let id = statements.next_id(1, 0).unwrap();
             assert_eq!(id, expected);
             statements.insert(statement(id));
         }
         statements.last_id = u32::MAX;
-        assert_eq!(statements.next_id(1), Some(4));
+        assert_eq!(statements.next_id(1, 0), Some(4));
         statements.close(2);
         assert!(statements.get(2).is_none() && statements.get(3).is_some());
         assert_eq!(
-            statements.next_id(MAX_TEXT),
+            statements.next_id(MAX_TEXT, 0),
             None,
             "texts are bounded together"
         );
+        assert_eq!(statements.next_id(MAX_TEXT, 2 * MAX_TEXT), Some(6));
         let mut statements = statements.forgotten();
         assert!(statements.get_mut(4).is_none());
-        assert_eq!(statements.next_id(1), Some(6));
+        assert_eq!(statements.next_id(1, 0), Some(7));
     }
 
     #[test]
@@ -290,8 +300,11 @@ mod tests {
             (long.size, long.of(1).count(), long.get(2, 1)),
             (PLACE + 1, 0, Some(&b"x"[..]))
         );
+        let slack = vec![0; PLACE << 16];
+        assert!(long.add(3, 0, &slack, limit) && long.add(3, 1, &[0; 500], limit));
+        assert!(!long.add(3, 0, &[0; 101], limit), "a parameter is bounded");
         assert!(
-            !long.add(3, 0, &vec![0; PLACE << 16], limit),
+            !long.add(4, 0, &[0; 1000], limit),
             "statements count together"
         );
     }

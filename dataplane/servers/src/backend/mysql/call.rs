@@ -1,5 +1,5 @@
-//! The proxy's internal commands to a MySQL server. Their responses are read whole and reach no
-//! client.
+//! The proxy's internal commands to a MySQL server, and the prepares that it repeats for clients.
+//! Their responses reach no client.
 
 use std::io;
 use std::rc::Rc;
@@ -98,7 +98,11 @@ impl Backend {
     }
 
     /// Reads one response, and also returns the payloads of its packets. Later bytes stay in
-    /// `unread`. The size is capped, because internal commands have short responses.
+    /// `unread`.
+    ///
+    /// The size is capped, because internal commands have short responses. A prepare may be a
+    /// client's, whose response has up to 65,535 definitions of parameters and as many of columns.
+    /// Of that response only the last packet is kept, so the cap applies to each packet.
     async fn read_response(
         &mut self,
         kind: ResponseKind,
@@ -106,9 +110,12 @@ impl Backend {
     ) -> Result<(Outcome, Vec<Vec<u8>>), BrokenBackend> {
         let capabilities = self.state.capabilities;
         let mut scanner = ResponseScanner::new(kind, capabilities, capabilities);
-        let (mut payloads, mut left) = (Vec::new(), MAX_CONTROL);
+        let mut payloads = Vec::new();
+        let mut left = MAX_CONTROL;
+        let mut at = 0;
         while !scanner.is_done() {
-            let Some(packet) = decode_packet(unread, left)? else {
+            let Some(packet) = decode_packet(&unread[at..], left)? else {
+                unread.drain(..std::mem::take(&mut at));
                 let chunk = self.link.recv().await?;
                 if chunk.is_empty() {
                     return Err(BrokenBackend::Closed);
@@ -117,11 +124,16 @@ impl Backend {
                 continue;
             };
             let (payload, consumed) = (packet.payload.into_owned(), packet.consumed);
-            scanner.scan(&mut unread[..consumed])?;
-            unread.drain(..consumed);
-            left = left.saturating_sub(consumed);
+            scanner.scan(&mut unread[at..at + consumed])?;
+            at += consumed;
+            if kind == ResponseKind::Prepare {
+                payloads.clear();
+            } else {
+                left = left.saturating_sub(consumed);
+            }
             payloads.push(payload);
         }
+        unread.drain(..at);
         self.state.due -= 1;
         let answer = scanner.into_answer();
         self.state.on_answer(&answer);

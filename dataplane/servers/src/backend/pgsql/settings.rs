@@ -399,8 +399,9 @@ pub(crate) fn name_before_16(escaped: &str) -> String {
     name
 }
 
-/// The statement that sets one parameter; its values are the name and the new value.
-pub const SET: &[u8] = b"SELECT pg_catalog.set_config($1, $2, false)";
+/// The statement that sets one parameter; its values are the name and the new value. `IS NULL`
+/// keeps the server from sending the value back, so the answer is short whatever a client has set.
+pub const SET: &[u8] = b"SELECT pg_catalog.set_config($1, $2, false) IS NULL";
 
 /// Appends the Bind and Execute for one change. `statement` names the prepared [`SET`] and also the
 /// portal.
