@@ -40,6 +40,7 @@ mod mirror;
 mod named_connections;
 pub mod private;
 mod session;
+pub mod weak_commits;
 pub mod worker;
 
 pub use data_plane::DataPlane;

@@ -9,6 +9,7 @@ use quorumsql_servers::pool::{OpenConnection, TrafficReport};
 
 use super::DataPlane;
 use crate::NamedConnections;
+use crate::weak_commits::WeakCommits;
 
 impl DataPlane {
     /// The pauses in force. A later [`Self::connections_to`] counts every connection that is still
@@ -47,6 +48,12 @@ impl DataPlane {
     #[must_use]
     pub fn named_connections(&self) -> Vec<NamedConnections> {
         self.plane.shared.named_connections.list()
+    }
+
+    /// The users whose sessions have recently lowered `synchronous_commit`.
+    #[must_use]
+    pub fn weak_commits(&self) -> Vec<WeakCommits> {
+        self.plane.shared.weak_committers.list()
     }
 
     /// The DNS cache: each name with its addresses and the time until its next lookup.

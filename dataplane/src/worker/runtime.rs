@@ -42,6 +42,7 @@ use crate::client_limits::ClientLimits;
 use crate::logins::Logins;
 use crate::named_connections::NamedConnectionCounts;
 use crate::private::Targets;
+use crate::weak_commits::WeakCommitters;
 
 /// The capacity of a worker's inbox. While an inbox is full, no more clients are accepted.
 const INBOX: usize = 1024;
@@ -87,6 +88,7 @@ pub(crate) struct SharedState {
     pub(crate) other_pools: OtherPools,
     pub(crate) vector_index: OnceLock<Arc<dyn VectorIndex>>,
     pub(crate) named_connections: NamedConnectionCounts,
+    pub(crate) weak_committers: WeakCommitters,
     pub(crate) notifiers: Arc<Notifiers>,
     pub(crate) databases: Arc<Databases>,
     pub(crate) pins: Arc<PinCauses>,
@@ -222,6 +224,7 @@ impl SharedState {
             other_pools: OtherPools::default(),
             vector_index: OnceLock::new(),
             named_connections: NamedConnectionCounts::default(),
+            weak_committers: WeakCommitters::default(),
             notifiers: Arc::default(),
             databases: Arc::default(),
             pins: Arc::default(),

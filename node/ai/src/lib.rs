@@ -46,7 +46,7 @@ use quorumsql_proto::ai;
 use quorumsql_runtime::RowValidator;
 use quorumsql_runtime::mcp::{self, Mcp};
 use quorumsql_stats::mcp::McpStats;
-use quorumsql_store::command::{TableRows, Validator};
+use quorumsql_store::command::{ReadTable, TableRows, Validator};
 use quorumsql_store::tables::MCP_PROFILES;
 
 pub use self::feeds::Feeds;
@@ -88,6 +88,10 @@ impl Validator for NodeValidator {
         referred: &[TableRows],
     ) -> Result<(), String> {
         RowValidator.check_references(module, tables, referred)
+    }
+
+    fn conflicts(&self, loaded: &[&str], runtime: &ReadTable<'_>) -> Vec<String> {
+        RowValidator.conflicts(loaded, runtime)
     }
 
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {

@@ -63,7 +63,10 @@ pub(super) fn is_integer(column: &ColumnDescription) -> bool {
 
 /// The rows as the table would store them. An empty copy of the table supplies types and defaults,
 /// and checks values and keys.
-pub(super) fn complete(
+///
+/// # Errors
+/// The table refuses a row.
+pub fn complete(
     table: &'static TableDescription,
     rows: &[Row],
 ) -> Result<Vec<StoredRow>, DocumentError> {

@@ -24,6 +24,7 @@ mod attributes;
 mod aurora;
 mod build;
 mod choice;
+pub mod conflicts;
 mod discovery;
 mod domains;
 mod faults;

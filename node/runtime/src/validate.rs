@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use quorumsql_store::command::{TableRows, Validator};
+use quorumsql_store::command::{ReadTable, TableRows, Validator};
 use quorumsql_topology::{Domain, DomainKind};
 
 use super::domains::row_name;
@@ -82,6 +82,10 @@ impl Validator for RowValidator {
         super::managed::check(tables, referred)?;
         super::rules::check_engines(tables, referred)?;
         super::workload::check_hostgroups(tables, referred)
+    }
+
+    fn conflicts(&self, loaded: &[&str], runtime: &ReadTable<'_>) -> Vec<String> {
+        super::conflicts::warnings(loaded, runtime)
     }
 
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {

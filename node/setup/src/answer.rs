@@ -76,6 +76,17 @@ pub(crate) struct Access {
     /// [`Defect::HiddenSchemas`].
     #[serde(default)]
     pub(crate) has_competing_grant: bool,
+    /// PostgreSQL, in a managed domain: the `synchronous_commit` with which the user's sessions
+    /// begin.
+    #[serde(default)]
+    pub(crate) synchronous_commit: Option<Setting>,
+}
+
+/// A row of `pg_settings`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Setting {
+    pub(crate) setting: String,
+    pub(crate) source: String,
 }
 
 /// A problem with an account's privileges.

@@ -42,6 +42,7 @@ mod tables;
 mod traffic;
 mod trial;
 mod visit;
+mod weak_commits;
 
 use std::sync::Arc;
 
@@ -130,6 +131,7 @@ impl Checker {
                     groups.push(group);
                 }
                 tables.check(&mut findings);
+                tables.check_conflicts(&mut findings);
             }
             self.omit_following_sides(&mut groups, &mut findings).await;
             group::cap_servers(&mut groups, &mut findings);
@@ -147,6 +149,7 @@ impl Checker {
                 promotion::add_rehearsal(domain.id, problems, &mut findings);
             }
             let judged = judge(&survey, Severity::Error, &mut findings);
+            let config = self.surveyor.dataplane.config();
             let mut topologies = Vec::new();
             for (index, (layout, topology)) in judged.into_iter().enumerate() {
                 let (group, states) = (&survey.groups[index], survey.states(index));
@@ -155,6 +158,7 @@ impl Checker {
                 storage::check(tables, group, &layout, &mut findings);
                 capacity::check(tables, group, &states, survey.nodes(), &mut findings);
                 long_reads::check(tables, group, &layout, &states, &mut findings);
+                weak_commits::check(&config, &survey, index, &layout, &mut findings);
                 if promotion::managed_row(tables, group).is_some() {
                     for sign in managers::signs(tables, &survey, index, Severity::Warning) {
                         findings.add(sign);
@@ -228,6 +232,9 @@ impl Checker {
             let plan = planned.map(|planned| {
                 let tables = Tables::new(&planned, wish.protocol);
                 tables.check_monitor(&mut findings);
+                tables.check_conflicts(&mut findings);
+                let config = self.surveyor.dataplane.config();
+                weak_commits::check(&config, &survey, 0, &layout, &mut findings);
                 split::check_user(tables, group, &layout, &wish.user, &mut findings);
                 storage::check(tables, group, &layout, &mut findings);
                 capacity::check(

@@ -2,6 +2,7 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::{Document, Row};
+use quorumsql_runtime::conflicts::{self, Conflict};
 use serde_json::{Map, Value};
 
 use crate::findings::{Check, Finding, Findings};
@@ -217,6 +218,14 @@ impl<'a> Tables<'a> {
                     .of(self.protocol)
                     .action("Add a user with quorumsql ctl setup."),
             );
+        }
+    }
+
+    /// Reports the rules that another setting switches off.
+    pub(crate) fn check_conflicts(self, findings: &mut Findings) {
+        for Conflict { message, remedy } in conflicts::all(self.protocol, self.document) {
+            let finding = Finding::warning(Check::Configuration, message);
+            findings.add(finding.of(self.protocol).action(remedy));
         }
     }
 

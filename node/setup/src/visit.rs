@@ -26,6 +26,8 @@ const MAX_SCHEMAS: usize = 20;
 const MYSQL_SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME \
     NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys') ORDER BY 1 LIMIT 1000";
 const PGSQL_IS_MONITOR: &str = "SELECT pg_has_role('pg_read_all_stats', 'USAGE')";
+const PGSQL_SYNCHRONOUS_COMMIT: &str = "SELECT json_build_object('setting', setting, 'source', source) \
+    FROM pg_catalog.pg_settings WHERE name = 'synchronous_commit'";
 pub(crate) const PGSQL_HAS_ROLE: &str =
     "SELECT count(*) > 0 FROM pg_catalog.pg_roles WHERE rolname = $1";
 /// Lists the databases that a role probably uses: the databases that the role owns or is named
@@ -179,6 +181,10 @@ impl Visitor<'_> {
                     && let Err(refusal) = self.log_in(monitor, database).await
                 {
                     session.access.defects.push(Defect::CatalogLogin(refusal));
+                }
+                if self.group.executor.is_some() {
+                    let row = column(session.connection.query(PGSQL_SYNCHRONOUS_COMMIT).await);
+                    session.access.synchronous_commit = serde_json::from_str(&row.concat()).ok();
                 }
                 session
             }

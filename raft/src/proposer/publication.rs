@@ -8,7 +8,7 @@ use quorumsql_proto::log as pb;
 use quorumsql_store::command::{Layer, Rejection, TableRows, Validator, Value};
 use quorumsql_store::invalid_rows::emptied;
 use quorumsql_store::state_machine::row;
-use quorumsql_store::tables::{ModuleDescription, Schema};
+use quorumsql_store::tables::{ModuleDescription, Schema, TableDescription};
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
 
 use super::stored_faults::accept_if_not_worse;
@@ -148,8 +148,8 @@ impl Publication {
         }))
     }
 
-    /// Returns warnings for the client, or the first invalid row. The file `state` is read only after a refusal, to
-    /// learn whether RUNTIME has that fault already.
+    /// Returns warnings for the client, or the first invalid row. The file `state` has the modules that are not
+    /// loaded, and tells after a refusal whether RUNTIME has that fault already.
     pub(super) fn validate(
         &self,
         validator: &dyn Validator,
@@ -178,7 +178,26 @@ impl Publication {
                 }
             }
         }
+        if matches!(self.cause, Cause::Load) {
+            let loaded: Vec<_> = self.modules.iter().map(|next| next.module.name).collect();
+            let runtime = |module: &str, table: &str| self.runtime_table(state, module, table);
+            warnings.extend(validator.conflicts(&loaded, &runtime));
+        }
         Ok(warnings)
+    }
+
+    /// A table of RUNTIME as it will be after the change.
+    fn runtime_table(&self, state: &Path, module: &str, table: &str) -> Option<TableRows> {
+        if let Some(next) = self.modules.iter().find(|next| next.module.name == module) {
+            return next.rows.iter().find(|rows| rows.table == table).cloned();
+        }
+        let schema = self.modules.first()?.schema;
+        let module = schema.module(module)?;
+        let table = schema.table(table)?;
+        Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_ONLY)
+            .and_then(|connection| table_rows(&connection, module, table))
+            .inspect_err(|error| tracing::error!(%error, "the rows of RUNTIME cannot be read"))
+            .ok()
     }
 }
 
@@ -352,15 +371,22 @@ fn module_rows(
     schema: &'static Schema,
     module: &ModuleDescription,
 ) -> rusqlite::Result<Vec<TableRows>> {
-    let mut found = Vec::new();
-    for table in module.tables.iter().filter_map(|name| schema.table(name)) {
-        let mut rows = row::fetch_all(connection, table, Layer::Runtime)?;
-        rows.retain(|row| module.owns(row.first()));
-        found.push(TableRows {
-            table: table.name.into(),
-            columns: table.column_names(),
-            rows,
-        });
-    }
-    Ok(found)
+    let tables = module.tables.iter().filter_map(|name| schema.table(name));
+    tables
+        .map(|table| table_rows(connection, module, table))
+        .collect()
+}
+
+fn table_rows(
+    connection: &Connection,
+    module: &ModuleDescription,
+    table: &TableDescription,
+) -> rusqlite::Result<TableRows> {
+    let mut rows = row::fetch_all(connection, table, Layer::Runtime)?;
+    rows.retain(|row| module.owns(row.first()));
+    Ok(TableRows {
+        table: table.name.into(),
+        columns: table.column_names(),
+        rows,
+    })
 }

@@ -482,6 +482,12 @@ pub trait Validator: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Warns of settings that switch each other off, if one of them is in the `loaded` modules.
+    /// `runtime` reads any table as it will be after the LOAD.
+    fn conflicts(&self, _loaded: &[&str], _runtime: &ReadTable<'_>) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Compares a table of users in RUNTIME before and after a LOAD. Returns warnings.
     ///
     /// # Errors
@@ -519,6 +525,10 @@ impl Validator for AcceptAll {
         Ok(Vec::new())
     }
 }
+
+/// Reads a table of RUNTIME, given the names of its module and of the table. Returns `None` if the
+/// cluster lacks the table, or the table cannot be read.
+pub type ReadTable<'a> = dyn Fn(&str, &str) -> Option<TableRows> + 'a;
 
 /// All rows of one table in one layer, in primary key order.
 #[derive(Clone, PartialEq, Debug)]

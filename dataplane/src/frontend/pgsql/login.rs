@@ -34,6 +34,7 @@ use crate::logins::Unavailable;
 use crate::private::{Target, take_server};
 use crate::session::DefaultHostgroup;
 use crate::session::parts::ServerAccount;
+use crate::weak_commits::{SYNCHRONOUS_COMMIT, Source, is_weak};
 use crate::worker::WorkerContext;
 use crate::worker::kill::{KillAuthority, KillRequest};
 use crate::worker::session::{SessionGuard, Signal};
@@ -220,6 +221,10 @@ async fn dialogue(
     let start = Settings::from_startup(settings).shared(&mut worker.parameters.borrow_mut());
     if let Some(text) = start.unsuitable().filter(|_| tunnel.is_none()) {
         return Err(ErrorFields::fatal(sqlstate::FEATURE_NOT_SUPPORTED, text).into());
+    }
+    if start.get(SYNCHRONOUS_COMMIT).is_some_and(is_weak) {
+        let committers = &ctx.shared().weak_committers;
+        committers.note(&origin.user, hostgroup, Source::Startup);
     }
     let pool = Rc::clone(&ctx.pgsql_pool);
     let account = ServerAccount {

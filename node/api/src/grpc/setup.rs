@@ -70,7 +70,12 @@ impl Setup for SetupService {
                 response.trial_read = self.checker.try_read(trial).await;
             }
         }
-        response.warnings.extend(session.take_warnings());
+        // The LOAD repeats the findings about rules that have no effect.
+        let mut warnings = session.take_warnings();
+        for finding in &response.findings {
+            warnings.retain(|warning| !warning.contains(&finding.message));
+        }
+        response.warnings.extend(warnings);
         Ok(Response::new(response))
     }
 

@@ -75,8 +75,14 @@ fn value(text: Option<&str>) -> String {
     match text {
         None => "NULL".into(),
         Some(number) if number.parse::<i64>().is_ok() => number.to_owned(),
+        // Escaping every quote would make attributes hard to read.
+        Some(json) if is_json_object(json) => json.to_owned(),
         Some(text) => format!("{text:?}"),
     }
+}
+
+fn is_json_object(text: &str) -> bool {
+    serde_json::from_str(text).is_ok_and(|value: serde_json::Value| value.is_object())
 }
 
 pub(super) fn history(revisions: &[Revision]) -> String {

@@ -36,6 +36,7 @@ use quorumsql_topology::promotion::{self, Inspections, Memory, Operation, Sighti
 
 use self::cutover::{Drain, Sides};
 pub use self::grants::{grants, pg_hba_grants, pg_hba_line};
+pub use self::pgsql::weak_default;
 pub use self::prepare::lacks;
 pub(crate) use self::prepare::problems;
 use self::server::Server;

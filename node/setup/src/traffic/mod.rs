@@ -1,6 +1,8 @@
-//! Finds a split that moves no read, and a pool that saves no login, in the counters of real
-//! traffic. Each member judges its own counters, because only it has the catalogs behind them.
+//! Finds a split that moves no read, a pool that saves no login, and commits that a failover can
+//! lose, in the counters of real traffic. Each member judges its own counters, because only it has
+//! the catalogs behind them.
 
+mod commits;
 mod logins;
 mod reads;
 
@@ -106,9 +108,7 @@ pub(crate) async fn symptoms(
         digests,
         pins: dataplane.pins(protocol),
     };
-    let reads = groups
-        .into_iter()
-        .flat_map(|group| counters.idle_splits(group));
+    let reads = groups.iter().flat_map(|group| counters.idle_splits(group));
     let mut found: Vec<_> = reads.take(MAX_SYMPTOMS).collect();
     for (cause, symptom) in counters.idle_pools() {
         match found.iter_mut().find(|it| it.message.ends_with(&cause)) {
@@ -118,6 +118,8 @@ pub(crate) async fn symptoms(
             None => found.push(symptom),
         }
     }
+    let commits = groups.iter().flat_map(|group| counters.weak_commits(group));
+    found.extend(commits.take(MAX_SYMPTOMS));
     found
 }
 

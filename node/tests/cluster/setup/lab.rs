@@ -88,7 +88,11 @@ impl Lab {
         self.nodes[node - 1].kill();
     }
 
-    fn run<'a>(&self, words: impl IntoIterator<Item = &'a str>, password: &str) -> Outcome {
+    pub(super) fn run<'a>(
+        &self,
+        words: impl IntoIterator<Item = &'a str>,
+        password: &str,
+    ) -> Outcome {
         let mut command = Command::new(binary());
         command
             .args(["ctl", "--config", &self.config])
@@ -166,6 +170,17 @@ impl Outcome {
     #[track_caller]
     pub(super) fn says(self, text: &str) -> Self {
         assert!(self.all.contains(text), "{text:?} is not in:\n{}", self.all);
+        self
+    }
+
+    #[track_caller]
+    pub(super) fn says_once(self, text: &str) -> Self {
+        assert_eq!(
+            self.all.matches(text).count(),
+            1,
+            "{text:?} in:\n{}",
+            self.all
+        );
         self
     }
 

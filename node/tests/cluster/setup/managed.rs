@@ -2,10 +2,11 @@
 
 use quorumsql_harness::client::{Client, pgsql_login};
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use tokio_postgres::Config;
 
 use super::lab::Lab;
-use super::pgsql::add_to_hba;
-use crate::support::run;
+use super::pgsql::{add_to_hba, connect};
+use crate::support::{PGSQL, run};
 
 const PATRONI: &str = "Patroni seems to manage the server";
 
@@ -51,6 +52,7 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
         .says(r#"executor: "managed""#);
     assert!(!exported.stdout.contains("Qs-"), "{}", exported.stdout);
     beside_patroni(standby, || drop(lab.ctl("doctor").exits(0).says(PATRONI)));
+    doctor_names_the_users_that_opt_out(lab, primary);
 
     let revoke = "REVOKE EXECUTE ON FUNCTION pg_promote FROM executor";
     let _revoked = primary.root("postgres", revoke);
@@ -62,6 +64,46 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
         let _done = primary.root("postgres", statement);
     }
     standby.catch_up(primary);
+}
+
+fn doctor_names_the_users_that_opt_out(lab: &Lab, primary: &Postgres) {
+    let session = |options: &str, sql: &str| {
+        let login = format!("host={} port={PGSQL} user=app dbname=shop", lab.host(2));
+        let mut config: Config = login.parse().unwrap();
+        config.options(options);
+        run(async { connect(config).await.batch_execute(sql).await.unwrap() });
+    };
+    session(
+        "-c synchronous_commit=on",
+        "SET synchronous_commit = remote_apply",
+    );
+    lab.ctl("doctor").does_not_say("synchronous_commit");
+
+    session("-c synchronous_commit=off", "SELECT 1");
+    session("", "BEGIN; SET LOCAL synchronous_commit TO OFF; COMMIT");
+    let _set = primary.root(
+        "postgres",
+        "ALTER DATABASE shop SET synchronous_commit = local",
+    );
+    let init_connect = |sql| {
+        lab.sql(&format!(
+            "SET pgsql-init_connect = '{sql}'; LOAD PGSQL VARIABLES TO RUNTIME"
+        ))
+    };
+    init_connect("SET synchronous_commit = off");
+    let report = lab.ctl("doctor").exits(0);
+    for way in [
+        "in their startup options",
+        "with SET",
+        "for DATABASE",
+        "init_connect of hostgroup 10",
+    ] {
+        let lines = report.lines(&["warning: "]);
+        let names_user = |line: &&str| line.contains(way) && line.contains("this affects app");
+        assert!(lines.iter().any(names_user), "{way}: {}", report.stdout);
+    }
+    init_connect("");
+    let _reset = primary.root("postgres", "ALTER DATABASE shop RESET synchronous_commit");
 }
 
 /// Runs `check` while `server` has a session like Patroni's.

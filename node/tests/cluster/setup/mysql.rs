@@ -80,7 +80,41 @@ pub(super) fn set_up(lab: &Lab) -> [MariaDb; 2] {
         .says("mysql_users: 1 added\n");
     assert_eq!(lab.revision(), before + 2);
     an_operator_vouches_for_a_filtered_replica(lab, replica);
+    the_split_says_that_it_ends_the_cache(lab, &setup);
     servers
+}
+
+/// `setup` is for the user `reports`, which has no split yet.
+fn the_split_says_that_it_ends_the_cache(lab: &Lab, setup: &str) {
+    const NO_EFFECT: &str = "cache_ttl of mysql_query_rules rule_id 1 has no effect for reports";
+    const LOAD: &str = "LOAD MYSQL QUERY RULES TO RUNTIME";
+    lab.sql(&format!(
+        "INSERT INTO mysql_query_rules (rule_id, active, username, match_digest, cache_ttl) \
+         VALUES (1, 1, 'reports', '^SELECT UUID', 600000); {LOAD}"
+    ));
+    let caches = |expected| {
+        run(eventually("the cache's use", PATIENCE, async || {
+            let login = try_mysql(&lab.host(1), MYSQL, "reports", "r", None).await;
+            let mut client = login.unwrap();
+            let first = one(&mut client, "SELECT UUID()").await;
+            (one(&mut client, "SELECT UUID()").await == first) == expected
+        }));
+    };
+    caches(true);
+    let done = lab
+        .ctl(&format!("{setup} --split"))
+        .exits(0)
+        .says(r#"-> {"read_consistency":"strong"}"#)
+        .says_once(NO_EFFECT);
+    caches(false);
+    lab.ctl("doctor").says(NO_EFFECT);
+    for load in [LOAD, "LOAD MYSQL USERS TO RUNTIME"] {
+        lab.run(["sql", "-e", load], "").exits(0).says(NO_EFFECT);
+    }
+    let advice = done.lines(&["  To cache these reads"])[0];
+    lab.sql(advice.split_once(": ").unwrap().1);
+    caches(true);
+    lab.ctl("doctor").does_not_say("has no effect");
 }
 
 fn an_operator_vouches_for_a_filtered_replica(lab: &Lab, replica: &MariaDb) {

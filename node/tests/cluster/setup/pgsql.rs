@@ -26,7 +26,7 @@ pub(super) fn add_to_hba(server: &Postgres, lines: &[&str]) {
 }
 
 /// Waits for a node that has not applied the revision yet.
-async fn connect(mut config: Config) -> Client {
+pub(super) async fn connect(mut config: Config) -> Client {
     let mut login = None;
     eventually("a login", PATIENCE, async || {
         login = config.password(PASSWORD).connect(NoTls).await.ok();

@@ -11,6 +11,22 @@ use crate::tables::{Schema, TableDescription, is_secret_variable};
 /// Shown instead of a secret.
 pub const MASK: &str = "********";
 
+/// The keys of a user's `attributes` whose values are shown. Any other key may hold a secret:
+/// `additional_password`, the arguments in `password_ref`, or a misspelling of either.
+const PUBLIC_ATTRIBUTES: [&str; 11] = [
+    "allowed_networks",
+    "backend_user",
+    "default-transaction_isolation",
+    "hba",
+    "hints",
+    "lookup",
+    "read_consistency",
+    "sharing",
+    "spiffe_id",
+    "unset_settings",
+    "workload_class",
+];
+
 /// The state that MEMORY is compared with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Baseline {
@@ -153,10 +169,12 @@ impl RowDiff {
                 .map(|row| row.map_or_else(|| column.default_value(), |row| row[at].clone()));
             if before != after {
                 let shown = |value| {
-                    if secret_row || table.secrets.contains(&column.name) {
-                        mask(&value)
-                    } else {
+                    if !secret_row && !table.secrets.contains(&column.name) {
                         value
+                    } else if column.name == "attributes" {
+                        mask_attributes(&value)
+                    } else {
+                        mask(&value)
                     }
                 };
                 columns.push(ColumnDiff {
@@ -176,11 +194,56 @@ impl RowDiff {
     }
 }
 
+/// Masks the values in a user's `attributes` that may be secrets, or the whole text if it is no
+/// JSON object.
+fn mask_attributes(value: &Value) -> Value {
+    let Value::Text(text) = value else {
+        return mask(value);
+    };
+    let Ok(serde_json::Value::Object(mut attributes)) = serde_json::from_str(text) else {
+        return mask(value);
+    };
+    for (key, value) in &mut attributes {
+        if !PUBLIC_ATTRIBUTES.contains(&key.as_str()) {
+            *value = MASK.into();
+        }
+    }
+    Value::Text(serde_json::Value::Object(attributes).to_string())
+}
+
 /// Masks a secret. NULL and the empty text stay visible, so the reader sees that no secret is set.
 fn mask(value: &Value) -> Value {
     match value {
         Value::Null => Value::Null,
         Value::Text(text) if text.is_empty() => value.clone(),
         _ => Value::Text(MASK.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_users_attributes_are_shown_without_their_secrets() {
+        let table = Schema::newest().table("pgsql_users").expect("a table");
+        let at = table.position("attributes").expect("a column");
+        let old: Vec<_> = (table.columns.iter())
+            .map(|column| column.default_value())
+            .collect();
+        for (attributes, shown) in [
+            (
+                r#"{"additional_password": "6869", "read_consistency": "strong"}"#,
+                r#"{"additional_password":"********","read_consistency":"strong"}"#,
+            ),
+            (r#"{"pasword": {"old": "hi"}}"#, r#"{"pasword":"********"}"#),
+            (r#"{"sharing": "never", "additional_password": "68"#, MASK),
+            (r#"["hi"]"#, MASK),
+        ] {
+            let mut new = old.clone();
+            new[at] = Value::Text(attributes.into());
+            let diff = RowDiff::new(table, Some(&old), Some(&new)).expect("a difference");
+            assert_eq!(diff.columns[0].new, Some(Value::Text(shown.into())));
+        }
     }
 }

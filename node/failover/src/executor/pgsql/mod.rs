@@ -14,6 +14,8 @@ mod takeover;
 mod unarchived;
 mod wal;
 
+pub use self::requirements::weak_default;
+
 use std::collections::BTreeSet;
 
 use quorumsql_config::ServerAddress;

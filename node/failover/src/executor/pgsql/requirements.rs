@@ -57,7 +57,11 @@ pub(super) async fn lacks(
     lacks.extend(Settings { values, sources }.lacks(login.may_lag));
     lacks.extend(slots::lacks(connection, login).await?);
     let weak_defaults = connection.rows(WEAK_DEFAULTS).await?;
-    lacks.extend(weak_defaults.iter().map(weak_default));
+    lacks.extend(
+        weak_defaults
+            .iter()
+            .map(|row| weak_default(row.get("rolname"), row.get("datname"), row.text("level"))),
+    );
     let address = &login.server.address;
     if address.port == 0 {
         lacks.push(unreachable_socket());
@@ -263,8 +267,10 @@ impl Settings {
 
 /// The lack for a role or database with a weak `synchronous_commit`. The lack is only advisory,
 /// because such commits are exempt by choice, as when a client turns `synchronous_commit` off.
-fn weak_default(row: &Row) -> Lack {
-    let [role, database] = ["rolname", "datname"].map(|name| row.get(name).map(pgsql_identifier));
+#[must_use]
+pub fn weak_default(role: Option<&str>, database: Option<&str>, level: &str) -> Lack {
+    let role = role.map(pgsql_identifier);
+    let database = database.map(pgsql_identifier);
     let is_of_database = role.is_none() && database.is_some();
     let owner = match (role, database) {
         (Some(role), Some(database)) => format!("ROLE {role} IN DATABASE {database}"),
@@ -272,7 +278,6 @@ fn weak_default(row: &Row) -> Lack {
         (None, Some(database)) => format!("DATABASE {database}"),
         (None, None) => "ROLE ALL".into(),
     };
-    let level = row.text("level");
     let reset = format!("ALTER {owner} RESET synchronous_commit");
     advisory(
         format!("synchronous_commit is {level} for {owner}, whose commits a failover can lose"),
