@@ -1,12 +1,13 @@
 //! The server goes away.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_config::{Protocol, ServerStatus, Variables};
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_harness::wait::{equal, eventually};
+use quorumsql_harness::wait::{Polling, equal, eventually};
 use quorumsql_wire::pgsql::frontend;
 use rustix::process::Signal;
 use tokio_postgres::Client;
@@ -278,27 +279,30 @@ async fn pgjdbc_is_told_that_a_first_statement_is_rolled_back() {
         env!("CARGO_MANIFEST_DIR"),
         "/tests/pgsql/FirstStatement.java"
     );
-    let (_server, plane, client) = start_with_table().await;
-    let fatal = "CREATE VIEW fatal AS SELECT \
-        CASE WHEN pg_terminate_backend(pg_backend_pid()) THEN length(pg_sleep(60)::text) END AS i";
-    run(&client, fatal).await;
+    const TEXTS: [&str; 3] = [
+        "SELECT 0 FROM pg_sleep(60)",
+        "INSERT INTO lost SELECT 1 FROM pg_sleep(60)",
+        "INSERT INTO lost SELECT 2 FROM pg_sleep(60); COMMIT",
+    ];
+    let (server, plane, _client) = start_with_table().await;
     let classes = std::env::var("QUORUMSQL_CORPUS_JAVA").expect("deploy/test sets it");
-    let output = Command::new("java")
+    let java = Command::new("java")
         .args(["-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"])
         .args(["-cp", &classes, PROGRAM])
         .arg(format!("jdbc:postgresql://127.0.0.1:{}/demo", plane.port))
-        .args([
-            "SELECT i FROM fatal",
-            "INSERT INTO lost SELECT i FROM fatal",
-            "INSERT INTO lost SELECT i FROM fatal; COMMIT",
-        ])
-        .output()
+        .args(TEXTS)
+        .stdout(Stdio::piped())
+        .spawn()
         .expect("java starts");
+    for (number, text) in TEXTS.iter().enumerate() {
+        let kill = format!("{KILL} AND wait_event = 'PgSleep' AND query LIKE '%SELECT {number} %'");
+        let polling = Polling::every_ms(200, Duration::from_secs(120));
+        eventually(text, polling, async || equal(directly(&server, &kill), "t")).await;
+    }
+    let output = java.wait_with_output().expect("java ends");
     assert_eq!(
         String::from_utf8_lossy(&output.stdout),
-        "40001 0\n40001 0\n08007 closed\n",
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
+        "40001 0\n40001 0\n08007 closed\n"
     );
 }
 
