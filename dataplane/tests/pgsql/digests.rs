@@ -77,9 +77,14 @@ async fn queries_and_executions_are_counted_with_their_rows() {
 
     let client = plane.client().await;
     run(&client, "SELECT 'C:\\', 'secret', 'D:\\'").await;
+    // In GBK, the last byte of 中 and the backslash are one character.
+    run(&client, "BEGIN; SET LOCAL client_encoding = GBK").await;
+    run(&client, "SELECT length(E'中\\'), 'secret' -- '").await;
+    run(&client, "COMMIT").await;
     run(&client, "SET standard_conforming_strings = off").await;
     run(&client, "SELECT 'a\\' secret', $$'$$, E'\\' secret'").await;
     let rows = plane.plane.digests(Protocol::Pgsql, true).await;
+    assert!(rows.iter().any(|row| row.text == b"SELECT length(?),?"));
     let selects = rows.iter().filter(|row| row.text == b"SELECT ?,?,?");
     assert_eq!(selects.map(|row| row.count).sum::<u64>(), 2);
 }

@@ -19,8 +19,7 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn scan_mode(&self, config: &Snapshot) -> ScanMode {
         ScanMode::new(Protocol::Pgsql, &config.pgsql, |sql, options| {
-            self.state
-                .text_mode(self.has_backslash_escapes(), sql, options)
+            self.text_mode(sql, options)
         })
     }
 

@@ -31,7 +31,7 @@ use super::messages::MessageStep;
 use super::request::Request;
 use super::run::Source;
 use super::sharing::judge_calls;
-use super::{PgsqlCore, PgsqlSession, SessionState};
+use super::{PgsqlCore, PgsqlSession};
 use crate::session::parts::{Admission, DeferredBegin, Route};
 use crate::worker::Preview;
 
@@ -118,13 +118,27 @@ impl PgsqlSession {
         planned
     }
 
+    /// Adapts `options` to how the session quotes strings, and returns the encoding of `sql`.
+    pub(super) fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
+        const NAME: &str = "client_encoding";
+        options.backslash_escapes = self.has_backslash_escapes();
+        if sql.is_ascii() {
+            return Encoding::Plain;
+        }
+        // Only the server knows of a SET LOCAL, or of a SET in stored code.
+        let encoding = match &self.server {
+            Some(server) => server.conn.state.reported(NAME),
+            None => self.state.settings.get(NAME),
+        };
+        encoding.map_or(Encoding::Plain, Encoding::of_pgsql)
+    }
+
     /// Whether `standard_conforming_strings` is off. A session that turns it off keeps its
     /// connection.
     pub(super) fn has_backslash_escapes(&self) -> bool {
-        const NAME: &str = "standard_conforming_strings";
         match &self.server {
-            Some(server) => server.conn.state.reported(NAME) == Some("off"),
-            None => self.identity.has_legacy_strings && self.state.settings.get(NAME).is_none(),
+            Some(server) => server.conn.state.has_legacy_strings,
+            None => self.identity.has_legacy_strings && self.has_default_strings(),
         }
     }
 
@@ -165,9 +179,7 @@ impl SessionFacts for Sender<'_> {
     }
 
     fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
-        self.session
-            .state
-            .text_mode(self.session.has_backslash_escapes(), sql, options)
+        self.session.text_mode(sql, options)
     }
 
     #[inline]
@@ -317,11 +329,7 @@ impl Planner<'_> {
             Protocol::Pgsql,
             &config.pgsql,
             sql,
-            |options| {
-                session
-                    .state
-                    .text_mode(session.has_backslash_escapes(), sql, options)
-            },
+            |options| session.text_mode(sql, options),
         )
     }
 
@@ -418,20 +426,5 @@ impl Sender<'_> {
                 || !facts.calls_only_vectors
                     && self.session.core.view(&config.pgsql, hostgroup)
                         .is_none_or(|view| judge_calls(self.session.server.as_deref(), &view, facts).calls_write))
-    }
-}
-
-impl SessionState {
-    pub(super) fn text_mode(
-        &self,
-        has_backslash_escapes: bool,
-        sql: &[u8],
-        options: &mut ScanOptions,
-    ) -> Encoding {
-        options.backslash_escapes = has_backslash_escapes;
-        self.settings
-            .get("client_encoding")
-            .filter(|_| !sql.is_ascii())
-            .map_or(Encoding::Plain, Encoding::of_pgsql)
     }
 }
