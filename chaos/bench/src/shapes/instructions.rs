@@ -22,10 +22,13 @@ const EVENT: &str = "instructions:u";
 /// Requests that fill the caches of a worker, and of a new session.
 const WARM_UP: usize = 3;
 
-/// Under valgrind on a busy machine, logins and checks outlast the usual timeouts.
+/// Under valgrind on a busy machine, logins and checks outlast the usual timeouts, and writes
+/// would ping. The UPDATE also works with builds that lack its variable.
 const SETTINGS: &str = "SET {p}-monitor_enabled = false; SET {p}-connect_timeout_client = 600000; \
     SET {p}-connect_timeout_server = 120000; SET {p}-connect_timeout_server_max = 600000; \
-    SET {p}-ping_timeout_server = 600000; LOAD {p} VARIABLES TO RUNTIME";
+    SET {p}-ping_timeout_server = 600000; \
+    UPDATE global_variables SET variable_value = '600000' \
+    WHERE variable_name = '{p}-ping_after_silence_ms'; LOAD {p} VARIABLES TO RUNTIME";
 
 /// The source of the counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
