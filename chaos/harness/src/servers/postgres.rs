@@ -97,6 +97,8 @@ impl Postgres {
             "max_connections=300",
             "fsync=off",
             "shared_buffers=64MB",
+            // Each connection that compiles a query would first load LLVM.
+            "jit_above_cost=-1",
         ];
         for setting in settings.iter().chain(extra) {
             argv.extend(words(&["-c", setting]));
