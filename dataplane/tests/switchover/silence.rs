@@ -277,4 +277,9 @@ pub(crate) async fn no_ping_replaces_a_row_count_that_a_write_reads(server: &Dat
     let reads_count = "INSERT INTO t VALUES (565 + ROW_COUNT())";
     proxy.client(&[warns, reads_count]).await;
     assert_eq!(server.ids(560), "560 561 567");
+
+    server.root("CREATE PROCEDURE counts() INSERT INTO t VALUES (575 + ROW_COUNT())");
+    let warns = "INSERT IGNORE INTO t VALUES (570), (570), (571)";
+    proxy.client(&[warns, "CALL counts()"]).await;
+    assert_eq!(server.ids(570), "570 571 577");
 }

@@ -26,18 +26,23 @@ impl SessionState {
             && request.command.runs()
             // A deferred BEGIN does the work of a ping: it goes alone, and can run again.
             && self.begin.is_none()
-            && !self.needs_this_connection(request)
+            && !self.needs_this_connection(server, request)
             && is_silent_writer(&request.config.mysql, server)
     }
 
     /// Whether the session has a transaction or state on its connection, or `request` may read what
     /// the previous statement has left there. COM_PING would set `ROW_COUNT()` to 0.
-    fn needs_this_connection(&self, request: &Request) -> bool {
+    fn needs_this_connection(&self, server: &PooledConnection<Mysql>, request: &Request) -> bool {
         const READS_PREVIOUS: Effects = Effects::FOUND_ROWS.with(Effects::SHOW_WARNINGS);
+        // A routine that reads the previous statement's counts pins its session.
+        let routine_may_read_counts = request.traits.is_opaque()
+            && (request.pin.is_some() || request.may_pin)
+            && (request.on_held || server.is_reserved());
         let affinity = &self.affinity;
         affinity.pins.is_hard()
             || affinity.is_irreplaceable()
             || affinity.pins.has(Pin::RoutineCounts)
+            || routine_may_read_counts
             || request.traits.effects.intersects(READS_PREVIOUS)
     }
 }
