@@ -12,7 +12,7 @@ use quorumsql_servers::sharing::SharingRow;
 
 use crate::fixtures::{block_on, change_servers};
 use crate::isolation::{close, direct, outcome};
-use crate::support::{Proxy, Setup, error, run, text};
+use crate::support::{Proxy, Setup, error, own_id, run, text};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -281,6 +281,37 @@ fn a_full_pool_names_the_cause_its_object_and_the_cure() {
             );
             close(holder).await;
         }
+    });
+}
+
+#[test]
+fn a_client_is_told_if_its_connection_closes_before_the_first_verdict() {
+    let server = MariaDb::start(1, &[]);
+    let proxy = Setup::pool(server.port, 2).start();
+    block_on(async {
+        let mut admin = direct(server.port).await;
+        let mut blocker = direct(server.port).await;
+        run(&mut admin, &[ANEW[4], REMEMBERS]).await;
+        run(&mut blocker, &["LOCK TABLES mysql.proc WRITE"]).await;
+        let mut writer = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+        let mut reader = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+        run(&mut writer, &["INSERT INTO t (v) VALUES ('mine')"]).await;
+        for client in [&mut writer, &mut reader] {
+            let id = own_id(client).await;
+            run(&mut admin, &[&format!("KILL {id}")]).await;
+            let count =
+                format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {id}");
+            eventually("the end", Polling::every_ms(1, PATIENCE), async || {
+                equal(text(&mut admin, &count).await, "0")
+            })
+            .await;
+        }
+        assert_eq!(
+            proxy.plane.sharing(Protocol::Mysql)[0].verdict,
+            "never read"
+        );
+        assert_eq!(error(&mut writer, "SELECT @all").await, 1053);
+        assert_eq!(text(&mut reader, "SELECT COUNT(*) FROM t").await, "1");
     });
 }
 

@@ -1,8 +1,10 @@
 //! When catalogs are read, on how many connections, and what clients do meanwhile.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use quorumsql_config::rules::{Multiplex, RuleRow};
-use quorumsql_config::{Protocol, ServerStatus};
+use quorumsql_config::{Protocol, ServerStatus, Variables};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
@@ -148,6 +150,7 @@ async fn without_a_current_verdict_no_connection_passes_to_another_client() {
     directly(&server, "CREATE FUNCTION one() RETURNS int RETURN 1");
     the_first_statement_comes_before_any_server(&server).await;
     the_first_read_fails(&server).await;
+    a_client_is_told_of_lost_state(&server).await;
     directly(&server, "DROP TRIGGER remembers ON docs");
     a_poll_hangs(&server).await;
 }
@@ -197,6 +200,36 @@ async fn the_first_read_fails(server: &Postgres) {
     assert_eq!(one(&writer, LAST).await, "mine");
     assert!(plane.plane.unread_catalogs().is_empty());
     directly(server, "ALTER DATABASE demo RESET lock_timeout");
+}
+
+/// Each client takes the only connection from the previous one.
+async fn a_client_is_told_of_lost_state(server: &Postgres) {
+    let blocker = block_reads(server, "demo").await;
+    let variables = Variables {
+        connect_timeout_server_max: Duration::from_secs(60),
+        ..Variables::default()
+    };
+    let plane = Setup::writer(server, 1).variables(variables).start();
+    let clients = join_all((0..4).map(|_| plane.client())).await;
+    let [early, late, harmless, reader] = &clients[..] else {
+        unreachable!()
+    };
+    let is_told = async |client: &Client| {
+        let error = client.simple_query(LAST).await.unwrap_err();
+        let error = error.as_db_error().unwrap();
+        assert_eq!(error.code().code(), "57P01", "{error}");
+    };
+    run(early, "INSERT INTO docs VALUES ('early')").await;
+    assert_eq!(one(reader, LAST).await, "NULL");
+    run(late, "INSERT INTO docs VALUES ('late')").await;
+    run(harmless, "INSERT INTO visits VALUES (1)").await;
+    assert_eq!(one(reader, LAST).await, "NULL");
+    is_told(early).await;
+
+    drop(blocker);
+    plane.await_used(0, "the verdict").await;
+    is_told(late).await;
+    assert_eq!(one(harmless, LAST).await, "NULL");
 }
 
 async fn a_poll_hangs(server: &Postgres) {

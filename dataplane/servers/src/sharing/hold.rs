@@ -4,16 +4,20 @@
 //! is *set aside* instead: the session is routed as if it had no connection, but gets this one
 //! again. The new verdict judges the recorded statements, and the connection then pins the session,
 //! is closed, or returns to the pool. A task waits for that, so the session may be idle or gone.
+//!
+//! A connection may have to close before its verdict. Its record then stays with the session, which
+//! ends if it has lost state ([`Hold::has_lost_state`]).
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorumsql_config::HostgroupId;
 use quorumsql_config::origin::Origin;
 use quorumsql_io::driver;
 use quorumsql_observe::statement::KnownStatement;
+use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::catalog::Catalog;
 use super::database::Database;
@@ -26,6 +30,13 @@ use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
 const MAX_STATEMENTS: usize = 256;
 /// The most connections that a session has set aside. One more closes the oldest.
 const MAX_ASIDE: usize = 4;
+/// How much longer other clients wait for a connection if closing it may end its session. A slow
+/// first read then causes only a pause, within the default of `connect_timeout_server_max`.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The error's text for a session that [`Hold::has_lost_state`].
+pub const STATE_LOST: &str = "the server connection was closed before its triggers and routines \
+    could be checked, and may have had session state; connect again, and see stats_*_sharing";
 
 /// A session's connections that wait for a verdict. While there is no doubt, the hold is empty and
 /// costs one branch.
@@ -47,6 +58,9 @@ struct Held<D: Dialect> {
     /// The record of the connection that the session is using.
     in_use: Option<Record>,
     aside: Vec<Aside<D>>,
+    /// The records of connections that were closed before their verdict, one for each catalog.
+    closed: Vec<Record>,
+    has_lost_state: bool,
     /// The catalog and the ticket of the session's own last DDL.
     own_ddl: Option<(Arc<Database>, u64)>,
     has_task: bool,
@@ -85,6 +99,7 @@ enum Fate {
     Stay,
     Release,
     Close,
+    CloseUnjudged,
 }
 
 impl<D: Dialect> Default for Hold<D> {
@@ -123,6 +138,8 @@ impl<D: Dialect> Hold<D> {
                 causes: Arc::clone(causes),
                 in_use: None,
                 aside: Vec::new(),
+                closed: Vec::new(),
+                has_lost_state: false,
                 own_ddl: None,
                 has_task: false,
             }))
@@ -176,6 +193,13 @@ impl<D: Dialect> Hold<D> {
         })
     }
 
+    /// Whether the session must end, because a connection that was closed before its verdict had
+    /// state. Without any catalog, each write and each call counts as leaving state.
+    #[inline]
+    pub fn has_lost_state(&self) -> bool {
+        (self.0.as_ref()).is_some_and(|held| held.borrow_mut().judge_closed())
+    }
+
     /// The reason for which a connection that is set aside pins the session to one of these
     /// hostgroups.
     pub fn pin_in(&self, is_meant: impl Fn(HostgroupId) -> bool) -> Option<&'static str> {
@@ -197,7 +221,8 @@ impl<D: Dialect> Hold<D> {
         let Some(at) = (held.aside.iter()).rposition(|aside| aside.record.pin.is_some()) else {
             held.own_ddl
                 .take_if(|(database, ticket)| database.state.lock().requests.cleared >= *ticket);
-            if held.aside.is_empty() && held.own_ddl.is_none() {
+            let has_losses = held.has_lost_state || !held.closed.is_empty();
+            if held.aside.is_empty() && held.own_ddl.is_none() && !has_losses {
                 drop(held);
                 self.0 = None;
             }
@@ -262,7 +287,8 @@ fn set_aside<D: Dialect>(
     connection.detach();
     if held.aside.len() >= MAX_ASIDE {
         let oldest = (held.aside.iter()).position(|aside| aside.record.pin.is_none());
-        held.aside.remove(oldest.unwrap_or(0)).connection.close();
+        let oldest = held.aside.remove(oldest.unwrap_or(0));
+        held.close_unjudged(oldest);
     }
     held.aside.push(Aside {
         connection,
@@ -330,6 +356,7 @@ impl<D: Dialect> Held<D> {
         let at = (self.aside.iter()).rposition(|aside| aside.connection.serves(request))?;
         let mut aside = self.aside.remove(at);
         if !aside.connection.is_alive() {
+            self.close_unjudged(aside);
             return None;
         }
         aside.connection.attach(request.holder);
@@ -344,12 +371,54 @@ impl<D: Dialect> Held<D> {
             match aside.fate(&self.catalogs, &self.causes) {
                 Fate::Stay => self.aside.push(aside),
                 Fate::Close => aside.connection.close(),
+                Fate::CloseUnjudged => self.close_unjudged(aside),
                 Fate::Release => {
                     aside.connection.set_withheld(false);
                     aside.connection.release();
                 }
             }
         }
+    }
+
+    /// Closes a connection that no verdict has cleared, and keeps its record.
+    fn close_unjudged(&mut self, aside: Aside<D>) {
+        aside.connection.close();
+        let record = aside.record;
+        self.has_lost_state |= record.pin.is_some();
+        let is_same = |known: &&mut Record| Arc::ptr_eq(&known.database, &record.database);
+        let Some(known) = self.closed.iter_mut().find(is_same) else {
+            return self.closed.push(record);
+        };
+        known.ticket = known.ticket.max(record.ticket);
+        for (schema, statement) in &record.statements {
+            known.add(schema, statement);
+        }
+    }
+
+    /// Judges the records of closed connections, and returns whether the session has lost state.
+    #[cold]
+    fn judge_closed(&mut self) -> bool {
+        self.resolve();
+        for mut aside in std::mem::take(&mut self.aside) {
+            if aside.connection.is_alive() {
+                self.aside.push(aside);
+            } else {
+                self.close_unjudged(aside);
+            }
+        }
+        self.closed.retain_mut(|record| {
+            let state = record.database.state.lock();
+            let catalog = Arc::clone(&state.catalog);
+            let is_cleared = state.requests.cleared >= record.ticket;
+            drop(state);
+            if catalog.is_never_read() {
+                self.has_lost_state |= record.has_write_or_call();
+            } else if is_cleared || !Arc::ptr_eq(&catalog, &record.catalog) {
+                self.has_lost_state |= record.judge_again(catalog).is_some();
+            }
+            !is_cleared
+        });
+        self.has_lost_state
     }
 }
 
@@ -398,8 +467,11 @@ impl<D: Dialect> Aside<D> {
             || is_full
             || connection.is_retired()
             || !connection.is_current();
-        if connection.is_cut() || is_in_the_way && requests.is_late(Instant::now()) {
-            Fate::Close
+        // On a full server, the reader itself needs the place.
+        let has_grace = !is_full && record.catalog.is_never_read() && record.has_write_or_call();
+        let grace = if has_grace { GRACE } else { Duration::ZERO };
+        if connection.is_cut() || is_in_the_way && requests.is_late_by(grace, Instant::now()) {
+            Fate::CloseUnjudged
         } else {
             Fate::Stay
         }
@@ -427,6 +499,18 @@ impl Record {
         } else {
             self.must_close = true;
         }
+    }
+
+    /// Whether a statement may have run a trigger or a routine.
+    fn has_write_or_call(&self) -> bool {
+        self.statements.iter().any(|(_, statement)| {
+            statement.writes
+                || matches!(
+                    statement.class,
+                    StatementClass::Write | StatementClass::Call
+                )
+                || statement.effects.contains(Effects::CALLS_UNKNOWN)
+        })
     }
 
     /// Judges the statements by a newer `catalog`, and returns the first that pins, with the

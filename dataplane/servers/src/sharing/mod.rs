@@ -53,7 +53,7 @@ pub use catalog::Judgement;
 pub use database::{Databases, Key, may_add_code};
 pub use ddl::Ddl;
 pub use grants::Grants;
-pub use hold::{Hold, PinnedConnection};
+pub use hold::{Hold, PinnedConnection, STATE_LOST};
 pub use sequences::SequenceUse;
 pub use view::{Basis, CatalogWait, Catalogs, Lookup, View};
 

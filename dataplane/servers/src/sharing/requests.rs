@@ -126,7 +126,12 @@ impl Requests {
 
     /// Whether the reader has brought no verdict in the time that statements wait.
     pub(super) fn is_late(&self, now: Instant) -> bool {
-        self.waits_until.is_none_or(|until| until <= now)
+        self.is_late_by(Duration::ZERO, now)
+    }
+
+    /// Whether the reader has been late for at least `time`.
+    pub(super) fn is_late_by(&self, time: Duration, now: Instant) -> bool {
+        self.waits_until.is_none_or(|until| until + time <= now)
     }
 
     /// How much longer a statement waits for `ticket`; `None` if it does not wait.

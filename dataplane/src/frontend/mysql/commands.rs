@@ -8,10 +8,12 @@ use quorumsql_config::{MAX_PACKET, Protocol};
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::STATE_LOST;
 use quorumsql_wire::mysql::command::has_no_response;
 use quorumsql_wire::mysql::{Command, WireError, binlog, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, StatementFacts};
 
+use super::mapping::runs_in_ending_session;
 use super::packet::CommandPacket;
 use super::request::ServerCommand;
 use super::{MysqlSession, Task};
@@ -62,6 +64,11 @@ impl MysqlSession {
     pub(super) fn begin_command(&mut self, packet: CommandPacket, config: Rc<Snapshot>) -> Next {
         self.entry.forget_kill_query();
         if self.core.hold.is_active() {
+            if !runs_in_ending_session(&packet) && self.core.hold.has_lost_state() {
+                let code = error_code::SERVER_SHUTDOWN;
+                let _told = self.reply().error(packet.sequence, code, STATE_LOST);
+                return self.end();
+            }
             self.follow_verdict();
         }
         if self.held.as_ref().is_some_and(PooledConnection::is_cut) && self.lose_held() == Next::End

@@ -37,8 +37,7 @@ impl MysqlSession {
         Continue(obstacle)
     }
 
-    /// Ends a session that cannot follow, unless its command discards the session's state anyway or
-    /// has no answer that could carry the error.
+    /// Ends a session that cannot follow, unless its command [`runs_in_ending_session`].
     #[cold]
     pub(super) fn end_at_command(
         &mut self,
@@ -46,17 +45,22 @@ impl MysqlSession {
         packet: CommandPacket,
         config: Rc<Snapshot>,
     ) -> Next {
-        let may_run = |command: &u8| {
-            matches!(
-                *command,
-                byte::QUIT | byte::RESET_CONNECTION | byte::CHANGE_USER
-            ) || has_no_response(*command)
-        };
-        if packet.payload().first().is_some_and(may_run) {
+        if runs_in_ending_session(&packet) {
             return self.begin_command(packet, config);
         }
         let code = error_code::SERVER_SHUTDOWN;
         let _told = self.reply().error(packet.sequence, code, why.to_string());
         self.end()
     }
+}
+
+/// Whether a command discards the session's state anyway, or has no answer that could carry an
+/// error.
+pub(super) fn runs_in_ending_session(packet: &CommandPacket) -> bool {
+    packet.payload().first().is_some_and(|command| {
+        matches!(
+            *command,
+            byte::QUIT | byte::RESET_CONNECTION | byte::CHANGE_USER
+        ) || has_no_response(*command)
+    })
 }

@@ -6,6 +6,7 @@ use quorumsql_servers::fence;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{SelectCount, Writes};
 use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::sharing::STATE_LOST;
 use quorumsql_wire::mysql::scanner::ResponseScanner;
 use quorumsql_wire::mysql::{Status, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};
@@ -45,6 +46,11 @@ impl MysqlSession {
         }
         if server.is_cut() {
             return self.lose(server, request, LossCause::out_of_service(), None);
+        }
+        // The held connection may have been closed while the request waited.
+        if self.core.hold.has_lost_state() {
+            let _told = self.fail(request, error_code::SERVER_SHUTDOWN, STATE_LOST);
+            return Next::End;
         }
         // The greeting may have guessed the mode, or the server's global mode may have changed.
         if server.state.status.contains(Status::NO_BACKSLASH_ESCAPES)

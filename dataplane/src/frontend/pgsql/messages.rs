@@ -11,6 +11,7 @@ use quorumsql_policy::pipeline::long::{LONG_TEXT, LongScan};
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::pool::Dialect as _;
+use quorumsql_servers::sharing::STATE_LOST;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header, run_of};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
@@ -215,6 +216,13 @@ impl PgsqlSession {
             return Break(MessageStep::Pass(Passing::default()));
         }
         if self.core.hold.is_active() {
+            // Ending the session within a request would leave the request's outcome unknown.
+            let is_idle = (self.server.as_ref()).is_none_or(|server| server.conn.due.is_idle());
+            if is_idle && self.core.hold.has_lost_state() {
+                (self.log()).note_client_error(Sender::Node, &sqlstate::ADMIN_SHUTDOWN, STATE_LOST);
+                let fields = ErrorFields::fatal(sqlstate::ADMIN_SHUTDOWN, STATE_LOST);
+                return Break(MessageStep::End(End::Fatal(fields)));
+            }
             self.follow_verdict();
             // The message is read again, after the loss of the connection has been handled.
             if self.server.as_deref().is_some_and(AttachedServer::is_cut) {
