@@ -72,12 +72,21 @@ pub fn is_mariadb(version: &str) -> bool {
     version.contains("MariaDB")
 }
 
-/// The last greeting of each server.
+/// Whether a server's default `sql_mode` has `ANSI_QUOTES`.
+#[derive(Clone, Copy, Debug, Default)]
+struct AnsiQuotes {
+    is_global: bool,
+    /// What the next session is likely to get. The server's `init_connect` may change the mode.
+    is_expected: bool,
+}
+
+/// The last greeting of each server, and how the server reads double quotes.
 #[derive(Debug, Default)]
 pub struct ServerVersions {
     /// `None` marks a server that was tried but has never sent a greeting.
     known: Mutex<HashMap<ServerAddress, Option<ServerVersion>>>,
     changes: AtomicU64,
+    ansi_quotes: Mutex<HashMap<ServerAddress, AnsiQuotes>>,
 }
 
 impl ServerVersions {
@@ -97,6 +106,39 @@ impl ServerVersions {
         if self.entry(address, |known| std::mem::replace(known, version.clone())) != version {
             self.changes.fetch_add(1, Ordering::Relaxed);
         }
+        if is_mariadb(&greeting.server_version) {
+            self.note_global_quotes(address, greeting.status.contains(Status::ANSI_QUOTES));
+        }
+    }
+
+    /// Records whether a server's global `sql_mode` has `ANSI_QUOTES`.
+    pub(crate) fn note_global_quotes(&self, address: &ServerAddress, is_ansi: bool) {
+        self.change_quotes(address, |known| {
+            if known.is_global != is_ansi {
+                known.is_global = is_ansi;
+                known.is_expected = is_ansi;
+            }
+        });
+    }
+
+    /// Records whether a pool's new connection has `ANSI_QUOTES`.
+    pub(crate) fn note_session_quotes(&self, address: &ServerAddress, is_ansi: bool) {
+        self.change_quotes(address, |known| known.is_expected = is_ansi);
+    }
+
+    fn change_quotes(&self, address: &ServerAddress, change: impl FnOnce(&mut AnsiQuotes)) {
+        let mut known = self.ansi_quotes.lock();
+        if known.len() >= MAX_SERVERS {
+            known.clear();
+        }
+        change(known.entry(address.clone()).or_default());
+    }
+
+    /// Whether some of `servers` have told their mode, and all of those have `ANSI_QUOTES`.
+    pub fn have_ansi_quotes<'a>(&self, servers: impl Iterator<Item = &'a ServerAddress>) -> bool {
+        let known = self.ansi_quotes.lock();
+        let mut modes = servers.filter_map(|address| known.get(address)).peekable();
+        modes.peek().is_some() && modes.all(|mode| mode.is_expected)
     }
 
     /// Records that a server sent no greeting, so that clients stop waiting for its version.

@@ -61,6 +61,52 @@ fn results_of_any_size_and_number_stream_through() {
     crate::large::prepared_statements_run_on_a_new_connection(&server);
 }
 
+/// No monitor runs, so the first client of each proxy is greeted with a guess.
+pub(crate) async fn default_ansi_quotes_hide_no_name(server: u16) {
+    const HIDDEN: &str = r#"SELECT "hidden" FROM (SELECT 1 AS hidden) t"#;
+    let login = crate::fixtures::mysql_login(server, "demo", "demo");
+    let mut admin = mysql_async::Conn::new(login).await.unwrap();
+    run(&mut admin, &["SET GLOBAL sql_mode = ANSI_QUOTES"]).await;
+    let guarded = Setup {
+        rules: vec![RuleRow {
+            rule_id: 1,
+            match_digest: Some("^SELECT .?hidden".into()),
+            error_msg: Some("no".into()),
+            ..RuleRow::default()
+        }],
+        ..Setup::sharing(server)
+    }
+    .start();
+    let connect = async |proxy: &crate::support::Proxy| {
+        let options = proxy.quiet_options("demo");
+        mysql_async::Conn::new(options).await.unwrap()
+    };
+    let mut first = connect(&guarded).await;
+    assert_eq!(error(&mut first, HIDDEN).await, 1105);
+    assert_eq!(error(&mut first, HIDDEN).await, 1148);
+    assert_eq!(error(&mut connect(&guarded).await, HIDDEN).await, 1148);
+    run(&mut first, &["SET sql_mode = ''"]).await;
+    assert_eq!(text(&mut first, HIDDEN).await, "hidden");
+
+    // Without a guard, a wrong guess costs no error and shows no value.
+    let proxy = Setup::pool(server, 2).start();
+    let mut holder = connect(&proxy).await;
+    assert_eq!(text(&mut holder, HIDDEN).await, "1");
+    run(&mut holder, &["SET @pin = 1"]).await;
+    let mut client = connect(&proxy).await;
+    run(&mut admin, &["SET GLOBAL sql_mode = DEFAULT"]).await;
+    assert_eq!(text(&mut client, r#"SELECT "secret""#).await, "secret");
+    let rows = counted(&proxy, false).await;
+    let is_shown = |part: &str| rows.iter().any(|(text, ..)| text.contains(part));
+    assert!(is_shown(r#""hidden""#) && !is_shown("secret"));
+
+    if text(&mut admin, "SELECT @@version").await.contains("Maria") {
+        let mut client = connect(&guarded).await;
+        run(&mut client, &["SET sql_mode = ''", "SET sql_mode = ORACLE"]).await;
+        assert_eq!(error(&mut client, HIDDEN).await, 1148);
+    }
+}
+
 /// Each list of statements runs in a session of its own.
 async fn no_mode_shows_values(proxy: &crate::support::Proxy) {
     for statements in [

@@ -235,6 +235,7 @@ async fn all(server: u16, waiting_ddl: &'static str) {
     }
     the_first_statements_come_before_any_server(&start(), server).await;
     a_guessed_sql_mode_hides_no_code(&start(), server).await;
+    crate::statements::default_ansi_quotes_hide_no_name(server).await;
     only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await;
     users_share_four_catalog_connections(server).await;
     ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await;

@@ -5,8 +5,8 @@ use futures::SinkExt as _;
 use quorumsql_config::Protocol;
 use quorumsql_wire::pgsql::frontend;
 
-use crate::bytes::{Raw, run_unnamed};
-use crate::support::{in_front_of_server, one, run, told};
+use crate::bytes::{Raw, run_prepared, run_unnamed};
+use crate::support::{Plane, in_front_of_server, one, run, told};
 
 #[tokio::test]
 async fn queries_and_executions_are_counted_with_their_rows() {
@@ -87,6 +87,76 @@ async fn queries_and_executions_are_counted_with_their_rows() {
     assert!(rows.iter().any(|row| row.text == b"SELECT length(?),?"));
     let selects = rows.iter().filter(|row| row.text == b"SELECT ?,?,?");
     assert_eq!(selects.map(|row| row.count).sum::<u64>(), 2);
+    drop(client);
+    a_batch_changes_no_mode_unseen(&plane).await;
+}
+
+/// In the mode that each batch sets, the text calls `set_config`. The scan finds only strings.
+async fn a_batch_changes_no_mode_unseen(plane: &Plane) {
+    const LEGACY: &str = r"SELECT 'a\' AS secret, ', set_config($$a.b$$, $$1$$, false) -- '";
+    const GBK: &str = r"SELECT length(E'中\'), set_config($$a.b$$, $$1$$, false) -- ')";
+    const FUNCTION: &str = "CREATE FUNCTION legacy() RETURNS void LANGUAGE plpgsql \
+                            AS 'BEGIN SET standard_conforming_strings = off; END'";
+    assert_eq!(Raw::login(plane).await.ask(FUNCTION).await, "CZI");
+    for (change, sql, tags) in [
+        ("SET standard_conforming_strings = on", LEGACY, "12C12DCZI"),
+        ("SET client_encoding = LATIN1", GBK, "12C12DCZI"),
+        ("SET standard_conforming_strings = off", LEGACY, "12CEZI"),
+        ("SELECT legacy()", LEGACY, "12DCEZI"),
+        ("SET client_encoding = GBK", GBK, "12CEZI"),
+    ] {
+        let mut raw = Raw::login(plane).await;
+        raw.send(|out| {
+            run_unnamed(out, change);
+            run_unnamed(out, sql);
+            frontend::sync(out);
+        })
+        .await;
+        assert_eq!(raw.tags().await, tags, "{change}");
+        assert_eq!(raw.ask("SELECT 1").await, "TDCZI");
+    }
+
+    // The text is known from above, but in another encoding.
+    let mut raw = Raw::login(plane).await;
+    let begin = "BEGIN; SET LOCAL client_encoding = GBK";
+    assert_eq!(raw.ask(begin).await, "CCZT");
+    raw.send(|out| {
+        run_unnamed(out, "SELECT 1");
+        run_unnamed(out, GBK);
+        frontend::sync(out);
+    })
+    .await;
+    assert_eq!(raw.tags().await, "12DC12DCZT");
+    assert_eq!(raw.ask("ROLLBACK").await, "CZI");
+    let rows = plane.plane.digests(Protocol::Pgsql, true).await;
+    let calls = b"SELECT length(?),set_config(";
+    assert!(rows.iter().any(|row| row.text.starts_with(calls)));
+
+    // A statement that is parsed on another connection keeps its meaning, or fails.
+    drop(raw);
+    let mut raw = Raw::login(plane).await;
+    raw.send(|out| {
+        frontend::parse(out, b"s", LEGACY.as_bytes(), b"");
+        frontend::sync(out);
+    })
+    .await;
+    assert_eq!(raw.tags().await, "1ZI");
+    let mut other = Raw::login(plane).await;
+    let mut holders = Vec::new();
+    let holds = r"SELECT FROM pg_prepared_statements WHERE statement LIKE '%AS secret%'";
+    while other.ask(&format!("BEGIN; {holds}")).await != "CTDCZT" {
+        assert!(holders.len() < 3, "no connection has the statement");
+        holders.push(std::mem::replace(&mut other, Raw::login(plane).await));
+    }
+    drop(holders);
+    let change = "SET standard_conforming_strings = off";
+    assert_eq!(raw.ask(change).await, "CZI");
+    raw.send(|out| {
+        run_prepared(out, b"s");
+        frontend::sync(out);
+    })
+    .await;
+    assert_eq!(raw.tags().await, "EZI");
 }
 
 /// A client that sends a Sync ahead of the COPY data, which the server ignores.

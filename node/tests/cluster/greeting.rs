@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::client::mysql_login;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::Capabilities;
@@ -37,11 +39,38 @@ fn a_driver_escapes_as_the_servers_read(host: &str) {
     python(&script, &[]);
 }
 
+/// The server does not know the user, so only the monitor can have learned its `ANSI_QUOTES`.
+async fn a_first_statement_is_read_in_the_default_mode(
+    operator: &mut mysql_async::Conn,
+    host: &str,
+) {
+    let rule = "INSERT INTO mysql_query_rules (rule_id, active, match_digest, error_msg, apply) \
+                VALUES (0, 1, 'hidden', 'no', 1)";
+    execute(operator, &[rule, "LOAD MYSQL QUERY RULES TO RUNTIME"]).await;
+    // With these options, the driver sends no statement of its own.
+    let login = mysql_login((host, MYSQL), ("other", "other"))
+        .max_allowed_packet(Some(1 << 24))
+        .wait_timeout(Some(28_800));
+    let is_blocked = async || {
+        let mut client = mysql_async::Conn::new(login.clone())
+            .await
+            .expect("a login");
+        let answer = client.query_drop(r#"SELECT "hidden""#).await;
+        matches!(answer, Err(mysql_async::Error::Server(error)) if error.code == 1148)
+    };
+    eventually(
+        "the name to be blocked",
+        Duration::from_secs(30),
+        is_blocked,
+    )
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
     let (mariadb, mysql9) = (
         MariaDb::start(1, &["--sql-mode=NO_BACKSLASH_ESCAPES"]),
-        Mysql9::start(2, &[]),
+        Mysql9::start(2, &["--sql-mode=ANSI_QUOTES"]),
     );
     let demo = Demo::start(1, &["--mysql", &mariadb.address()]);
     let (node, mut operator) = (
@@ -90,6 +119,7 @@ async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
         "{warnings}"
     );
     assert_eq!(greeting(&node).await, greeting(&mysql9.address()).await);
+    a_first_statement_is_read_in_the_default_mode(&mut operator, &demo.host(1)).await;
 
     execute(
         &mut operator,

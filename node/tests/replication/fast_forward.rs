@@ -80,6 +80,21 @@ async fn check_digests(lab: &Lab) {
     lab.set("ffto_enabled", "true").await;
     lab.set("ffto_max_buffer_size", "100").await;
     assert_eq!(counted().await, "SELECT ? AS observed|2|2");
+
+    // The second text is scanned before the server has reported the new mode.
+    if let Client::Pgsql(client) = lab.client(2).await {
+        let text = r"SELECT 1 AS piped, 'a\', secret, ' -- '";
+        let (set, select) =
+            futures::future::join(client.batch_execute(mode), client.batch_execute(text)).await;
+        set.and(select).unwrap();
+        client.batch_execute("SELECT 1").await.unwrap();
+        let sql = "SELECT digest_text FROM stats_{p}_query_digest WHERE digest_text LIKE '%piped%'";
+        let shown = lab.admin(2, sql).await.concat().join("|");
+        assert!(
+            shown.contains("piped") && !shown.contains("secret"),
+            "{shown}"
+        );
+    }
 }
 
 /// Only the node's accounts and ids count.

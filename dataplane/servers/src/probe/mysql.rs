@@ -8,11 +8,12 @@ use quorumsql_wire::mysql::server_auth::Proof;
 use quorumsql_wire::mysql::{Capabilities, Reader, WireError, charset};
 use zeroize::Zeroizing;
 
-use super::QueryRows;
+use super::{MAX_ANSWER, QueryRows};
 use crate::backend::LoginTarget;
-use crate::backend::mysql::ServerLogin;
 use crate::backend::mysql::login::{self, LoggedIn, protocol, refuse};
 use crate::backend::mysql::packets::Packets;
+use crate::backend::mysql::settings::has_mode;
+use crate::backend::mysql::{Product, ServerLogin};
 use crate::passwords::Caller;
 use crate::pool::ConnectError;
 
@@ -36,7 +37,21 @@ pub(super) async fn log_in(
         password_ref,
         ..ServerLogin::new(proof, charset::UTF8MB4_GENERAL_CI)
     };
-    login::log_in(target, &account.user, &login, Capabilities::NONE, caller).await
+    let mut done = login::log_in(target, &account.user, &login, Capabilities::NONE, caller).await?;
+    // MariaDB's greeting has a flag for this mode.
+    if done.product == Product::Mysql && matches!(caller, Caller::Monitor) {
+        match query(&mut done.link, "SELECT @@global.sql_mode", MAX_ANSWER).await {
+            Ok(answer) => {
+                let is_ansi = (answer.rows.iter().flatten().flatten())
+                    .any(|modes| has_mode(modes, "ANSI_QUOTES"));
+                (target.dialer.versions).note_global_quotes(target.address, is_ansi);
+            }
+            // The server may only imitate MySQL.
+            Err(ConnectError::Server { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(done)
 }
 
 pub(super) async fn query(

@@ -332,6 +332,7 @@ fn welcome(mut client: Box<MysqlSession>, sequence: u8) -> Box<MysqlSession> {
     client
         .state
         .apply_user_options(&mut client.core, &client.entry, &client.identity.user);
+    client.guess_quotes();
     client.arm_timer();
     client
 }

@@ -39,6 +39,7 @@ mod ping;
 mod pins;
 mod plan;
 mod proof;
+mod quoting;
 mod relay;
 mod reply;
 mod request;

@@ -43,7 +43,7 @@ pub(super) struct NewStatement {
 impl SessionState {
     pub(super) fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
         options.backslash_escapes = !self.no_backslash_escapes();
-        options.ansi_quotes = self.settings.ansi_quotes();
+        options.ansi_quotes = self.settings.ansi_quotes().unwrap_or(self.has_ansi_default);
         self.settings.encoding(sql)
     }
 
@@ -139,6 +139,10 @@ impl MysqlSession {
             }
             action => {
                 let is_counted = command.runs() && !action.is_blocked();
+                // A session whose texts are all refused would never learn of a wrong guess.
+                if action.is_blocked() && self.held.is_none() {
+                    self.guess_quotes();
+                }
                 let next = self.answer(action, &facts, &packet, &command);
                 if is_counted {
                     self.state

@@ -7,8 +7,8 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{SelectCount, Writes};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::sharing::STATE_LOST;
+use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::scanner::ResponseScanner;
-use quorumsql_wire::mysql::{Status, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};
 
 use super::execute::send_execute;
@@ -25,11 +25,6 @@ use crate::session::parts::QUERY_TIMEOUT;
 /// longer holds.
 const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
      put both into one transaction or one text";
-
-/// The error for a text that the driver has escaped, and the node has scanned, in another mode than
-/// the server's. A value in it could run as code that no rule and no pin has seen.
-const OTHER_ESCAPES: &str = "the statement has a backslash, and the server's NO_BACKSLASH_ESCAPES is not the one that this \
-     session was told; connect again";
 
 impl MysqlSession {
     /// Sends a request on a connection that is ready for it.
@@ -52,13 +47,11 @@ impl MysqlSession {
             let _told = self.fail(request, error_code::SERVER_SHUTDOWN, STATE_LOST);
             return Next::End;
         }
-        // The greeting may have guessed the mode, or the server's global mode may have changed.
-        if server.state.status.contains(Status::NO_BACKSLASH_ESCAPES)
-            != self.state.no_backslash_escapes()
-            && has_backslash_in_text(&request)
+        if self.state.expects_other_quoting(&server.state)
+            && let Err(text) = self.pass_quoting(&server.state, &mut request)
         {
             return self.fail_on(server, request, |client, sequence| {
-                (client.reply()).error(sequence, error_code::UNKNOWN, OTHER_ESCAPES)
+                (client.reply()).error(sequence, error_code::UNKNOWN, text)
             });
         }
         if !request.on_held {
@@ -248,13 +241,4 @@ impl SessionState {
         core.ctx
             .fenced(Protocol::Mysql, request.route.hostgroup(), may_write)
     }
-}
-
-#[cold]
-fn has_backslash_in_text(request: &Request) -> bool {
-    let has_text = matches!(
-        request.command,
-        ServerCommand::Query | ServerCommand::Prepare { .. }
-    );
-    has_text && request.packet.payload().contains(&b'\\')
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use quorumsql_servers::backend::mysql::Backend;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
-use quorumsql_servers::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, sql_mode};
+use quorumsql_servers::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, has_mode, sql_mode};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::sql::{Effects, ExecutedSets, SettingChanges, StatementClass};
@@ -134,7 +134,8 @@ impl Request {
                 told_sql_mode(answer)
             };
             let mode = told.and_then(sql_mode);
-            is_all &= mode.is_some();
+            // Under ORACLE, the server parses another grammar.
+            is_all &= mode.as_ref().is_some_and(|mode| !has_mode(mode, "ORACLE"));
             known.variables.extend(mode.map(|mode| (SQL_MODE, mode)));
         }
         (known, is_all)

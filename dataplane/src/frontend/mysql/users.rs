@@ -164,6 +164,7 @@ impl MysqlSession {
         );
         self.state = SessionState {
             statements: self.state.statements.forgotten(),
+            has_ansi_default: self.state.has_ansi_default,
             ..of_login
         };
         self.identity.user = user;

@@ -403,14 +403,10 @@ impl Planner<'_> {
     ) -> Rc<StatementText> {
         let Self { session, .. } = self;
         // Non-ASCII bytes mean a different text in each client encoding.
-        let encoding = session
-            .state
-            .settings
-            .get("client_encoding")
-            .filter(|_| !sql.is_ascii());
+        let encoding = session.text_encoding(sql);
         // A backslash means a different text if `standard_conforming_strings` is off.
         let legacy = (session.has_backslash_escapes() && sql.contains(&b'\\'))
-            .then(|| format!("{encoding:?}\\"));
+            .then(|| format!("{}\\", encoding.unwrap_or_default()));
         let encoding = legacy.as_deref().or(encoding);
         let original = written.map(|text| &*text.sql);
         // The look-ahead has usually found the text already, and the registry keeps no long one.

@@ -160,6 +160,9 @@ impl PgsqlSession {
             };
             return Break(self.refuse(&ErrorFields::error(code, text), header));
         }
+        if let Some(server) = &mut self.server {
+            server.check_reported_mode(&text.sql);
+        }
         let replaced = match &text.scanned.changes[..] {
             // The proxy deallocates a protocol-level statement itself. The server gets a dummy
             // statement to deallocate instead.
@@ -471,6 +474,7 @@ impl PgsqlSession {
             ));
         }
         server.set_all(steps);
+        server.check_mode_of(&statement.text);
         let there = server.parse(key, &statement.text.sql, &parsed.types);
         server.conn.traffic().server_parses.add(1);
         server.set_all(have.align_literals(want));

@@ -41,6 +41,7 @@ mod prepared;
 mod process_ids;
 mod proof;
 mod query;
+mod quoting;
 mod relay;
 mod repetitions;
 mod request;

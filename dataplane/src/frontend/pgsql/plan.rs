@@ -28,6 +28,7 @@ use quorumsql_wire::sql::{
 
 use super::local::{LocalAnswer, LocalResult, has_reserved_name, reserved_name_error};
 use super::messages::MessageStep;
+use super::quoting::lexed_as;
 use super::request::Request;
 use super::run::Source;
 use super::sharing::judge_calls;
@@ -120,17 +121,8 @@ impl PgsqlSession {
 
     /// Adapts `options` to how the session quotes strings, and returns the encoding of `sql`.
     pub(super) fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
-        const NAME: &str = "client_encoding";
         options.backslash_escapes = self.has_backslash_escapes();
-        if sql.is_ascii() {
-            return Encoding::Plain;
-        }
-        // Only the server knows of a SET LOCAL, or of a SET in stored code.
-        let encoding = match &self.server {
-            Some(server) => server.conn.state.reported(NAME),
-            None => self.state.settings.get(NAME),
-        };
-        encoding.map_or(Encoding::Plain, Encoding::of_pgsql)
+        lexed_as(self.text_encoding(sql))
     }
 
     /// Whether `standard_conforming_strings` is off. A session that turns it off keeps its

@@ -67,25 +67,31 @@ impl AttachedServer {
         name
     }
 
-    /// Sets parameters within the client's batch, through statements and portals with unique names.
+    /// Sets parameters within the client's batch.
     pub(super) fn set_all(&mut self, steps: Vec<(&str, Option<&str>)>) {
         for step in steps {
-            let name = ServerName::of(next_id());
-            self.write(|out| {
-                frontend::parse(out, &name, SET, b"");
-                encode_step(out, &name, step);
-                frontend::close(out, Target::Statement, &name);
-            });
-            for expects in [
-                Expects::Parse,
-                Expects::Bind,
-                Expects::Execute,
-                Expects::Close,
-            ] {
-                self.conn
-                    .due
-                    .push(PendingResponse::own(expects, OnSuccess::Nothing));
-            }
+            self.run_in_batch(SET, |out, name| encode_step(out, name, step));
+        }
+    }
+
+    /// Runs an internal statement within the client's batch, which fails with it. `execute` appends
+    /// the Bind and the Execute, given the unique name of the statement and its portal.
+    pub(super) fn run_in_batch(&mut self, sql: &[u8], execute: impl FnOnce(&mut Vec<u8>, &[u8])) {
+        let name = ServerName::of(next_id());
+        self.write(|out| {
+            frontend::parse(out, &name, sql, b"");
+            execute(out, &name);
+            frontend::close(out, Target::Statement, &name);
+        });
+        for expects in [
+            Expects::Parse,
+            Expects::Bind,
+            Expects::Execute,
+            Expects::Close,
+        ] {
+            self.conn
+                .due
+                .push(PendingResponse::own(expects, OnSuccess::Nothing));
         }
     }
 }

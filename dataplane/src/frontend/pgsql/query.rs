@@ -77,6 +77,7 @@ impl PgsqlSession {
         };
         let (multiplex, rewritten) = (server.request.multiplex, server.request.rewritten.clone());
         let sent = rewritten.as_ref().map_or(sql, |sql| sql);
+        server.check_reported_mode(sent);
         let mirrored = (server.request.mirror.is_some())
             .then(|| server.capture_query(self.core.scope(), &text, sent))
             .flatten();

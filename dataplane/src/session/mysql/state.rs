@@ -29,6 +29,8 @@ pub(crate) struct SessionState {
     pub(crate) modes: Status,
     /// The value of `modes` after the login and after a reset.
     pub(crate) login_modes: Status,
+    /// The servers' default `sql_mode` is taken to have `ANSI_QUOTES`.
+    pub(crate) has_ansi_default: bool,
     /// `LAST_INSERT_ID()`, unless the held connection has a newer value.
     pub(crate) last_insert_id: u64,
     /// `FOUND_ROWS()`; `None` if at most the held connection knows it.
@@ -68,6 +70,7 @@ impl SessionState {
             login_charset,
             modes,
             login_modes: modes,
+            has_ansi_default: false,
             last_insert_id: 0,
             found_rows: Some(0),
             row_count: 0,
@@ -99,6 +102,7 @@ impl SessionState {
             settings,
             statements,
             found_rows,
+            has_ansi_default: self.has_ansi_default,
             ..of_login
         };
     }
@@ -166,6 +170,7 @@ impl SessionState {
             login_charset,
             modes,
             login_modes,
+            has_ansi_default,
             last_insert_id,
             found_rows,
             row_count,
@@ -183,6 +188,7 @@ impl SessionState {
             login_charset,
             modes,
             login_modes,
+            has_ansi_default,
             last_insert_id,
             found_rows,
             row_count,

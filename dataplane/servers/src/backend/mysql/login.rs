@@ -213,6 +213,7 @@ pub(super) async fn connect(
             setup: server.attributes.setup.clone(),
             due: 0,
             status,
+            has_ansi_default: false,
             in_doubt: false,
             kills: Vec::new(),
             traces: Leftovers::Nothing,
@@ -240,6 +241,7 @@ pub(super) async fn connect(
         .dialer
         .max_packet
         .fetch_max(max_packet, Ordering::Relaxed);
+    (worker.dialer.versions).note_session_quotes(&server.address, backend.state.has_ansi_default);
     Ok(backend)
 }
 

@@ -142,6 +142,8 @@ pub struct BackendState {
     pub due: u32,
     /// The status flags of the last response that had any.
     pub status: Status,
+    /// `sql_mode` had `ANSI_QUOTES` after the login, and has it again after each reset.
+    pub has_ansi_default: bool,
     /// A transaction may be open despite `status`: a later statement that can begin one failed, and
     /// an ERR packet has no status flags.
     pub in_doubt: bool,

@@ -10,7 +10,7 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::{Capabilities, charset};
 
 use super::call::{BrokenBackend, query};
-use super::settings::{REPORT_CHANGES, Settings, handshake_id};
+use super::settings::{REPORT_CHANGES, Settings, handshake_id, has_mode};
 use super::{Backend, Leftovers, Product};
 
 /// The columns of [`ObservedState`]. Names are cast to binary to be independent of
@@ -44,6 +44,7 @@ pub(super) struct LoginState {
 #[derive(Default)]
 struct ObservedState {
     has_init_connect: bool,
+    has_ansi_quotes: bool,
     schema: Option<String>,
     max_packet: u32,
     /// The statement that sets the same character sets.
@@ -74,6 +75,7 @@ impl ObservedState {
         });
         Self {
             has_init_connect: init.as_ref().is_some_and(|text| !text.is_empty()),
+            has_ansi_quotes: matches!(fixed, [_, _, Some(modes), ..] if has_mode(modes, "ANSI_QUOTES")),
             schema: Some(schema.clone().unwrap_or_default()),
             max_packet: packet
                 .as_ref()
@@ -110,6 +112,7 @@ impl Backend {
         let is_galera = product == Product::Mariadb
             && self.select_row("SELECT @@global.wsrep_on LIMIT 1").await? == [Some("1".into())];
         let read = self.read_state().await?;
+        self.state.has_ansi_default = read.has_ansi_quotes;
         self.state.login = LoginState {
             charset,
             names: names

@@ -165,15 +165,16 @@ impl Settings {
         Encoding::of_mysql(charset.map_or("", String::as_str))
     }
 
-    /// Whether `sql_mode` has `ANSI_QUOTES`, so that double quotes enclose identifiers.
-    pub fn ansi_quotes(&self) -> bool {
-        self.variables.get(SQL_MODE).is_some_and(|modes| {
-            modes
-                .trim_matches('\'')
-                .split(',')
-                .any(|mode| mode == "ANSI_QUOTES")
-        })
+    /// Whether `sql_mode` has `ANSI_QUOTES`, so that double quotes enclose identifiers; `None` if
+    /// the server's default applies.
+    pub fn ansi_quotes(&self) -> Option<bool> {
+        (self.variables.get(SQL_MODE)).map(|modes| has_mode(modes, "ANSI_QUOTES"))
     }
+}
+
+/// Whether a value of `sql_mode`, or its literal, lists `mode`.
+pub fn has_mode(modes: &str, mode: &str) -> bool {
+    modes.split([',', '\'']).any(|listed| listed == mode)
 }
 
 fn shared(variables: Variables) -> Arc<Variables> {
@@ -181,13 +182,13 @@ fn shared(variables: Variables) -> Arc<Variables> {
 }
 
 /// Turns the `sql_mode` that a server reported into an SQL literal. Returns `None` for unexpected
-/// characters and for `ORACLE`, under which the server parses another grammar.
+/// characters.
 pub fn sql_mode(told: &[u8]) -> Option<String> {
     let mode = std::str::from_utf8(told).ok()?;
     let is_plain = mode.bytes().all(|byte| {
         byte.is_ascii_uppercase() || byte.is_ascii_digit() || matches!(byte, b'_' | b',')
     });
-    (is_plain && !mode.split(',').any(|mode| mode == "ORACLE")).then(|| format!("'{mode}'"))
+    is_plain.then(|| format!("'{mode}'"))
 }
 
 /// The collation id to send in the handshake. A server without MySQL 8's collations would fall back
@@ -328,11 +329,10 @@ mod tests {
             Some("'STRICT_TRANS_TABLES,ANSI_QUOTES'")
         );
         assert_eq!(sql_mode(b"").as_deref(), Some("''"));
-        assert_eq!(sql_mode(b"PIPES_AS_CONCAT,ORACLE"), None);
         assert_eq!(sql_mode(b"A'B"), None);
         assert!(
-            after(&[(SQL_MODE, "'A,ANSI_QUOTES'")]).ansi_quotes()
-                && !after(&[(SQL_MODE, "'ANSI'")]).ansi_quotes()
+            after(&[(SQL_MODE, "'A,ANSI_QUOTES'")]).ansi_quotes() == Some(true)
+                && after(&[(SQL_MODE, "'ANSI'")]).ansi_quotes() == Some(false)
         );
     }
 }

@@ -14,9 +14,10 @@ use quorumsql_wire::pgsql::backend::{decode_parameter_status, tag};
 use quorumsql_wire::pgsql::frame::Frame;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::startup::NAME_LENGTH;
-use quorumsql_wire::sql::Encoding;
+use quorumsql_wire::sql::{Encoding, SessionChange};
 
 use super::dialogue::Sent;
+use crate::frontend::pgsql::quoting::escaped_quote;
 use crate::worker::WorkerContext;
 
 /// The most prepared statements, and the most portals, that are remembered. At the limit, all are
@@ -37,6 +38,8 @@ pub(super) struct Observer {
     has_backslash_escapes: bool,
     /// The `client_encoding` that the server has reported.
     encoding: Encoding,
+    /// A statement may have changed these two, and the server has not reported that yet.
+    has_unreported_set: bool,
     statements: Names,
     portals: Names,
     pending: VecDeque<Pending>,
@@ -68,6 +71,7 @@ impl Observer {
             max_length,
             has_backslash_escapes: false,
             encoding: Encoding::Plain,
+            has_unreported_set: false,
             statements: Names::new(),
             portals: Names::new(),
             pending: VecDeque::new(),
@@ -122,6 +126,7 @@ impl Observer {
             None if tag == b'B' => self.portals.clear(),
             _ => {}
         }
+        self.has_unreported_set |= statement.as_deref().is_some_and(may_change_mode);
         if matches!(tag, b'Q' | b'F' | b'S' | b'E') {
             self.pending.push_back(Pending {
                 ends_ready: tag != b'E',
@@ -148,7 +153,9 @@ impl Observer {
                 while self.pending.front().is_some_and(is_execute) {
                     self.pending.pop_front();
                 }
-                return self.count_first();
+                self.count_first();
+                self.has_unreported_set &= !self.pending.is_empty();
+                return;
             }
             _ => return,
         }
@@ -158,6 +165,9 @@ impl Observer {
     }
 
     fn scan(&self, sql: &[u8]) -> Rc<KnownStatement> {
+        // In an unknown mode, the rest cannot be told from values.
+        let end = self.has_unreported_set.then(|| escaped_quote(sql));
+        let sql = &sql[..end.flatten().unwrap_or(sql.len())];
         let side = &self.ctx.config().pgsql;
         scan(&*self.ctx, Protocol::Pgsql, side, sql, |options| {
             options.backslash_escapes = self.has_backslash_escapes;
@@ -181,6 +191,20 @@ impl Observer {
             );
         }
     }
+}
+
+/// Whether a statement may set `standard_conforming_strings` or `client_encoding`.
+fn may_change_mode(statement: &KnownStatement) -> bool {
+    statement.changes.iter().any(|change| match change {
+        SessionChange::Set(name, _)
+        | SessionChange::Reset(name)
+        | SessionChange::Unread(name)
+        | SessionChange::Local(name) => {
+            ["", "standard_conforming_strings", "client_encoding"].contains(&name.as_str())
+        }
+        SessionChange::Deallocate(_) => false,
+        _ => true,
+    })
 }
 
 /// The part of a name that a server compares.

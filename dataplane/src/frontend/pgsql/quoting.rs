@@ -1,0 +1,139 @@
+//! Makes sure that a server ends a text's strings where the scan has ended them.
+//!
+//! `standard_conforming_strings` and `client_encoding` decide whether a backslash escapes a quote.
+//! Any statement may change them, and a server reports that only at the end of the batch. So a
+//! text that depends on them follows a statement that fails if they are not those of the scan.
+//!
+//! The statements of one Query need no check, because a server parses them all before it runs any.
+
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_wire::pgsql::frontend;
+use quorumsql_wire::sql::Encoding;
+
+use super::{AttachedServer, PgsqlSession};
+
+const ENCODING: &str = "client_encoding";
+
+/// The settings under which a text is read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct TextMode {
+    has_backslash_escapes: bool,
+    encoding: Encoding,
+}
+
+impl TextMode {
+    /// The mode in which `text` was scanned. See [`PgsqlSession::text_encoding`].
+    fn of(text: &StatementText) -> Self {
+        let name = text.encoding.as_deref().unwrap_or_default();
+        Self {
+            has_backslash_escapes: name.ends_with('\\'),
+            encoding: Encoding::of_pgsql(name),
+        }
+    }
+
+    /// A statement that fails unless its session reads `sql` in this mode.
+    fn check(self, sql: &[u8]) -> String {
+        let strings = if self.has_backslash_escapes {
+            "off"
+        } else {
+            "on"
+        };
+        let encodings = match self.encoding {
+            _ if sql.is_ascii() => "IS NOT NULL",
+            Encoding::Sjis => "IN ('SJIS', 'SHIFT_JIS_2004')",
+            Encoding::Big5 => "= 'BIG5'",
+            Encoding::Gbk => "IN ('GBK', 'UHC')",
+            Encoding::Gb18030 => "= 'GB18030'",
+            Encoding::Johab => "= 'JOHAB'",
+            Encoding::Plain | Encoding::Blank(_) => {
+                "NOT IN ('SJIS', 'SHIFT_JIS_2004', 'BIG5', 'GBK', 'UHC', 'GB18030', 'JOHAB')"
+            }
+        };
+        format!(
+            "SELECT CASE WHEN pg_catalog.current_setting('standard_conforming_strings') = '{strings}' \
+             AND pg_catalog.current_setting('{ENCODING}') {encodings} THEN '0' \
+             ELSE 'quorumsql: the statement has a backslash before a quote, and \
+             standard_conforming_strings or client_encoding has changed; send a Sync after the change, \
+             and prepare the statement again' END::pg_catalog.int4"
+        )
+    }
+}
+
+/// The position of the first backslash before a quote. Without one, all modes end the text's
+/// strings at the same bytes.
+#[inline]
+pub(super) fn escaped_quote(sql: &[u8]) -> Option<usize> {
+    if !sql.contains(&b'\\') {
+        return None;
+    }
+    sql.windows(2).position(|pair| pair == b"\\'")
+}
+
+impl PgsqlSession {
+    /// The `client_encoding` of `sql`, if it matters. Texts are shared under this name, to which a
+    /// backslash is added if `standard_conforming_strings = off` matters too.
+    #[inline]
+    pub(super) fn text_encoding(&self, sql: &[u8]) -> Option<&str> {
+        if sql.is_ascii() {
+            return None;
+        }
+        let own = self.state.settings.get(ENCODING);
+        let Some(server) = &self.server else {
+            return own;
+        };
+        // Only the server knows of a SET LOCAL, or of a SET in stored code. Otherwise a text keeps
+        // the name that it has without a connection.
+        let reported = server.conn.state.reported(ENCODING);
+        if own == reported || lexed_as(own) == lexed_as(reported) {
+            own
+        } else {
+            reported
+        }
+    }
+}
+
+pub(super) fn lexed_as(encoding: Option<&str>) -> Encoding {
+    encoding.map_or(Encoding::Plain, Encoding::of_pgsql)
+}
+
+impl AttachedServer {
+    /// Precedes the text `sql`, which was scanned in the reported mode, with a check if needed.
+    #[inline]
+    pub(super) fn check_reported_mode(&mut self, sql: &[u8]) {
+        if self.may_have_unreported_mode() && escaped_quote(sql).is_some() {
+            self.send_mode_check(self.reported_mode(sql), sql);
+        }
+    }
+
+    /// Precedes a text that was scanned earlier with a check if needed.
+    pub(super) fn check_mode_of(&mut self, text: &StatementText) {
+        if escaped_quote(&text.sql).is_none() {
+            return;
+        }
+        let mode = TextMode::of(text);
+        if self.may_have_unreported_mode() || mode != self.reported_mode(&text.sql) {
+            self.send_mode_check(mode, &text.sql);
+        }
+    }
+
+    /// Whether the open batch has executed a statement.
+    fn may_have_unreported_mode(&self) -> bool {
+        self.conn.due.awaits_sync() && self.request.runs_begin_first.is_some()
+    }
+
+    fn reported_mode(&self, sql: &[u8]) -> TextMode {
+        let state = &self.conn.state;
+        TextMode {
+            has_backslash_escapes: state.has_legacy_strings,
+            encoding: lexed_as(state.reported(ENCODING).filter(|_| !sql.is_ascii())),
+        }
+    }
+
+    #[cold]
+    fn send_mode_check(&mut self, mode: TextMode, sql: &[u8]) {
+        self.run_in_batch(mode.check(sql).as_bytes(), |out, name| {
+            frontend::bind(out, name, name, &[0; 6]);
+            frontend::execute(out, name, 0);
+        });
+    }
+}
