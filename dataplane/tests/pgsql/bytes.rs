@@ -60,12 +60,13 @@ impl Raw {
 
     /// With more parameters at start-up.
     pub(crate) async fn login_with(port: u16, more: &[(&str, &str)]) -> Self {
+        Self::login_as(port, &[&[("client_encoding", "UTF8")], more].concat()).await
+    }
+
+    /// With no parameters but the user, the database and `more`.
+    pub(crate) async fn login_as(port: u16, more: &[(&str, &str)]) -> Self {
         let mut raw = Self::open(port).await;
-        let demo = [
-            ("user", "demo"),
-            ("database", "demo"),
-            ("client_encoding", "UTF8"),
-        ];
+        let demo = [("user", "demo"), ("database", "demo")];
         let parameters = demo.into_iter().chain(more.iter().copied());
         raw.send(|out| startup::startup_message(out, parameters))
             .await;

@@ -6,11 +6,11 @@ use quorumsql_config::Protocol;
 use quorumsql_wire::pgsql::frontend;
 
 use crate::bytes::{Raw, run_prepared, run_unnamed};
-use crate::support::{Plane, in_front_of_server, one, run, told};
+use crate::support::{Plane, Setup, in_front_of_server, one, run, told};
 
 #[tokio::test]
 async fn queries_and_executions_are_counted_with_their_rows() {
-    let (_server, plane) = in_front_of_server(4);
+    let (server, plane) = in_front_of_server(4);
     run(&plane.client().await, "CREATE TABLE counted (v int)").await;
     let work = |client: i32| {
         let plane = &plane;
@@ -89,6 +89,15 @@ async fn queries_and_executions_are_counted_with_their_rows() {
     assert_eq!(selects.map(|row| row.count).sum::<u64>(), 2);
     drop(client);
     a_batch_changes_no_mode_unseen(&plane).await;
+
+    // A client that names no encoding gets that of its role.
+    let _set = server.root("demo", "ALTER ROLE demo SET client_encoding = GBK");
+    let plane = Setup::writer(&server, 1).start();
+    let mut raw = Raw::login_as(plane.port, &[]).await;
+    let sql = r"SELECT length(E'中\'), 'secret' -- '";
+    assert_eq!(raw.ask(sql).await, "TDCZI");
+    let rows = plane.plane.digests(Protocol::Pgsql, true).await;
+    assert!(rows.iter().any(|row| row.text == b"SELECT length(?),?"));
 }
 
 /// In the mode that each batch sets, the text calls `set_config`. The scan finds only strings.

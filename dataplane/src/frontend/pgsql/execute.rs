@@ -161,7 +161,7 @@ impl PgsqlSession {
             return Break(self.refuse(&ErrorFields::error(code, text), header));
         }
         if let Some(server) = &mut self.server {
-            server.check_reported_mode(&text.sql);
+            server.check_mode_of(&text);
         }
         let replaced = match &text.scanned.changes[..] {
             // The proxy deallocates a protocol-level statement itself. The server gets a dummy

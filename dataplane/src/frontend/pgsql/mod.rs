@@ -79,7 +79,7 @@ use quorumsql_servers::sharing::Ddl;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::SessionChange;
+use quorumsql_wire::sql::{Encoding, SessionChange};
 
 pub(super) use self::login::await_startup;
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
@@ -175,6 +175,8 @@ struct PgsqlIdentity {
     start: Settings,
     /// The settings of the role or database turn `standard_conforming_strings` off.
     has_legacy_strings: bool,
+    /// The `client_encoding` that the client was told at its login, which may be that of its role.
+    encoding: Encoding,
     /// No server was available at login, or the database has moved. The parameters reported to the
     /// client are guesses that no server has corrected yet.
     is_welcome_guessed: bool,
@@ -477,6 +479,7 @@ impl Session for PgsqlSession {
         let PgsqlIdentity {
             start,
             has_legacy_strings,
+            encoding,
             is_welcome_guessed,
             tunnel,
             _permits,
@@ -491,6 +494,7 @@ impl Session for PgsqlSession {
                 worker,
                 start,
                 has_legacy_strings,
+                encoding,
                 is_welcome_guessed,
                 tunnel,
                 _permits,

@@ -69,6 +69,9 @@ impl PgsqlSession {
             return Break(MessageStep::Hold);
         };
         self.run(Progress::Request(config, header, Source::Query(sql)))?;
+        if self.is_in_batch() {
+            self.check_query_mode(sql);
+        }
         let Some(server) = &mut self.server else {
             return Break(MessageStep::Hold);
         };
@@ -77,7 +80,6 @@ impl PgsqlSession {
         };
         let (multiplex, rewritten) = (server.request.multiplex, server.request.rewritten.clone());
         let sent = rewritten.as_ref().map_or(sql, |sql| sql);
-        server.check_reported_mode(sent);
         let mirrored = (server.request.mirror.is_some())
             .then(|| server.capture_query(self.core.scope(), &text, sent))
             .flatten();

@@ -6,6 +6,7 @@
 //!
 //! The statements of one Query need no check, because a server parses them all before it runs any.
 
+use quorumsql_servers::backend::pgsql::ConnectionState;
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::Encoding;
@@ -77,17 +78,35 @@ impl PgsqlSession {
         if sql.is_ascii() {
             return None;
         }
-        let own = self.state.settings.get(ENCODING);
-        let Some(server) = &self.server else {
+        let set = self.state.settings.get(ENCODING);
+        let own = set.or_else(|| name_of(self.identity.encoding));
+        // Until the connection is aligned, it reports the encoding of another session.
+        let state = (self.server.as_ref().map(|server| &server.conn.state))
+            .filter(|state| state.settings.get(ENCODING) == set);
+        let Some(state) = state else {
             return own;
         };
         // Only the server knows of a SET LOCAL, or of a SET in stored code. Otherwise a text keeps
         // the name that it has without a connection.
-        let reported = server.conn.state.reported(ENCODING);
+        let reported = state.reported(ENCODING);
         if own == reported || lexed_as(own) == lexed_as(reported) {
             own
         } else {
             reported
+        }
+    }
+
+    /// Precedes a Query that ends a batch with a check if needed.
+    #[cold]
+    pub(super) fn check_query_mode(&mut self, sql: &[u8]) {
+        let mode = TextMode {
+            has_backslash_escapes: self.has_backslash_escapes(),
+            encoding: lexed_as(self.text_encoding(sql)),
+        };
+        if let Some(server) = &mut self.server
+            && escaped_quote(sql).is_some()
+        {
+            server.send_mode_check(mode, sql);
         }
     }
 }
@@ -96,16 +115,35 @@ pub(super) fn lexed_as(encoding: Option<&str>) -> Encoding {
     encoding.map_or(Encoding::Plain, Encoding::of_pgsql)
 }
 
-impl AttachedServer {
-    /// Precedes the text `sql`, which was scanned in the reported mode, with a check if needed.
-    #[inline]
-    pub(super) fn check_reported_mode(&mut self, sql: &[u8]) {
-        if self.may_have_unreported_mode() && escaped_quote(sql).is_some() {
-            self.send_mode_check(self.reported_mode(sql), sql);
-        }
+/// The inverse of [`lexed_as`].
+fn name_of(encoding: Encoding) -> Option<&'static str> {
+    match encoding {
+        Encoding::Plain | Encoding::Blank(_) => None,
+        Encoding::Sjis => Some("SJIS"),
+        Encoding::Big5 => Some("BIG5"),
+        Encoding::Gbk => Some("GBK"),
+        Encoding::Gb18030 => Some("GB18030"),
+        Encoding::Johab => Some("JOHAB"),
     }
+}
 
-    /// Precedes a text that was scanned earlier with a check if needed.
+/// The encoding that the messages of a login report.
+pub(super) fn told_encoding(messages: &[u8]) -> Encoding {
+    let mut fields = messages.split(|byte| *byte == 0);
+    // The last byte of the message's length precedes the name.
+    let name = fields.find(|field| field.get(1..) == Some(ENCODING.as_bytes()));
+    lexed_as(name.and_then(|_| str::from_utf8(fields.next()?).ok()))
+}
+
+/// The encoding of a connection on which no session has set one.
+pub(super) fn default_encoding(state: &ConnectionState) -> Option<Encoding> {
+    let is_default = state.settings.get(ENCODING).is_none();
+    is_default.then(|| lexed_as(state.reported(ENCODING)))
+}
+
+impl AttachedServer {
+    /// Precedes the Parse of `text` with a check if needed.
+    #[inline]
     pub(super) fn check_mode_of(&mut self, text: &StatementText) {
         if escaped_quote(&text.sql).is_none() {
             return;

@@ -13,6 +13,7 @@ use quorumsql_wire::pgsql::{backend, sqlstate};
 
 use super::login::Refused;
 use super::messages::MessageStep;
+use super::quoting::default_encoding;
 use super::run::Source;
 use super::worker::{Welcome, variables};
 use super::{End, PgsqlCore, PgsqlIdentity, PgsqlSession, shutdown};
@@ -161,12 +162,16 @@ impl PgsqlSession {
             Source::FunctionCall(_) => false,
         };
         let server = self.server.as_ref();
-        let differs = server.is_some_and(|server| self.expects_other_strings(&server.conn.state));
+        let differs = server.is_some_and(|server| {
+            let state = &server.conn.state;
+            self.expects_other_strings(state)
+                || default_encoding(state).is_some_and(|own| own != self.identity.encoding)
+        });
         if !has_backslash || !differs {
             return Continue(());
         }
-        let text = "the statement has a backslash, and the server's standard_conforming_strings \
-                    is not the one that this session was told; connect again";
+        let text = "the statement has a backslash, and the server's standard_conforming_strings or \
+                    client_encoding is not the one that this session was told; connect again";
         let fields = ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text);
         Break(MessageStep::End(End::Fatal(fields)))
     }
@@ -179,6 +184,7 @@ impl PgsqlIdentity {
     pub(super) fn correct_welcome(&mut self, state: &ConnectionState) -> Vec<u8> {
         self.is_welcome_guessed = false;
         self.has_legacy_strings = state.has_legacy_strings;
+        self.encoding = default_encoding(state).unwrap_or(self.encoding);
         let mut corrections = Vec::new();
         // The server may be a reader, whose role is not the session's.
         for (name, value) in state
