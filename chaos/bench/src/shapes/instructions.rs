@@ -119,9 +119,10 @@ impl CountedNode {
 
     /// The instructions for one request. Subtracting a short session from a long one removes the login.
     pub(super) fn measure(&self, shape: Shape) -> anyhow::Result<f64> {
+        // Enough that one turn of the worker's timers does not move the count by some per cent.
         let requests = match shape {
-            _ if shape.is_bulky() => 4,
-            Shape::InList | Shape::Vector | Shape::Insert | Shape::Batch => 25,
+            _ if shape.is_bulky() => 40,
+            Shape::InList | Shape::Insert | Shape::Batch => 50,
             _ => 300,
         };
         let sender = Sender {
