@@ -1,7 +1,6 @@
 //! Servers that cannot be connected to.
 
 use quorumsql_config::ServerStatus;
-use quorumsql_harness::process::free_port;
 use quorumsql_harness::servers::Toxiproxy;
 use quorumsql_harness::wait::eventually;
 
@@ -10,7 +9,9 @@ use crate::database::Database;
 use crate::proxy::Proxy;
 
 pub(crate) async fn connect_errors_shun_a_server_on_this_node_only(server: &Database) {
-    let (nodes, dead) = ([Proxy::start(server), Proxy::start(server)], free_port());
+    let nodes = [Proxy::start(server), Proxy::start(server)];
+    // The lowest port makes this the first server, at which the catalog's reader begins too.
+    let dead = 1;
     nodes
         .iter()
         .for_each(|node| node.place(&[server.port(), dead], None));

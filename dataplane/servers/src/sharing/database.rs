@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -62,6 +62,9 @@ pub(super) struct Database {
     pub(super) wake: Notify,
     /// Signals the end of each read attempt.
     pub(super) attempts: watch::Sender<()>,
+    /// Counts the attempts that could not reach their server. Each moves the reader on to the next
+    /// server of the hostgroup.
+    pub(super) unreached: AtomicUsize,
 }
 
 impl Database {
@@ -185,6 +188,7 @@ impl Databases {
                     state: Mutex::new(state),
                     wake: Notify::new(),
                     attempts: watch::Sender::new(()),
+                    unreached: AtomicUsize::new(0),
                 })
             }))
         })

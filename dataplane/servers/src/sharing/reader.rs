@@ -6,6 +6,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{Protocol, ServerStatus};
@@ -264,6 +265,9 @@ impl Reader<'_> {
             };
             let is_read = matches!(&outcome, Ok(result) if result.refusal.is_none());
             let goes_on = is_read || accounts.is_connected();
+            if matches!(&outcome, Err(Failure::Unreachable(_))) {
+                self.database.unreached.fetch_add(1, Ordering::Relaxed);
+            }
             publish(self.catalogs, self.database, attempt, outcome);
             if !goes_on {
                 break;
@@ -370,6 +374,9 @@ impl Reader<'_> {
 
     /// The server to read from: the writer or, while there is none, one of its replicas. A
     /// shunned server comes last, because the others of its hostgroup go on serving clients.
+    ///
+    /// The reader also leaves a server that it cannot reach. Clients keep their connections until
+    /// there is a verdict, so they may never try that server and shun it.
     fn server(&self) -> Option<ProbedServer> {
         let (worker, key) = (&self.catalogs.worker, &self.database.key);
         let (config, candidates) = (worker.config(), worker.candidates());
@@ -378,12 +385,19 @@ impl Reader<'_> {
             .iter()
             .filter(|pair| pair.writer == key.hostgroup)
             .map(|pair| pair.reader);
-        std::iter::once(key.hostgroup)
+        let online = std::iter::once(key.hostgroup)
             .chain(readers)
             .flat_map(|hostgroup| candidates.of(key.protocol, hostgroup))
-            .filter(|candidate| candidate.open && candidate.server.status == ServerStatus::Online)
-            .min_by_key(|candidate| candidate.row.health.is_shunned())
-            .map(|candidate| ProbedServer::of(key.protocol, &candidate.server))
+            .filter(|candidate| candidate.open && candidate.server.status == ServerStatus::Online);
+        let best = (online.clone()).min_by_key(|candidate| candidate.row.health.is_shunned())?;
+        let equals: Vec<_> = online
+            .filter(|candidate| candidate.server.hostgroup == best.server.hostgroup)
+            .filter(|candidate| candidate.row.health.is_shunned() == best.row.health.is_shunned())
+            .collect();
+        let unreached = self.database.unreached.load(Ordering::Relaxed);
+        // Another worker may have shunned a server meanwhile, so `equals` can be empty.
+        let chosen = (unreached.checked_rem(equals.len())).map_or(best, |at| equals[at]);
+        Some(ProbedServer::of(key.protocol, &chosen.server))
     }
 }
 
