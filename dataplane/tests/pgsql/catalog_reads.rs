@@ -7,7 +7,7 @@ use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_config::{Protocol, ServerStatus, Variables};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_harness::wait::{equal, eventually};
+use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 
@@ -238,9 +238,12 @@ async fn a_poll_hangs(server: &Postgres) {
     run(&writer, "SELECT 1").await;
     let _blocker = block_reads(server, "demo").await;
     directly(server, TRIGGER);
-    while row(&plane).verdict != "outdated" {
-        run(&writer, "SELECT pg_sleep(0.1)").await;
-    }
+    // Only a verdict that is in use becomes outdated.
+    eventually("the verdict to be outdated", PATIENCE, async || {
+        run(&writer, "SELECT 1").await;
+        row(&plane).verdict == "outdated"
+    })
+    .await;
     run(&writer, "INSERT INTO docs VALUES ('mine')").await;
     assert_eq!(one(&other, LAST).await, "NULL");
 }
