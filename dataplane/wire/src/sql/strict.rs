@@ -254,6 +254,27 @@ mod tests {
     }
 
     #[test]
+    fn quotes_and_comments_hide_no_code_from_the_firewall() {
+        let ansi = (Dialect::Mysql, ANSI);
+        for (mode, allowed, other) in [
+            (
+                MYSQL,
+                "SELECT a FROM t WHERE b = 1",
+                "SELECT a FROM t -- \rWHERE b = 1",
+            ),
+            (
+                MYSQL,
+                "SELECT `1` FROM t",
+                "SELECT `'` FROM u UNION SELECT `'` FROM t",
+            ),
+            (ansi, "SELECT 'a'", "SELECT 'a\\'; DELETE FROM t; -- '"),
+            (ansi, "SELECT a FROM \"t\"", "SELECT a FROM \"u\""),
+        ] {
+            assert_ne!(digests(mode, allowed).1, digests(mode, other).1, "{other}");
+        }
+    }
+
+    #[test]
     fn a_name_that_begins_with_a_digit_counts_where_the_tokens_do() {
         assert_ne!(
             digests(MYSQL, "SELECT `it's` FROM 2fa").1,
