@@ -30,6 +30,9 @@ pub(crate) const MAX_IDLE_TIME: Duration = Duration::from_secs(600);
 /// Idle time after which connections beyond `free_connections_pct` are closed. Under load many are
 /// idle for a moment, and closing one of those costs the server another login.
 const SURPLUS_IDLE_TIME: Duration = Duration::from_secs(5);
+/// How long a pool that has been full keeps its idle connections. If it shrank between two bursts,
+/// the first clients of the second would wait for logins, and all others would queue behind them.
+const FULL_POOL_TIME: Duration = Duration::from_secs(60);
 /// Idle time after which a connection is given back to a server that has had too many. A connection
 /// that is between two statements of a busy pool stays.
 const FULL_SERVER_IDLE_TIME: Duration = Duration::from_millis(200);
@@ -350,7 +353,8 @@ impl<D: Dialect> Pool<D> {
         closing: &Closing,
     ) -> bool {
         let (row, kind) = (&idle.slot, idle.key.hash());
-        let idle_for = self.worker.ticker().now() - idle.last_used;
+        let now = self.worker.ticker().now();
+        let idle_for = now - idle.last_used;
         if idle_for < ticks(FULL_SERVER_IDLE_TIME) {
             return false;
         }
@@ -372,11 +376,15 @@ impl<D: Dialect> Pool<D> {
         if row.slots.held().saturating_sub(of_row) > row.slots.max() {
             return true;
         }
-        !is_needed
-            && (idle_for >= ticks(MAX_IDLE_TIME)
-                || self.worker.row_cells(row).free.get() > self.idle_quota(row, config)
-                    // A worker may use what others leave of their quotas.
-                    && row.idle_connections() > Self::idle_limit(row, config))
+        // A worker may use what others leave of their quotas.
+        let is_beyond_share = self.worker.row_cells(row).free.get() > self.idle_quota(row, config)
+            && row.idle_connections() > Self::idle_limit(row, config);
+        let awaits_burst = || {
+            let mut waits = row.limits().filter_map(|limit| limit.last_wait());
+            Self::idle_percent(row, config) > 0
+                && waits.any(|tick| now < tick + ticks(FULL_POOL_TIME))
+        };
+        !is_needed && (idle_for >= ticks(MAX_IDLE_TIME) || is_beyond_share && !awaits_burst())
     }
 
     /// Closes the idle connections that exceed a limit of `pgsql_pools`, and those of its reserve
@@ -408,13 +416,13 @@ impl<D: Dialect> Pool<D> {
 
     /// The idle connections that `free_connections_pct` allows on all workers.
     pub(crate) fn idle_limit(row: &ServerRow, config: &Snapshot) -> u64 {
+        u64::from(row.slots.max()) * Self::idle_percent(row, config) / 100
+    }
+
+    fn idle_percent(row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);
-        let percent = side
-            .hostgroups
-            .of(row.hostgroup())
-            .free_connections_pct
-            .unwrap_or(side.variables.free_connections_pct);
-        u64::from(row.slots.max()) * u64::from(percent) / 100
+        let own = side.hostgroups.of(row.hostgroup()).free_connections_pct;
+        own.unwrap_or(side.variables.free_connections_pct).into()
     }
 
     /// Removes all `unwanted` connections, and stops counting them as idle.

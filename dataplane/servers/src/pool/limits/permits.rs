@@ -184,6 +184,11 @@ impl Limit {
         self.queue.lock().connections(kind)
     }
 
+    /// The tick at which a session last had to queue.
+    pub(crate) fn last_wait(&self) -> Option<u64> {
+        self.queue.lock().last_arrival()
+    }
+
     /// The number of permits that are taken.
     #[inline]
     pub(crate) fn held(&self) -> u32 {

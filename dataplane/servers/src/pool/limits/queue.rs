@@ -33,6 +33,8 @@ pub(crate) struct Queue<W> {
     len: u64,
     turns: u64,
     tickets: u64,
+    /// The tick at which the last waiter arrived.
+    last_arrival: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -111,6 +113,7 @@ impl<W> Default for Queue<W> {
             len: 0,
             turns: 0,
             tickets: 0,
+            last_arrival: None,
         }
     }
 }
@@ -122,6 +125,10 @@ impl<W> Queue<W> {
 
     pub(crate) fn connections(&self, kind: u64) -> u64 {
         self.shares.get(&kind).map_or(0, |share| share.connections)
+    }
+
+    pub(crate) fn last_arrival(&self) -> Option<u64> {
+        self.last_arrival
     }
 
     /// Counts a connection of this kind that is being opened.
@@ -150,6 +157,7 @@ impl<W> Queue<W> {
             self.lines.len() - 1
         });
         self.tickets += 1;
+        self.last_arrival = Some(tick);
         self.lines[line].waiters.push_back(Waiter {
             kind,
             ticket: self.tickets,

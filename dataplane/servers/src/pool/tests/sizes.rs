@@ -78,6 +78,28 @@ fn a_minimum_rests_during_a_pause_and_ends_with_a_refused_login() {
 }
 
 #[test]
+fn a_pool_that_was_full_stays_open_for_the_next_burst() {
+    for (percent, has_queued, kept) in [(10, false, 1), (10, true, 3), (0, true, 1)] {
+        with_runtime(|| {
+            let mut state = with(3, HostgroupAttributes::default());
+            let side = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
+            Arc::make_mut(&mut side.variables).free_connections_pct = percent;
+            let workers = Workers::new(1, state);
+            let [mut late, mut burst @ ..] = users::<4>(&workers);
+            let held: Vec<_> = burst.iter_mut().map(|user| user.take(1)).collect();
+            if has_queued {
+                waits(&mut late.acquire(1));
+            }
+            held.into_iter().for_each(|one| one.release());
+            workers.advance(580);
+            assert_eq!(counts(&workers, 0), (0, kept, 3), "{percent} {has_queued}");
+            workers.advance(40);
+            assert_eq!(counts(&workers, 0), (0, 1, 3));
+        });
+    }
+}
+
+#[test]
 fn the_reserve_is_for_those_who_have_waited_and_goes_when_idle() {
     with_runtime(|| {
         let attributes = HostgroupAttributes {
