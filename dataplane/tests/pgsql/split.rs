@@ -350,6 +350,7 @@ async fn reads_see_what_their_consistency_promises() {
     let (plane, other_node) = (start(), start());
     a_session_reads_its_own_writes(&pair, &plane).await;
     a_strong_read_sees_every_write(&pair, &plane, &other_node).await;
+    a_primary_among_the_readers_shares_the_strong_reads(&pair, &other_node).await;
     hints_bound_the_lag(&pair, &plane).await;
     a_session_returns_when_the_standby_has_its_write(&pair, &plane).await;
     an_early_answer_is_discarded_unless_the_standby_had_all_writes(&pair, &plane).await;
@@ -472,6 +473,26 @@ async fn a_strong_read_sees_every_write(pair: &Pair, plane: &Plane, other_node: 
     assert_eq!(counters(plane).strong_reads_on_writer - counted, 3);
     pair.resume();
     pair.until_on_standby(&reader).await;
+}
+
+async fn a_primary_among_the_readers_shares_the_strong_reads(pair: &Pair, other_node: &Plane) {
+    let setup = pair.setup(ReadConsistency::Strong);
+    let plane = setup.reader(&pair.primary, 5).start();
+    plane.plane.watch_positions();
+    let (reader, writer) = (plane.client().await, other_node.client().await);
+    pair.until_on_standby(&reader).await;
+    let (mut value, mut reads) = (100, [0, 0]);
+    eventually("ten reads on each server", PATIENCE, async || {
+        value += 1;
+        run(&writer, &format!("UPDATE notes SET a = {value}")).await;
+        let sql = "SELECT max(a) || ' ' || inet_server_port() FROM notes";
+        let answer = one(&reader, sql).await;
+        let (newest, port) = answer.split_once(' ').unwrap();
+        assert_eq!(newest, value.to_string());
+        reads[usize::from(port == pair.standby.port.to_string())] += 1;
+        reads.iter().all(|count| *count >= 10)
+    })
+    .await;
 }
 
 /// A node that looked at the positions only now and then could not do this five times in a row.

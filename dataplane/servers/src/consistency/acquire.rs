@@ -10,7 +10,7 @@ use quorumsql_io::TICK;
 use quorumsql_io::ticker::micros;
 
 use super::local_index::lacks_writes;
-use super::{IfBehind, ReaderChoice, Readers};
+use super::{IfBehind, ReaderChoice, Readers, is_writer};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool, PooledConnection};
 
@@ -191,11 +191,17 @@ impl Readers {
         }
         if read.must_wait {
             self.wait_for_reader(D::PROTOCOL, pair, read.since).await;
+            self.prefer_replicas(&mut request);
         }
         let is_ready = || {
             let choice = || self.check_readers(D::PROTOCOL, reader, read.since);
+            // The plan may have given the read to the writer, as one of the readers.
+            let is_for_writer = || !read.must_wait && self.has_writer(D::PROTOCOL, reader);
             let has_server = read.fallback.is_none() || self.worker.has_server(D::PROTOCOL, reader);
-            has_server && (read.since == 0 || matches!(choice(), ReaderChoice::Ready(_)))
+            has_server
+                && (read.since == 0
+                    || matches!(choice(), ReaderChoice::Ready(_))
+                    || is_for_writer())
         };
         let none_left = async {
             while is_ready() {
@@ -221,6 +227,13 @@ impl Readers {
         }
         (request.hostgroup, request.since) = (instead, 0);
         Box::pin(pool.acquire(config, request)).await
+    }
+
+    /// Whether the writer takes work as a server of `hostgroup`.
+    fn has_writer(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+        let candidates = self.worker.candidates();
+        let mut readers = candidates.of(protocol, hostgroup).iter();
+        readers.any(|reader| reader.takes_work() && is_writer(reader))
     }
 
     /// Waits until a reader has applied `since`, or none is expected to in time.

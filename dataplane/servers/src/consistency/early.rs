@@ -117,6 +117,7 @@ impl Readers {
             return None;
         }
         let since = std::mem::replace(&mut request.since, still_since);
+        self.prefer_replicas(&mut request);
         let connection = pool.acquire_now(config, &request)?;
         if connection.has_applied(since) {
             return Some((connection, None));

@@ -4,7 +4,8 @@
 //! ```text
 //! read: must see t ─► a reader has applied t ─► the pool picks only such readers
 //!                      ├─ session: none has ─► use the writer, and have the watcher look again
-//!                      └─ strong: none has ─► wait for a sample, or run `early` meanwhile
+//!                      └─ strong: none has ─► a writer among the readers takes its share; the rest
+//!                                             wait for a sample, or run `early` meanwhile
 //! watcher: samples the writer's position at T ─► polls each reader until it is there ─► applied = T
 //! ```
 //! Sessions compare only timestamps of this node's clock ([`micros`]). Replication positions (GTIDs,
@@ -81,7 +82,10 @@ use quorumsql_io::ticker::micros;
 
 use crate::machine::Machine;
 use crate::pool::snapshot::Candidate;
-use crate::pool::{MachineProgress, Progress, ServerRow, WorkerResources};
+use crate::pool::{
+    AvoidedServer, ConnectionRequest, Dialect, MachineProgress, Progress, ServerRow,
+    WorkerResources,
+};
 use signals::Demand;
 
 pub use acquire::ReadRoute;
@@ -101,6 +105,10 @@ pub enum ReaderChoice {
     Awaited(u64),
     /// Only on the writer.
     Writer,
+}
+
+fn is_writer(reader: &Candidate) -> bool {
+    reader.row.progress.has(Progress::WRITER)
 }
 
 /// One worker's view of how far the replicas have caught up.
@@ -165,7 +173,6 @@ impl Readers {
     /// Whether `pair.reader` follows `pair.writer` and does not contain the writer itself, so that
     /// a read there cannot have written.
     pub fn has_only_replicas(&self, protocol: Protocol, pair: ReplicationPair) -> bool {
-        let is_writer = |server: &Candidate| server.row.progress.has(Progress::WRITER);
         self.domains.is_followed(protocol, pair)
             && !self
                 .worker
@@ -196,6 +203,11 @@ impl Readers {
                     domains.demand(protocol, pair.writer, Demand::Soon);
                 }
                 ready
+            }
+            ReaderChoice::Awaited(_)
+                if is_strong && self.is_writers_turn(protocol, pair.reader) =>
+            {
+                ReaderChoice::Ready(since)
             }
             awaited @ ReaderChoice::Awaited(_) if is_strong => {
                 domains.demand(protocol, pair.writer, Demand::Now);
@@ -231,6 +243,28 @@ impl Readers {
         is_ready
     }
 
+    /// Whether the writer is among the readers of `hostgroup`, and their balancing gives it the
+    /// next read. That read needs no proof, so it must not wait for one.
+    fn is_writers_turn(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+        let candidates = self.worker.candidates();
+        let readers = candidates.of(protocol, hostgroup);
+        let is_prompt = |reader: &Candidate| !reader.row.progress.is_late.load(Ordering::Relaxed);
+        let counts =
+            |reader: &Candidate| reader.takes_work() && (is_writer(reader) || is_prompt(reader));
+        readers.iter().any(is_writer) && self.worker.draw(readers, counts).is_some_and(is_writer)
+    }
+
+    /// Makes the writer the last choice of a read that has waited for a replica, or may run early.
+    /// The writer has had its share in [`Self::is_writers_turn`].
+    fn prefer_replicas<D: Dialect>(&self, request: &mut ConnectionRequest<'_, D>) {
+        let candidates = self.worker.candidates();
+        let mut readers = candidates.of(D::PROTOCOL, request.hostgroup).iter();
+        if let Some(writer) = readers.find(|reader| is_writer(reader)) {
+            let row = writer.row.id;
+            request.avoid.get_or_insert(AvoidedServer { row, until: 0 });
+        }
+    }
+
     fn count_on_writer(&self, protocol: Protocol, is_strong: bool) {
         let stats = self.worker.stats(protocol);
         if is_strong {
@@ -242,7 +276,7 @@ impl Readers {
 
     /// Whether a server of `hostgroup` can serve a read that must see all commits up to `since`, at
     /// once or after a wait. The writer counts as a reader only if there is no other; otherwise it
-    /// would take every read that has to wait.
+    /// would take every read that has to wait, instead of its share.
     fn check_readers(
         &self,
         protocol: Protocol,
@@ -254,7 +288,7 @@ impl Readers {
         let (mut has_writer, mut has_replica, mut has_prompt) = (false, false, false);
         for reader in readers.iter().filter(|reader| reader.takes_work()) {
             let progress = &reader.row.progress;
-            if progress.has(Progress::WRITER) {
+            if is_writer(reader) {
                 has_writer = true;
             } else if progress.has(since) {
                 return ReaderChoice::Ready(since);

@@ -302,7 +302,11 @@ impl Replicas {
         } else {
             Pace::Prompt
         });
-        self.wake_reads();
+        // A read that wakes only to wait again costs as much CPU as its statement.
+        if status.applied > 0 || status.is_late || self.row.progress.is_late.load(Ordering::Relaxed)
+        {
+            self.wake_reads();
+        }
     }
 
     /// Drops the samples of a machine that can prove none of them, and sends waiting reads away.

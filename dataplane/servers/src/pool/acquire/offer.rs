@@ -10,7 +10,9 @@ use super::pick::pick;
 use crate::pool::connection::ServerConnection;
 use crate::pool::limits::slots::Slot;
 use crate::pool::snapshot::{Candidate, Snapshot};
-use crate::pool::{AvoidedServer, ConnectionRequest, Dialect, Pool, PoolKey, ServerRow};
+use crate::pool::{
+    AvoidedServer, ConnectionRequest, Dialect, Pool, PoolKey, ServerRow, WorkerResources,
+};
 
 /// The result of one attempt to get a connection from a hostgroup without waiting.
 pub(crate) enum Offer<D: Dialect> {
@@ -79,9 +81,9 @@ impl<D: Dialect> Pool<D> {
             let picked = match choice {
                 None => pick(candidates.len(), others, random)
                     .or_else(|| pick(candidates.len(), weight, random)),
-                Some(choice) => self
+                Some(choice) => (self.worker)
                     .choose(choice, candidates, &others, random)
-                    .or_else(|| self.choose(choice, candidates, &weight, random)),
+                    .or_else(|| self.worker.choose(choice, candidates, &weight, random)),
             };
             let Some(index) = picked else { break };
             // Only a statement's first attempt warms the pool; a retry takes an idle connection.
@@ -112,30 +114,6 @@ impl<D: Dialect> Pool<D> {
             .map_or(Offer::Nothing, |candidate| {
                 self.take::<MAY_LAG>(candidate, request)
             })
-    }
-
-    /// Applies the hostgroup's balancing settings to the candidates whose `weight` is not 0.
-    #[inline(never)]
-    fn choose(
-        &self,
-        choice: &ServerChoice,
-        candidates: &[Candidate],
-        weight: &dyn Fn(usize) -> u32,
-        random: u64,
-    ) -> Option<usize> {
-        let (now, zone) = (micros(), self.worker.rows.zone.get().map(String::as_str));
-        let contender = |(index, Candidate { server, row, .. }): (usize, &Candidate)| {
-            Some(Contender {
-                index,
-                weight: Some(weight(index)).filter(|weight| *weight > 0)?,
-                back_for: row.health.back_for(now),
-                is_near: zone.is_some() && choice.zone_of(&server.address) == zone,
-                busy: u64::from(row.slots.held()).saturating_sub(row.idle_connections()),
-                latency_us: server.latency_us,
-            })
-        };
-        let contenders = candidates.iter().enumerate().filter_map(contender);
-        choice::choose(choice, contenders.collect(), random)
     }
 
     /// Implements `connection_warming`: takes a slot for a new connection, although an idle one
@@ -218,6 +196,49 @@ impl<D: Dialect> Pool<D> {
         };
         self.worker.row_cells(&idle.slot).free.sub(1);
         Some(idle)
+    }
+}
+
+impl WorkerResources {
+    /// Picks among the `candidates` of a hostgroup that `count`, as for a request, but takes nothing.
+    pub(crate) fn draw<'a>(
+        &self,
+        candidates: &'a [Candidate],
+        counts: impl Fn(&Candidate) -> bool,
+    ) -> Option<&'a Candidate> {
+        let weight = |index: usize| {
+            let candidate = &candidates[index];
+            candidate.server.weight * u32::from(counts(candidate))
+        };
+        let picked = match &candidates.first()?.server.attributes.choice {
+            Some(choice) => self.choose(choice, candidates, &weight, self.random()),
+            None => pick(candidates.len(), weight, self.random()),
+        };
+        candidates.get(picked?)
+    }
+
+    /// Applies the hostgroup's balancing settings to the candidates whose `weight` is not 0.
+    #[inline(never)]
+    fn choose(
+        &self,
+        choice: &ServerChoice,
+        candidates: &[Candidate],
+        weight: &dyn Fn(usize) -> u32,
+        random: u64,
+    ) -> Option<usize> {
+        let (now, zone) = (micros(), self.rows.zone.get().map(String::as_str));
+        let contender = |(index, Candidate { server, row, .. }): (usize, &Candidate)| {
+            Some(Contender {
+                index,
+                weight: Some(weight(index)).filter(|weight| *weight > 0)?,
+                back_for: row.health.back_for(now),
+                is_near: zone.is_some() && choice.zone_of(&server.address) == zone,
+                busy: u64::from(row.slots.held()).saturating_sub(row.idle_connections()),
+                latency_us: server.latency_us,
+            })
+        };
+        let contenders = candidates.iter().enumerate().filter_map(contender);
+        choice::choose(choice, contenders.collect(), random)
     }
 }
 
