@@ -122,13 +122,12 @@ pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 /// Sets the options of a TCP socket. Failures are ignored: if the peer is already gone, the next
 /// read reports that.
 pub(crate) fn tune(socket: impl AsFd, keepalive: Keepalive) {
-    set_timeouts(&socket);
+    set_inherited(&socket);
     tune_accepted(socket, keepalive);
 }
 
 /// Sets the options that a client has not inherited from its [`Listener`](crate::Listener).
 pub fn tune_accepted(socket: impl AsFd, keepalive: Keepalive) {
-    let _ = sockopt::set_tcp_nodelay(&socket, true);
     let Some(idle) = keepalive else { return };
     let _ = sockopt::set_socket_keepalive(&socket, true);
     if !idle.is_zero() {
@@ -136,8 +135,10 @@ pub fn tune_accepted(socket: impl AsFd, keepalive: Keepalive) {
     }
 }
 
-/// Sets how long a peer may leave bytes and keepalive probes unanswered.
-pub(crate) fn set_timeouts(socket: impl AsFd) {
+/// Sets the options that a listener passes on to its clients: small writes are not delayed, and a
+/// peer may leave bytes and keepalive probes unanswered only for so long.
+pub(crate) fn set_inherited(socket: impl AsFd) {
+    let _ = sockopt::set_tcp_nodelay(&socket, true);
     let _ = sockopt::set_tcp_user_timeout(&socket, USER_TIMEOUT_MS);
     let _ = sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_PAUSE);
     let _ = sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES);

@@ -19,7 +19,7 @@ use rustix::io::{Errno, ioctl_fionbio};
 use rustix::net::{SocketFlags, accept_with, getsockname, listen};
 use tokio::sync::Notify;
 
-use crate::connect::set_timeouts;
+use crate::connect::set_inherited;
 use crate::driver::Driven;
 
 /// The most connections that the kernel queues, if `net.core.somaxconn` allows as many. After a
@@ -58,7 +58,7 @@ impl Listener {
     /// `inherited` one.
     pub fn open(address: &str, inherited: Option<OwnedFd>) -> io::Result<Self> {
         let socket = inherited.map_or_else(|| bind(address), Ok)?;
-        set_timeouts(&socket);
+        set_inherited(&socket);
         let waiting = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let unused = epoll::EventData::new_u64(0);
         epoll::add(&waiting, &socket, unused, epoll::EventFlags::IN)?;
@@ -182,17 +182,17 @@ fn remove_if_stale(path: &str) -> io::Result<()> {
 mod tests {
     use std::net::TcpStream;
 
-    use rustix::net::sockopt::{tcp_keepcnt, tcp_keepintvl, tcp_user_timeout};
+    use rustix::net::sockopt::{tcp_keepcnt, tcp_keepintvl, tcp_nodelay, tcp_user_timeout};
 
     use super::*;
     use crate::connect::tune;
     use crate::driver::block_on;
 
     #[test]
-    fn a_client_inherits_the_timeouts_that_a_server_connection_is_given() {
-        let timeouts = |socket: OwnedFd| {
+    fn a_client_inherits_the_options_that_a_server_connection_is_given() {
+        let options = |socket: OwnedFd| {
             let probes = (tcp_keepintvl(&socket), tcp_keepcnt(&socket));
-            (tcp_user_timeout(&socket), probes)
+            (tcp_nodelay(&socket), tcp_user_timeout(&socket), probes)
         };
         let listener = Listener::open("127.0.0.1:0", None).unwrap();
         let dialed = TcpStream::connect(listener.bound().unwrap()).unwrap();
@@ -201,6 +201,6 @@ mod tests {
             let mut acceptor = Acceptor::new(&listener.backlog()).unwrap();
             acceptor.accept(|socket, _| socket).await.unwrap().unwrap()
         });
-        assert_eq!(timeouts(accepted), timeouts(dialed.into()));
+        assert_eq!(options(accepted), options(dialed.into()));
     }
 }

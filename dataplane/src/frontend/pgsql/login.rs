@@ -24,6 +24,7 @@ use quorumsql_wire::pgsql::{WireError, sqlstate};
 use quorumsql_wire::sql::StatementClass;
 
 use super::proof::authenticate;
+use super::quoting::{ENCODING, told};
 use super::sequences::Sequences;
 use super::welcome::welcome;
 use super::worker::{PgsqlWorker, variables};
@@ -288,9 +289,8 @@ async fn dialogue(
     backend::authentication_ok(&mut out);
     identity.is_welcome_guessed =
         welcome(link, session, &core, &identity, hostgroup, &mut out).await?;
-    const LEGACY: &[u8] = b"standard_conforming_strings\0off\0";
-    identity.has_legacy_strings = out.windows(LEGACY.len()).any(|part| part == LEGACY);
-    identity.note_encoding(super::quoting::told_encoding(&out));
+    identity.has_legacy_strings = told(&out, "standard_conforming_strings") == Some("off");
+    identity.note_encoding(told(&out, ENCODING));
     backend::backend_key_data(&mut out, session.id(), &new_key(session)?);
     backend::ready_for_query(&mut out, TransactionStatus::Idle);
     session.logged_in();

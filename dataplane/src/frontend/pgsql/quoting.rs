@@ -8,7 +8,7 @@
 
 use quorumsql_servers::backend::pgsql::ConnectionState;
 use quorumsql_servers::backend::pgsql::prepared::TextMode;
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_wire::pgsql::{frame, frontend};
 use quorumsql_wire::sql::Encoding;
 
 use super::request::Executed;
@@ -120,12 +120,16 @@ fn name_of(encoding: Encoding) -> Option<&'static str> {
     }
 }
 
-/// The encoding that the messages of a login report.
-pub(super) fn told_encoding(messages: &[u8]) -> Option<&str> {
-    let mut fields = messages.split(|byte| *byte == 0);
-    // The last byte of the message's length precedes the name.
-    fields.find(|field| field.get(1..) == Some(ENCODING.as_bytes()))?;
-    str::from_utf8(fields.next()?).ok()
+/// The value that the messages of a login report for a parameter.
+pub(super) fn told<'a>(mut messages: &'a [u8], name: &str) -> Option<&'a str> {
+    loop {
+        let message = frame::decode(messages, usize::MAX).ok()??;
+        let after_name = message.body.strip_prefix(name.as_bytes());
+        if let (b'S', Some([0, value @ .., 0])) = (message.tag, after_name) {
+            return str::from_utf8(value).ok();
+        }
+        messages = &messages[message.size()..];
+    }
 }
 
 /// The encoding of a connection on which no session has set one.

@@ -387,11 +387,14 @@ fn is_utf8(encoding: &str) -> bool {
 /// Escapes an `application_name` as PostgreSQL 16 and later do. The result is ASCII, and so the
 /// same in every encoding.
 fn escaped_name(name: &str) -> String {
-    let clean = |byte: u8| match byte {
-        b' '..=b'~' => char::from(byte).to_string(),
-        _ => format!("\\x{byte:02x}"),
-    };
-    name.bytes().map(clean).collect()
+    let mut escaped = String::with_capacity(name.len());
+    for byte in name.bytes() {
+        match byte {
+            b' '..=b'~' => escaped.push(byte.into()),
+            _ => escaped += &format!("\\x{byte:02x}"),
+        }
+    }
+    escaped
 }
 
 /// Converts an escaped name to the form of older servers, with a question mark for each escaped
