@@ -23,10 +23,10 @@ use super::messages::{Handled, LONGEST, MessageStep, Passing, decode, drop_messa
 use super::names::LeadingNames;
 use super::plan::{Planner, SentAs, run_or_error};
 use super::quoting::escaped_quote;
-use super::repetitions::repetitions;
 use super::request::{Request, only_sets};
 use super::run::{Progress, Source};
 use super::sharing::with_types;
+use super::unnamed::executions;
 use super::{PgsqlIdentity, PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::session::parts::{Admission, retry_after};
 
@@ -328,7 +328,16 @@ impl Planner<'_> {
                 Continue(FrontendMessage::Parse(parse)) => {
                     let text = self.text(parse.sql, parse.parameter_types);
                     facts.add(&text);
+                    let start = at;
+                    for execution in executions(&text, &input[start..]) {
+                        at += execution.size;
+                        (has_bound, facts.has_execute) = (true, true);
+                        facts.leading.add(&text.scanned, None);
+                    }
                     parsed.push((parse.name, text));
+                    if at > start {
+                        continue;
+                    }
                     None
                 }
                 Continue(FrontendMessage::Bind(bind)) => {
@@ -340,13 +349,6 @@ impl Planner<'_> {
                     facts.has_execute = true;
                     facts.portal =
                         (session.state.portals.iter()).position(|it| *it.name == *portal);
-                    if let (Some(header), [], Some(([], text))) = (header, portal, parsed.last()) {
-                        for repetition in repetitions(text, &input[at + header.size()..]) {
-                            at += repetition.size;
-                            has_bound = true;
-                            facts.leading.add(&text.scanned, None);
-                        }
-                    }
                     None
                 }
                 Continue(FrontendMessage::Describe(..) | FrontendMessage::Close(..)) => None,

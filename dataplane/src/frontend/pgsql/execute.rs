@@ -179,7 +179,7 @@ impl PgsqlSession {
         };
         let sql = replaced.as_deref().unwrap_or(parse.sql);
         let needs_no_description = text.needs_no_description();
-        let statement = self.identity.new_statement(text);
+        let statement = self.identity.new_statement(Rc::clone(&text));
         let number = if parse.name.is_empty() { 0 } else { next_id() };
         if let Some(server) = self.server.as_ref().filter(|_| number != 0) {
             server.conn.traffic().client_parses.add(1);
@@ -201,7 +201,11 @@ impl PgsqlSession {
         let is_described =
             needs_no_description || is_followed_up(parse.name, &input[header.size()..]);
         if number == 0 && replaced.is_none() && is_described {
-            return Break(forward(header));
+            let whole = self.expect_whole_execution(config, text, input);
+            return Break(MessageStep::Pass(Passing {
+                dropped: 0,
+                forwarded: whole.unwrap_or(header.size()),
+            }));
         }
         let name = ServerName::of(number);
         let there = if number == 0 { b"" } else { &*name };
@@ -267,7 +271,7 @@ impl PgsqlSession {
         }))
     }
 
-    fn expect_execute(&mut self, portal: &[u8]) {
+    pub(super) fn expect_execute(&mut self, portal: &[u8]) {
         let Some(Portal {
             text,
             changes,
@@ -519,7 +523,7 @@ fn is_followed_up(name: &[u8], next: &[u8]) -> bool {
 }
 
 impl AttachedServer {
-    fn note_portal(
+    pub(super) fn note_portal(
         &mut self,
         state: &mut SessionState,
         entry: &SessionEntry,

@@ -1,5 +1,4 @@
-//! Recognises a further execution of an unnamed statement in a batch, without decoding its
-//! messages one by one.
+//! Recognises an execution of an unnamed statement, without decoding its messages one by one.
 
 use super::frame;
 
@@ -10,15 +9,15 @@ const EXECUTE_PORTAL: &[u8] = b"E\0\0\0\x09\0";
 /// A Parse, a Bind, perhaps a Describe of the portal, and an Execute. Neither the statement nor the
 /// portal has a name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Repetition {
+pub struct Execution {
     /// The bytes of all these messages.
     pub size: usize,
     /// The messages include the Describe.
     pub describes: bool,
 }
 
-impl Repetition {
-    /// The complete repetition at the start of `input` that parses `sql` with these parameter
+impl Execution {
+    /// The complete execution at the start of `input` that parses `sql` with these parameter
     /// `types`. Both must come from a decoded Parse.
     #[inline]
     #[must_use]
@@ -71,16 +70,16 @@ mod tests {
             let size = input.len();
             frontend::sync(&mut input);
 
-            let whole = Repetition { size, describes };
-            assert_eq!(Repetition::at(&input, SQL, TYPES), Some(whole));
-            assert_eq!(Repetition::at(&input, b"SELECT $", TYPES), None);
-            assert_eq!(Repetition::at(&input, SQL, b""), None);
+            let whole = Execution { size, describes };
+            assert_eq!(Execution::at(&input, SQL, TYPES), Some(whole));
+            assert_eq!(Execution::at(&input, b"SELECT $", TYPES), None);
+            assert_eq!(Execution::at(&input, SQL, b""), None);
             for at in 0..size {
-                assert_eq!(Repetition::at(&input[..at], SQL, TYPES), None, "{at}");
+                assert_eq!(Execution::at(&input[..at], SQL, TYPES), None, "{at}");
                 let mut changed = input.clone();
                 changed[at] ^= 1;
                 let expected = (input[at] == FREE).then_some(whole);
-                assert_eq!(Repetition::at(&changed, SQL, TYPES), expected, "{at}");
+                assert_eq!(Execution::at(&changed, SQL, TYPES), expected, "{at}");
             }
         }
     }

@@ -1,24 +1,27 @@
-//! Forwards the equal statements of a batch in one step.
+//! Forwards the messages of an unnamed statement in one step, if it changes nothing in the session.
 //!
-//! Drivers send a batch of inserts as the same unnamed statement again and again, with other
-//! values. The first execution is handled message by message. If it changes nothing in the session,
-//! the [`Repetition`]s that have arrived with it need only their responses queued.
+//! Most drivers send a statement as one [`Execution`] and a Sync. Once its Parse is planned, the
+//! other messages need only their responses queued. A batch of inserts repeats the same execution
+//! with other values, and these repetitions need no plan either.
 
 use std::rc::Rc;
 
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_wire::pgsql::repetition::Repetition;
+use quorumsql_wire::pgsql::execution::Execution;
+use quorumsql_wire::pgsql::frontend::Bind;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::{PgsqlSession, Portal};
 
-/// The repetitions of `text` at the start of `input`. Only a plain read or write has any.
-pub(super) fn repetitions(
+const SYNC: &[u8] = b"S\0\0\0\x04";
+
+/// The executions of `text` at the start of `input`. Only a plain read or write has any.
+pub(super) fn executions(
     text: &StatementText,
     mut input: &[u8],
-) -> impl Iterator<Item = Repetition> {
+) -> impl Iterator<Item = Execution> {
     use StatementClass::{LockingRead, Read, Write};
     let facts = &text.scanned;
     let is_plain = matches!(facts.class, Read | LockingRead | Write)
@@ -26,13 +29,56 @@ pub(super) fn repetitions(
         && !facts.effects.contains(Effects::READS_CLIENT)
         && text.written().is_none();
     std::iter::from_fn(move || {
-        let next = Repetition::at(is_plain.then_some(input)?, &text.sql, &text.types)?;
+        let next = Execution::at(is_plain.then_some(input)?, &text.sql, &text.types)?;
         input = &input[next.size..];
         Some(next)
     })
 }
 
 impl PgsqlSession {
+    /// Queues the responses to the rest of the execution that begins `input`, whose Parse has been
+    /// handled, and to a Sync or repetitions after it. Returns the number of bytes to forward, or
+    /// `None` if each message must be handled on its own.
+    #[inline]
+    pub(super) fn expect_whole_execution(
+        &mut self,
+        config: &Snapshot,
+        text: Rc<StatementText>,
+        input: &[u8],
+    ) -> Option<usize> {
+        let execution = executions(&text, input).next()?;
+        let server = self.server.as_deref()?;
+        // With workload classes, each Execute is admitted on its own.
+        if config.pgsql.workload.is_some()
+            || self.needs_each_message(config, &text)
+            || server.pass_fence_again(&self.core, &self.phase).is_break()
+        {
+            return None;
+        }
+        let server = self.server.as_deref_mut()?;
+        // Only a trace and a change of the session would read the values.
+        let bind = Bind {
+            portal: b"",
+            statement: b"",
+            rest: b"",
+        };
+        server.note_portal(&mut self.state, &self.entry, Some(text), &bind);
+        server.request.has_bound = true;
+        self.expect(PendingResponse::new(Expects::Bind));
+        if execution.describes {
+            self.expect(PendingResponse::new(Expects::Describe));
+        }
+        self.expect_execute(b"");
+        let rest = &input[execution.size..];
+        let further = if rest.starts_with(SYNC) {
+            self.expect(PendingResponse::new(Expects::Sync));
+            SYNC.len()
+        } else {
+            self.expect_repetitions(config, rest)
+        };
+        Some(execution.size + further)
+    }
+
     /// Queues the responses to the repetitions at the start of `input`, which follows an Execute of
     /// the unnamed portal. Returns the number of bytes to forward with that Execute.
     #[inline(never)]
@@ -49,7 +95,7 @@ impl PgsqlSession {
         let limit = due.last().and_then(|execute| execute.limit);
         let longest = config.pgsql.variables.max_allowed_packet as usize;
         let mut size = 0;
-        for repetition in repetitions(&text, input) {
+        for repetition in executions(&text, input) {
             if due.is_full() || repetition.size > longest {
                 break;
             }
@@ -75,22 +121,29 @@ impl PgsqlSession {
     fn repeated_portal(&self, config: &Snapshot, input: &[u8]) -> Option<&Portal> {
         let server = self.server.as_deref()?;
         let (request, text) = (&server.request, &server.conn.due.newly_unnamed()?.text);
-        repetitions(text, input).next()?;
+        executions(text, input).next()?;
         let portal = self.state.portals.last().filter(|it| it.name.is_empty())?;
         let has_same_plan = Rc::ptr_eq(&portal.text, text)
             && request.has_evaluated(text)
             && portal.multiplex == request.multiplex
             && portal.timeout == request.attempts.timeout()
             && portal.workload == request.admission.class();
-        let needs_each_statement = self.entry.log.is_tracing()
-            || request.mirror.is_some()
-            || portal.workload.may_be_shed()
-            || self.core.hold.is_active()
-            || server.needs_separation(config)
-            || text.has_escaped_quote;
+        let needs_each_statement =
+            portal.workload.may_be_shed() || self.needs_each_message(config, text);
         // New rules or settings may give the same bytes another meaning.
         let has_same_meaning =
             || Rc::ptr_eq(&self.planner(config).text(&text.sql, &text.types), text);
         (has_same_plan && !needs_each_statement && has_same_meaning()).then_some(portal)
+    }
+
+    /// Whether something must be recorded, checked or sent between the messages that run `text`.
+    #[inline]
+    fn needs_each_message(&self, config: &Snapshot, text: &StatementText) -> bool {
+        self.entry.log.is_tracing()
+            || self.core.hold.is_active()
+            || text.has_escaped_quote
+            || (self.server.as_deref()).is_none_or(|server| {
+                server.request.mirror.is_some() || server.needs_separation(config)
+            })
     }
 }
