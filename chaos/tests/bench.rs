@@ -46,7 +46,7 @@ fn every_shape_is_timed() {
         "bench shapes --cost time --clients 2 --rounds 2 --seconds 0.5 --without io_uring",
     );
     // PostgreSQL has six shapes that MySQL lacks.
-    assert_eq!(figures(&output, &["node, epoll"], "CPU, µs").len(), 19 + 13);
+    assert_eq!(figures(&output, &["node, epoll"], "CPU, µs").len(), 20 + 14);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::load::Load;
 use super::pass::{self, Measure, Pass};
-use super::report::{Table, figure, fine, median, spread};
+use super::report::{Table, figure, fine, spread};
 use super::rig::{Role, Way};
 use super::rounds::{End, Entrant, Limits, Rounds, TAIL_ALLOWANCE, Turn};
 
@@ -120,6 +120,7 @@ fn figures(rounds: &Rounds) -> Table {
         "q/s",
         "p50 ms",
         "p99 ms",
+        "p99.9 ms",
         "CPU µs",
         "least–most",
         "kernel %",
@@ -129,9 +130,7 @@ fn figures(rounds: &Rounds) -> Table {
     ];
     let mut table = Table::new("Medians. The costs are those of one query.", &columns);
     for entrant in rounds.entrants.iter().filter(|it| !it.passes.is_empty()) {
-        let of = |field: fn(&Pass) -> f64| {
-            median(entrant.passes.iter().map(field).filter(|it| !it.is_nan()))
-        };
+        let of = |field: fn(&Pass) -> f64| entrant.median_of(field);
         let cpu = Vec::from_iter(entrant.passes.iter().map(|pass| pass.get(Measure::Cpu)));
         table.row(vec![
             entrant.name.into(),
@@ -139,6 +138,7 @@ fn figures(rounds: &Rounds) -> Table {
             figure(of(|pass| pass.done.per_second)),
             fine(of(|pass| pass.done.p50_ms)),
             fine(of(|pass| pass.done.p99_ms)),
+            fine(of(|pass| pass.done.p999_ms)),
             figure(of(|pass| pass.get(Measure::Cpu))),
             spread(&cpu, figure),
             figure(100.0 * kernel_share(&entrant.passes)),

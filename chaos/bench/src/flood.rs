@@ -96,7 +96,7 @@ async fn measure(
 ) -> anyhow::Result<[Done; 2]> {
     let python = std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into());
     let clients = Command::new(&python)
-        .args(["-c", include_str!("flood.py"), protocol.title(), host])
+        .args(["-c", include_str!("flood.py"), protocol.name(), host])
         .args([searchers.to_string(), seconds.to_string()])
         .stdout(Stdio::piped())
         .spawn();

@@ -32,6 +32,7 @@ pub(crate) struct Done {
     pub(crate) per_second: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
+    pub(crate) p999_ms: f64,
 }
 
 impl Done {
@@ -41,6 +42,7 @@ impl Done {
             per_second: latencies_ms.len() as f64 / seconds,
             p50_ms: percentile(latencies_ms.iter().copied(), 0.5),
             p99_ms: percentile(latencies_ms.iter().copied(), 0.99),
+            p999_ms: percentile(latencies_ms.iter().copied(), 0.999),
         }
     }
 }
@@ -258,6 +260,7 @@ mod tests {
             per_second: 1.0,
             p50_ms: 125.0,
             p99_ms: 250.0,
+            p999_ms: 250.0,
         };
         assert_eq!(log().ended_in(period(101, 103)).unwrap(), expected);
         assert_eq!(log().latencies_ms(0, &period(101, 103)), [250.0]);

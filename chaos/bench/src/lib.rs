@@ -1,5 +1,5 @@
 //! `quorumsql-chaos bench`: what the data plane and consensus cost, beside their peers in the same run. Only the part
-//! `idle-crowd` judges; elsewhere only a set-up that fails is an error.
+//! `idle-crowd` and the option `--stored` judge; elsewhere only a set-up that fails is an error.
 #![forbid(unsafe_code)]
 
 mod ai;
@@ -164,6 +164,13 @@ pub struct BenchArgs {
     /// Changes of each kind of writer.
     #[arg(long, default_value_t = 50)]
     failovers: usize,
+    /// For the part promotion: the events.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "switchover,killed,killed-with-patroni,silent"
+    )]
+    events: Vec<promotion::managed::Event>,
     /// All figures sooner: turns of half a second, a budget of 15 s, no cluster of five, one end of a leader of each kind, 21,000 users, 5 failovers.
     #[arg(long, conflicts_with_all = ["seconds", "budget", "users", "failovers"])]
     short: bool,
@@ -317,7 +324,11 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
             Part::Failover => vec![runtime.block_on(promotion::run_pairs(extent.failovers))],
             Part::Galera => vec![runtime.block_on(promotion::run_galera(extent.failovers))],
-            Part::Promotion => vec![runtime.block_on(promotion::managed::run(extent.failovers))],
+            Part::Promotion => vec![runtime.block_on(promotion::managed::run(
+                &args.events,
+                field,
+                extent.failovers,
+            ))],
             Part::Cutover => vec![runtime.block_on(promotion::cutover::run(extent.failovers))],
             Part::Monitor => vec![runtime.block_on(monitor::run())],
             Part::Snapshot => vec![runtime.block_on(snapshot::run(extent.users))],

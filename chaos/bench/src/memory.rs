@@ -13,7 +13,7 @@ use super::pass::{self, Pass, Reading};
 use super::report::{Table, figure, fine};
 use super::rig::{Protocol, Rig, Role, Way};
 use super::rounds::{Limits, Rounds};
-use super::usage::settled_rss;
+use super::usage::{anonymous_rss, settled_rss};
 
 /// Idle connections through each proxy.
 const IDLE: usize = 1_000;
@@ -38,7 +38,13 @@ pub(crate) async fn run(rig: &Rig, limits: Limits) -> anyhow::Result<()> {
 pub(crate) async fn idle_memory(rig: &Rig) -> anyhow::Result<()> {
     let tls = rig.ways[0].tls.as_ref().map_or("", |_| " TLS");
     let name = format!("{}{tls}", rig.protocol.title());
-    let columns = ["way", "KiB a client", "MiB for 1000", "MiB before"];
+    let columns = [
+        "way",
+        "KiB a client",
+        "MiB for 1000",
+        "MiB before",
+        "of it anonymous",
+    ];
     let mut table = Table::new(
         format!("### Memory of {IDLE} idle {name} clients that have run one query"),
         &columns,
@@ -47,6 +53,7 @@ pub(crate) async fn idle_memory(rig: &Rig) -> anyhow::Result<()> {
         eprintln!("{name}, {IDLE} idle clients through {}", way.name);
         drop(idle(rig.protocol, way, 1).await?);
         let before = settled_rss(pid).await?;
+        let anonymous = anonymous_rss(pid)?;
         let clients = idle(rig.protocol, way, IDLE).await?;
         let grown = settled_rss(pid).await? - before;
         drop(clients);
@@ -55,6 +62,7 @@ pub(crate) async fn idle_memory(rig: &Rig) -> anyhow::Result<()> {
             fine(grown / IDLE as f64),
             figure(grown / IDLE as f64 * 1000.0 / 1024.0),
             figure(before / 1024.0),
+            figure(anonymous / 1024.0),
         ]);
     }
     println!("{table}");

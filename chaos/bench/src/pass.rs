@@ -3,9 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use super::generator::{Done, now};
+use super::generator::{Done, Log, now};
 use super::load::Load;
-use super::perf;
+use super::perf::{self, Count};
 use super::rig::Way;
 use super::usage::{Cpu, Switches, family_seconds};
 
@@ -125,12 +125,17 @@ pub(crate) fn measure(load: &Load, way: &Way, is_first: bool) -> anyhow::Result<
     let after = Reading::of(way)?;
     let count = way.pid.filter(|_| is_first).and_then(perf::syscalls);
     let log = generator.stop()?;
-    let mut pass = Pass::between(&before, &after, log.ended_in(before.time..after.time)?);
-    if let Some(count) = count {
-        let traced = log.ended_in(count.period);
-        pass.syscalls = traced.map_or(f64::NAN, |done| count.events as f64 / done.queries);
-    }
-    Ok(pass)
+    Ok(Pass {
+        syscalls: syscalls_each(count, &log),
+        ..Pass::between(&before, &after, log.ended_in(before.time..after.time)?)
+    })
+}
+
+/// The system calls for each query of the period of `count`; NaN without a count.
+pub(crate) fn syscalls_each(count: Option<Count>, log: &Log) -> f64 {
+    let each =
+        |count: Count| Some(count.events as f64 / log.overlapping(count.period).ok()?.queries);
+    count.and_then(each).unwrap_or(f64::NAN)
 }
 
 /// The untimed start of a run. A node takes some tenths of a second to adapt its workers to a load,

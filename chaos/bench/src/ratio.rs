@@ -93,6 +93,22 @@ mod tests {
     }
 
     #[test]
+    fn the_manual_has_no_interval_beyond_ten_percent() {
+        let page = include_str!("../../../docs/reference/performance.md");
+        let ends = |rest: &str| {
+            let (low, high) = rest.split_once(')')?.0.split_once('–')?;
+            Some((low.parse::<f64>().ok()?, high.parse::<f64>().ok()?))
+        };
+        let intervals = Vec::from_iter(page.split('(').filter_map(ends));
+        assert!(!intervals.is_empty());
+        for (low, high) in intervals {
+            // Both ends are rounded to two digits.
+            let factor = ((high - 0.005) / (low + 0.005)).sqrt();
+            assert!(factor <= 1.1, "{low}–{high}: measure with --precision 10");
+        }
+    }
+
+    #[test]
     fn a_ratio_needs_two_known_pairs() {
         assert_eq!(Ratio::of([(1.0, 2.0), (f64::NAN, 1.0), (1.0, 0.0)]), None);
     }

@@ -69,9 +69,10 @@ pub(crate) fn fine(value: f64) -> String {
     }
 }
 
-/// Formats a count or rate with commas, as the manual does.
+/// Formats a count or rate with commas, as the manual does, or as empty if it is unknown.
 pub(crate) fn thousands(value: f64) -> String {
     match value.round() as u64 {
+        _ if value.is_nan() => String::new(),
         value @ ..1000 => value.to_string(),
         value => format!("{},{:03}", thousands((value / 1000) as f64), value % 1000),
     }

@@ -122,7 +122,7 @@ pub(crate) struct Field {
     /// The same for a node with this variable in its environment, such as QUORUMSQL_NODE__THREADS=1. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
     variant: Vec<(String, String)>,
-    /// Ways that are left out: direct, HAProxy, PgBouncer, Odyssey, Pgpool-II, Router, and nodes on io_uring or epoll.
+    /// Ways that are left out: direct, HAProxy, PgBouncer, Odyssey, Pgpool-II, Router, Patroni, and nodes on io_uring or epoll.
     #[arg(long, value_delimiter = ',', value_name = "WAYS")]
     without: Vec<String>,
     /// The node runs on the default driver, instead of on each driver.

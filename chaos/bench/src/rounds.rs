@@ -50,7 +50,12 @@ pub(crate) struct Entrant {
 
 impl Entrant {
     pub(crate) fn median(&self, measure: Measure) -> f64 {
-        median(self.passes.iter().map(|pass| pass.get(measure)))
+        self.median_of(|pass| pass.get(measure))
+    }
+
+    /// The median over the passes that know the figure.
+    pub(crate) fn median_of(&self, field: impl Fn(&Pass) -> f64) -> f64 {
+        median(self.passes.iter().map(field).filter(|it| !it.is_nan()))
     }
 
     /// Divides this way's figure by the other's, over the rounds that both have run.

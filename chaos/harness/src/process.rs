@@ -100,7 +100,7 @@ impl Process {
     /// Sends `signal` instead of SIGTERM on drop. A server whose data is thrown away needs no
     /// orderly shutdown.
     #[must_use]
-    pub(crate) fn ended_by(mut self, signal: Signal) -> Self {
+    pub fn ended_by(mut self, signal: Signal) -> Self {
         self.last_signal = signal;
         self
     }

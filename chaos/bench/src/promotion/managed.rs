@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use clap::ValueEnum;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::demo_client::execute;
 use quorumsql_harness::ledger::{self, Ledger, Pace};
@@ -14,17 +15,18 @@ use tokio::time::sleep;
 
 use super::{HANG, Nodes};
 use crate::report::{Table, figure, median, spread};
-use crate::rig::{Protocol, wanted};
+use crate::rig::{Field, Protocol};
 
 const NODES: [usize; 3] = [1, 2, 3];
 const PAUSE: Duration = Duration::from_millis(5);
-/// A run of Patroni takes this many times longer, so Patroni gets fewer runs.
-const PATRONI_SHARE: usize = 5;
+/// The most runs of Patroni, which take several times longer.
+const PATRONI_RUNS: usize = 10;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Event {
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub(crate) enum Event {
+    /// A planned change of the primary.
     Switchover,
-    /// Of the database's processes. The host answers, and refuses connections.
+    /// kill -9 of the database's processes. The host answers, and refuses connections.
     Killed,
     /// kill -9 of both the database and Patroni.
     KilledWithPatroni,
@@ -52,13 +54,13 @@ pub(super) struct Sample {
 }
 
 /// Makes each event happen `runs` times.
-pub(crate) async fn run(runs: usize) -> anyhow::Result<()> {
+pub(crate) async fn run(events: &[Event], field: &Field, runs: usize) -> anyhow::Result<()> {
     let mut table = new_table("Promotion", "promoted by");
     let outcome = async {
-        managed(&mut table, Product::Postgres, runs).await?;
-        managed(&mut table, Product::MariaDb, runs).await?;
-        if wanted("etcd", "Patroni's etcd") {
-            patroni(&mut table, runs.div_ceil(PATRONI_SHARE)).await?;
+        managed(&mut table, Product::Postgres, events, runs).await?;
+        managed(&mut table, Product::MariaDb, events, runs).await?;
+        if field.has("etcd", "Patroni") {
+            patroni(&mut table, events, runs.min(PATRONI_RUNS)).await?;
         }
         Ok(())
     }
@@ -96,7 +98,12 @@ pub(super) fn add_row(table: &mut Table, subject: &str, event: &str, samples: &[
     ]);
 }
 
-async fn managed(table: &mut Table, product: Product, runs: usize) -> anyhow::Result<()> {
+async fn managed(
+    table: &mut Table,
+    product: Product,
+    events: &[Event],
+    runs: usize,
+) -> anyhow::Result<()> {
     let (protocol, manager) = match product {
         Product::Postgres => (Protocol::Pgsql, "quorumsql, PostgreSQL"),
         _ => (Protocol::Mysql, "quorumsql, MariaDB"),
@@ -107,7 +114,7 @@ async fn managed(table: &mut Table, product: Product, runs: usize) -> anyhow::Re
     let mut nodes = Nodes::start(protocol, &addresses).await?;
     execute(&mut nodes.admin, &product.managing_statements()).await?;
     let mut old = 0;
-    for event in [Event::Switchover, Event::Killed, Event::Silent] {
+    for &event in events.iter().filter(|it| **it != Event::KilledWithPatroni) {
         let mut samples = Vec::new();
         for _ in 0..runs {
             nodes.wait_protected().await?;
@@ -147,7 +154,7 @@ async fn managed(table: &mut Table, product: Product, runs: usize) -> anyhow::Re
     Ok(())
 }
 
-async fn patroni(table: &mut Table, runs: usize) -> anyhow::Result<()> {
+async fn patroni(table: &mut Table, events: &[Event], runs: usize) -> anyhow::Result<()> {
     let mut patroni = Patroni::start_with(3, Patroni::SHORTEST_TIMINGS);
     let mut old = patroni.wait_primary(None);
     let _created = patroni.root(old, "demo", ledger::CREATE);
@@ -155,12 +162,7 @@ async fn patroni(table: &mut Table, runs: usize) -> anyhow::Result<()> {
     ports.swap(0, old);
     let addresses: Vec<String> = (ports.iter().map(|port| format!("127.0.0.1:{port}"))).collect();
     let mut nodes = Nodes::start(Protocol::Pgsql, &addresses).await?;
-    for event in [
-        Event::Switchover,
-        Event::Killed,
-        Event::KilledWithPatroni,
-        Event::Silent,
-    ] {
+    for &event in events {
         let mut samples = Vec::new();
         for _ in 0..runs {
             patroni.wait_synchronous();

@@ -18,18 +18,24 @@ use super::generator::now;
 use super::load::{Load, Query};
 use super::pass::{Measure, Pass, lead_in};
 use super::ratio::show;
-use super::report::{Table, median, thousands};
+use super::report::{Table, figure, fine, median, thousands};
 use super::rig::{Field, PGPOOL, Protocol, Role, Way};
 use super::rounds::{Entrant, Limits, Rounds};
 use super::split::LEVELS;
+use super::usage::family_seconds;
 
 /// The number of clients, unless `--clients` names others.
 pub(crate) const CLIENTS: [u16; 1] = [32];
-const COLUMNS: [&str; 8] = [
+const COLUMNS: [&str; 13] = [
     "Replicas",
     "Way",
     "Statements a second",
     "To the first row",
+    "To Pgpool-II",
+    "CPU, µs",
+    "CPU to Pgpool-II",
+    "p99, ms",
+    "p99.9, ms",
     "Servers' CPU, % of a core",
     "Probes",
     "Stale, same session",
@@ -53,9 +59,15 @@ pub(crate) struct ReplicaArgs {
     /// For the part replicas: the kinds of reads, each with a table.
     #[arg(long, value_delimiter = ',', default_value = "points,sums")]
     reads: Vec<Reads>,
+    /// For the part replicas: the numbers of replicas, each with a table.
+    #[arg(long, value_delimiter = ',', default_value = "1,2", value_parser = clap::value_parser!(u8).range(1..=2))]
+    replicas: Vec<u8>,
+    /// For the part replicas: the primary shares the reads behind the node, as it does behind Pgpool-II.
+    #[arg(long)]
+    primary_reads: bool,
 }
 
-/// Prints a table for each kind of reads and number of clients.
+/// Prints a table for each number of replicas, kind of reads and number of clients.
 pub(crate) fn run(
     runtime: &Runtime,
     protocol: Protocol,
@@ -67,21 +79,27 @@ pub(crate) fn run(
     let has_peer = protocol == Protocol::Pgsql && field.has("pgpool", PGPOOL);
     let most_clients = clients.iter().max().filter(|_| has_peer);
     let peer_clients = most_clients.map(|&most| usize::from(most) + probe::SESSIONS);
-    let start = |replicas| Site::start(protocol, replicas, peer_clients);
-    let sites = [start(0)?, start(1)?, start(2)?];
-    for reads in &args.reads {
-        for &clients in clients {
-            let load = Load {
-                protocol,
-                query: match reads {
-                    Reads::Points => Query::Mix,
-                    Reads::Sums => Query::SumMix,
-                },
-                prepared: false,
-                clients: clients.into(),
-                seconds: limits.seconds,
-            };
-            compare(runtime, &sites, &load, args.server_cpu, limits)?;
+    let load = |reads, clients: u16| Load {
+        protocol,
+        query: match reads {
+            Reads::Points => Query::Mix,
+            Reads::Sums => Query::SumMix,
+        },
+        prepared: false,
+        clients: clients.into(),
+        seconds: limits.seconds,
+    };
+    let alone = Site::start(protocol, 0, None)?;
+    for &replicas in &args.replicas {
+        let site = Site::start(protocol, replicas.into(), peer_clients)?;
+        if args.primary_reads {
+            site.node.let_primary_read()?;
+        }
+        for &reads in &args.reads {
+            for &clients in clients {
+                let load = load(reads, clients);
+                compare(runtime, [&alone, &site], &load, args.server_cpu, limits)?;
+            }
         }
     }
     Ok(())
@@ -89,18 +107,14 @@ pub(crate) fn run(
 
 fn compare(
     runtime: &Runtime,
-    sites: &[Site],
+    sites: [&Site; 2],
     load: &Load,
     percent: u16,
     limits: Limits,
 ) -> anyhow::Result<()> {
     sites.iter().try_for_each(|site| site.fill_pools(load))?;
-    let mut cases = Vec::from_iter(sites.iter().flat_map(Case::all_of));
-    let mut rounds = Rounds::new(
-        limits,
-        cases.iter().map(|case| (case.name(), Role::Subject(None))),
-    );
-    rounds.entrants[0].role = Role::Baseline(None);
+    let mut cases = Vec::from_iter(sites.into_iter().flat_map(Case::all_of));
+    let mut rounds = Rounds::new(limits, cases.iter().map(|case| (case.name(), case.role())));
     while let Some(turn) = rounds.next_turn() {
         let case = &mut cases[turn.way];
         let title = format!("{}, {} replicas", case.name(), case.site.replicas);
@@ -116,7 +130,7 @@ fn compare(
     );
     let mut table = Table::new(title, &COLUMNS);
     for (case, entrant) in cases.iter().zip(&rounds.entrants) {
-        table.row(case.row(entrant, &rounds.entrants[0]));
+        table.row(case.row(entrant, &rounds.entrants));
     }
     println!("{table}");
     Ok(())
@@ -154,6 +168,14 @@ impl<'a> Case<'a> {
         self.level.unwrap_or(self.way.name)
     }
 
+    fn role(&self) -> Role {
+        match (self.level, self.site.replicas) {
+            (Some(_), _) => Role::Subject(None),
+            (None, 0) => Role::Baseline(None),
+            (None, _) => Role::Peer,
+        }
+    }
+
     /// The caps are lifted between turns, so that no turn pays for logins or inherits a lag.
     fn measure(&mut self, runtime: &Runtime, load: &Load, percent: u16) -> anyhow::Result<Pass> {
         let site = self.site;
@@ -164,26 +186,45 @@ impl<'a> Case<'a> {
         let generator = load.start(self.way)?;
         site.cap(Some(percent))?;
         thread::sleep(lead_in(load.clients, false));
+        // Pgpool-II has a process for each client.
+        let proxy_seconds = || self.way.pid.map_or(Ok(f64::NAN), family_seconds);
+        let (probes, used) = (self.staleness.writes, proxy_seconds()?);
         let (before, start) = (site.server_seconds()?, now());
         runtime.block_on(probe.run(Duration::from_secs_f64(load.seconds), &mut self.staleness))?;
         let (after, end) = (site.server_seconds()?, now());
+        let used = proxy_seconds()? - used;
         site.cap(None)?;
         let done = generator.stop()?.ended_in(start..end)?;
         site.catch_up();
         for (server, shares) in self.server_shares.iter_mut().enumerate() {
             shares.push(100.0 * (after[server] - before[server]) / (end - start).as_secs_f64());
         }
-        Ok(Pass::unmetered(done))
+        let probed = f64::from((self.staleness.writes - probes) * probe::STATEMENTS);
+        Ok(Pass {
+            user: used * 1e6 / (done.queries + probed),
+            system: 0.0,
+            ..Pass::unmetered(done)
+        })
     }
 
-    fn row(&self, entrant: &Entrant, alone: &Entrant) -> Vec<String> {
+    fn row(&self, entrant: &Entrant, all: &[Entrant]) -> Vec<String> {
         let share = |turns: &Vec<f64>| format!("{:.0}", median(turns.iter().copied()));
-        let gain = entrant.ratio(alone, Measure::Throughput);
+        let to = |role, measure| {
+            let other = all
+                .iter()
+                .find(|it| it.role == role && role != entrant.role);
+            show(other.and_then(|other| entrant.ratio(other, measure)))
+        };
         vec![
             self.site.replicas.to_string(),
             self.name().into(),
             thousands(entrant.median(Measure::Throughput)),
-            show(gain.filter(|_| entrant.role.is_compared_with(alone.role))),
+            to(Role::Baseline(None), Measure::Throughput),
+            to(Role::Peer, Measure::Throughput),
+            figure(entrant.median(Measure::Cpu)),
+            to(Role::Peer, Measure::Cpu),
+            fine(entrant.median(Measure::P99)),
+            fine(entrant.median_of(|pass| pass.done.p999_ms)),
             Vec::from_iter(self.server_shares.iter().map(share)).join(", "),
             self.staleness.writes.to_string(),
             self.staleness.in_same_session.to_string(),

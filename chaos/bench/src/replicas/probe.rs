@@ -13,6 +13,9 @@ use crate::rig::{Protocol, Way};
 /// The connections of a probe.
 pub(super) const SESSIONS: usize = 2;
 
+/// The statements of one probe.
+pub(super) const STATEMENTS: u32 = 3;
+
 /// The acknowledged writes, and the reads after them that returned an older value.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Staleness {

@@ -1,6 +1,7 @@
 //! A primary and its replicas, each in a control group, behind a node and Pgpool-II.
 
 use quorumsql_harness::cluster::own_net;
+use quorumsql_harness::process::Process;
 use quorumsql_harness::servers::{MariaDb, Pgpool, Postgres};
 
 use super::cgroup::Cgroup;
@@ -78,10 +79,14 @@ impl Site {
         let node = Node::start(&host, protocol)?;
         node.set_up(LOOPBACK, &ports)?;
         let peer = peer_clients.map(|clients| Pgpool::start(&ports, clients));
+        let way = |name, host, port, process: &Process| Way {
+            pid: Some(process.pid()),
+            ..Way::plain(name, host, port)
+        };
         Ok(Self {
             replicas,
-            node_way: Way::plain(NODE, host, protocol.node_port()),
-            peer_way: (peer.as_ref()).map(|peer| Way::plain(PGPOOL, LOOPBACK.into(), peer.port)),
+            node_way: way(NODE, host, protocol.node_port(), &node.process),
+            peer_way: (peer.as_ref()).map(|it| way(PGPOOL, LOOPBACK.into(), it.port, &it.process)),
             cgroups: pids
                 .into_iter()
                 .map(Cgroup::around)

@@ -18,6 +18,8 @@ const TAGS: &str = "action='show',controller='orders'";
 pub(crate) enum Shape {
     /// A point select.
     Point,
+    /// A point select on a new connection.
+    Login,
     /// An ORM's select of 1.5 kB.
     Orm,
     /// The ORM's select with a constant comment.
@@ -96,7 +98,7 @@ impl Shape {
     pub(super) fn statements(self, protocol: Protocol) -> Vec<String> {
         let orm = orm_select(protocol);
         let statement = match self {
-            Self::Point | Self::ExtendedPoint => POINT_SELECT.into(),
+            Self::Point | Self::Login | Self::ExtendedPoint => POINT_SELECT.into(),
             Self::Orm | Self::ExtendedOrm => orm,
             Self::Comment | Self::ExtendedComment => format!("{orm} /*{TAGS}*/"),
             Self::Trace => {

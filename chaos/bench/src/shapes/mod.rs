@@ -2,30 +2,33 @@
 //! instructions, which other programs on the machine hardly change.
 
 pub(crate) mod catalog;
+mod counter;
+mod counts;
 mod instructions;
 mod sender;
+mod stored;
 
+use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::{Args, ValueEnum};
-use quorumsql_harness::cluster::binary;
 
 pub(crate) use self::catalog::Shape;
-use self::instructions::{CountedNode, Counter};
+use self::counter::Source;
 pub(crate) use self::sender::Sender;
 use super::compare;
-use super::pass::{Measure, Pass, Reading, lead_in};
+use super::pass::{Measure, Pass, Reading, lead_in, syscalls_each};
+use super::perf;
 use super::ratio::show;
-use super::report::{Table, figure, fine, thousands};
+use super::report::{Table, figure, fine};
 use super::rig::{Duty, Field, Protocol, Rig, Role, Way};
 use super::rounds::{Entrant, Limits, Rounds};
 
 /// The number of clients, unless `--clients` names others.
 pub(crate) const CLIENTS: [u16; 1] = [8];
 /// The last column is left out if there is no other build or variant.
-const COLUMNS: [&str; 9] = [
+const COLUMNS: [&str; 16] = [
     "Shape",
     "Way",
     "Rounds",
@@ -34,6 +37,13 @@ const COLUMNS: [&str; 9] = [
     "Peer's CPU, µs",
     "CPU to peer",
     "Throughput to peer",
+    "p99, ms",
+    "p99.9, ms",
+    "System calls",
+    "Peer's p99",
+    "Peer's p99.9",
+    "Peer's system calls",
+    "p99 to peer",
     "Node's CPU to this way",
 ];
 
@@ -52,6 +62,12 @@ pub(crate) struct ShapeArgs {
     /// For the part shapes: only the table of this cost.
     #[arg(long)]
     cost: Option<Cost>,
+    /// For the part shapes: fail if valgrind counts more instructions than this file has.
+    #[arg(long, value_name = "FILE")]
+    stored: Option<PathBuf>,
+    /// Write the counts to the file of --stored instead.
+    #[arg(long, requires = "stored")]
+    store: bool,
 }
 
 /// Prints a table of times for each number of clients, and a table of instructions.
@@ -75,13 +91,16 @@ pub(crate) fn run(
             print_times(&rig, &shapes, clients.into(), limits)?;
         }
     }
-    if args.cost != Some(Cost::Time)
-        && let Some(counter) = Counter::find()
-    {
-        rig.stop_proxies();
-        print_instructions(&rig, &shapes, field, counter)?;
-    }
-    Ok(())
+    let source = match (&args.stored, args.cost) {
+        // Counts from different sources cannot be compared.
+        (Some(_), _) => Some(Source::Valgrind),
+        (None, Some(Cost::Time)) => None,
+        (None, _) => Source::find(),
+    };
+    rig.stop_proxies();
+    source.map_or(Ok(()), |source| {
+        counts::run(&rig, &shapes, (args, field), source)
+    })
 }
 
 fn print_times(rig: &Rig, shapes: &[Shape], clients: usize, limits: Limits) -> anyhow::Result<()> {
@@ -142,8 +161,12 @@ fn measure(sender: &Sender, way: &Way, seconds: f64, is_first: bool) -> anyhow::
     let before = Reading::of(way)?;
     thread::sleep(length);
     let after = Reading::of(way)?;
-    let done = generator.stop()?.overlapping(before.time..after.time)?;
-    Ok(Pass::between(&before, &after, done))
+    let count = way.pid.filter(|_| is_first).and_then(perf::syscalls);
+    let log = generator.stop()?;
+    Ok(Pass {
+        syscalls: syscalls_each(count, &log),
+        ..Pass::between(&before, &after, log.overlapping(before.time..after.time)?)
+    })
 }
 
 fn time_row(shape: Shape, node: &Entrant, rounds: &Rounds) -> Vec<String> {
@@ -152,7 +175,16 @@ fn time_row(shape: Shape, node: &Entrant, rounds: &Rounds) -> Vec<String> {
     let subject = rounds
         .active()
         .find(|way| way.role.is_compared_with(node.role));
-    vec![
+    let details = |way: Option<&Entrant>| {
+        let of = |field| fine(way.map_or(f64::NAN, |way| way.median_of(field)));
+        let fields: [fn(&Pass) -> f64; 3] = [
+            |pass| pass.done.p99_ms,
+            |pass| pass.done.p999_ms,
+            |pass| pass.syscalls,
+        ];
+        fields.map(of)
+    };
+    let mut row = vec![
         shape.name(),
         node.name.into(),
         rounds.count.to_string(),
@@ -161,38 +193,11 @@ fn time_row(shape: Shape, node: &Entrant, rounds: &Rounds) -> Vec<String> {
         figure(peer.map_or(f64::NAN, |peer| peer.median(Measure::Cpu))),
         to_peer(Measure::Cpu),
         to_peer(Measure::Throughput),
-        show(subject.and_then(|subject| subject.ratio(node, Measure::Cpu))),
-    ]
-}
-
-fn print_instructions(
-    rig: &Rig,
-    shapes: &[Shape],
-    field: &Field,
-    counter: Counter,
-) -> anyhow::Result<()> {
-    let count = |binary| -> anyhow::Result<Vec<f64>> {
-        let node = CountedNode::start(binary, rig.protocol, &rig.ways[0], counter)?;
-        let measure = |shape: &Shape| node.measure(*shape).with_context(|| shape.name());
-        shapes.iter().map(measure).collect()
-    };
-    let own_binary = binary();
-    let own = count(&own_binary)?;
-    let before = field.against.as_deref().map(count).transpose()?;
-    let title = format!(
-        "### {} shapes, instructions for a request, counted by {}",
-        rig.protocol.title(),
-        counter.name()
-    );
-    let columns = ["Shape", "Instructions", "Before", "Ratio"];
-    let mut table = Table::new(title, &columns[..if before.is_some() { 4 } else { 2 }]);
-    for (place, shape) in shapes.iter().enumerate() {
-        let mut cells = vec![shape.name(), thousands(own[place])];
-        if let Some(before) = &before {
-            cells.extend([thousands(before[place]), fine(own[place] / before[place])]);
-        }
-        table.row(cells);
-    }
-    println!("{table}");
-    Ok(())
+    ];
+    row.extend([Some(node), peer].into_iter().flat_map(details));
+    row.push(to_peer(Measure::P99));
+    row.push(show(
+        subject.and_then(|subject| subject.ratio(node, Measure::Cpu)),
+    ));
+    row
 }

@@ -86,7 +86,12 @@ impl Sender {
         let calls = self.shape.statements(self.protocol).into_iter().map(|sql| {
             let sql = sql.replace(":id", "]=] .. key() .. [=[");
             let sql = sql.replace(":trace", "]=] .. digits() .. digits() .. [=[");
-            format!("con:query([=[{sql}]=])\n")
+            let query = format!("con:query([=[{sql}]=])\n");
+            if self.shape == Shape::Login {
+                format!("local con = drv:connect()\n{query}con:disconnect()\n")
+            } else {
+                query
+            }
         });
         format!(
             "require('oltp_common')\n\
@@ -109,6 +114,7 @@ impl Sender {
         command
             .args(["-n", "-M", mode, "--file=shape.sql", "--define=reporter=0"])
             .args(["--log", "--log-prefix", LOG_PREFIX])
+            .args((self.shape == Shape::Login).then_some("--connect"))
             .arg(format!("--client={}", self.clients))
             .arg(format!("--jobs={}", self.clients.min(2)))
             .args(self.rate.map(|rate| format!("--rate={rate}")))

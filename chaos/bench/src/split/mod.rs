@@ -16,7 +16,8 @@ use tokio::runtime::Runtime;
 use self::site::{Pair, Site};
 use self::writer::{Counts, Writer};
 use super::load::{Load, Query, READ_SCRIPT};
-use super::pass::{Pass, Reading, lead_in};
+use super::pass::{Pass, Reading, lead_in, syscalls_each};
+use super::perf;
 use super::report::Table;
 use super::rig::{Protocol, Role, Way};
 use super::rounds::{Limits, Rounds};
@@ -110,7 +111,7 @@ impl Bench<'_> {
                 site.process.set_level(entrant.name)?;
                 &site.node
             };
-            let (pass, more) = self.measure(load, way).context(entrant.name)?;
+            let (pass, more) = (self.measure(load, way, turn.is_first)).context(entrant.name)?;
             rounds.record(turn, pass);
             details[turn.way].push(more);
         }
@@ -121,18 +122,27 @@ impl Bench<'_> {
         Ok(rounds.count)
     }
 
-    fn measure(&mut self, load: &Load, way: &Way) -> anyhow::Result<(Pass, Details)> {
+    fn measure(
+        &mut self,
+        load: &Load,
+        way: &Way,
+        is_first: bool,
+    ) -> anyhow::Result<(Pass, Details)> {
         let generator = load.start(way)?;
         thread::sleep(lead_in(load.clients, false));
         let (counted, before) = (self.writer.read()?, Reading::of(way)?);
         thread::sleep(Duration::from_secs_f64(load.seconds));
         let (on_writer, after) = (self.writer.read()?.since(&counted), Reading::of(way)?);
+        let count = way.pid.filter(|_| is_first).and_then(perf::syscalls);
         let (log, period) = (generator.stop()?, before.time..after.time);
         let details = Details {
             reads_ms: log.latencies_ms(READ_SCRIPT, &period),
             on_writer,
         };
-        let pass = Pass::between(&before, &after, log.ended_in(period)?);
+        let pass = Pass {
+            syscalls: syscalls_each(count, &log),
+            ..Pass::between(&before, &after, log.ended_in(period)?)
+        };
         Ok((pass, details))
     }
 }

@@ -28,7 +28,7 @@ const LISTENERS: [(&str, u16); 9] = [
 /// A new cluster of one node, as `quorumsql init` makes it. The demo has servers and rules already.
 pub(crate) struct Node {
     protocol: Protocol,
-    pub(super) process: Process,
+    pub(crate) process: Process,
     config: PathBuf,
     _directory: TempDir,
 }
@@ -92,6 +92,15 @@ impl Node {
         let sql = format!(
             "UPDATE {prefix}_users SET attributes = '{{\"read_consistency\": \"{level}\"}}'; \
              LOAD {prefix} USERS TO RUNTIME"
+        );
+        self.ctl(&["sql", "-e", &sql]).map(drop)
+    }
+
+    /// Puts the primary among the readers, which `ctl setup` does not.
+    pub(crate) fn let_primary_read(&self) -> anyhow::Result<()> {
+        let prefix = self.protocol.name();
+        let sql = format!(
+            "SET {prefix}-monitor_writer_is_also_reader = true; LOAD {prefix} VARIABLES TO RUNTIME"
         );
         self.ctl(&["sql", "-e", &sql]).map(drop)
     }

@@ -7,7 +7,7 @@ use crate::report::{figure, fine, median, percentile, thousands};
 use crate::rig::Role;
 use crate::rounds::Entrant;
 
-pub(super) const COLUMNS: [&str; 14] = [
+pub(super) const COLUMNS: [&str; 17] = [
     "Delay",
     "Clients",
     "Way",
@@ -15,9 +15,12 @@ pub(super) const COLUMNS: [&str; 14] = [
     "CPU to peer",
     "Statements a second",
     "Throughput to peer",
+    "Throughput to `eventual`",
+    "System calls",
     "Read, ms",
     "Read to `eventual`",
     "Read's p99, ms",
+    "Read's p99.9, ms",
     "Reads on the replica, %",
     "Writer's CPU, µs",
     "Added statements",
@@ -27,7 +30,7 @@ pub(super) const COLUMNS: [&str; 14] = [
 /// The cells from "Way" on. The peer is the first entrant and `eventual` the last, and `details`
 /// has the turns of each entrant.
 pub(super) fn rows(entrants: &[Entrant], details: &[Vec<Details>]) -> Vec<Vec<String>> {
-    let (Some(peer), Some(eventual)) = (entrants.first(), details.last()) else {
+    let ([peer, .., loosest], Some(eventual)) = (entrants, details.last()) else {
         return Vec::new();
     };
     let row = |(entrant, turns): (&Entrant, &Vec<Details>)| {
@@ -50,9 +53,12 @@ pub(super) fn rows(entrants: &[Entrant], details: &[Vec<Details>]) -> Vec<Vec<St
             to_peer(Measure::Cpu),
             thousands(entrant.median(Measure::Throughput)),
             to_peer(Measure::Throughput),
+            show((entrant.ratio(loosest, Measure::Throughput)).filter(|_| has_to_wait)),
+            fine(entrant.median_of(|pass| pass.syscalls)),
             fine(median(mean_reads(turns))),
             show(to_eventual.filter(|_| has_to_wait)),
             fine(percentile(reads_ms(), 0.99)),
+            fine(percentile(reads_ms(), 0.999)),
             of_node(format!(
                 "{:.0}",
                 100.0 * (1.0 - writer_share).clamp(0.0, 1.0)
@@ -102,9 +108,9 @@ mod tests {
         assert_eq!(
             Vec::from_iter(rows.iter().map(|cells| cells.join("|"))),
             [
-                "peer|20.0||2,050||1.00||1.00||||",
-                "`strong`|30.0|1.50 (1.50–1.50)|1,025|0.50 (0.50–0.50)|3.00|1.50 (1.50–1.50)|3.00|75||0.50|5.0",
-                "`eventual`|18.0|0.90 (0.90–0.90)|820|0.40 (0.40–0.40)|2.00||2.00|100||0.00|0.0",
+                "peer|20.0||2,050||||1.00||1.00|1.00||||",
+                "`strong`|30.0|1.50 (1.50–1.50)|1,025|0.50 (0.50–0.50)|1.25 (1.25–1.25)||3.00|1.50 (1.50–1.50)|3.00|3.00|75||0.50|5.0",
+                "`eventual`|18.0|0.90 (0.90–0.90)|820|0.40 (0.40–0.40)|||2.00||2.00|2.00|100||0.00|0.0",
             ]
         );
     }

@@ -13,6 +13,8 @@ pub struct PeerOptions<'a> {
     pub certificate: Option<&'a Certified>,
     /// Whether the proxy uses TLS to the server, without verification.
     pub server_tls: bool,
+    /// The words before PgBouncer's command line, such as those of valgrind.
+    pub launcher: &'a [String],
 }
 
 impl PeerOptions<'_> {
@@ -24,6 +26,7 @@ impl PeerOptions<'_> {
             connections: 400,
             certificate: None,
             server_tls: false,
+            launcher: &[],
         }
     }
 

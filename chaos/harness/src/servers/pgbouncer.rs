@@ -57,7 +57,7 @@ impl PgBouncer {
              server_tls_sslmode = {server_tls}\nlisten_backlog = 4096\n{client_tls}"
         );
         fs::write(dir.path().join("users"), "\"demo\" \"demo\"\n").expect("the directory is ours");
-        Self::launch(dir, port, &config)
+        Self::launch(dir, port, &config, options.launcher)
     }
 
     /// Runs a `pgbouncer.ini` that ends with the section `[pgbouncer]` and has no listener. In
@@ -73,15 +73,16 @@ impl PgBouncer {
         }
         let ini = ini.replace("{dir}", &dir.path().display().to_string());
         let listener = format!("listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =");
-        Self::launch(dir, port, &format!("{ini}\n{listener}\n"))
+        Self::launch(dir, port, &format!("{ini}\n{listener}\n"), &[])
     }
 
-    fn launch(dir: TempDir, port: u16, config: &str) -> Self {
+    fn launch(dir: TempDir, port: u16, config: &str, launcher: &[String]) -> Self {
         let base = dir.path().display().to_string();
         let file = dir.path().join("pgbouncer.ini");
         fs::write(&file, config).expect("the directory is ours");
         give_to_server(&base);
-        let argv = ["pgbouncer", "-q", &file.display().to_string()];
+        let own = ["pgbouncer", "-q", &file.display().to_string()];
+        let argv = Vec::from_iter(launcher.iter().map(String::as_str).chain(own));
         let process = start_listener(&argv, Some(SERVER_ACCOUNT), &dir, port);
         Self {
             port,

@@ -13,7 +13,8 @@ use crate::process::{Process, Signal, free_port};
 pub struct Pgpool {
     /// The listener's port on 127.0.0.1.
     pub port: u16,
-    _process: Process,
+    /// The parent of the processes that serve clients.
+    pub process: Process,
     _dir: TempDir,
 }
 
@@ -65,7 +66,7 @@ sr_check_password = 'monitor'
         Self {
             port,
             // SIGTERM would wait for all clients to leave.
-            _process: process.ended_by(Signal::INT),
+            process: process.ended_by(Signal::INT),
             _dir: dir,
         }
     }
