@@ -232,13 +232,22 @@ impl Memory {
 
     /// The work that runs the operations in order and then commits the entry; `None` if any
     /// operation is cooling down.
+    ///
+    /// An operation that has worked never holds up an entry. A round can be dropped between the
+    /// two, and the operation may have stopped all writes.
     pub(super) fn in_turn(
         &self,
         operations: impl IntoIterator<Item = (ServerAddress, Operation)>,
         entry: Option<Entry>,
     ) -> Option<Work> {
         let stages: Vec<_> = operations.into_iter().map(|one| vec![one]).collect();
-        let is_due = !stages.iter().flatten().any(|one| self.is_cooling_down(one));
+        let must_wait = |one: &(ServerAddress, Operation)| {
+            let (server, operation) = one;
+            let has_worked =
+                !self.failures.contains_key(server) && !self.repeats.is_paused(server, operation);
+            self.is_cooling_down(one) && !(entry.is_some() && has_worked)
+        };
+        let is_due = !stages.iter().flatten().any(must_wait);
         is_due.then_some(Work {
             stages,
             entry,

@@ -303,7 +303,12 @@ impl Cluster {
 
     /// Lets `seconds` pass without a fault, while clients write to every writable server.
     pub(super) fn pass(&mut self, seconds: u32) {
-        for tick in 0..seconds * 40 {
+        self.pass_ticks(seconds * 40);
+    }
+
+    /// Like [`Self::pass`], for a number of [`TICK`]s.
+    pub(super) fn pass_ticks(&mut self, ticks: u32) {
+        for tick in 0..ticks {
             for at in 0..self.servers.all.len() {
                 if tick % 20 == 0 {
                     self.servers.write(at);

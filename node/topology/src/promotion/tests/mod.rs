@@ -194,6 +194,36 @@ fn a_switchover_whose_target_falls_behind_goes_back() {
     }
 }
 
+/// Any change of the Raft log or of a verdict drops a round, also between an operation and its entry.
+#[test]
+fn a_dropped_round_does_not_hold_up_a_promotion() {
+    for (protocol, is_switchover) in [(Mysql, true), (Pgsql, true), (Mysql, false), (Pgsql, false)]
+    {
+        for ticks in 0.. {
+            let mut cluster = protected(protocol, 3, 2);
+            cluster.domain.members[1].rule = PromotionRule::Prefer;
+            if is_switchover {
+                let request = RoleRequest::Switchover { server: address(1) };
+                cluster.command(&request).unwrap();
+            } else {
+                cluster.servers.crash(0);
+            }
+            cluster.pass_ticks(ticks);
+            if cluster.writer() == Some(1) {
+                break;
+            }
+            cluster.interrupt();
+            // Less than the executor's timeout.
+            cluster.pass(2);
+            assert!(
+                cluster.writer() == Some(1) && !cluster.has_lost_writes(),
+                "{protocol:?}, dropped after {ticks} ticks: {:#?}",
+                cluster.history
+            );
+        }
+    }
+}
+
 #[test]
 fn a_replica_that_must_not_write_follows_the_new_writer_and_confirms_nothing() {
     for protocol in [Mysql, Pgsql] {
