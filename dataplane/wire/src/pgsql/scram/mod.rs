@@ -9,9 +9,12 @@ mod server;
 mod tests;
 mod verifier;
 
+use std::num::NonZeroU32;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, KeyInit, Mac};
+use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use sha2::Sha256;
 use thiserror::Error;
 
@@ -83,12 +86,8 @@ pub(super) fn decode_key(text: &str) -> Option<Key> {
     BASE64.decode(text).ok()?.try_into().ok()
 }
 
-fn keyed(key: &[u8]) -> Hmac<Sha256> {
-    <Hmac<Sha256> as KeyInit>::new_from_slice(key).expect("HMAC takes keys of any length")
-}
-
 pub(super) fn hmac(key: &[u8], parts: &[&[u8]]) -> Key {
-    let mut mac = keyed(key);
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     for part in parts {
         mac.update(part);
     }
@@ -108,17 +107,9 @@ pub(super) fn salted_password(password: &[u8], salt: &[u8], iterations: u32) -> 
     let prepared = std::str::from_utf8(password)
         .ok()
         .and_then(|text| stringprep::saslprep(text).ok());
-    let mac = keyed(prepared.as_ref().map_or(password, |text| text.as_bytes()));
-    let mut first = mac.clone();
-    first.update(salt);
-    first.update(&[0, 0, 0, 1]);
-    let mut block: Key = first.finalize().into_bytes().into();
-    let mut sum = block;
-    for _ in 1..iterations {
-        let mut next = mac.clone();
-        next.update(&block);
-        block = next.finalize().into_bytes().into();
-        sum = xor(sum, block);
-    }
-    sum
+    let password = prepared.as_ref().map_or(password, |text| text.as_bytes());
+    let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
+    let mut salted = Key::default();
+    pbkdf2::derive(PBKDF2_HMAC_SHA256, iterations, salt, password, &mut salted);
+    salted
 }
