@@ -192,14 +192,12 @@ static STATEMENTS: LazyLock<HashMap<Layout, Statements>> = LazyLock::new(|| {
     let layouts = schemas
         .flat_map(|schema| &schema.tables)
         .flat_map(|table| LAYERS.map(|layer| (table, layer)));
-    layouts
-        .map(|(table, layer)| {
-            (
-                (table.name, table.columns.len(), layer),
-                Statements::new(table, layer),
-            )
-        })
-        .collect()
+    let mut all = HashMap::new();
+    for (table, layer) in layouts {
+        all.entry((table.name, table.columns.len(), layer))
+            .or_insert_with(|| Statements::new(table, layer));
+    }
+    all
 });
 
 impl Statements {

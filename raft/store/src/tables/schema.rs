@@ -4,7 +4,7 @@
 //! from that. A second description of a column or variable, with a later version, replaces the
 //! first from that version on. This is how a column or variable gets new allowed values.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use rusqlite::Connection;
 
@@ -32,8 +32,9 @@ pub struct Schema {
     pub variables: Vec<VariableDescription>,
 }
 
-static SCHEMAS: LazyLock<Vec<Schema>> =
-    LazyLock::new(|| (0..=newest_level()).map(Schema::derive).collect());
+/// Each schema is derived when it is first needed. Short-lived processes need only the newest.
+static SCHEMAS: LazyLock<Vec<OnceLock<Schema>>> =
+    LazyLock::new(|| (0..=newest_level()).map(|_| OnceLock::new()).collect());
 
 /// The highest feature level that this build knows, and with it the newest schema version.
 #[must_use]
@@ -55,7 +56,8 @@ impl Schema {
     /// The schema of `version`. Versions before the first have no tables.
     #[must_use]
     pub fn at(version: u32) -> &'static Self {
-        &SCHEMAS[version.min(newest_level()) as usize]
+        let version = version.min(newest_level());
+        SCHEMAS[version as usize].get_or_init(|| Self::derive(version))
     }
 
     /// The schema of the oldest supported version.
