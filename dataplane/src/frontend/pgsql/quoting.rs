@@ -8,7 +8,7 @@
 
 use quorumsql_servers::backend::pgsql::ConnectionState;
 use quorumsql_servers::backend::pgsql::prepared::TextMode;
-use quorumsql_wire::pgsql::{frame, frontend};
+use quorumsql_wire::pgsql::{backend, frame, frontend};
 use quorumsql_wire::sql::Encoding;
 
 use super::request::Executed;
@@ -124,8 +124,12 @@ fn name_of(encoding: Encoding) -> Option<&'static str> {
 pub(super) fn told<'a>(mut messages: &'a [u8], name: &str) -> Option<&'a str> {
     loop {
         let message = frame::decode(messages, usize::MAX).ok()??;
-        let after_name = message.body.strip_prefix(name.as_bytes());
-        if let (b'S', Some([0, value @ .., 0])) = (message.tag, after_name) {
+        // Each login passes all parameters, so only a candidate is decoded.
+        if message.tag == b'S'
+            && message.body.starts_with(name.as_bytes())
+            && let Ok((found, value)) = backend::decode_parameter_status(message.body)
+            && found == name.as_bytes()
+        {
             return str::from_utf8(value).ok();
         }
         messages = &messages[message.size()..];
