@@ -17,6 +17,8 @@ const LOST: &[u16] = &[2013, 2006, 1053, 1927, 1152, 1158, 1159, 1160, 1161];
 const KILLED: &[u16] = &[1317, 1028, 3024];
 /// The error of a transaction that was rolled back completely.
 const ROLLED_BACK: u16 = 1213;
+/// The refusal of a whole request that may read an id which only an ended server connection knew.
+const ID_LOST: &str = "1105 the statement has not run: it may read LAST_INSERT_ID()";
 /// Where tables are locked, others cannot be used.
 const LOCKED: &[u16] = &[1099, 1100, 1192, 1223];
 
@@ -320,6 +322,10 @@ impl MysqlDialogue {
         if error.code == ROLLED_BACK && self.is_excused(Trouble::Lost) {
             ledger.rollback();
             self.has_begun = false;
+            return Ok(note);
+        }
+        if note.starts_with(ID_LOST) && self.is_excused(Trouble::Lost) {
+            ledger.set_for_good("id", UNKNOWN);
             return Ok(note);
         }
         let is_killed = KILLED.contains(&error.code) && self.is_excused(Trouble::Killed);
