@@ -46,6 +46,9 @@ const OF_CLUSTERS: [&str; 8] = [
 const START_DEMO: &str = "ip link set lo up; touch demo.log
 TMPDIR=$PWD quorumsql demo --nodes $NODES >> demo.log & set +x
 until grep -qx ready demo.log; do kill -0 $!; sleep 0.1; done; set -x";
+/// On a busy machine, a debug build needs more than the default of 5 s for a large change.
+const ALLOW_SLOW_CHANGES: &str =
+    "quorumsql ctl sql -e 'SET admin-write_timeout_ms = 60000; LOAD ADMIN VARIABLES TO RUNTIME'";
 const CHECK_FIRST_CONFIGURATION: &str = r#"until curl -sf http://127.0.0.1:6070/readyz; do sleep 0.2; done
 [ "$(mariadb -h 127.0.0.1 -P 6033 -uapp -papp-password -Ne 'SELECT @@server_id FOR UPDATE')" = 1 ]
 [ "$(PGPASSWORD=app-password psql -h 127.0.0.1 -p 6133 -U app -d postgres -Atc 'SELECT 42')" = 42 ]"#;
@@ -138,7 +141,7 @@ fn run_against_demo(page: &Page) -> Result<(), String> {
     let needs_cluster = OF_CLUSTERS.iter().any(|word| commands.contains(word));
     let nodes = if needs_cluster { 3 } else { depth(1, 3) };
     let start = format!(
-        "NODES={nodes}\nexport QUORUMSQL_DEMO_NO_MCP={}\n{START_DEMO}",
+        "NODES={nodes}\nexport QUORUMSQL_DEMO_NO_MCP={}\n{START_DEMO}\n{ALLOW_SLOW_CHANGES}",
         !shows_mcp
     );
     Workspace::new()

@@ -25,14 +25,22 @@ const SLOW_TIMINGS: &[(&str, &str)] = &quorumsql_harness::cluster::SLOW_TIMINGS;
 
 /// For the same tests: few probes, and no deadline that the speed of the machine decides.
 async fn allow_for_a_busy_machine(demo: &Demo) {
-    let deadlines = "UPDATE global_variables SET variable_value = '60000' WHERE variable_name = 'admin-write_timeout_ms' \
-                     OR substr(variable_name, 7) IN ('connect_timeout_client', 'connect_timeout_server', 'connect_timeout_server_max', \
+    // The limit for changes comes first, because the LOAD of all modules may need it.
+    let changes = "SET admin-write_timeout_ms = 60000";
+    let deadlines = "UPDATE global_variables SET variable_value = '60000' \
+                     WHERE substr(variable_name, 7) IN ('connect_timeout_client', 'connect_timeout_server', 'connect_timeout_server_max', \
                      'monitor_connect_timeout', 'monitor_ping_timeout', 'monitor_read_only_timeout', 'monitor_connect_interval')";
     let probes = "UPDATE global_variables SET variable_value = '3000' \
                   WHERE substr(variable_name, 7) IN ('monitor_ping_interval', 'monitor_read_only_interval')";
     execute(
         &mut admin(&demo.host(1)).await,
-        &[deadlines, probes, "LOAD ALL TO RUNTIME"],
+        &[
+            changes,
+            "LOAD ADMIN VARIABLES TO RUNTIME",
+            deadlines,
+            probes,
+            "LOAD ALL TO RUNTIME",
+        ],
     )
     .await;
 }
