@@ -230,6 +230,11 @@ impl Memory {
                 .any(|(other, earlier, _)| other == server && is_alike(earlier))
     }
 
+    /// Whether the server's last operation succeeded, and this one is not paused for its repeats.
+    fn has_worked(&self, (server, operation): &(ServerAddress, Operation)) -> bool {
+        !self.failures.contains_key(server) && !self.repeats.is_paused(server, operation)
+    }
+
     /// The work that runs the operations in order and then commits the entry; `None` if any
     /// operation is cooling down.
     ///
@@ -241,13 +246,8 @@ impl Memory {
         entry: Option<Entry>,
     ) -> Option<Work> {
         let stages: Vec<_> = operations.into_iter().map(|one| vec![one]).collect();
-        let must_wait = |one: &(ServerAddress, Operation)| {
-            let (server, operation) = one;
-            let has_worked =
-                !self.failures.contains_key(server) && !self.repeats.is_paused(server, operation);
-            self.is_cooling_down(one) && !(entry.is_some() && has_worked)
-        };
-        let is_due = !stages.iter().flatten().any(must_wait);
+        let is_due = (stages.iter().flatten())
+            .all(|one| !self.is_cooling_down(one) || (entry.is_some() && self.has_worked(one)));
         is_due.then_some(Work {
             stages,
             entry,
