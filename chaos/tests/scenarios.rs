@@ -24,7 +24,9 @@ const ALONE: &str = "reset";
 const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer silence one-way flapping database-links client-links kill \
     restart pause pause-in-fsync clock-jump full-disk slow-fsync cpu transfers mixed";
 /// Left out to keep CI short. All but the last four vary or combine the faults of other scenarios.
-const LONG_ONLY: [&str; 10] = [
+const LONG_ONLY: [&str; 12] = [
+    "restart",
+    "database-links",
     "latency",
     "silence",
     "pause",
@@ -205,13 +207,8 @@ fn play(servers: &str, actions: &str) -> String {
 
 #[test]
 fn postgresql_is_rebuilt_by_a_base_backup_and_by_pgbackrest() {
-    play(
-        "postgresql",
-        depth(
-            "rebuild-new-host,rebuild-failover,rebuild-empty",
-            ALL_REBUILDS,
-        ),
-    );
+    let actions = depth("rebuild-new-host,rebuild-empty", ALL_REBUILDS);
+    play("postgresql", actions);
 }
 
 #[test]

@@ -35,11 +35,14 @@ const BASIC_PARTS: &[Part] = &[
     ("oauth", oauth::check),
 ];
 
-const FURTHER_PARTS: &[Part] = &[
-    ("sql_mysql_9", sql::check_mysql_9),
+const SDK_PARTS: &[Part] = &[
     ("sdks", server::sdks::check),
     ("oauth_flow", oauth::flow::check),
     ("conformance", server::conformance::check),
+];
+
+const FURTHER_PARTS: &[Part] = &[
+    ("sql_mysql_9", sql::check_mysql_9),
     // This part restarts nodes, and switches MCP off.
     ("worker", node::worker::check),
     // Not before "worker", which needs a node that was never killed.
@@ -64,7 +67,12 @@ fn agents_query_through_three_nodes() {
 }
 
 #[test]
-fn agents_use_sdks_and_mysql_9_and_outlast_faults() {
+fn agents_use_sdks() {
+    run_parts(SDK_PARTS, || Lab::start(&PATIENT));
+}
+
+#[test]
+fn agents_use_mysql_9_and_outlast_faults() {
     run_parts(FURTHER_PARTS, || Lab::start(&[]));
 }
 

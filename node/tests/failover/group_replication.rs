@@ -1,5 +1,6 @@
 //! Three nodes in front of a single-primary group of three MySQL 9 servers.
 
+use quorumsql_harness::depth;
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::GroupReplication;
 
@@ -34,10 +35,12 @@ async fn the_writer_is_the_primary_that_the_group_elects() {
     a_member_in_offline_mode_is_not_used(&setup).await;
     long_applier_queues_leave_the_writer(&setup).await;
     a_killed_primary_is_replaced_once(&mut setup).await;
-    setup.cluster.set_policy(FENCING).await;
-    a_writable_server_outside_the_group_gets_nothing(&mut setup).await;
-    a_primary_that_wakes_up_with_an_old_view_gets_nothing(&setup).await;
-    a_primary_without_a_majority_is_closed(&mut setup).await;
+    if depth(false, true) {
+        setup.cluster.set_policy(FENCING).await;
+        a_writable_server_outside_the_group_gets_nothing(&mut setup).await;
+        a_primary_that_wakes_up_with_an_old_view_gets_nothing(&setup).await;
+        a_primary_without_a_majority_is_closed(&mut setup).await;
+    }
     assert_one_history(&setup.cluster).await;
 }
 

@@ -11,7 +11,7 @@ const DELAYED: usize = 2;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delayed_replica_follows_each_primary() {
     let all = [Product::Postgres, Product::MariaDb, Product::Mysql];
-    for &product in depth(&all[..2], &all) {
+    for &product in depth(&all[..1], &all) {
         let mut lab = Lab::start(product, 1, 3).await;
         the_delay_needs_must_not(&lab).await;
         lab.check(lab.start_ledger().await).await;

@@ -61,7 +61,6 @@ async fn a_mariadb_switchover_outlasts_its_holder() {
     if depth(false, true) {
         holders::all(&mut lab).await;
     } else {
-        holders::the_holder_is_lost(&mut lab, Step::Drain, Signal::KILL).await;
         holders::the_holder_is_lost(&mut lab, Step::Revoke, Signal::STOP).await;
         holders::the_holder_is_lost(&mut lab, Step::Promote, Signal::KILL).await;
     }
