@@ -25,7 +25,8 @@ server_packages() { unpack_with_libraries "$debian_root" "$@"; }
 install_mariadb_and_postgres() {
     # libmariadb3 too, because its dependency mariadb-common would take over /etc/mysql/my.cnf.
     # libdbi-perl would upgrade Perl.
-    server_packages libmariadb3 libdbi-perl mariadb-{server,client}{,-core} mariadb-backup galera-4 postgresql{,-client}-"$postgres_major"
+    server_packages libmariadb3 libdbi-perl libdbd-mariadb-perl \
+        mariadb-{server,client}{,-core} mariadb-backup galera-4 postgresql{,-client}-"$postgres_major"
 }
 
 # The extensions of dataplane/tests/extensions.

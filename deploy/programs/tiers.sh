@@ -54,7 +54,7 @@ benchmark_tools() { packages valgrind; }
 
 debian_programs() {
     packages gdb socat
-    server_packages haproxy sysbench libdbd-mariadb-perl pgbouncer prometheus-pgbouncer-exporter slapd
+    server_packages haproxy sysbench pgbouncer prometheus-pgbouncer-exporter slapd
     install_package_judges
     install_observers
     install_postgres_extensions
