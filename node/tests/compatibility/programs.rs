@@ -28,7 +28,7 @@ pub(crate) fn go(driver: &str) -> Program {
     Program::Process(vec![variable("QUORUMSQL_CORPUS_GO"), driver.into()])
 }
 
-/// The tests of a Go package, which `deploy/install.sh` builds beside the drivers.
+/// The tests of a Go package, which `deploy/testing/install.sh` builds beside the drivers.
 pub(crate) fn go_tests(package: &str) -> PathBuf {
     Path::new(&variable("QUORUMSQL_CORPUS_GO")).with_file_name(format!("{package}.test"))
 }
@@ -60,7 +60,7 @@ pub(crate) fn node_js(file: &str) -> Program {
     ])
 }
 
-/// An environment variable by which `deploy/install.sh` names an installed program.
+/// An environment variable by which `deploy/testing/install.sh` names an installed program.
 pub(crate) fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; deploy/test sets it"))
 }

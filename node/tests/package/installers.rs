@@ -39,7 +39,7 @@ fn a_long_run_repeats_only_what_has_not_passed() {
 
 #[test]
 fn quick_builds_only_the_binaries_that_a_filter_can_match() {
-    let program = repository().join("deploy/test-targets");
+    let program = repository().join("deploy/testing/runner/targets");
     let own = "--package=quorumsql-node --test=package";
     for (arguments, expected) in [
         ("installers::quick_builds --no-capture", own),

@@ -1,7 +1,7 @@
 //! The servers' own test suites through a node with the shipped split; only under `--long`.
 //!
 //! A test that passes on a direct connection must pass through the node, unless `differences.txt`
-//! lists it. `deploy/programs/server-suites.sh` installs the suites.
+//! lists it. `deploy/testing/programs/server-suites.sh` installs the suites.
 
 mod mariadb;
 mod node;

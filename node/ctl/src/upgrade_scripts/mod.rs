@@ -4,7 +4,7 @@
 //! the leader's facts ─┐
 //! the arguments ──────┴─► Plan ─► steps: a template and its values ─► files
 //! ```
-//! Only this file does I/O. The templates are valid shell scripts, so `deploy/lint` checks them.
+//! Only this file does I/O. The templates are valid shell scripts, so `deploy/testing/lint` checks them.
 
 mod plan;
 mod steps;

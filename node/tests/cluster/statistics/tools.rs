@@ -15,7 +15,7 @@ pub(super) async fn dolphie(demo: &Demo) {
     near.query_drop("SELECT * FROM missing")
         .await
         .expect_err("an error for its panel");
-    // deploy/install.sh puts dolphie's environment beside the environment of the client libraries.
+    // deploy/testing/install.sh puts dolphie's environment beside the environment of the client libraries.
     let clients = python_program();
     let python = Path::new(&clients).with_file_name("../../dolphie/bin/python");
     let _printed = run(&[

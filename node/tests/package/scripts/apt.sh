@@ -13,7 +13,7 @@ offer() {
         echo "SHA256: $(sha256sum <"archive/$1.deb" | cut -c-64)" && echo; } >"archive/$1.entry"
 }
 # shellcheck disable=SC2016 # The inner shell expands it.
-ours=(bash -c '. deploy/install.sh && "$@"' -)
+ours=(bash -c '. deploy/testing/install.sh && "$@"' -)
 is_refused() { if "${ours[@]}" packages "$1" 2>refusal; then false; else grep "$2" refusal; fi; }
 enabled() { find /etc/systemd/system /etc/rc?.d -name 'made-up.service' -o -name 'S*made-up'; }
 

@@ -6,7 +6,7 @@ export NEXTEST_TEST_THREADS=1
 mkdir -p project/{.config,node/{src,tests}}
 cd project || exit
 cp -a "${deploy:?}" .
-echo 'install_all_tiers() { :; }; packages() { :; }' >>deploy/programs.sh
+echo 'install_all_tiers() { :; }; packages() { :; }' >>deploy/testing/programs.sh
 echo '[profile.long]' >.config/nextest.toml
 echo 'workspace = { members = ["node"], resolver = "3" }' >Cargo.toml
 echo 'package = { name = "small", edition = "2024" }' >node/Cargo.toml

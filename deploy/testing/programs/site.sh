@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh: conda-forge's database servers, and the other programs of the site of
+# Sourced by deploy/testing/programs.sh: conda-forge's database servers, and the other programs of the site of
 # `quorumsql-chaos promotion`.
 
 site_programs=${servers:?}/site

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh: what checks and drives the web console. The build needs none of it.
+# Sourced by deploy/testing/programs.sh: what checks and drives the web console. The build needs none of it.
 
 # TypeScript, Biome, Playwright and axe-core, in the versions of the lock file.
 install_console_tools() {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh: the programs of deploy/kubernetes, for --long.
+# Sourced by deploy/testing/programs.sh: the programs of deploy/testing/kubernetes, for --long.
 : "${programs:?}"
 
 # Only conda-forge has the servers of Kubernetes. Debian's containerd is unpacked, so that it cannot

@@ -1,4 +1,4 @@
-"""Runs the Helm chart under a ledger, in the Kubernetes of deploy/kubernetes/cluster.
+"""Runs the Helm chart under a ledger, in the Kubernetes of deploy/testing/kubernetes/cluster.
 
 usage, from the root of the repository: cluster in PYTHON scenarios.py [SCENARIO...]
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/install.sh: says what to do when a download fails.
+# Sourced by deploy/testing/install.sh: says what to do when a download fails.
 
 # fetch_from REGISTRY WHAT COMMAND...: runs the command that gets WHAT, and ends the script if it fails.
 fetch_from() { "${@:3}" || cannot_get "$1" "$2"; }

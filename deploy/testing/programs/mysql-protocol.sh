@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh: the drivers of node/tests/protocol that no other test needs.
+# Sourced by deploy/testing/programs.sh: the drivers of node/tests/protocol that no other test needs.
 
 mariadb_jdbc_version=3.5.6
 

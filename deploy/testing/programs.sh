@@ -1,15 +1,15 @@
 # shellcheck shell=bash
-# Sourced by deploy/test after deploy/install.sh: where the programs of the tests are, and the
+# Sourced by deploy/test after deploy/testing/install.sh: where the programs of the tests are, and the
 # installers of those that conda-forge has. Without micromamba they take longer ways.
 
 : "${programs:?}"
 
-# shellcheck source=deploy/programs/servers.sh
-. deploy/programs/servers.sh
-# shellcheck source=deploy/programs/mysql-protocol.sh
-. deploy/programs/mysql-protocol.sh
-# shellcheck source=deploy/programs/site.sh
-. deploy/programs/site.sh
+# shellcheck source=deploy/testing/programs/servers.sh
+. deploy/testing/programs/servers.sh
+# shellcheck source=deploy/testing/programs/mysql-protocol.sh
+. deploy/testing/programs/mysql-protocol.sh
+# shellcheck source=deploy/testing/programs/site.sh
+. deploy/testing/programs/site.sh
 
 # Tells the tests where an earlier run has installed their programs. Installs nothing.
 locate_programs() {
@@ -47,8 +47,8 @@ locate_programs() {
     done
 }
 
-# shellcheck source=deploy/programs/package.sh
-. deploy/programs/package.sh
+# shellcheck source=deploy/testing/programs/package.sh
+. deploy/testing/programs/package.sh
 
 has_micromamba() { command -v micromamba >/dev/null; }
 
@@ -106,8 +106,8 @@ install_mysql9() {
     if has_micromamba; then conda_server mysql-9; else mysql9; fi
 }
 
-# shellcheck source=deploy/programs/kubernetes.sh
-. deploy/programs/kubernetes.sh
+# shellcheck source=deploy/testing/programs/kubernetes.sh
+. deploy/testing/programs/kubernetes.sh
 
 install_pgvector() {
     if has_micromamba; then conda_server postgresql-18; else install_debian_pgvector; fi
@@ -141,8 +141,8 @@ install_newer_mariadb() {
         cannot_get Debian "MariaDB 11.8 ($(tail -1 "$servers/mariadb.log"))"
 }
 
-# shellcheck source=deploy/programs/plugins.sh
-. deploy/programs/plugins.sh
+# shellcheck source=deploy/testing/programs/plugins.sh
+. deploy/testing/programs/plugins.sh
 
 install_patroni() {
     server_packages etcd-server
@@ -153,8 +153,8 @@ install_patroni() {
     pip_install "$QUORUMSQL_PATRONI/bin/python" 'patroni[etcd3,psycopg3]==4.1.5' 'psycopg[binary]==3.3.9'
 }
 
-# shellcheck source=deploy/programs/observe.sh
-. deploy/programs/observe.sh
+# shellcheck source=deploy/testing/programs/observe.sh
+. deploy/testing/programs/observe.sh
 
 # Django, beside the Python clients.
 install_django() {
@@ -206,7 +206,7 @@ multilingual_model() {
         ln -sf ../model.onnx "$folder/model.onnx"
     fi
     fetch_from "Hugging Face" "a multilingual model" \
-        "$QUORUMSQL_PYTHON" deploy/programs/multilingual_model.py "$folder" "$1"
+        "$QUORUMSQL_PYTHON" deploy/testing/programs/multilingual_model.py "$folder" "$1"
 }
 
 install_unigram_tokenizer() { multilingual_model small; }
@@ -240,11 +240,11 @@ install_long_applications() {
     npm_install graphile-worker node/tests/compatibility/applications/graphile "$programs/graphile"
 }
 
-# shellcheck source=deploy/programs/server-suites.sh
-. deploy/programs/server-suites.sh
+# shellcheck source=deploy/testing/programs/server-suites.sh
+. deploy/testing/programs/server-suites.sh
 
-# shellcheck source=deploy/programs/browser.sh
-. deploy/programs/browser.sh
+# shellcheck source=deploy/testing/programs/browser.sh
+. deploy/testing/programs/browser.sh
 
 install_linters() {
     local ruff=0.16.9
@@ -272,5 +272,5 @@ install_actionlint() {
     fi
 }
 
-# shellcheck source=deploy/programs/tiers.sh
-. deploy/programs/tiers.sh
+# shellcheck source=deploy/testing/programs/tiers.sh
+. deploy/testing/programs/tiers.sh

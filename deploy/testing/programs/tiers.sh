@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh: what each tier of the tests installs.
+# Sourced by deploy/testing/programs.sh: what each tier of the tests installs.
 #
 # Installers run side by side in lanes. Those that write to one directory, or need each other, share a lane.
 

@@ -6,12 +6,12 @@ die() { printf 'error: %s\n' "$*" | tee -a "${errors_file:-/dev/null}" >&2; exit
 
 programs=$PWD/target/deploy
 
-# shellcheck source=deploy/programs/registries.sh
-. deploy/programs/registries.sh
-# shellcheck source=deploy/programs/apt.sh
-. deploy/programs/apt.sh
-# shellcheck source=deploy/programs/toolchain.sh
-. deploy/programs/toolchain.sh
+# shellcheck source=deploy/testing/programs/registries.sh
+. deploy/testing/programs/registries.sh
+# shellcheck source=deploy/testing/programs/apt.sh
+. deploy/testing/programs/apt.sh
+# shellcheck source=deploy/testing/programs/toolchain.sh
+. deploy/testing/programs/toolchain.sh
 
 # MySQL 9 exists in Debian sid only: a chroot keeps it away from the host. `testing` on a day when sid cannot be installed.
 mysql9() {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/install.sh: Rust and a C compiler.
+# Sourced by deploy/testing/install.sh: Rust and a C compiler.
 
 oldest_rust=1.90
 

@@ -63,7 +63,7 @@ version_filter() {
 version_tests_have_run() {
     local line status=0
     while read -r line; do
-        grep -qF -- "::$line" "$log" || { echo "deploy/versions.sh: no such test: $line"; status=1; }
+        grep -qF -- "::$line" "$log" || { echo "deploy/testing/runner/versions.sh: no such test: $line"; status=1; }
     done < <(version_tests "$1")
     return "$status"
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh.
+# Sourced by deploy/testing/programs.sh.
 
 # The login plugins of MariaDB 11.8 are in the package of the service, which is not installed.
 install_newer_mariadb_plugins() {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/install.sh: Debian's packages. Tools and libraries are added to the system.
+# Sourced by deploy/testing/install.sh: Debian's packages. Tools and libraries are added to the system.
 # Servers are only unpacked, so they cannot replace, upgrade or reconfigure those of the machine.
 
 # apt's lists and downloads. The machine's own stay as they are.
@@ -47,7 +47,7 @@ add_packages() {
         die "installing $* would upgrade$upgraded, so nothing was installed"
     say "installing $*${upgraded:+; their dependencies demand a newer$upgraded}"
     install+=(--no-remove -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold
-        -o "DPkg::Path=$PWD/deploy/programs/no-services:/usr/sbin:/usr/bin:/sbin:/bin")
+        -o "DPkg::Path=$PWD/deploy/testing/programs/no-services:/usr/sbin:/usr/bin:/sbin:/bin")
     fetch_from Debian "$*" own_apt "${install[@]}" --download-only
     # In a session of its own, so that Ctrl-C leaves no package half configured.
     DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 own_apt setsid --fork --wait "${install[@]}" \

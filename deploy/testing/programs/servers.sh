@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh: the database servers and proxies of this Debian release.
+# Sourced by deploy/testing/programs.sh: the database servers and proxies of this Debian release.
 
 # Outside the checkout, which the servers' account may be unable to enter.
 servers=/var/cache/quorumsql-test

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh: what builds and judges the packages in node/tests/package.
+# Sourced by deploy/testing/programs.sh: what builds and judges the packages in node/tests/package.
 : "${programs:?}"
 
 # go_program NAME PACKAGE VERSION: in a module of its own, because `go install` refuses one that has exclusions.

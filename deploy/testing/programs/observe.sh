@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh: what node/tests/observe needs.
+# Sourced by deploy/testing/programs.sh: what node/tests/observe needs.
 
 # Prometheus with promtool, and the official OpenTelemetry protocol packages for a collector.
 install_observers() {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by deploy/programs.sh.
+# Sourced by deploy/testing/programs.sh.
 
 # For --long: the servers' own tests, which node/tests/server_suites runs through a node.
 install_server_suites() {
