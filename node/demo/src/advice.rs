@@ -5,33 +5,65 @@ use std::path::Path;
 use super::layout::{self, Layout};
 use crate::DemoArgs;
 
-/// Returns the advice that is printed once, before `ready`.
-pub(super) fn text(program: &Path, layout: &Layout, args: &DemoArgs) -> String {
-    let (name, password) = &args.user;
-    let last = layout.nodes().last().unwrap_or(1);
-    let (first_host, last_host) = (layout.host(1), layout.host(last));
-    let mysql = format!(
-        "mysql -h {last_host} -P {} -u {name} -p{password}",
-        layout::MYSQL
-    );
-    let admin = |host: &str| {
-        format!(
-            "mysql -h {host} -P {} -u admin -padmin",
-            layout::ADMIN_MYSQL
-        )
-    };
-    let mut text = format!(
+/// Returns what the demo prints before `ready`. It fits a screen of 80 columns.
+pub(super) fn first_steps(layout: &Layout, args: &DemoArgs) -> String {
+    let last = *layout.nodes().end();
+    format!(
         "
-a query through node {last}, MySQL and PostgreSQL (reads go to hostgroup 20, the rest to 10):
-  {mysql} -e 'SELECT @@hostname, @@server_id'
+The web console: http://{console}/ (admin, admin)
+
+In another terminal, ask node {last} which server answers a read:
+  {mysql} -e 'SELECT @@server_id'
+
+Add a rule on node 1 that sends this query to the writer, and ask again:
+  {admin} -e \"
+    INSERT INTO mysql_query_rules
+      (rule_id, active, match_digest, destination_hostgroup, apply)
+      VALUES (0, 1, '@@server_id', 10, 1);
+    LOAD MYSQL QUERY RULES TO RUNTIME\"
+
+More to try, such as PostgreSQL and a failover:
+  cat {tour}
+
+Ctrl-C stops everything.
+",
+        console = layout.address(last, layout::WEB),
+        mysql = client(layout, args),
+        admin = admin(&layout.host(1)),
+        tour = layout.tour_file().display(),
+    )
+}
+
+/// The command that connects to the last node.
+fn client(layout: &Layout, args: &DemoArgs) -> String {
+    let (name, password) = &args.user;
+    let host = layout.host(*layout.nodes().end());
+    format!(
+        "mysql -h {host} -P {} -u {name} -p{password}",
+        layout::MYSQL
+    )
+}
+
+fn admin(host: &str) -> String {
+    format!(
+        "mysql -h {host} -P {} -u admin -padmin",
+        layout::ADMIN_MYSQL
+    )
+}
+
+/// Returns the further commands, for [`Layout::tour_file`].
+pub(super) fn tour(program: &Path, layout: &Layout, args: &DemoArgs) -> String {
+    let (name, password) = &args.user;
+    let last = *layout.nodes().end();
+    let (first_host, last_host) = (layout.host(1), layout.host(last));
+    let mysql = client(layout, args);
+    let mut text = format!(
+        "a query through node {last} by PostgreSQL's protocol (reads go to hostgroup 20, the rest to 10):
   PGPASSWORD={password} psql -h {last_host} -p {} -U {name} -d demo -c \"SELECT current_setting('port')\"
-a rule loaded on node 1 is followed on every node:
-  {} -e \"INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES (0, 1, '^SELECT @@hostname', 10, 1); LOAD MYSQL QUERY RULES TO RUNTIME\"
-  {mysql} -e 'SELECT @@hostname, @@server_id'
+the hits of each rule, and the nodes:
   {} -e 'SELECT rule_id, hits FROM stats_mysql_query_rules; SELECT * FROM stats_cluster_nodes'
 ",
         layout::PGSQL,
-        admin(&first_host),
         admin(&last_host),
     );
     if args.mysql.is_empty() {
@@ -71,14 +103,9 @@ a rule loaded on node 1 is followed on every node:
   {ctl} top
   {ctl} tail
   curl http://{}/metrics
-the web console, for admin with the password admin:
-  http://{}/
-Ctrl-C stops everything.
-
 ",
         layout.address(last, layout::GRPC),
         layout.address(last, layout::HTTP),
-        layout.address(last, layout::WEB),
     ));
     text
 }
@@ -102,20 +129,22 @@ mod tests {
             no_mcp: false,
             model: Default::default(),
         };
-        let text = text(Path::new("/q"), &layout, &args);
+        let screen = first_steps(&layout, &args);
+        assert!(screen.starts_with("\nThe web console: http://127.0.0.3:6080/"));
+        assert!(screen.lines().count() <= 20 && screen.lines().all(|line| line.len() <= 80));
+        let text = tour(Path::new("/q"), &layout, &args);
         for expected in [
             "mysql -h 127.0.0.3 -P 6033 -u demo -pdemo",
             "psql -h 127.0.0.3 -p 6133",
             "-e SHUTDOWN",
             "grpcurl -plaintext 127.0.0.3:6034",
             "/d/node1/quorumsql.pid",
-            "http://127.0.0.3:6080/",
         ] {
             assert!(text.contains(expected), "{expected} in {text}");
         }
-        assert!(!text.lines().any(|line| line.trim() == "ready"));
+        assert!(!screen.lines().any(|line| line.trim() == "ready"));
         args.mysql.push(("db".into(), 3306));
-        let text = super::text(Path::new("/q"), &layout, &args);
+        let text = tour(Path::new("/q"), &layout, &args);
         assert!(!text.contains("SHUTDOWN") && !text.contains("cache_ttl"));
     }
 }

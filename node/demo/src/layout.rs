@@ -1,7 +1,9 @@
 //! The demo's addresses and file names. Scripts rely on these.
 
 use std::fs;
-use std::path::PathBuf;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use quorumsql_host::config::{
@@ -87,6 +89,11 @@ impl Layout {
         self.root.join("admin-password")
     }
 
+    /// The file with further commands to try.
+    pub(super) fn tour_file(&self) -> PathBuf {
+        self.root.join("tour.txt")
+    }
+
     /// Writes the files that the nodes need to start.
     pub(super) fn write(&self, backends: &Backends) -> anyhow::Result<()> {
         for node in self.nodes() {
@@ -152,6 +159,17 @@ impl Layout {
             ..NodeConfig::default()
         }
     }
+}
+
+/// Writes a new file that has a password or a token.
+pub(super) fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    let mut options = fs::File::options();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    file.write_all(text.as_bytes())
 }
 
 #[cfg(test)]

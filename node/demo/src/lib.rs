@@ -108,14 +108,6 @@ async fn serve(
         .await
         .context("loading the demo's configuration through the admin port of node 1")?;
     ready::wait(layout, &args.user, nodes).await?;
-    // Never expose a user's real database to agents unasked.
-    if args.mysql.is_empty() && args.pgsql.is_empty() && !args.managed && !args.no_mcp {
-        let token = mcp::enable(layout, &args.model)
-            .await
-            .context("enabling the MCP server")?;
-        print!("{}", mcp::advice(nodes.program(), layout, &token));
-        print!("{}", rag::advice(nodes.program(), layout, &args.model));
-    }
     if let Some(servers) = servers {
         managed::hand_over(layout).await?;
         let script = servers.script_file();
@@ -124,7 +116,17 @@ async fn serve(
             managed::advice(nodes.program(), &script, layout, &args.user)
         );
     } else {
-        print!("{}", advice::text(nodes.program(), layout, args));
+        let mut tour = advice::tour(nodes.program(), layout, args);
+        // Never expose a user's real database to agents unasked.
+        if args.mysql.is_empty() && args.pgsql.is_empty() && !args.no_mcp {
+            let token = mcp::enable(layout, &args.model)
+                .await
+                .context("enabling the MCP server")?;
+            tour += &mcp::advice(nodes.program(), layout, &token);
+            tour += &rag::advice(nodes.program(), layout, &args.model);
+        }
+        layout::write_private(&layout.tour_file(), &tour)?;
+        print!("{}", advice::first_steps(layout, args));
     }
     let _clients = args.traffic.then(|| traffic::start(layout, args));
     println!("ready");

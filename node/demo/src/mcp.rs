@@ -1,7 +1,5 @@
 //! Enables the MCP server for the sample tables of the embedded database.
 
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -58,13 +56,7 @@ pub(super) async fn enable(layout: &Layout, model: &ModelArgs) -> anyhow::Result
     let (_, token): (String, String) = mysql_async::from_row_opt(created)?;
     rag::await_index(&mut admin).await?;
     admin.disconnect().await?;
-    let mut options = std::fs::File::options();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(token_file(layout))?;
-    writeln!(file, "{token}")?;
+    layout::write_private(&token_file(layout), &format!("{token}\n"))?;
     Ok(token)
 }
 

@@ -54,6 +54,7 @@ fn the_demo_serves_replicates_follows_its_writer_and_stops() {
         ("QUORUMSQL_ADMIN_PASSWORD", "other"),
     ];
     let mut demo = Demo::start_with(3, &[], &environment);
+    the_first_steps_move_a_query_to_the_writer(&demo);
     the_printed_mcp_settings_work(&demo);
     run(async {
         for node in 1..=3 {
@@ -139,8 +140,28 @@ fn the_managed_demo_promotes_as_its_advice_says() {
     assert!(std::net::TcpStream::connect((demo.host(1), 6143)).is_err());
 }
 
+/// Runs the command of the demo's paragraph that begins with `start`.
+fn follow_advice(demo: &Demo, start: &str) -> String {
+    let output = demo.process.output();
+    let mut paragraphs = output.split("\n\n");
+    let found = paragraphs.find_map(|text| text.strip_prefix(start)?.split_once('\n'));
+    let (_, command) = found.expect(start);
+    quorumsql_harness::process::run(&["sh", "-ec", command])
+}
+
+fn tour(demo: &Demo) -> String {
+    follow_advice(demo, "More to try")
+}
+
+fn the_first_steps_move_a_query_to_the_writer(demo: &Demo) {
+    let is_writer = || follow_advice(demo, "In another terminal").ends_with("\n1\n");
+    wait_for("a reader", PATIENCE, || !is_writer());
+    follow_advice(demo, "Add a rule");
+    wait_for("the writer", PATIENCE, is_writer);
+}
+
 fn the_printed_mcp_settings_work(demo: &Demo) {
-    let log = own_file::read_to_string(demo.node_dir(1).join("../../log")).expect("the output");
+    let log = tour(demo);
     let line = |start: &str| {
         let mut lines = log.lines().map(str::trim);
         lines.find(|line| line.starts_with(start)).expect(start)
@@ -224,7 +245,7 @@ async fn a_rule_is_replicated(demo: &Demo) {
 }
 
 fn the_advice_shows_a_rewritten_and_a_cached_statement(demo: &Demo) {
-    let advice = demo.process.output();
+    let advice = tour(demo);
     let lines = advice
         .lines()
         .skip_while(|line| !line.starts_with("a rewritten"));
