@@ -9,7 +9,7 @@ use quorumsql_harness::depth;
 
 use super::{
     Acks, Orders, SeededRandom,
-    log::{Model, check},
+    log::{Model, check, writer},
 };
 use crate::LogStoreKind;
 
@@ -17,6 +17,9 @@ use crate::LogStoreKind;
 const OPERATIONS: u64 = 20_000;
 
 async fn kill_again_and_again(store: LogStoreKind) {
+    if let Some(orders) = Orders::read() {
+        writer(orders).await;
+    }
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path().join("data");
     fs::create_dir(&root).unwrap();
@@ -37,7 +40,7 @@ async fn kill_again_and_again(store: LogStoreKind) {
             seed: rounds,
             operations: OPERATIONS,
         };
-        let mut child = orders.start("tests::crash::log::writer", &[]);
+        let mut child = orders.start(&[]);
         let enough = dice.below(120);
         while Acks::read(&root).is_none_or(|acks| acks < enough) {
             assert!(

@@ -189,9 +189,7 @@ fn open(directory: &Path, store: LogStoreKind) -> Result<LogStore, StartError> {
 }
 
 /// The child process: runs operations without a pause until killed or finished.
-#[tokio::test]
-async fn writer() {
-    let Some(orders) = Orders::read() else { return };
+pub(super) async fn writer(orders: Orders) -> ! {
     let mut log = open(&orders.directory, orders.store).unwrap();
     let mut plan = Plan::new(Model::read(&mut log).await, orders.seed);
     let (mut acks, mut acknowledged, mut pending) =

@@ -1,6 +1,6 @@
 //! Tests kill -9 and power loss, for both log stores and for a whole node.
 //!
-//! A child process (this test binary again) works on a directory, and writes the number of acknowledged operations to
+//! A child process (the same test again) works on a directory, and writes the number of acknowledged operations to
 //! the file `acks`. The operations follow from a seed, so the parent knows the expected content.
 //!
 //! kill -9 shows that nothing depends on the process's buffers. For power loss, `chaos/power/recorder.c` records every
@@ -72,8 +72,10 @@ impl Orders {
         })
     }
 
-    /// Starts this test binary again as a child that runs only `test`.
-    fn start(&self, test: &str, environment: &[(&str, &str)]) -> Child {
+    /// Starts the calling test again as a child, in which [`Self::read`] finds these orders.
+    fn start(&self, environment: &[(&str, &str)]) -> Child {
+        let thread = std::thread::current();
+        let test = thread.name().expect("a test's thread has its name");
         let values = [
             self.directory.display().to_string(),
             format!("{:?}", self.store),

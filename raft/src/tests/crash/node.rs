@@ -57,9 +57,7 @@ fn host(number: u64) -> String {
 }
 
 /// The child process: a cluster of one node that inserts a row for each operation.
-#[tokio::test]
-async fn worker() {
-    let Some(orders) = Orders::read() else { return };
+async fn worker(orders: Orders) -> ! {
     let options = options(&orders.directory, orders.store);
     init(&options, Vec::new()).await.unwrap();
     let mut acks = Acks::create(&orders.directory);
@@ -184,13 +182,11 @@ async fn failures(
 }
 
 async fn the_node_survives(store: LogStoreKind) {
+    if let Some(orders) = Orders::read() {
+        worker(orders).await;
+    }
     let directory = tempfile::tempdir().unwrap();
-    let recording = Arc::new(record(
-        directory.path(),
-        "tests::crash::node::worker",
-        store,
-        OPERATIONS,
-    ));
+    let recording = Arc::new(record(directory.path(), store, OPERATIONS));
     let mut dice = SeededRandom(5);
     for loss in Loss::ALL {
         assert_eq!(

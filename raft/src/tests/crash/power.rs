@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use super::{
     Orders, SeededRandom,
     disk::{Loss, Recording, recorder},
-    log::{Model, check},
+    log::{Model, check, writer},
 };
 use crate::LogStoreKind;
 
@@ -13,12 +13,7 @@ use crate::LogStoreKind;
 const POINTS: usize = 10;
 
 /// Runs a child under the recorder, and returns the recording.
-pub(super) fn record(
-    directory: &Path,
-    test: &str,
-    store: LogStoreKind,
-    operations: u64,
-) -> Recording {
+pub(super) fn record(directory: &Path, store: LogStoreKind, operations: u64) -> Recording {
     let directory = fs::canonicalize(directory).unwrap();
     let (root, log) = (directory.join("data"), directory.join("log"));
     fs::create_dir(&root).unwrap();
@@ -38,7 +33,7 @@ pub(super) fn record(
         ("POWER_ROOT", &root_text),
         ("POWER_LOG", &log_text),
     ];
-    let status = orders.start(test, &environment).wait().unwrap();
+    let status = orders.start(&environment).wait().unwrap();
     assert!(status.success(), "{}", orders.output());
     Recording::read(&log, &root)
 }
@@ -71,8 +66,11 @@ async fn failures(
 }
 
 async fn the_log_survives(store: LogStoreKind, flushed: &str) {
+    if let Some(orders) = Orders::read() {
+        writer(orders).await;
+    }
     let directory = tempfile::tempdir().unwrap();
-    let recording = record(directory.path(), "tests::crash::log::writer", store, 400);
+    let recording = record(directory.path(), store, 400);
     let mut dice = SeededRandom(3);
     for loss in Loss::ALL {
         assert_eq!(
