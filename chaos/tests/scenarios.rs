@@ -218,7 +218,7 @@ fn mariadb_is_rebuilt_by_the_example_command() {
 
 /// CI causes these faults on simulated servers, and some in the tests of the hosts' service.
 mod long {
-    use super::{is_installed, play};
+    use super::play;
 
     const BROKEN: &str = "broken-connection,broken-applier,broken-log,broken-log-itself,broken-fork,broken-writable,broken-identity";
 
@@ -230,22 +230,12 @@ mod long {
     #[test]
     fn each_broken_replica_is_named_and_mended() {
         play("mariadb", BROKEN);
-        if is_installed("mysql-8.4") {
-            play("mysql", BROKEN);
-        }
+        play("mysql", BROKEN);
     }
-}
-
-fn is_installed(release: &str) -> bool {
-    let programs = std::env::var("QUORUMSQL_SITE_PROGRAMS").expect("deploy/test sets the variable");
-    std::path::Path::new(&programs).join(release).exists()
 }
 
 #[test]
 fn mysql_is_rebuilt_after_each_failover_without_an_operator() {
-    if !is_installed("mysql-8.4") {
-        return println!("not run: MySQL 8.4 is installed only where micromamba is");
-    }
     let failovers = vec!["rebuild-itself"; depth(1, 10)].join(",");
     let new_host = depth("", "rebuild-new-host,");
     let output = play("mysql", &format!("{new_host}{failovers}"));
@@ -257,9 +247,6 @@ fn mysql_is_rebuilt_after_each_failover_without_an_operator() {
 
 #[test]
 fn a_cutover_with_a_fault_leaves_one_side_open_with_every_write() {
-    if !is_installed("postgresql-15") {
-        return println!("not run: this PostgreSQL 15 is installed only where micromamba is");
-    }
     let trials = depth("fence:kill-source", "");
     let output = Run::start_command("cutover", SQLITE, trials).wait(0);
     assert!(output.contains("the follower is reported as broken"));

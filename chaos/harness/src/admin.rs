@@ -4,11 +4,9 @@
 //! the test keeps. No statement is retried: wrap the call in a [wait](crate::wait) if an election
 //! may refuse it.
 
-use std::thread;
-
 use mysql_async::Conn;
 
-use crate::client::{Error, Rows, quiet_mysql_login, rows};
+use crate::client::{Error, Rows, block_on, quiet_mysql_login, rows};
 
 /// Opens an admin session.
 pub async fn connect(host: &str) -> Result<Conn, Error> {
@@ -43,13 +41,7 @@ pub async fn run(host: &str, script: &str) -> Result<Rows, Error> {
 
 /// The blocking form of [`run`].
 pub fn run_blocking(host: &str, script: &str) -> Result<Rows, Error> {
-    let block = || {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_all().build().expect("a runtime");
-        runtime.block_on(run(host, script))
-    };
-    // The calling thread may belong to a runtime, and then cannot start another.
-    thread::scope(|scope| scope.spawn(block).join()).expect("the session does not panic")
+    block_on(async || run(host, script).await)
 }
 
 /// Splits a script at the semicolons outside quotes. Comments are not recognised.

@@ -231,6 +231,14 @@ impl Client {
         let check = async || equal(self.values(Form::Text, sql).await, expected);
         eventually(sql, PATIENCE, check).await;
     }
+
+    /// Logs out. A MySQL client that is dropped with its runtime would count as aborted.
+    pub(crate) async fn close(self) -> Result<(), Error> {
+        match self {
+            Self::Mysql(conn) => Ok(conn.disconnect().await?),
+            Self::Pgsql(_) => Ok(()),
+        }
+    }
 }
 
 /// The options of a login over TCP. `account` is a user name and a password.
@@ -291,4 +299,15 @@ fn binary_row(row: &tokio_postgres::Row) -> Vec<String> {
     };
     let texts = (0..row.len()).map(text);
     texts.map(|text| text.unwrap_or("NULL".into())).collect()
+}
+
+/// Runs a session from blocking code.
+pub(crate) fn block_on<T: Send>(session: impl AsyncFnOnce() -> T + Send) -> T {
+    let block = || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().build().expect("a runtime");
+        runtime.block_on(session())
+    };
+    // The calling thread may belong to a runtime, and then cannot start another.
+    std::thread::scope(|scope| scope.spawn(block).join()).expect("the session does not panic")
 }

@@ -1,6 +1,7 @@
 //! The kit that tests, labs and benchmarks share. The harness starts real databases, other proxies
-//! and built quorumsql binaries on loopback, and uses public protocols only. [`wait`] waits for
-//! conditions, [`admin`] runs admin SQL, and [`client`] speaks both traffic protocols.
+//! and built quorumsql binaries on loopback, and uses public protocols only. [`lab`] is the default
+//! fixture, [`wait`] waits for conditions, [`admin`] runs admin SQL, and [`client`] speaks both
+//! traffic protocols.
 //!
 //! Each process is stopped by pid when its handle is dropped, and also ends with the thread that
 //! started it, even if that thread is killed. A server that is not installed fails the test instead
@@ -14,11 +15,14 @@ pub mod cluster;
 pub mod demo_client;
 mod depth;
 pub mod installed;
+pub mod lab;
 pub mod ledger;
 pub mod network;
 pub mod nodes;
 pub mod own_file;
+mod parts;
 pub mod ports;
+mod prepared;
 pub mod process;
 pub mod random;
 mod reservation;
@@ -26,3 +30,4 @@ pub mod servers;
 pub mod wait;
 
 pub use depth::depth;
+pub use parts::chosen_parts;

@@ -129,4 +129,35 @@ impl Nodes {
         );
         self.load("SERVERS", &[&insert]).await;
     }
+
+    /// A number of a node's `stats_{p}_global`.
+    pub async fn counter(&self, node: usize, name: &str) -> u64 {
+        let sql =
+            format!("SELECT Variable_Value FROM stats_{{p}}_global WHERE Variable_Name = '{name}'");
+        self.admin(node, &sql).await[0][0]
+            .parse()
+            .expect("a number")
+    }
+
+    /// The hostgroups in which a node has run digests that contain `part`, in order. Empties the
+    /// node's digests.
+    pub async fn hostgroups_of(&self, node: usize, part: &str) -> Vec<u32> {
+        let sql = format!(
+            "SELECT DISTINCT hostgroup FROM stats_{{p}}_query_digest_reset \
+             WHERE digest_text LIKE '%{part}%' AND hostgroup >= 0 ORDER BY hostgroup"
+        );
+        let rows = self.admin(node, &sql).await.concat();
+        rows.iter()
+            .map(|id| id.parse().expect("a number"))
+            .collect()
+    }
+
+    /// The steps of EXPLAIN RULES for the user `demo`, one a line, with `|` between the columns.
+    pub async fn explain(&self, sql: &str) -> String {
+        let sql = sql.replace('\'', "''");
+        let explain = format!("EXPLAIN {{p}} RULES '{sql}' USER 'demo' SCHEMA 'demo'");
+        let steps = self.admin(1, &explain).await;
+        let lines: Vec<_> = steps.iter().map(|step| step.join("|")).collect();
+        lines.join("\n")
+    }
 }

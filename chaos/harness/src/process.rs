@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -68,11 +69,7 @@ impl Process {
     /// When the program is not installed.
     #[must_use]
     pub fn start(name: &str, user: Option<&str>, argv: &[String], log: &Path) -> Self {
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "TERM"]);
-        if let Some(user) = user {
-            command.args(["--reuid", user, "--regid", user, "--init-groups"]);
-        }
+        let mut command = launcher(user);
         command.arg("--").args(argv);
         let output = || -> File {
             OpenOptions::new()
@@ -194,6 +191,25 @@ impl Process {
             thread::sleep(Duration::from_millis(20)); // the pause between two looks at the condition
         }
     }
+}
+
+/// The command that starts a program as `user`, and has it end with the calling thread.
+fn launcher(user: Option<&str>) -> Command {
+    const TIE: [&str; 2] = ["--pdeathsig", "TERM"];
+    static HAS_SETPRIV: LazyLock<bool> = LazyLock::new(|| {
+        let trial = Command::new("setpriv").args(TIE).arg("true").output();
+        trial.is_ok_and(|trial| trial.status.success())
+    });
+    // `cargo test` must pass without util-linux 2.33. Only the drop ends the process then.
+    if user.is_none() && !*HAS_SETPRIV {
+        return Command::new("env");
+    }
+    let mut command = Command::new("setpriv");
+    command.args(TIE);
+    if let Some(user) = user {
+        command.args(["--reuid", user, "--regid", user, "--init-groups"]);
+    }
+    command
 }
 
 impl Drop for Process {

@@ -82,9 +82,8 @@ async fn hunt<D: Database>(mut database: D) {
             own_file::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
         let (server, connections, steps) =
             script::parse(&text).unwrap_or_else(|| panic!("{path} is no script"));
-        if server == D::NAME
-            && let Err(found) = play(&mut database, connections, &steps).await
-        {
+        assert_eq!(server, D::NAME, "{path} is for another server");
+        if let Err(found) = play(&mut database, connections, &steps).await {
             panic!(
                 "{found}\n\n{}",
                 reduce(&mut database, connections, &text, &found).await

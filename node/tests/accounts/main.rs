@@ -7,7 +7,6 @@
 
 mod auth_query;
 mod hashes;
-#[expect(dead_code, reason = "the tests of rules use the rest")]
 #[path = "../rules/lab.rs"]
 mod lab;
 mod looked_up;
@@ -56,7 +55,7 @@ fn create(lab: &Lab, name: &str, password: &str) {
 
 #[tokio::test]
 async fn accounts_on_postgresql() {
-    let lab = &Lab::start(Server::Postgres(Postgres::start(&[]))).await;
+    let lab = &lab::start(Server::Postgres(Postgres::start(&[])), NODES.len()).await;
     Box::pin(rotation::check(lab)).await;
     Box::pin(hashes::verifiers_pass_through(lab)).await;
     Box::pin(hashes::clients_are_asked_by_the_method(lab)).await;
@@ -68,7 +67,7 @@ async fn accounts_on_postgresql() {
 
 #[tokio::test]
 async fn accounts_on_mysql_9() {
-    let lab = &mut Lab::start(Server::Mysql9(Mysql9::start(1, &[]))).await;
+    let lab = &mut lab::start(Server::Mysql9(Mysql9::start(1, &[])), NODES.len()).await;
     Box::pin(rotation::check(lab)).await;
     Box::pin(hashes::sha2_needs_no_tls(lab)).await;
     Box::pin(mapping::users(lab)).await;
@@ -79,7 +78,7 @@ async fn accounts_on_mysql_9() {
 
 #[tokio::test]
 async fn accounts_on_mariadb() {
-    let lab = &Lab::start(Server::MariaDb(MariaDb::start(1, &[]))).await;
+    let lab = &lab::start(Server::MariaDb(MariaDb::start(1, &[])), NODES.len()).await;
     Box::pin(rotation::check(lab)).await;
     Box::pin(pass_through::check(lab)).await;
 }

@@ -7,7 +7,6 @@ use std::process::Command;
 
 use futures::future::join_all;
 use quorumsql_harness::client::{Client, Form};
-use quorumsql_harness::cluster::{Demo, PATIENT};
 use quorumsql_harness::servers::Server;
 use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 use quorumsql_host::own_file;
@@ -39,14 +38,7 @@ impl Site {
             ("QUORUMSQL_NODE__PROGRAMS_DIR", programs.as_str()),
             ("EVE_PASSWORD", password.as_str()),
         ];
-        let flag = match server {
-            Server::Postgres(_) => "--pgsql",
-            _ => "--mysql",
-        };
-        let address = format!("127.0.0.1:{}", server.port());
-        let demo = Demo::start_with(1, &[flag, &address], &[&PATIENT[..], &own].concat());
-        let lab = Lab::new(demo, server);
-        lab.rules(&[]).await;
+        let lab = Lab::start_with(server, 1, &own);
         lab.set("connect_timeout_server", "60000").await;
         lab.set("connect_timeout_server_max", "120000").await;
         Self { lab, dir }

@@ -106,10 +106,8 @@ impl Lab {
             &format!("SET ROLE demo; {tables}; RESET ROLE; {grants}"),
         );
         let servers = [
-            "--mysql",
-            &mariadb.address(),
-            "--pgsql",
-            &postgres.address(),
+            ("mysql", &*mariadb.address()),
+            ("pgsql", &postgres.address()),
         ];
         // The worker thread closes the connections that a test drops.
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -117,7 +115,7 @@ impl Lab {
             .enable_all()
             .build();
         let mut lab = Self {
-            demo: Demo::start_with(NODES.len(), &servers, environment),
+            demo: Demo::bare(NODES.len(), &servers, environment),
             mariadb,
             postgres,
             ann: String::new(),
@@ -169,10 +167,7 @@ impl Lab {
     }
 
     pub(crate) fn leader(&self, asked: usize) -> usize {
-        wait_for("a leader", PATIENCE, || {
-            let sql = "SELECT slot FROM stats_cluster_nodes WHERE role = 'leader'";
-            self.try_admin(asked, sql).ok()?.first()?[0].parse().ok()
-        })
+        wait_for("a leader", PATIENCE, || self.demo.leader(asked))
     }
 
     pub(crate) fn data_dir(&self, node: usize) -> PathBuf {

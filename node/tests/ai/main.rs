@@ -16,6 +16,7 @@ mod server;
 mod sql;
 
 use lab::Lab;
+use quorumsql_harness::chosen_parts;
 use quorumsql_harness::cluster::PATIENT;
 
 type Part = (&'static str, fn(&mut Lab));
@@ -38,7 +39,6 @@ const BASIC_PARTS: &[Part] = &[
 const SDK_PARTS: &[Part] = &[
     ("sdks", server::sdks::check),
     ("oauth_flow", oauth::flow::check),
-    ("conformance", server::conformance::check),
 ];
 
 const FURTHER_PARTS: &[Part] = &[
@@ -72,20 +72,19 @@ fn agents_use_sdks() {
 }
 
 #[test]
+fn the_conformance_suite_passes() {
+    server::conformance::check(&mut Lab::start(&PATIENT));
+}
+
+#[test]
 fn agents_use_mysql_9_and_outlast_faults() {
     run_parts(FURTHER_PARTS, || Lab::start(&[]));
 }
 
 fn run_parts(parts: &[Part], start: fn() -> Lab) {
-    let wanted = std::env::var("QUORUMSQL_AI_PARTS").ok();
-    let is_wanted = |name| {
-        wanted
-            .as_ref()
-            .is_none_or(|list| list.split(',').any(|one| one == name))
-    };
-    let mut lab = None;
-    for (name, check) in parts.iter().filter(|(name, _)| is_wanted(*name)) {
-        let lab = lab.get_or_insert_with(start);
+    let parts = chosen_parts("QUORUMSQL_AI_PARTS", parts, |(name, _)| name);
+    let lab = &mut start();
+    for (name, check) in parts {
         let started = std::time::Instant::now();
         println!("part {name}");
         check(lab);

@@ -23,7 +23,7 @@ fn mysql_clients_work_on_mysql_9() {
 }
 
 fn mysql_clients(server: &str) {
-    let demo = Demo::start(1, &["--mysql", server]);
+    let demo = Demo::bare(1, &[("mysql", server)], &[]);
     let host = demo.host(1);
     run(mysql_async_works(&host));
     for client in [vec!["mariadb"], Mysql9::program("mysql").to_vec()] {
@@ -180,7 +180,7 @@ fn sysbench_works(host: &str, mode: &str) {
 #[test]
 fn pgsql_clients_work_on_postgresql_15() {
     let server = Postgres::start(&[]);
-    let demo = Demo::start(1, &["--pgsql", &server.address()]);
+    let demo = Demo::bare(1, &[("pgsql", &server.address())], &[]);
     let host = demo.host(1);
     run(tokio_postgres_works(&host));
     psql_works(&host);

@@ -26,7 +26,7 @@ async fn clients_of_a_drained_node_go_on_through_the_balancer() {
         ("QUORUMSQL_DRAIN__IDLE_SPREAD", "500ms"),
         ("QUORUMSQL_DRAIN__TRANSACTIONS", "3s"),
     ];
-    let demo = Demo::start_with(3, &["--mysql", &server.address()], &limits);
+    let demo = Demo::bare(3, &[("mysql", &server.address())], &limits);
     let nodes: Vec<_> = (1..=3)
         .map(|node| {
             (

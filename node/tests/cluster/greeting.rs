@@ -72,7 +72,7 @@ async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
         MariaDb::start(1, &["--sql-mode=NO_BACKSLASH_ESCAPES"]),
         Mysql9::start(2, &["--sql-mode=ANSI_QUOTES"]),
     );
-    let demo = Demo::start(1, &["--mysql", &mariadb.address()]);
+    let demo = Demo::bare(1, &[("mysql", &mariadb.address())], &[]);
     let (node, mut operator) = (
         format!("{}:{MYSQL}", demo.host(1)),
         admin(&demo.host(1)).await,

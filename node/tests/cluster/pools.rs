@@ -16,7 +16,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 async fn drivers_keep_no_connection_and_one_command_empties_all_pools() {
     let ([writer, reader], postgres) = (MariaDb::replicated(), Postgres::start(&[]));
     let servers = format!("{},{}", writer.address(), reader.address());
-    let mut demo = Demo::start(3, &["--mysql", &servers, "--pgsql", &postgres.address()]);
+    let mut demo = Demo::bare(
+        3,
+        &[("mysql", &servers), ("pgsql", &postgres.address())],
+        &[],
+    );
     for node in 1..=3 {
         opening_statements_leave_no_pin(&demo.host(node)).await;
         pg_one(&pgsql(&demo.host(node)).await, "SELECT 1").await;

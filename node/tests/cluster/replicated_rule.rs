@@ -21,7 +21,7 @@ async fn a_mysql_rule_loaded_on_one_node_is_obeyed_by_all() {
         .map(MariaDb::address)
         .collect::<Vec<_>>()
         .join(",");
-    let demo = Demo::start_with(3, &["--mysql", &addresses], &PATIENT);
+    let demo = Demo::bare(3, &[("mysql", &addresses)], &PATIENT);
     let (mut admins, mut clients) = (Vec::new(), Vec::new());
     for node in 1..=3 {
         admins.push(admin(&demo.host(node)).await);
@@ -81,12 +81,13 @@ async fn a_mysql_rule_loaded_on_one_node_is_obeyed_by_all() {
 async fn a_pgsql_rule_loaded_on_one_node_is_obeyed_by_all() {
     let primary = Postgres::start(&[]);
     let standby = primary.standby();
-    let demo = Demo::start(
+    let demo = Demo::bare(
         3,
-        &[
-            "--pgsql",
+        &[(
+            "pgsql",
             &format!("{},{}", primary.address(), standby.address()),
-        ],
+        )],
+        &[],
     );
     let (mut admins, mut clients) = (Vec::new(), Vec::new());
     for node in 1..=3 {

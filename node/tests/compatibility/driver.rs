@@ -47,12 +47,11 @@ pub(crate) fn here(name: &'static str, kinds: &'static [&'static str], run: InPr
 
 /// The drivers of a dialect on one server: all, or the one that `QUORUMSQL_CORPUS_DRIVER` names.
 pub(crate) fn compare(drivers: &[Driver], file: &str, ends: &Ends<'_>) {
-    let wanted = std::env::var("QUORUMSQL_CORPUS_DRIVER").ok();
     let cases = cases::parse(file);
-    let chosen = drivers
-        .iter()
-        .filter(|driver| wanted.as_ref().is_none_or(|name| name == driver.name));
+    let chosen =
+        quorumsql_harness::chosen_parts("QUORUMSQL_CORPUS_DRIVER", drivers, |driver| driver.name);
     let wrong: Vec<String> = chosen
+        .into_iter()
         .flat_map(|driver| driver.compare(&cases, ends))
         .collect();
     assert!(

@@ -41,7 +41,7 @@ impl Node {
 
     fn start(protocol: &'static str, port: u16, server: &str) -> Self {
         let node = Self {
-            demo: Demo::start(1, &[&format!("--{protocol}"), server]),
+            demo: Demo::bare(1, &[(protocol, server)], &[]),
             protocol,
             port,
         };

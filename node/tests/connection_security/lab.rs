@@ -4,6 +4,7 @@ use std::process::Command;
 
 use quorumsql_harness::client::Error;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::lab;
 use quorumsql_harness::process::try_output_trimmed;
 use quorumsql_harness::servers::Server;
 use quorumsql_harness::wait::{PATIENCE, contains, wait_for};
@@ -32,14 +33,14 @@ pub(crate) struct Login {
 
 impl Lab {
     pub(crate) fn start(server: Server, nodes: usize) -> Self {
-        let (demo, server_port) = (server.start_demo(nodes), server.port());
+        let lab::Lab { demo, server, .. } = lab::Lab::start_with(server, nodes, &[]);
+        let server_port = server.port();
         let lab = Self {
             demo,
             node: nodes,
             server,
             server_port,
         };
-        lab.load("QUERY RULES", "DELETE FROM {p}_query_rules");
         lab.load(
             "SERVERS",
             "DELETE FROM {p}_replication_hostgroups; UPDATE {p}_servers SET hostgroup_id = 10",

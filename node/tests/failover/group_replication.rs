@@ -22,7 +22,7 @@ async fn the_writer_is_the_primary_that_the_group_elects() {
     let group = GroupReplication::start();
     let _created = group.servers[0].root(&format!("USE demo; {CREATE_LEDGER}"));
     let mut setup = Setup {
-        cluster: Cluster::without_servers(3, "mysql", &[]).await,
+        cluster: Cluster::without_servers(3, "mysql", &[]),
         group,
     };
     let [a, b, c] = setup.ports();

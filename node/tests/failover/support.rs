@@ -48,7 +48,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// The demo in front of a replication pair whose first server is configured as the writer.
+    /// Nodes in front of a replication pair whose first server is configured as the writer.
     pub(crate) fn start(nodes: usize, protocol: &'static str, ports: &[u16]) -> Self {
         let servers = ports
             .iter()
@@ -56,32 +56,27 @@ impl Cluster {
             .collect::<Vec<_>>()
             .join(",");
         Self {
-            demo: Demo::start(nodes, &[&format!("--{protocol}"), &servers]),
+            demo: Demo::bare(nodes, &[(protocol, &servers)], &[]),
             protocol,
             nodes: (1..=nodes).collect(),
         }
     }
 
-    /// The demo with its user and rules, but without servers and pairs of `protocol`.
-    pub(crate) async fn without_servers(
+    /// Nodes with the demo's user and rules, but without servers.
+    pub(crate) fn without_servers(
         nodes: usize,
         protocol: &'static str,
         timings: &[(&str, &str)],
     ) -> Self {
-        let cluster = Self {
-            demo: Demo::start_with(nodes, &[], timings),
+        Self {
+            demo: Demo::bare(nodes, &[], timings),
             protocol,
             nodes: (1..=nodes).collect(),
-        };
-        cluster.remove_servers().await;
-        cluster
+        }
     }
 
     pub(crate) async fn remove_servers(&self) {
-        self.remove_servers_of(self.protocol).await;
-    }
-
-    pub(crate) async fn remove_servers_of(&self, p: &str) {
+        let p = self.protocol;
         let (servers, pairs) = (
             format!("DELETE FROM {p}_servers"),
             format!("DELETE FROM {p}_replication_hostgroups"),

@@ -55,7 +55,7 @@ impl Answer {
 impl Lab {
     pub(crate) fn start() -> Self {
         let server = Postgres::start(&[]);
-        let demo = Demo::start_with(3, &["--pgsql", &server.address()], &PATIENT);
+        let demo = Demo::bare(3, &[("pgsql", &server.address())], &PATIENT);
         let lab = Self { demo, server };
         // All statements go to the writer hostgroup, 10.
         lab.console(

@@ -1,6 +1,5 @@
-//! A server behind three nodes, and a file to load.
+//! A server behind a node, and a file to load.
 
-use std::cell::Cell;
 use std::process::Command;
 
 use quorumsql_harness::cluster::Demo;
@@ -27,7 +26,6 @@ pub(crate) struct Lab {
     /// The file to load, which MySQL's programs can also read from a chroot.
     file: NamedTempFile,
     user: &'static str,
-    last_node: Cell<usize>,
 }
 
 impl Lab {
@@ -35,12 +33,12 @@ impl Lab {
         let file = NamedTempFile::with_prefix_in("it's ", Mysql9::chroot().join("tmp")).unwrap();
         let row = |id| format!("{id}\t{}\n", format!("{id:05}").repeat(44));
         std::fs::write(&file, (1..=ROWS).map(row).collect::<String>()).unwrap();
+        let address = format!("127.0.0.1:{}", server.port());
         let lab = Self {
-            demo: server.start_demo(3),
+            demo: Demo::bare(1, &[("mysql", &address)], &[]),
             server,
             file,
             user: "",
-            last_node: Cell::new(0),
         };
         lab.root("CREATE TABLE loaded (id INT PRIMARY KEY, v LONGTEXT)");
         lab
@@ -98,10 +96,8 @@ impl Lab {
         self.target("127.0.0.1".into(), self.server.port())
     }
 
-    /// The nodes take turns.
     pub(crate) fn node(&self) -> Target {
-        self.last_node.set(self.last_node.get() % 3 + 1);
-        self.target(self.demo.host(self.last_node.get()), 6033)
+        self.target(self.demo.host(1), 6033)
     }
 
     pub(crate) fn admin_port(&self) -> Target {
@@ -112,7 +108,7 @@ impl Lab {
         }
     }
 
-    /// Makes a change, and puts `module` in force on all nodes.
+    /// Makes a change, and puts `module` in force.
     pub(crate) fn load(&self, module: &str, change: &str) {
         let sql = format!("{change}; LOAD MYSQL {module} TO RUNTIME FORCE WAIT ALL 60000");
         self.demo.admin(1, &sql);

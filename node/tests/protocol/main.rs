@@ -1,5 +1,5 @@
-//! The optional parts of the protocols with real programs: each runs directly and through three
-//! nodes, and must get the same results.
+//! The optional parts of the protocols with real programs: each runs directly and through a
+//! node, and must get the same results.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
@@ -11,7 +11,6 @@ mod lab;
 mod tools;
 
 use lab::Lab;
-use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::process::run;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 
@@ -49,8 +48,7 @@ fn programs_get_the_results_of_mysql_9() {
 
 #[test]
 fn postgresql_reads_start_up_parameters_as_it_does_directly() {
-    let server = Postgres::start(&[]);
-    let demo = Demo::start(1, &["--pgsql", &format!("127.0.0.1:{}", server.port)]);
+    let lab = quorumsql_harness::lab::Lab::start(Server::Postgres(Postgres::start(&[])));
     let show = |host: &str, port: u16| {
         let target = format!(
             "host={host} port={port} user=demo password=demo dbname=demo \
@@ -60,7 +58,7 @@ fn postgresql_reads_start_up_parameters_as_it_does_directly() {
             "SELECT current_setting('statement_timeout'), current_setting('application_name')";
         run(&["psql", "-XAtc", sql, &target])
     };
-    let direct = show("127.0.0.1", server.port);
+    let direct = show("127.0.0.1", lab.server.port());
     assert!(direct.starts_with("61234ms|caf"), "{direct}");
-    assert_eq!(show(&demo.host(1), 6133), direct);
+    assert_eq!(show(&lab.demo.host(1), 6133), direct);
 }

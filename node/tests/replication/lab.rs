@@ -43,8 +43,8 @@ impl Lab {
     /// The first server is the writer.
     pub(crate) async fn start(protocol: Protocol, ports: &[u16]) -> Self {
         let servers: Vec<_> = ports.iter().map(|it| format!("127.0.0.1:{it}")).collect();
-        let (flag, servers) = (protocol.pick("--mysql", "--pgsql"), servers.join(","));
-        let demo = Demo::start_with(3, &[flag, &servers], &[&PATIENT[..], &QUICK_DRAIN].concat());
+        let environment = [&PATIENT[..], &QUICK_DRAIN].concat();
+        let demo = Demo::bare(3, &[(protocol.name(), &servers.join(","))], &environment);
         let nodes = Nodes::of(&demo, protocol);
         let lab = Self { demo, nodes };
         lab.rules(&[]).await;

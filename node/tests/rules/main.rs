@@ -22,41 +22,37 @@ mod rewrite;
 mod switches;
 mod traffic;
 
+use futures::future::LocalBoxFuture;
 use lab::Lab;
-use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
+use quorumsql_harness::{chosen_parts, depth};
+
+type Feature = (&'static str, fn(&Lab) -> LocalBoxFuture<'_, ()>);
+
+macro_rules! features {
+    ($($module:ident),*) => {
+        &[$((stringify!($module), |lab| Box::pin($module::check(lab)))),*]
+    };
+}
+
+/// `attempts` is first: a MySQL server that has run a KILL is suspected of killing each connection
+/// that it loses.
+const FEATURES: &[Feature] = features![
+    attempts, rewrite, flags, hints, cache, logs, replicas, firewall, mirror, traffic, switches
+];
 
 /// The modules with timeouts and kills, where MySQL 9 differs from MariaDB. The others run on MySQL 9 with `--long`.
-const MYSQL_9_FEATURES: [&str; 3] = ["attempts", "hints", "cache"];
+const MYSQL_9_FEATURES: &[Feature] = features![attempts, hints, cache];
 
 /// `QUORUMSQL_FEATURE=rewrite` runs one module only.
 async fn check_all(server: Server) {
-    let runs_all = depth(!matches!(server, Server::Mysql9(_)), true);
-    let lab = &Lab::start(server).await;
-    let only = std::env::var("QUORUMSQL_FEATURE").ok();
-    let is_wanted = |feature: &str| match only.as_deref() {
-        Some(only) => only == feature,
-        None => runs_all || MYSQL_9_FEATURES.contains(&feature),
-    };
-    macro_rules! check {
-        ($feature:ident) => {
-            if is_wanted(stringify!($feature)) {
-                Box::pin($feature::check(lab)).await;
-            }
-        };
+    let is_short = depth(matches!(server, Server::Mysql9(_)), false);
+    let features = if is_short { MYSQL_9_FEATURES } else { FEATURES };
+    let features = chosen_parts("QUORUMSQL_FEATURE", features, |(name, _)| name);
+    let lab = &lab::start(server, 3).await;
+    for (_, check) in features {
+        check(lab).await;
     }
-    // First: a MySQL server that has run a KILL is suspected of killing each connection that it loses.
-    check!(attempts);
-    check!(rewrite);
-    check!(flags);
-    check!(hints);
-    check!(cache);
-    check!(logs);
-    check!(replicas);
-    check!(firewall);
-    check!(mirror);
-    check!(traffic);
-    check!(switches);
 }
 
 #[tokio::test]

@@ -59,8 +59,8 @@ impl Cluster {
         let (mariadb, postgres) = (start_mariadb(), start_postgres());
         let mysql = mariadb.each_ref().map(MariaDb::address).join(",");
         let pgsql = postgres.each_ref().map(Postgres::address).join(",");
-        let servers = ["--mysql", &mysql, "--pgsql", &pgsql];
-        let demo = Demo::start_with(NODES.len(), &servers, &PATIENT);
+        let servers = [("mysql", &*mysql), ("pgsql", &pgsql)];
+        let demo = Demo::bare(NODES.len(), &servers, &PATIENT);
         let cluster = Self {
             nodes: Protocol::BOTH.map(|protocol| Nodes::of(&demo, protocol)),
             demo,

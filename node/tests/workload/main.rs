@@ -26,42 +26,50 @@ use std::panic::AssertUnwindSafe;
 use std::time::Instant;
 
 use futures::FutureExt as _;
-use lab::Cluster;
+use futures::future::LocalBoxFuture;
+use lab::{Cluster, Lab};
+use quorumsql_harness::chosen_parts;
+
+type Part = (
+    &'static str,
+    for<'a> fn(&'a Lab<'a>) -> LocalBoxFuture<'a, ()>,
+);
+
+macro_rules! parts {
+    ($($module:ident),*) => {
+        &[$((stringify!($module), |lab| Box::pin($module::check(lab)))),*]
+    };
+}
+
+const PARTS: &[Part] = parts![
+    module,
+    routes,
+    consistency,
+    limits,
+    tenants,
+    adaptive,
+    breakers,
+    leaks,
+    transactions,
+    searches,
+    waits
+];
 
 #[tokio::test]
 async fn workloads_are_kept_apart_on_three_nodes() {
-    let wanted = std::env::var("QUORUMSQL_WORKLOAD_PARTS").ok();
-    let is_wanted = |name| {
-        let list = wanted.as_ref();
-        list.is_none_or(|list| list.split(',').any(|one| one == name))
-    };
+    let parts = chosen_parts("QUORUMSQL_WORKLOAD_PARTS", PARTS, |(name, _)| name);
     let cluster = Cluster::start().await;
     let mut failed = Vec::new();
-    // A part that fails does not hide the others.
-    macro_rules! check {
-        ($part:ident) => {
-            let labs = cluster.labs();
-            for lab in labs.iter().filter(|_| is_wanted(stringify!($part))) {
-                let name = format!("{} on {}", stringify!($part), lab.protocol.name());
-                let started = Instant::now();
-                lab.reset().await;
-                let part = AssertUnwindSafe(Box::pin($part::check(lab)));
-                let has_passed = part.catch_unwind().await.is_ok();
-                println!("{name} took {:.1?}", started.elapsed());
-                failed.extend((!has_passed).then_some(name));
-            }
-        };
+    for (part, check) in parts {
+        for lab in &cluster.labs() {
+            let name = format!("{part} on {}", lab.protocol.name());
+            let started = Instant::now();
+            lab.reset().await;
+            // A part that fails does not hide the others.
+            let has_passed = AssertUnwindSafe(check(lab)).catch_unwind().await.is_ok();
+            println!("{name} took {:.1?}", started.elapsed());
+            failed.extend((!has_passed).then_some(name));
+        }
     }
-    check!(module);
-    check!(routes);
-    check!(consistency);
-    check!(limits);
-    check!(tenants);
-    check!(adaptive);
-    check!(breakers);
-    check!(leaks);
-    check!(transactions);
-    check!(searches);
-    check!(waits);
     assert!(failed.is_empty(), "failed: {failed:?}");
 }

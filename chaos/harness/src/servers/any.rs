@@ -2,7 +2,6 @@
 
 use super::{MariaDb, Mysql9, Postgres};
 use crate::client::Protocol;
-use crate::cluster::{Demo, PATIENT};
 
 /// The server of a test that runs the same cases on several products.
 #[derive(Debug)]
@@ -33,14 +32,6 @@ impl Server {
             Self::MariaDb(_) | Self::Mysql9(_) => Protocol::Mysql,
             Self::Postgres(_) => Protocol::Pgsql,
         }
-    }
-
-    /// Starts a demo of `nodes` nodes in front of the server, with the timings [`PATIENT`].
-    #[must_use]
-    pub fn start_demo(&self, nodes: usize) -> Demo {
-        let flag = self.protocol().pick("--mysql", "--pgsql");
-        let address = format!("127.0.0.1:{}", self.port());
-        Demo::start_with(nodes, &[flag, &address], &PATIENT)
     }
 
     /// Runs statements as the superuser in the database `demo`, and returns their trimmed output.

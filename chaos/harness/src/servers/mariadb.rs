@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, directory, greets, in_own_group, words};
 use crate::installed::{SERVER_ACCOUNT, assert_chosen_version, debian_path, give_to_server};
+use crate::prepared::copy_data;
 use crate::process::{Process, Signal, free_port, run, try_run};
 use crate::wait::{equal, wait_for};
 

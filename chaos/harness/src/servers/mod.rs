@@ -19,7 +19,6 @@ mod peer;
 mod pgbouncer;
 mod pgpool;
 mod postgres;
-mod prepared;
 mod rejoin_service;
 mod relay;
 mod sides;

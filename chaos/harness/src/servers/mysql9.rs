@@ -8,9 +8,9 @@ use std::{env, fs};
 
 use tempfile::TempDir;
 
-use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, greets, words};
 use crate::installed::{assert_chosen_version, conda_prefix};
+use crate::prepared::copy_data;
 use crate::process::{Process, Signal, free_port, run, try_run};
 use crate::wait::wait_for;
 

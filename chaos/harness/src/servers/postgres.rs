@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::prepared::copy_data;
 use super::{directory, in_own_group, words};
 use crate::cluster::binary;
 use crate::installed::{SERVER_ACCOUNT, assert_chosen_version, give_to_server, postgres_programs};
+use crate::prepared::copy_data;
 use crate::process::{
     Process, Signal, connects, free_port, processes_where, run, signal_pid, try_output,
 };

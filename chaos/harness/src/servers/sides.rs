@@ -13,9 +13,9 @@ use tempfile::TempDir;
 
 use super::managed::POSTGRES_ACCOUNT;
 use super::postgres::{as_server_account, initdb};
-use super::prepared::copy_data;
 use super::{Postgres, directory};
 use crate::installed::{give_to_server, upgrade_programs};
+use crate::prepared::copy_data;
 use crate::process::Signal;
 
 const ACCOUNTS: &str = "CREATE ROLE demo LOGIN PASSWORD 'demo'; \

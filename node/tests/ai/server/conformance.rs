@@ -3,8 +3,6 @@
 
 use std::process::Command;
 
-use quorumsql_harness::depth;
-
 use super::{output_of, variable, with_variables};
 use crate::lab::Lab;
 
@@ -34,9 +32,6 @@ require('http').createServer((request, response) => {
 });";
 
 pub(crate) fn check(lab: &mut Lab) {
-    if !depth(false, true) {
-        return;
-    }
     let (programs, port) = (
         variable("QUORUMSQL_MCP"),
         quorumsql_harness::process::free_port(),

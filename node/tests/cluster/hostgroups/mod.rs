@@ -22,9 +22,9 @@ struct Node {
 impl Node {
     /// With the server in hostgroup 30, too, where all clients share one connection.
     async fn start(protocol: &'static str, server: &str) -> Self {
-        let demo = Demo::start_with(
+        let demo = Demo::bare(
             1,
-            &[&format!("--{protocol}"), server],
+            &[(protocol, server)],
             &[("QUORUMSQL_NODE__THREADS", "1")],
         );
         let mut node = Self {

@@ -23,6 +23,8 @@ async fn written(operator: &mut Conn, command: &str, kind: &str) -> PathBuf {
 
 pub(super) async fn a_memory_profile_has_what_was_allocated_meanwhile(demo: &Demo) {
     let operator = &mut admin(&demo.host(3)).await;
+    let refusal = crate::support::refusal_of(operator, "PROXYSQL MEMPROFILE STOP").await;
+    assert!(refusal.contains("no profile is being taken"), "{refusal}");
     execute(operator, &["PROXYSQL MEMPROFILE START"]).await;
     // The session keeps these texts, and jemalloc takes a sample about every 512 KiB.
     let mut client = mysql(&demo.host(3)).await;

@@ -22,13 +22,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 async fn statistics_tell_what_clients_did() {
     let (mariadb, postgres) = (MariaDb::start(1, &["--log-bin"]), Postgres::start(&[]));
     // Each arena of the C library would add 64 MiB to the core file.
-    let mut demo = Demo::start_with(
+    let mut demo = Demo::bare(
         3,
         &[
-            "--mysql",
-            &mariadb.address(),
-            "--pgsql",
-            &postgres.address(),
+            ("mysql", &mariadb.address()),
+            ("pgsql", &postgres.address()),
         ],
         &[("MALLOC_ARENA_MAX", "1")],
     );

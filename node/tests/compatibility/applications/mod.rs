@@ -38,7 +38,7 @@ impl Site {
         let mysql = format!("{},{}", source.address(), replica.address());
         let pgsql = format!("{},{}", primary.address(), standby.address());
         let site = Self {
-            demo: Demo::start_with(3, &["--mysql", &mysql, "--pgsql", &pgsql], &PATIENT),
+            demo: Demo::bare(3, &[("mysql", &mysql), ("pgsql", &pgsql)], &PATIENT),
             source,
             _replica: replica,
             primary,

@@ -33,6 +33,11 @@ async fn operators_check_and_run_a_cutover_through_each_port() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_console_aborts_a_cutover_and_its_backup_opens_nothing() {
     let mut lab = Lab::start(3, SideOptions::default()).await;
+    let console = [
+        "SET admin-web_enabled = true",
+        "LOAD ADMIN VARIABLES TO RUNTIME",
+    ];
+    lab.cluster.execute(&console).await;
     lab.cluster.set_policy(ENDLESS_DRAIN).await;
     lab.wait_ready(&lab.new).await;
     let mut client = open_transaction(&lab).await;

@@ -19,11 +19,10 @@ pub(super) struct Lab {
 /// no timeout is short enough for a busy machine to reach.
 pub(super) async fn patient_cluster(nodes: usize, servers: &str) -> Cluster {
     let cluster = Cluster {
-        demo: Demo::start_with(nodes, &["--pgsql", servers], &PATIENT),
+        demo: Demo::bare(nodes, &[("pgsql", servers)], &PATIENT),
         protocol: "pgsql",
         nodes: (1..=nodes).collect(),
     };
-    cluster.remove_servers_of("mysql").await;
     let [user, password, load] = Product::Postgres.account_statements();
     let settings = [
         "SET failover-openings_max = 1000",

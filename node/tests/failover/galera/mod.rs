@@ -53,7 +53,7 @@ impl Site {
     async fn start() -> Self {
         let galera = Galera::start();
         let site = Self {
-            cluster: Cluster::without_servers(3, "mysql", &[]).await,
+            cluster: Cluster::without_servers(3, "mysql", &[]),
             ports: [A, B, C].map(|at| galera.servers[at].port),
             galera,
         };

@@ -57,22 +57,11 @@ impl Lab {
             }
         }
         let addresses: Vec<String> = servers.iter().map(ManagedServer::address).collect();
-        let arguments = [&*format!("--{protocol}"), &addresses.join(",")];
         let cluster = Cluster {
-            demo: Demo::start_with(nodes, &arguments, &PATIENT),
+            demo: Demo::bare(nodes, &[(protocol, &addresses.join(","))], &PATIENT),
             protocol,
             nodes: (1..=nodes).collect(),
         };
-        // The demo has embedded servers for the other protocol. Without them, there is one domain.
-        let other = if protocol == "mysql" {
-            "pgsql"
-        } else {
-            "mysql"
-        };
-        cluster.remove_servers_of(other).await;
-        cluster
-            .wait("SELECT COUNT(*) FROM failover_state", "1")
-            .await;
         let account = product.account_statements();
         cluster
             .execute(&account.each_ref().map(String::as_str))

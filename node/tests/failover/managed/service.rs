@@ -612,10 +612,10 @@ async fn a_failover_and_a_rebuild_lose_no_write_on_mariadb() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_is_cloned_despite_a_named_time_zone_and_a_persisted_character_set() {
-    if Mysql9::chroot() != std::path::Path::new("/") {
-        println!("the service cannot run the MySQL of a chroot; install micromamba");
-        return;
-    }
+    assert!(
+        Mysql9::chroot() == std::path::Path::new("/"),
+        "the service cannot run the MySQL of a chroot; install micromamba"
+    );
     Hosts::clone_mysql().await;
 }
 

@@ -24,9 +24,11 @@ async fn consumers_of_failover_slots_get_exactly_the_writers_rows() {
     let servers = ManagedServer::newest_postgres(3, &["wal_level=logical"]);
     let mut lab = Lab::start_on(Product::Postgres, 1, servers).await;
     let has_failover_slots = "SELECT current_setting('server_version_num')::int >= 170000";
-    if lab[0].query(has_failover_slots) != "t" {
-        return eprintln!("PostgreSQL 17 is needed, which deploy/test installs by micromamba");
-    }
+    assert_eq!(
+        lab[0].query(has_failover_slots),
+        "t",
+        "PostgreSQL 17 is needed, which deploy/test installs by micromamba"
+    );
     let mut consumers = the_grants_are_asked_for_when_a_slot_needs_them(&lab).await;
     no_consumer_gets_a_commit_that_the_failover_loses(&mut lab, &mut consumers).await;
     a_switchover_names_the_slots_that_it_loses(&mut lab, &mut consumers).await;

@@ -28,9 +28,11 @@ enum Block {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_is_upgraded_by_switchover() {
     let mut lab = Lab::start(Product::MariaDb, 1, 3).await;
-    if !lab[OLD].query("SELECT @@version").starts_with("10.") {
-        return println!("not run: only Debian 12 has MariaDB 10.11");
-    }
+    let version = lab[OLD].query("SELECT @@version");
+    assert!(
+        version.starts_with("10."),
+        "the MariaDB 10.11 of Debian 12 is needed, not {version}"
+    );
     upgrade_a_replica(&mut lab).await;
     a_failover_prefers_the_old_version(&mut lab).await;
     wait_prepare(&lab, "put SOURCE_SSL=0 into").await;

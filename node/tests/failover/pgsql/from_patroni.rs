@@ -126,7 +126,7 @@ impl Site {
         // The servers' account may not be able to enter the build directory.
         let copy = patroni.directory(first).join("quorumsql");
         std::fs::copy(binary(), copy).expect("the directory is ours");
-        let cluster = Cluster::without_servers(3, "pgsql", &PATIENT).await;
+        let cluster = Cluster::without_servers(3, "pgsql", &PATIENT);
         cluster
             .execute(&[
                 "DELETE FROM pgsql_query_rules",
@@ -135,7 +135,6 @@ impl Site {
                 "LOAD PGSQL USERS TO RUNTIME FORCE",
             ])
             .await;
-        cluster.remove_servers_of("mysql").await;
         Self {
             cluster,
             patroni,

@@ -23,7 +23,7 @@ struct Site {
 impl Site {
     /// Nodes without servers, for which no name resolves.
     async fn start(nodes: usize, protocol: &'static str) -> Self {
-        let mut cluster = Cluster::without_servers(nodes, protocol, &[]).await;
+        let mut cluster = Cluster::without_servers(nodes, protocol, &[]);
         let hosts = cluster.demo.node_dir(1).join("hosts");
         fs::write(&hosts, "").expect("the directory is ours");
         for node in 1..=nodes {

@@ -62,13 +62,16 @@ impl Lab {
     pub(super) async fn start(protocol: Protocol) -> Result<Self> {
         let servers = Servers::start(protocol);
         let pair = [Role::Primary, Role::Replica].map(|role| servers.address(role));
-        let flag = format!("--{}", protocol.name());
         let workers = [
             ("QUORUMSQL_NODE__THREADS", "2"),
             ("QUORUMSQL_NODE__PACK_CLIENTS", "0"),
         ];
         let environment = [&PATIENT[..], &workers].concat();
-        let demo = Demo::start_with(NODES.len(), &[&flag, &pair.join(",")], &environment);
+        let demo = Demo::bare(
+            NODES.len(),
+            &[(protocol.name(), &pair.join(","))],
+            &environment,
+        );
         let nodes = Nodes::of(&demo, protocol);
         let lab = Self {
             demo,

@@ -1,4 +1,7 @@
-//! A cluster of real node processes: the demo, with its nodes killed, paused and started again one by one.
+//! A cluster of real node processes: the demo or bare nodes, which are killed, paused and started
+//! again one by one.
+
+mod bare;
 
 use std::collections::HashMap;
 use std::io::{self, Write as _};
@@ -108,13 +111,23 @@ pub(crate) fn remove_cuts(net: &str) {
         .output();
 }
 
-/// A running `quorumsql demo`.
+/// `environment` as arguments of `env`.
+fn assignments(environment: &[(&str, &str)]) -> impl Iterator<Item = String> {
+    environment
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+}
+
+/// Running nodes in the demo's layout. [`Self::bare`] is the cheap way to start them, and
+/// [`Self::start`] runs `quorumsql demo` itself, with the embedded database and the console.
 #[derive(Debug)]
 pub struct Demo {
-    /// The parent process.
+    /// The demo's own process, or the first bare node.
     pub process: Process,
     /// Address prefix; node `i` is at `NET.i`.
     pub net: String,
+    /// The other bare nodes.
+    joined: Vec<Process>,
     restarted: Vec<(usize, Process)>,
     /// The optional ports (`web`, `mcp`) that each killed node had open. A restart waits for these
     /// ports too.
@@ -210,11 +223,7 @@ impl Demo {
         let data = dir.path().join("d").display().to_string();
         // The checks of MCP targets would count in what tests count; `environment` can overrule this.
         let mut argv = vec!["env".to_owned(), "QUORUMSQL_DEMO_NO_MCP=true".to_owned()];
-        argv.extend(
-            environment
-                .iter()
-                .map(|(name, value)| format!("{name}={value}")),
-        );
+        argv.extend(assignments(environment));
         argv.extend([
             binary.display().to_string(),
             "demo".into(),
@@ -227,6 +236,7 @@ impl Demo {
         Self {
             process: Process::start("quorumsql demo", None, &argv, &log),
             net,
+            joined: Vec::new(),
             restarted: Vec::new(),
             switched_on: HashMap::new(),
             disks: Vec::new(),
@@ -376,11 +386,7 @@ impl Demo {
             .chain(&own_group)
             .map(|&word| word.to_owned())
             .collect();
-        argv.extend(
-            environment
-                .iter()
-                .map(|(name, value)| format!("{name}={value}")),
-        );
+        argv.extend(assignments(environment));
         argv.extend([
             binary().display().to_string(),
             "run".into(),
@@ -519,6 +525,13 @@ impl Demo {
     #[track_caller]
     pub fn admin(&self, node: usize, script: &str) -> Rows {
         self.try_admin(node, script).expect(script)
+    }
+
+    /// The leader's number, if the node `asked` answers and knows a leader.
+    #[must_use]
+    pub fn leader(&self, asked: usize) -> Option<usize> {
+        let sql = "SELECT slot FROM stats_cluster_nodes WHERE role = 'leader'";
+        self.try_admin(asked, sql).ok()?.first()?[0].parse().ok()
     }
 
     /// The command `quorumsql ctl` with a node as its endpoint.
