@@ -10,6 +10,8 @@ mod formation;
 mod handover;
 mod help;
 mod interfaces;
+#[cfg(feature = "jemalloc")]
+mod jemalloc;
 mod kill;
 mod local;
 mod logins;
@@ -55,6 +57,8 @@ pub fn command_line() -> clap::Command {
 /// Runs the command that the process's arguments name.
 #[must_use]
 pub fn main() -> ExitCode {
+    #[cfg(feature = "jemalloc")]
+    quorumsql_host::allocator::register(&jemalloc::Jemalloc);
     match answer(Cli::of_process()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -1,76 +1,47 @@
-//! jemalloc, with its statistics and its profiler. The demo is built without jemalloc.
+//! The statistics and the profiler of the program's allocator.
+//!
+//! Only the last crate of the build names jemalloc, and registers it here. So builds with and
+//! without jemalloc share all other crates.
 
-pub(crate) use built::stop_profile;
-pub use built::{figures, start_profile};
+use std::path::Path;
+use std::sync::OnceLock;
 
-#[cfg(feature = "jemalloc")]
-mod built {
-    use std::os::unix::ffi::OsStrExt as _;
-    use std::path::Path;
-
-    use tikv_jemalloc_ctl::{Access, AsName as _, epoch};
-
-    #[global_allocator]
-    static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-    const IS_PROFILING: &str = "prof.active\0";
-
-    /// The allocator's statistics in bytes, under jemalloc's names.
-    pub fn figures() -> Vec<(&'static str, u64)> {
-        let read = |name| {
-            Access::<usize>::read(format!("stats.{name}\0").name())
-                .ok()
-                .map(|bytes| (name, bytes as u64))
-        };
-        // jemalloc refreshes its statistics only when the epoch advances.
-        let names = epoch::advance().map(|_| {
-            [
-                "allocated",
-                "resident",
-                "active",
-                "mapped",
-                "metadata",
-                "retained",
-            ]
-        });
-        names.into_iter().flatten().filter_map(read).collect()
-    }
+/// An allocator that can be inspected.
+pub trait Allocator: Sync {
+    /// The statistics in bytes, under the allocator's own names.
+    fn figures(&self) -> Vec<(&'static str, u64)>;
 
     /// Starts sampling allocations with their stacks.
-    pub fn start_profile() -> Result<(), String> {
-        IS_PROFILING
-            .name()
-            .write(true)
-            .map_err(|_| "the profiler is off: start the node with _RJEM_MALLOC_CONF=prof:true,prof_active:false".into())
-    }
+    fn start_profile(&self) -> Result<(), String>;
 
     /// Stops sampling, and writes the samples that are still allocated to `file`. Blocks.
-    pub(crate) fn stop_profile(file: &Path) -> Result<(), String> {
-        if IS_PROFILING.name().update(false) != Ok(true) {
-            return Err("no profile is being taken: PROXYSQL MEMPROFILE START begins one".into());
-        }
-        // The crate accepts only `'static` strings.
-        let name: &'static [u8] = [file.as_os_str().as_bytes(), b"\0"].concat().leak();
-        "prof.dump\0"
-            .name()
-            .write(name)
-            .map_err(|_| format!("cannot write {}", file.display()))
-    }
+    fn stop_profile(&self, file: &Path) -> Result<(), String>;
 }
 
-#[cfg(not(feature = "jemalloc"))]
-mod built {
-    /// Empty, because this build has no jemalloc.
-    pub const fn figures() -> Vec<(&'static str, u64)> {
-        Vec::new()
-    }
+static REGISTERED: OnceLock<&dyn Allocator> = OnceLock::new();
 
-    /// Always fails, because this build has no jemalloc.
-    pub fn start_profile() -> Result<(), String> {
-        Err("this is the demo's build, which has no memory profiler".into())
-    }
+/// Names the global allocator, at the start of the program.
+pub fn register(allocator: &'static dyn Allocator) {
+    REGISTERED.get_or_init(|| allocator);
+}
 
-    pub(crate) fn stop_profile(_: &std::path::Path) -> Result<(), String> {
-        start_profile()
-    }
+/// The allocator's statistics. A build without jemalloc has none.
+pub fn figures() -> Vec<(&'static str, u64)> {
+    REGISTERED
+        .get()
+        .map_or_else(Vec::new, |allocator| allocator.figures())
+}
+
+/// See [`Allocator::start_profile`].
+pub fn start_profile() -> Result<(), String> {
+    profiler()?.start_profile()
+}
+
+pub(crate) fn stop_profile(file: &Path) -> Result<(), String> {
+    profiler()?.stop_profile(file)
+}
+
+fn profiler() -> Result<&'static dyn Allocator, &'static str> {
+    let allocator = REGISTERED.get().copied();
+    allocator.ok_or("this build has no memory profiler; use `cargo build --release`")
 }

@@ -192,7 +192,7 @@ error 1045 28000: ProxySQL Admin Error: near "PROXYSQL": syntax error
 
 PROXYSQL MEMPROFILE STOP
 ----
-error 1045 28000: ProxySQL Admin Error: no profile is being taken: PROXYSQL MEMPROFILE START begins one
+error 1045 28000: ProxySQL Admin Error: this build has no memory profiler; use `cargo build --release`
 
 PROXYSQL CLUSTER_NODE_UUID 9588556f-fc4e-4ac4-8f0e-6a2f0e0f6d3a 0.0.0.0:6032
 ----
