@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, FromArgMatches as _, Parser, Subcommand};
 use quorumsql_ai_mcp::stdio::StdioArgs;
 use quorumsql_ctl::args::{CtlArgs, TokenArgs};
 use quorumsql_ctl::output::Format;
@@ -13,11 +13,11 @@ use quorumsql_rejoin::service::ServiceArgs;
 use quorumsql_rejoin::service::setup::SetupArgs;
 use quorumsql_servers::known_servers::Fingerprint;
 
-use crate::BUILD;
+use crate::{BUILD, command_line, command_list};
 
-/// Proxy for MySQL and PostgreSQL whose nodes agree on their configuration.
+/// A proxy for MySQL and PostgreSQL that also does the failover.
 #[derive(Parser, Debug)]
-#[command(name = "quorumsql", version = BUILD, about, disable_help_subcommand = true)]
+#[command(name = "quorumsql", version = BUILD, disable_help_subcommand = true)]
 pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -44,7 +44,18 @@ impl Cli {
         {
             words.splice(..1, ["quorumsql", "ctl", "rag"].map(OsString::from));
         }
-        Self::parse_from(words)
+        let mut program = command_line();
+        let matches = program.try_get_matches_from_mut(&words);
+        let parsed = matches.and_then(|matches| Self::from_arg_matches(&matches));
+        parsed.unwrap_or_else(|mut error| {
+            let has_command = words
+                .iter()
+                .any(|word| program.find_subcommand(word).is_some());
+            if !has_command {
+                command_list::correct_tip(&program, &mut error);
+            }
+            error.exit()
+        })
     }
 }
 
@@ -53,21 +64,33 @@ impl Cli {
 pub(crate) enum CliCommand {
     #[command(flatten)]
     Node(NodeCommand),
-    /// Starts a whole cluster on this machine, in front of an embedded or real database.
+    /// Starts a whole cluster on this machine.
+    ///
+    /// Its nodes stand in front of an embedded database, or of your servers.
     Demo(DemoArgs),
-    /// Join tokens.
+    /// Creates the token with which a node joins.
     Token(TokenArgs),
-    /// Makes a stopped former PostgreSQL primary a standby of the new one (docs/operate/promotion-recovery.md).
+    /// Makes a former PostgreSQL primary a standby.
+    ///
+    /// The server must be stopped. See docs/operate/promotion-recovery.md.
     Rejoin(RejoinArgs),
-    /// Runs on a database host, and brings its server back after a promotion (docs/operate/promotion-recovery.md).
+    /// Brings this host's server back after each promotion.
+    ///
+    /// See docs/operate/promotion-recovery.md.
     RejoinService(ServiceArgs),
-    /// Writes the files of rejoin-service on a database host, and starts that service (docs/operate/promotion-rebuild.md).
+    /// Installs and starts rejoin-service.
+    ///
+    /// See docs/operate/promotion-rebuild.md.
     RejoinSetup(Box<SetupArgs>),
-    /// Asks a running node through gRPC.
+    /// Shows and changes a running cluster.
     Ctl(CtlArgs),
-    /// Connects an MCP client that starts a program to a node's MCP server (docs/ai/mcp.md).
+    /// Connects a local MCP client to a node.
+    ///
+    /// For clients that start a program. See docs/ai/mcp.md.
     McpStdio(StdioArgs),
-    /// Reads the bootstrap file and the environment and prints what a node would use.
+    /// Prints the settings that a node would start with.
+    ///
+    /// They come from the bootstrap file and the environment.
     CheckConfig(ConfigArgs),
     /// Prints query event logs that are in the binary format.
     Eventslog {
@@ -75,7 +98,7 @@ pub(crate) enum CliCommand {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Prints the script by which a shell completes these commands.
+    /// Prints a shell's completion script.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
@@ -106,17 +129,25 @@ pub(crate) enum CliCommand {
 pub(crate) enum NodeCommand {
     /// Runs a node that was made by `init` or `join`.
     Run(RunArgs),
-    /// Makes a new cluster of which this node is the first member; prints a join token. With --advertise, a single node keeps its cluster.
+    /// Makes this node the first member of a new cluster.
+    ///
+    /// Prints a join token. With --advertise, a single node keeps its cluster.
     Init(InitArgs),
     /// Makes this node a member of an existing cluster.
     Join(JoinArgs),
     #[command(flatten)]
     Recovery(RecoveryCommand),
-    /// Gives the only voter of a cluster a new log when its own is damaged; the node must not run.
+    /// Replaces the damaged log of a cluster's only voter.
+    ///
+    /// The node must not run.
     RaftRebuild(ConfigArgs),
-    /// Lets a database server have passwords though its key or certificate is another one than before.
+    /// Trusts a database server's new key or certificate.
+    ///
+    /// The node then sends passwords to that server again.
     AcceptServer(AcceptServerArgs),
-    /// Gives the ports that clients use another certificate, and the cluster another authority for them.
+    /// Renews the certificate that clients see.
+    ///
+    /// It can also give the cluster another authority for these certificates.
     #[command(after_help = CLIENT_CERTIFICATE_HELP)]
     ClientCertificate(ClientCertificateArgs),
 }
@@ -154,7 +185,9 @@ impl NodeCommand {
 /// Commands for a node that does not run, after a disaster.
 #[derive(Subcommand, Debug)]
 pub(crate) enum RecoveryCommand {
-    /// Makes a new cluster of a backup, in an empty data directory (docs/operate/backup.md).
+    /// Makes a new cluster from a backup.
+    ///
+    /// The data directory must be empty. See docs/operate/backup.md.
     Restore {
         #[command(flatten)]
         config: ConfigArgs,
@@ -166,7 +199,9 @@ pub(crate) enum RecoveryCommand {
     },
     /// Prints how far the log of a stopped node goes.
     RaftInspect(ConfigArgs),
-    /// Makes a stopped survivor the only member of a new cluster, when the majority is lost for good (docs/operate/backup.md#lost-majority).
+    /// Makes a new cluster of one surviving node.
+    ///
+    /// For a majority that is lost for good. The node must not run. See docs/operate/backup.md#lost-majority.
     ForceNewCluster {
         #[command(flatten)]
         config: ConfigArgs,

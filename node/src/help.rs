@@ -1,6 +1,5 @@
 //! Generates shell completions and manual pages from the description of the command line.
 
-use std::io::{self, Write as _};
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -12,7 +11,7 @@ pub(crate) fn completions(shell: Shell) -> anyhow::Result<()> {
     // Buffer the script: the generator panics if a write fails, as on a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command_line(), "quorumsql", &mut script);
-    Ok(io::stdout().write_all(&script)?)
+    quorumsql_ctl::output::write(&String::from_utf8(script)?)
 }
 
 pub(crate) fn man(directory: &Path) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@
 
 mod admin_port;
 mod cli;
+mod command_list;
 mod control_ports;
 mod discovery;
 mod formation;
@@ -32,7 +33,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use quorumsql_ctl::args::TokenVerb;
-use quorumsql_ctl::output::Format;
+use quorumsql_ctl::output::{ClosedPipe, Format};
 use quorumsql_host::config::{NodeConfig, TlsSection};
 use quorumsql_host::telemetry::Telemetry;
 use quorumsql_host::{process, programs};
@@ -51,7 +52,7 @@ const BUILD: &str = env!("QUORUMSQL_BUILD");
 /// The description of all commands and options.
 #[must_use]
 pub fn command_line() -> clap::Command {
-    <Cli as clap::CommandFactory>::command()
+    command_list::with_groups(<Cli as clap::CommandFactory>::command())
 }
 
 /// Runs the command that the process's arguments name.
@@ -61,6 +62,7 @@ pub fn main() -> ExitCode {
     quorumsql_host::allocator::register(&jemalloc::Jemalloc);
     match answer(Cli::of_process()) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if error.is::<ClosedPipe>() => ClosedPipe::EXIT_CODE.into(),
         Err(error) => {
             eprintln!("error: {error:#}");
             let of_ctl = error

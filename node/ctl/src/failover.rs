@@ -17,7 +17,7 @@ use tonic::Code;
 use super::{Connection, columns, connect, connect_for, line, refused, warn};
 use crate::args::GrpcArgs;
 use crate::args::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
-use crate::output::Format;
+use crate::output::{Format, write};
 use crate::upgrade_scripts::write_scripts;
 
 pub(super) async fn run(
@@ -32,11 +32,22 @@ pub(super) async fn run(
             .await
             .map(FailoverClient::new)
     };
-    let (protocol, hostgroup) = (args.protocol.clone().unwrap_or_default(), args.hostgroup);
-    let filter = DomainFilter {
-        protocol: protocol.clone(),
-        hostgroup,
+    let mut filter = DomainFilter {
+        protocol: args.protocol.clone().unwrap_or_default(),
+        hostgroup: args.hostgroup,
     };
+    if filter.hostgroup.is_none() && args.verb.needs_one_domain() {
+        let list = answer(client().await?.get_status(filter.clone()).await)?;
+        // Among several domains, the node refuses the command and asks for the hostgroup.
+        if let [only] = &list.domains[..] {
+            filter.protocol.clone_from(&only.protocol);
+            filter.hostgroup = Some(only.writer_hostgroup);
+        }
+    }
+    let DomainFilter {
+        protocol,
+        hostgroup,
+    } = filter.clone();
     match &args.verb {
         FailoverVerb::Status => {
             let list = answer(client().await?.get_status(filter).await)?;
@@ -241,7 +252,7 @@ async fn watch(
         "the node has ended the stream; go on at any node with --after and the last index";
     let mut decisions = answer(client.watch_decisions(request).await)?;
     if format == Format::Text {
-        println!("{}", Decision::COLUMNS.join("\t"));
+        write(&format!("{}\n", Decision::COLUMNS.join("\t")))?;
     }
     loop {
         let decision = decisions

@@ -15,6 +15,7 @@ mod pxc_handler;
 mod rag;
 mod setup;
 pub mod standing;
+mod table;
 mod tail;
 mod top;
 mod upgrade_scripts;
@@ -35,6 +36,7 @@ use quorumsql_tasks::LocalBoxFuture;
 use crate::args::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
 use crate::connection::{Connection, connect_for};
 use crate::output::Format;
+use crate::table::{Table, columns};
 
 /// The time limit of one call.
 const CALL_TIME: Duration = Duration::from_secs(15);
@@ -49,6 +51,7 @@ pub fn ctl<'a>(
     build: &'a str,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
+        table::follow_terminal();
         let connection = &args.connection;
         match &args.verb {
             CtlVerb::Status { hashes } => problems::print_status(connection, *hashes, format).await,
@@ -89,7 +92,7 @@ pub fn ctl<'a>(
 async fn version(connection: &GrpcArgs, format: Format, build: &str) -> anyhow::Result<()> {
     // Print the version of `ctl` first, so that users see it even if no node answers.
     if format == Format::Text {
-        println!("ctl: quorumsql {build}");
+        output::write(&format!("ctl: quorumsql {build}\n"))?;
     }
     let status = status(connection).await?;
     let node = status
@@ -231,13 +234,14 @@ fn table(status: &StatusResponse) -> String {
         cells.to_vec()
     });
     text.push('\n');
-    text.push_str(&columns(
+    let members = Table::new(
         &[
             "id", "slot", "name", "role", "voter", "address", "applied", "lag", "contact", "build",
         ],
         members,
-    ));
-    text
+    );
+    // `ctl upgrade status` shows the builds too.
+    text + &members.with_optional_last_column().fitted()
 }
 
 /// Formats the revision and hash of each module.
@@ -282,47 +286,11 @@ fn upgrade(status: &StatusResponse) -> String {
     )
 }
 
-/// Formats a table, with each column as wide as the widest cell.
-fn columns(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    let header = header.iter().map(|name| (*name).to_owned()).collect();
-    let escape = |row: Vec<String>| row.iter().map(|cell| one_line(cell).into()).collect();
-    let lines: Vec<Vec<String>> = std::iter::once(header).chain(rows).map(escape).collect();
-    let width = |at: usize| {
-        lines
-            .iter()
-            .filter_map(|line| line.get(at))
-            .map(|cell| cell.chars().count())
-            .max()
-            .unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
-    let mut text = String::new();
-    for line in &lines {
-        let cells: Vec<String> = line
-            .iter()
-            .zip(&widths)
-            // Pad by hand, because a width in a format string is limited to 65,535.
-            .map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count()))
-            .collect();
-        text.push_str(cells.join("  ").trim_end());
-        text.push('\n');
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use quorumsql_proto::admin::{Member, Quorum};
 
     use super::*;
-
-    #[test]
-    fn a_cell_stays_in_its_line_at_any_length() {
-        let rows = ["a\nb\u{1b}[2J".to_owned(), "x".repeat(70_000)].map(|cell| vec![cell]);
-        let text = columns(&["na\rme"], rows.into_iter());
-        assert!(text.starts_with("na\\u000dme\na\\nb\\u001b[2J\nxxx"));
-        assert_eq!(text.lines().count(), 3);
-    }
 
     #[test]
     fn the_status_is_readable() {

@@ -31,7 +31,21 @@ impl Format {
     }
 }
 
-/// Writes to standard output. Unlike `print!`, does not panic on a closed pipe.
-pub(crate) fn write(text: &str) -> anyhow::Result<()> {
-    Ok(io::stdout().write_all(text.as_bytes())?)
+/// The reader of standard output, such as `head`, has gone.
+#[derive(thiserror::Error, Debug)]
+#[error("standard output is closed")]
+pub struct ClosedPipe;
+
+impl ClosedPipe {
+    /// The status that a shell reports for a program that SIGPIPE has ended. It is not 0, because
+    /// the command may have stopped before its work.
+    pub const EXIT_CODE: u8 = 141;
+}
+
+/// Writes to standard output. Fails with [`ClosedPipe`] where `print!` would panic.
+pub fn write(text: &str) -> anyhow::Result<()> {
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(ClosedPipe.into()),
+        written => Ok(written?),
+    }
 }

@@ -11,7 +11,7 @@ use crate::args::GrpcArgs;
 use crate::args::traffic::{Order, TopArgs};
 use crate::exit::ExitError;
 use crate::output::Format;
-use crate::{columns, line, traffic, warn};
+use crate::{line, traffic, warn};
 
 /// Escape codes. The first clears the screen and turns line wrapping off; the second turns wrapping
 /// on.
@@ -210,7 +210,8 @@ fn describe(table: &Table) -> String {
         "schema",
         "statement",
     ];
-    line(&head) + &columns(&header, rows)
+    // A row stays one line, which the screen cuts off at its edge.
+    line(&head) + &crate::table::Table::new(&header, rows).aligned()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 )]
 
 mod named;
+mod people;
 
 use std::process::Command;
 

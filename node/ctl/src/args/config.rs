@@ -7,12 +7,16 @@ use clap::{Args, Subcommand, ValueEnum};
 /// The verbs of `ctl` that call the services Config and Sql.
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
-    /// Makes the cluster's configuration equal to a file, as one revision (docs/configure/api.md).
+    /// Makes the configuration equal to a file.
+    ///
+    /// The change is one revision. See docs/configure/api.md.
     Apply(ApplyArgs),
-    /// The configuration, its differences and its history.
+    /// Shows, compares or rolls back the configuration.
     #[command(subcommand)]
     Config(ConfigVerb),
-    /// Reads the configuration of another program and shows what it would change (docs/start/from-proxysql.md).
+    /// Imports another proxy's configuration.
+    ///
+    /// Shows what it would change. See docs/start/from-proxysql.md.
     #[command(subcommand)]
     Import(ImportSource),
     /// Runs statements of the admin ports.

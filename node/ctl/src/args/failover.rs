@@ -8,7 +8,7 @@ use quorumsql_host::config::Span;
 /// `ctl failover …`
 #[derive(Args, Debug)]
 pub struct FailoverArgs {
-    /// The domain that has this hostgroup.
+    /// The domain that has this hostgroup; not needed where there is one domain.
     #[arg(long, global = true, value_name = "N")]
     pub hostgroup: Option<u32>,
     /// Needed where both protocols have the hostgroup.
@@ -46,7 +46,7 @@ pub enum FailoverVerb {
     },
     /// What would be decided now, and why each server would or would not write.
     Evaluate,
-    /// The grants and settings that each server lacks for promotion, or with --to the obstacles to a cutover; needs --hostgroup.
+    /// The grants and settings that each server lacks for promotion, or with --to the obstacles to a cutover.
     Prepare {
         /// Checks a cutover to this primary. Exits with 1 if a finding is more than a note.
         #[arg(long, value_name = "HOST:PORT")]
@@ -55,13 +55,40 @@ pub enum FailoverVerb {
         #[arg(long, requires = "to")]
         compare: bool,
     },
-    /// Checks PostgreSQL before a major upgrade, and writes the scripts for it (docs/operate/database-upgrade.md); needs --hostgroup.
+    /// Checks PostgreSQL before a major upgrade, and writes the scripts for it (docs/operate/database-upgrade.md).
     Scripts(ScriptsArgs),
     #[command(flatten)]
     Change(ChangeVerb),
     /// Verbs of a later version, and misspelt ones.
     #[command(external_subcommand)]
     Other(Vec<String>),
+}
+
+impl FailoverVerb {
+    /// Whether the node demands a hostgroup for this command.
+    pub(crate) fn needs_one_domain(&self) -> bool {
+        let Self::Change(verb) = self else {
+            return matches!(self, Self::Prepare { .. } | Self::Scripts(_));
+        };
+        match verb {
+            ChangeVerb::Switchover(_)
+            | ChangeVerb::Promote { .. }
+            | ChangeVerb::Cutover { .. }
+            | ChangeVerb::Abort(_)
+            | ChangeVerb::AcceptIdentity(_)
+            | ChangeVerb::SavePlacement(_)
+            | ChangeVerb::Ack { decision: None, .. } => true,
+            // The others find their domains themselves, but a role version is that of one domain.
+            ChangeVerb::Freeze { change, .. }
+            | ChangeVerb::Unfreeze(change)
+            | ChangeVerb::Ack { change, .. } => change.if_version.is_some(),
+            ChangeVerb::Quarantine(target)
+            | ChangeVerb::Release(target)
+            | ChangeVerb::Rebuild { target, .. }
+            | ChangeVerb::Downtime { target, .. }
+            | ChangeVerb::EndDowntime(target) => target.change.if_version.is_some(),
+        }
+    }
 }
 
 /// `ctl failover scripts`
@@ -93,9 +120,9 @@ pub struct ScriptsArgs {
 /// The verbs that change something.
 #[derive(Subcommand, Debug)]
 pub enum ChangeVerb {
-    /// Moves the writer role: a managed domain promotes the server, in others it must be writable; needs --hostgroup.
+    /// Moves the writer role: a managed domain promotes the server, in others it must be writable.
     Switchover(ServerArgs),
-    /// Names the writer; only a managed domain promotes it in the database; needs --hostgroup.
+    /// Names the writer; only a managed domain promotes it in the database.
     Promote {
         #[command(flatten)]
         target: ServerArgs,
@@ -103,7 +130,7 @@ pub enum ChangeVerb {
         #[arg(long)]
         force: bool,
     },
-    /// Moves a PostgreSQL domain to servers that follow it by logical replication; needs --hostgroup.
+    /// Moves a PostgreSQL domain to servers that follow it by logical replication.
     Cutover {
         #[command(flatten)]
         target: ServerArgs,
@@ -111,7 +138,7 @@ pub enum ChangeVerb {
         #[arg(long, value_name = "CAUSES", value_delimiter = ',')]
         accept: Vec<String>,
     },
-    /// Gives up a promotion or a cutover, and goes back to the old writer; needs --hostgroup.
+    /// Gives up a promotion or a cutover, and goes back to the old writer.
     Abort(ChangeArgs),
     /// Stops automatic role changes, in all domains unless --hostgroup is given.
     Freeze {
@@ -123,7 +150,7 @@ pub enum ChangeVerb {
     },
     /// Ends a freeze, in all domains unless --hostgroup is given.
     Unfreeze(ChangeArgs),
-    /// Lets a domain that is blocked for flapping open writers again; needs --hostgroup or --decision.
+    /// Lets a domain that is blocked for flapping open writers again.
     Ack {
         /// A decision of the domain.
         #[arg(long, value_name = "ID")]
@@ -153,9 +180,9 @@ pub enum ChangeVerb {
     },
     /// Ends a downtime early.
     EndDowntime(ServerArgs),
-    /// Takes the identity that the servers report now, after the database was rebuilt; needs --hostgroup.
+    /// Takes the identity that the servers report now, after the database was rebuilt.
     AcceptIdentity(ChangeArgs),
-    /// Writes the hostgroups that the roles give into the servers table (MEMORY); needs --hostgroup.
+    /// Writes the hostgroups that the roles give into the servers table (MEMORY).
     SavePlacement(ChangeArgs),
 }
 

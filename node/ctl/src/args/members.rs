@@ -7,7 +7,7 @@ use clap::Subcommand;
 /// Changes of members (docs/operate/members.md).
 #[derive(Subcommand, Debug)]
 pub enum MemberVerb {
-    /// Takes a member, dead or alive, out of the cluster for ever.
+    /// Removes a member, dead or alive, for ever.
     Remove {
         /// Its id or name, as `ctl status` shows it.
         node: String,
@@ -15,7 +15,9 @@ pub enum MemberVerb {
         #[arg(long)]
         force: bool,
     },
-    /// Removes the asked node; it serves its clients until it is stopped. A satellite stops by itself.
+    /// Removes the asked node.
+    ///
+    /// It serves its clients until it is stopped. A satellite stops by itself.
     Leave,
     /// Gives a learner a vote.
     Promote {
@@ -27,7 +29,7 @@ pub enum MemberVerb {
         /// Its id or name.
         node: String,
     },
-    /// Gives a voter's vote to a learner in one step, and removes the voter.
+    /// Replaces a voter with a learner in one step.
     Replace {
         /// Id or name of the voter, dead or alive.
         node: String,
@@ -41,7 +43,9 @@ pub enum MemberVerb {
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
     },
-    /// Gives the asked node a new key and certificate for its peers (docs/operate/members.md#certificates).
+    /// Renews the node's key and certificate for its peers.
+    ///
+    /// See docs/operate/members.md#certificates.
     RotatePeerKey,
 }
 

@@ -67,33 +67,47 @@ pub struct CtlArgs {
 /// What `ctl` can ask.
 #[derive(Subcommand, Debug)]
 pub enum CtlVerb {
-    /// The cluster as the asked node sees it.
+    /// Shows the cluster's problems and members.
     Status {
         /// Also shows the revision and hash of each module while all nodes agree.
         #[arg(long)]
         hashes: bool,
     },
-    /// Checks database servers from every node, and configures them with a user (docs/configure/setup.md).
+    /// Checks database servers, and adds them with a user.
+    ///
+    /// Every node runs the checks. See docs/configure/setup.md.
     Setup(Box<setup::SetupArgs>),
-    /// Checks logins, grants, pg_hba.conf and replication from every node; exits with 8 if a check fails (docs/configure/setup.md#ctl-doctor).
+    /// Checks logins, grants, pg_hba.conf and replication.
+    ///
+    /// Every node runs the checks. Exits with 8 if one fails. See docs/configure/setup.md#ctl-doctor.
     Doctor,
-    /// The build of this program, and that of the asked node.
+    /// Shows the builds of this program and of the node.
     Version,
-    /// The statements that take the most time now, on all nodes (docs/operate/console.md#ctl-top-and-ctl-tail).
+    /// Shows the statements that take the most time now.
+    ///
+    /// It adds up all nodes. See docs/operate/console.md#ctl-top-and-ctl-tail.
     Top(traffic::TopArgs),
-    /// Prints the statements of all nodes as they end, without their values (docs/operate/console.md#ctl-top-and-ctl-tail).
+    /// Prints the statements of all nodes as they end.
+    ///
+    /// Their values are left out. See docs/operate/console.md#ctl-top-and-ctl-tail.
     Tail(traffic::TailArgs),
     /// Changes of members.
     #[command(flatten)]
     Member(members::MemberVerb),
-    /// The whole replicated state as a file (docs/operate/backup.md).
+    /// Creates or verifies a backup of the cluster's state.
+    ///
+    /// See docs/operate/backup.md.
     #[command(subcommand)]
     Backup(members::BackupVerb),
-    /// What a newer build brings once all members run it.
+    /// Shows or finalizes an upgrade of the nodes.
     Upgrade(UpgradeArgs),
-    /// Which database server writes and why; freeze, switchover, quarantine (docs/operate/failover.md).
+    /// Shows or changes which database server writes.
+    ///
+    /// See docs/operate/failover.md.
     Failover(Box<failover::FailoverArgs>),
-    /// Retrieval over rows: status, ingest, search (docs/ai/retrieval.md).
+    /// Indexes and searches rows for retrieval.
+    ///
+    /// See docs/ai/retrieval.md.
     Rag(Box<rag::RagArgs>),
     /// Configuration, imports and SQL.
     #[command(flatten)]

@@ -12,6 +12,7 @@ use super::{Client, get_status};
 use crate::args::rag::IngestArgs;
 use crate::exit::ExitError;
 use crate::line;
+use crate::output::write;
 
 const FAILED: u8 = 1;
 const PARTIAL: u8 = 3;
@@ -55,9 +56,9 @@ pub(super) async fn run(
         let started = client.start_ingest(request).await.map_err(lost)?;
         let run = follow(client, started.into_inner(), &mut interrupts).await?;
         if as_json {
-            println!("{}", json!(run));
+            write(&format!("{}\n", json!(run)))?;
         } else {
-            print!("{}", summary(&run, args.dry_run));
+            write(&summary(&run, args.dry_run))?;
         }
         match run.state.as_str() {
             "done" => {}

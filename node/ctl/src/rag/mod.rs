@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::args::GrpcArgs;
 use crate::args::rag::{QueryArgs, RagArgs, RagVerb};
 use crate::exit::ExitError;
-use crate::output::Format;
+use crate::output::{Format, write};
 use crate::{Connection, columns, connect_for, warn};
 
 /// Larger than the maximum of `genai-rag_response_max_bytes`.
@@ -60,7 +60,7 @@ async fn query(client: &mut Client, args: &QueryArgs, as_json: bool) -> anyhow::
         .into_inner()
         .json;
     if as_json {
-        println!("{json}");
+        write(&format!("{json}\n"))?;
         return Ok(());
     }
     let result: Value = serde_json::from_str(&json)?;
@@ -73,13 +73,10 @@ async fn query(client: &mut Client, args: &QueryArgs, as_json: bool) -> anyhow::
         let [title, snippet] = ["title", "snippet"].map(|key| shortened(&text(&hit[key])));
         vec![score, text(&hit["chunk_id"]), title, snippet]
     };
-    print!(
-        "{}",
-        columns(
-            &["score", "chunk", "title", "text"],
-            list("results").map(row)
-        )
-    );
+    write(&columns(
+        &["score", "chunk", "title", "text"],
+        list("results").map(row),
+    ))?;
     Ok(())
 }
 

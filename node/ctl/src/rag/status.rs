@@ -7,6 +7,7 @@ use quorumsql_proto::admin::{RetrievalStatus, SourceStatus};
 use serde_json::json;
 
 use crate::exit::ExitError;
+use crate::output::write;
 use crate::{columns, line};
 
 const HEADER: [&str; 10] = [
@@ -15,12 +16,9 @@ const HEADER: [&str; 10] = [
 
 pub(super) fn show(status: &RetrievalStatus, as_json: bool, checks: bool) -> anyhow::Result<()> {
     if as_json {
-        println!("{}", json!(status));
+        write(&format!("{}\n", json!(status)))?;
     } else {
-        print!(
-            "{}",
-            table(status, UNIX_EPOCH.elapsed()?.as_millis() as u64)
-        );
+        write(&table(status, UNIX_EPOCH.elapsed()?.as_millis() as u64))?;
     }
     let has_error = status.sources.iter().any(|it| !it.last_error.is_empty());
     if checks && (has_error || status.worker != "running") {
