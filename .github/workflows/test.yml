@@ -46,6 +46,7 @@ jobs:
           name: logs
           path: |
             target/deploy/test*.log
+            target/deploy/bare-root/test*.log
             target/deploy/long
 
   checks:

@@ -27,6 +27,9 @@ update_lists() {
 
 is_installed() { dpkg-query -Wf '${db:Status-Status}\n' "$1" 2>/dev/null | grep -qx installed; }
 
+# offered_version NAME: the version that apt would install, such as 10.11.6 for 1:10.11.6-0+deb12u1.
+offered_version() { with_apt own_apt apt-cache policy "$1" | sed -nE 's/^ *Candidate: ([0-9]+:)?([0-9.]+).*/\2/p'; }
+
 # packages NAME...: adds the missing ones to the system.
 packages() {
     local name missing=()

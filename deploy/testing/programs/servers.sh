@@ -1,15 +1,23 @@
 # shellcheck shell=bash
-# Sourced by deploy/testing/programs.sh: the database servers and proxies of this Debian release.
+# Sourced by deploy/testing/programs.sh: the database servers and proxies of this release of Debian or Ubuntu.
 
 # Outside the checkout, which the servers' account may be unable to enter.
 servers=/var/cache/quorumsql-test
-debian_release=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
+debian_release=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release 2>/dev/null)
 debian_root=$servers/$debian_release
-if [ "$debian_release" = trixie ]; then postgres_major=17; else postgres_major=15; fi
-debian_postgres=$debian_root/usr/lib/postgresql/$postgres_major
+
+# The second tier needs extensions for exactly these versions. Other releases take what apt offers.
+case "$debian_release" in
+    bookworm) postgres_major=15 ;;
+    trixie) postgres_major=17 ;;
+    *) postgres_major='' ;;
+esac
+
+offered_postgres() { echo "${postgres_major:-$(offered_version postgresql)}"; }
 
 locate_debian_servers() {
-    local libraries modules
+    local libraries modules unpacked=("$debian_root"/usr/lib/postgresql/*)
+    debian_postgres=$debian_root/usr/lib/postgresql/${postgres_major:-${unpacked[-1]##*/}}
     libraries=$debian_root/usr/lib/$(uname -m)-linux-gnu
     modules=("$libraries"/perl5/*)
     export QUORUMSQL_DEBIAN_ROOT=$debian_root
@@ -23,10 +31,15 @@ locate_debian_servers() {
 server_packages() { unpack_with_libraries "$debian_root" "$@"; }
 
 install_mariadb_and_postgres() {
+    local postgres mariadb series=''
+    postgres=$(offered_postgres) mariadb=$(offered_version mariadb-server)
+    [[ -n $postgres && -n $mariadb ]] || cannot_get Debian "MariaDB and PostgreSQL"
+    # Older packages have their series in their names.
+    is_at_least "$mariadb" 10.11 || series=-${mariadb%.*}
     # libmariadb3 too, because its dependency mariadb-common would take over /etc/mysql/my.cnf.
     # libdbi-perl would upgrade Perl.
     server_packages libmariadb3 libdbi-perl libdbd-mariadb-perl \
-        mariadb-{server,client}{,-core} mariadb-backup galera-4 postgresql{,-client}-"$postgres_major"
+        mariadb-{server,client}{,-core}"$series" mariadb-backup postgresql{,-client}-"$postgres"
 }
 
 # The extensions of dataplane/tests/extensions.

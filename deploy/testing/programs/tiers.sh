@@ -21,7 +21,10 @@ side_by_side() {
     return "$status"
 }
 
-install_first_tier() { side_by_side debian_servers install_nextest; }
+install_first_tier() {
+    packages perl procps tzdata
+    install_mariadb_and_postgres
+}
 
 install_all_tiers() {
     side_by_side vector_and_older_servers install_newer_mariadb toxiproxy test_tools install_browser install_embedding_model &&
@@ -35,8 +38,9 @@ install_all_tiers() {
 }
 
 debian_servers() {
-    packages curl ca-certificates git iproute2 util-linux nftables libfaketime lsof openssl procps rsync tzdata xz-utils
-    install_mariadb_and_postgres
+    install_first_tier
+    packages curl ca-certificates git iproute2 util-linux nftables libfaketime lsof openssl rsync xz-utils
+    server_packages galera-4
 }
 
 vector_and_older_servers() {

@@ -3,9 +3,12 @@
 
 oldest_rust=1.90
 
+# is_at_least VERSION OLDEST
+is_at_least() { printf '%s\n' "$2" "$1" | sort -Vc 2>/dev/null; }
+
 has_rust() {
     local version
-    read -r _ version _ < <(cargo --version 2>/dev/null) && printf '%s\n' "$oldest_rust" "$version" | sort -VC
+    read -r _ version _ < <(cargo --version 2>/dev/null) && is_at_least "$version" "$oldest_rust"
 }
 
 # Takes the first Rust that is new enough: that of the PATH, of the user's rustup, or of `install_rust`.

@@ -67,8 +67,7 @@ passed_tests() {
 remaining_tests() {
     local all binary name filters=()
     : >"${log:?}"
-    all=$(nextest list "$@" | awk '/^[^ ]+:$/ { sub(/:$/, ""); binary = $0; next } NF == 1 { print binary, $1 }') &&
-        [ -n "$all" ] || die "the part has no tests"
+    all=$(list_tests "$@") && [ -n "$all" ] || die "the part has no tests"
     while read -r binary name; do
         filters+=(-E "binary_id(=$binary) & test(=$name)")
     done < <(grep -vxFf <(passed_tests | cut -d' ' -f2-) <<<"$all")

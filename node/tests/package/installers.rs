@@ -11,11 +11,11 @@ use crate::sandbox::sandboxed;
 fn run_beside_deploy(name: &str) {
     sandboxed(|| {
         let workspace = Workspace::new();
-        let [deploy, program] =
-            [repository().join("deploy"), binary()].map(|path| quote(&path.to_string_lossy()));
+        let [repository, program] =
+            [repository(), binary()].map(|path| quote(&path.to_string_lossy()));
         workspace.shell(&script("overlays"));
         workspace.shell(&format!(
-            "cp -a {deploy} .; program={program}\n{}",
+            "cp -a {repository}/deploy .; repository={repository} program={program}\n{}",
             script(name)
         ));
     });
@@ -29,6 +29,11 @@ fn packages_are_only_added_and_their_services_stay_off() {
 #[test]
 fn an_ordinary_user_runs_the_demo_and_reads_the_help() {
     run_beside_deploy("ordinary-user");
+}
+
+#[test]
+fn the_first_tier_names_what_an_ordinary_user_cannot_run_and_ci_fails_for_it() {
+    run_beside_deploy("skips");
 }
 
 #[test]

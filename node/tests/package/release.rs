@@ -33,7 +33,12 @@ fn install_and_serve(install: &str, remove: &str) {
 fn check_demo(name: &str) {
     sandboxed(|| {
         let workspace = Workspace::new();
-        let check = quote(&repository().join("deploy/testing/check-demo").display().to_string());
+        let check = quote(
+            &repository()
+                .join("deploy/testing/check-demo")
+                .display()
+                .to_string(),
+        );
         let mut shell = workspace.start(&[], &format!("check_demo={check}\n{}", script(name)));
         assert_eq!(shell.wait_exit(DEMO_LIMIT), Some(0), "{}", shell.output());
     });

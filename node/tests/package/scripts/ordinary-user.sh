@@ -8,7 +8,7 @@ chown -R nobody .
 as_user=(setpriv --reuid nobody --regid nogroup --clear-groups env "HOME=$PWD" "TMPDIR=$PWD" "PATH=$PWD/bin:/usr/bin")
 
 "${as_user[@]}" deploy/test --help | grep quick
-if "${as_user[@]}" deploy/test 2>refusal; then false; else grep 'need root' refusal; fi
+if "${as_user[@]}" deploy/test rest 2>refusal; then false; else grep 'need root' refusal; fi
 
 "${as_user[@]}" deploy/demo --nodes 1 &>demo.log &
 trap 'cat demo.log' EXIT

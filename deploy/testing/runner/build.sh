@@ -1,0 +1,50 @@
+# shellcheck shell=bash
+# Sourced by deploy/test: the builds, which all share one target directory.
+
+# The generator of the protobuf code would add features to dependencies of the program. The other two have no tests.
+workspace=(--workspace --exclude=quorumsql-{proto-generator,proto,types})
+# The tests that need installed programs have `test = false`, so cargo takes them only by name.
+all_tests=(--lib --tests '--test=*')
+
+# A dependency's features depend on the selected packages. This one has those of the whole
+# workspace, and no library whose tests `--lib` would add.
+unifier=--package=quorumsql-chaos
+
+features_of() { cargo tree --quiet --prefix none --format '{p} {f}' "$@" | sed '/^$/d; s/ (\*)$//' | sort -u; }
+
+unifier_has_all_features() {
+    diff <(features_of "${workspace[@]}") <(features_of "$unifier") && return
+    echo "add these to the dev-dependencies in chaos/Cargo.toml, or ./deploy/test quick builds them twice"
+    return 1
+}
+
+fetch_crates() { fetch_from crates.io "the crates of Cargo.lock" cargo fetch --quiet --target "$(rustc --print host-tuple)"; }
+
+build() {
+    fetch_crates
+    exec cargo build "${workspace[@]}" --bins --examples "${all_tests[@]}" "$@"
+}
+
+# `cargo build` has no option for the tests of a library with `test = false`.
+build_all() { (build "$@") && cargo test --no-run "${workspace[@]}" "${all_tests[@]}" "$@"; }
+
+# The program, as cargo builds it for one of its test binaries. A build of its own would have other features.
+build_program() {
+    fetch_crates
+    exec cargo test --no-run "$unifier" --package=quorumsql-node --test=package
+}
+
+build_benchmark() {
+    fetch_crates
+    exec cargo build "${workspace[@]}" --examples
+}
+
+# build_while INSTALLER BUILDER: ends the script if an installation fails, and fails if the build does.
+build_while() {
+    in_background "$2"
+    local build=$!
+    "$1" || { kill "$build" 2>/dev/null; exit 1; }
+    wait "$build" || { failed=$((failed + 1)); return 1; }
+}
+
+build_and_install() { timed "build and installation" build_while "${1:-install_all_tiers}" build; }
