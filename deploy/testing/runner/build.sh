@@ -4,7 +4,8 @@
 # The generator of the protobuf code would add features to dependencies of the program. The other two have no tests.
 workspace=(--workspace --exclude=quorumsql-{proto-generator,proto,types})
 # The tests that need installed programs have `test = false`, so cargo takes them only by name.
-all_tests=(--lib --tests '--test=*')
+# `--tests` would cancel the names. The one example is the program of chaos.
+all_tests=(--lib --examples '--test=*')
 
 # A dependency's features depend on the selected packages. This one has those of the whole
 # workspace, and no library whose tests `--lib` would add.
@@ -22,10 +23,10 @@ fetch_crates() { fetch_from crates.io "the crates of Cargo.lock" cargo fetch --q
 
 build() {
     fetch_crates
-    exec cargo build "${workspace[@]}" --bins --examples "${all_tests[@]}" "$@"
+    exec cargo build "${workspace[@]}" --bins --examples '--test=*' "$@"
 }
 
-# `cargo build` has no option for the tests of a library with `test = false`.
+# Also the unit tests, which `cargo build` cannot select beside named tests.
 build_all() { (build "$@") && cargo test --no-run "${workspace[@]}" "${all_tests[@]}" "$@"; }
 
 # The program, as cargo builds it for one of its test binaries. A build of its own would have other features.

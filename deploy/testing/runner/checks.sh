@@ -17,8 +17,9 @@ workflows() { install_linters; install_actionlint; check workflows actionlint .g
 site() { check site deploy/site; }
 oldest-rust() {
     rustup run "${oldest_rust:?}" rustc --version || die "first run: rustup toolchain install $oldest_rust"
+    # `--benches` selects the unit tests.
     check "Rust $oldest_rust" env -u RUSTC_WORKSPACE_WRAPPER rustup run "$oldest_rust" \
-        cargo check --locked --workspace --all-targets '--test=*'
+        cargo check --locked --workspace --lib --bins --examples --benches '--test=*'
 }
 scripts() {
     install_linters

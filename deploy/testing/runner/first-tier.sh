@@ -33,7 +33,7 @@ install_for_claims() { [ ${#claims[@]} -eq 0 ] || side_by_side install_first_tie
 
 build_first_tier() {
     fetch_crates
-    exec cargo test --no-run "${first_packages[@]}" --lib --tests "${claim_binaries[@]}"
+    exec cargo test --no-run "${first_packages[@]}" --lib --test=embedded "${claim_binaries[@]}"
 }
 
 cargo_test() { TMPDIR=$(data_directory) cargo test --no-fail-fast --color never "${first_packages[@]}" "$@" 2>&1; }

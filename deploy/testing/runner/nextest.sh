@@ -11,14 +11,14 @@ listed() {
     entries "$1" | awk '{ printf "binary_id(=%s) & test(/^%s/) | ", $1, $2 } END { print "none()" }'
 }
 
-# nextest's default filter leaves out the tests of long-only.txt. Only a file can set that filter.
+# nextest's default filter leaves out the tests of long-only.txt. Only its configuration can set that filter.
 nextest() {
-    local config=$PWD/target/deploy/nextest.toml own=()
+    local config=.config/nextest.toml
     if [ -z "${QUORUMSQL_LONG:-}" ]; then
-        echo "profile.default.default-filter = 'not ($(listed long-only))'" >"$config"
-        own=(--tool-config-file "quorumsql:$config")
+        config=target/deploy/nextest.toml
+        sed "/^\[profile.default\]/a default-filter = 'not ($(listed long-only))'" .config/nextest.toml >$config
     fi
-    cargo nextest "$1" "${own[@]}" "${settings[@]}" "${targets[@]}" --color never "${@:2}"
+    cargo nextest "$1" --config-file $config "${settings[@]}" "${targets[@]}" --color never "${@:2}"
 }
 
 # Prints `BINARY TEST` for each selected test.

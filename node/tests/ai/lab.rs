@@ -1,4 +1,4 @@
-//! MariaDB, PostgreSQL and three nodes that serve MCP.
+//! MariaDB, PostgreSQL and nodes that serve MCP.
 //!
 //! | what | names |
 //! |---|---|
@@ -10,7 +10,7 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::ops::Deref;
+use std::ops::{Deref, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +53,8 @@ const CONFIGURATION: &str = "BEGIN; \
 pub(crate) struct Lab {
     /// Declared first, so that the nodes end before the servers.
     pub(crate) demo: Demo,
+    /// The highest number of a node. Among several nodes, this one begins as a follower.
+    pub(crate) last: usize,
     pub(crate) mariadb: MariaDb,
     pub(crate) postgres: Postgres,
     /// The token of `ann`.
@@ -79,11 +81,17 @@ impl Deref for Lab {
 }
 
 impl Lab {
-    pub(crate) fn start(environment: &[(&str, &str)]) -> Self {
-        Self::start_on(MariaDb::start(1, &[]), Postgres::start(&[]), environment)
+    pub(crate) fn start(nodes: usize, environment: &[(&str, &str)]) -> Self {
+        Self::start_on(
+            nodes,
+            MariaDb::start(1, &[]),
+            Postgres::start(&[]),
+            environment,
+        )
     }
 
     pub(crate) fn start_on(
+        nodes: usize,
         mariadb: MariaDb,
         postgres: Postgres,
         environment: &[(&str, &str)],
@@ -115,7 +123,8 @@ impl Lab {
             .enable_all()
             .build();
         let mut lab = Self {
-            demo: Demo::bare(NODES.len(), &servers, environment),
+            demo: Demo::bare(nodes, &servers, environment),
+            last: nodes,
             mariadb,
             postgres,
             ann: String::new(),
@@ -124,15 +133,19 @@ impl Lab {
         };
         lab.admin(1, CONFIGURATION);
         (lab.ann, lab.bob) = (lab.token("ann"), lab.token("bob"));
-        for node in NODES {
+        for node in lab.nodes() {
             assert!(
                 !lab.listens(node) && lab.worker(node).is_none(),
                 "MCP is off by default"
             );
         }
         lab.admin(1, "SET mcp-enabled = true; LOAD MCP VARIABLES TO RUNTIME");
-        NODES.into_iter().for_each(|node| lab.await_service(node));
+        lab.nodes().for_each(|node| lab.await_service(node));
         lab
+    }
+
+    pub(crate) fn nodes(&self) -> RangeInclusive<usize> {
+        1..=self.last
     }
 
     /// Waits until a node serves MCP and can use both targets.

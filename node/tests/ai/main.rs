@@ -1,4 +1,4 @@
-//! The MCP server and retrieval on three nodes, in front of real databases.
+//! The MCP server and retrieval on nodes in front of real databases.
 //!
 //! Each test starts servers and nodes once, and then runs several parts in turn. A part restores
 //! the rules, variables and nodes that it changes. `QUORUMSQL_AI_PARTS=a,b` runs only these parts.
@@ -16,22 +16,26 @@ mod server;
 mod sql;
 
 use lab::Lab;
-use quorumsql_harness::chosen_parts;
 use quorumsql_harness::cluster::PATIENT;
+use quorumsql_harness::{chosen_parts, depth};
 
 type Part = (&'static str, fn(&mut Lab));
 
 /// The parts that need only MariaDB and PostgreSQL, and without `--long` no SDK.
 const BASIC_PARTS: &[Part] = &[
-    ("targets", node::targets::check),
-    ("tokens", node::tokens::check),
-    ("audit", node::audit::check),
-    ("catalog", catalog::check),
     ("sql", sql::check),
     ("input", server::input::check),
     ("calls", server::calls::check),
     ("proxy_tools", server::proxy_tools::check),
     ("hosts", server::hosts::check),
+];
+
+/// The parts about what the nodes share.
+const CLUSTER_PARTS: &[Part] = &[
+    ("targets", node::targets::check),
+    ("tokens", node::tokens::check),
+    ("audit", node::audit::check),
+    ("catalog", catalog::check),
     // After the parts that look for refusals in the audit, which takes only so many a minute.
     ("oauth", oauth::check),
 ];
@@ -53,32 +57,37 @@ const FURTHER_PARTS: &[Part] = &[
 
 #[test]
 fn an_agent_reads_both_databases_and_changes_neither() {
-    let lab = Lab::start(&PATIENT);
-    for (node, target) in [(1, "my"), (2, "pg")] {
-        assert!(lab.sql(node, target, "DELETE FROM orders").is_err());
-        let counted = lab.sql(node, target, "SELECT COUNT(*) FROM orders");
+    let lab = Lab::start(1, &PATIENT);
+    for target in ["my", "pg"] {
+        assert!(lab.sql(1, target, "DELETE FROM orders").is_err());
+        let counted = lab.sql(1, target, "SELECT COUNT(*) FROM orders");
         assert_eq!(counted.unwrap(), serde_json::json!([[1000]]));
     }
 }
 
 #[test]
-fn agents_query_through_three_nodes() {
-    run_parts(BASIC_PARTS, || Lab::start(&PATIENT));
+fn three_nodes_share_tokens_rules_and_the_catalog() {
+    run_parts(CLUSTER_PARTS, || Lab::start(3, &PATIENT));
+}
+
+#[test]
+fn agents_query_both_databases() {
+    run_parts(BASIC_PARTS, || Lab::start(depth(1, 3), &PATIENT));
 }
 
 #[test]
 fn agents_use_sdks() {
-    run_parts(SDK_PARTS, || Lab::start(&PATIENT));
+    run_parts(SDK_PARTS, || Lab::start(depth(1, 3), &PATIENT));
 }
 
 #[test]
 fn the_conformance_suite_passes() {
-    server::conformance::check(&mut Lab::start(&PATIENT));
+    server::conformance::check(&mut Lab::start(depth(1, 3), &PATIENT));
 }
 
 #[test]
 fn agents_use_mysql_9_and_outlast_faults() {
-    run_parts(FURTHER_PARTS, || Lab::start(&[]));
+    run_parts(FURTHER_PARTS, || Lab::start(3, &[]));
 }
 
 fn run_parts(parts: &[Part], start: fn() -> Lab) {

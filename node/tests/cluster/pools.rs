@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use mysql_async::Conn;
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use quorumsql_harness::wait::equal;
 
@@ -19,7 +19,7 @@ async fn drivers_keep_no_connection_and_one_command_empties_all_pools() {
     let mut demo = Demo::bare(
         3,
         &[("mysql", &servers), ("pgsql", &postgres.address())],
-        &[],
+        &PATIENT,
     );
     for node in 1..=3 {
         opening_statements_leave_no_pin(&demo.host(node)).await;

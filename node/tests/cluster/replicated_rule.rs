@@ -87,7 +87,7 @@ async fn a_pgsql_rule_loaded_on_one_node_is_obeyed_by_all() {
             "pgsql",
             &format!("{},{}", primary.address(), standby.address()),
         )],
-        &[],
+        &PATIENT,
     );
     let (mut admins, mut clients) = (Vec::new(), Vec::new());
     for node in 1..=3 {

@@ -74,7 +74,7 @@ async fn reads_run_again_and_writes_never(lab: &Lab) {
     let attempts = async |form, name: &str| {
         cutter.left.store(100, Ordering::SeqCst);
         let sql = format!("SELECT CONCAT('cut', ' me') AS {name}");
-        let lost = lab.client(2).await.run(form, &sql).await.unwrap_err();
+        let lost = lab.client(1).await.run(form, &sql).await.unwrap_err();
         assert_eq!(lost.code, lab.pick("2013", "08006"), "{lost:?}");
         100 - cutter.left.swap(0, Ordering::SeqCst)
     };
@@ -90,7 +90,7 @@ async fn reads_run_again_and_writes_never(lab: &Lab) {
         }
         cutter.left.store(3, Ordering::SeqCst);
         let sql = "SELECT CONCAT('cot', ' me') AS three";
-        assert_eq!(lab.client(2).await.values(form, sql).await, "cut me");
+        assert_eq!(lab.client(1).await.values(form, sql).await, "cut me");
     }
     for (variable, value, expected, default) in [
         ("query_retries_on_failure", "2", 3, "1"),
@@ -118,7 +118,7 @@ async fn a_write_runs_once(lab: &Lab, cutter: &Cutter) {
     for form in FORMS {
         cutter.left.store(100, Ordering::SeqCst);
         let sql = format!("INSERT INTO attempts VALUES ({value})");
-        let lost = lab.client(2).await.run(form, &sql).await.unwrap_err();
+        let lost = lab.client(1).await.run(form, &sql).await.unwrap_err();
         assert_eq!(lost.code, lab.pick("2013", "08007"), "{lost:?}");
         assert_eq!(cutter.left.swap(0, Ordering::SeqCst), 99, "{form:?}");
     }
@@ -131,9 +131,9 @@ async fn a_delayed_statement_has_not_run_and_can_be_cancelled(lab: &Lab) {
         "match_digest = 'AS briefly', delay = 2",
     ])
     .await;
-    let mut other = lab.client(3).await;
+    let mut other = lab.client(1).await;
     for form in FORMS {
-        let mut client = lab.client(3).await;
+        let mut client = lab.client(1).await;
         assert_eq!(client.values(form, "SELECT 1 AS briefly").await, "1");
         let (id, token) = match &client {
             Client::Mysql(conn) => (conn.id(), None),

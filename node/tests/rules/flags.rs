@@ -22,14 +22,14 @@ async fn a_flag_holds_for_the_next_statement(lab: &Lab) {
         ),
     ])
     .await;
-    let (mut client, mut other) = (lab.client(2).await, lab.client(2).await);
+    let (mut client, mut other) = (lab.client(1).await, lab.client(1).await);
     for form in FORMS {
         for sets in ["SELECT 1 AS marks", "DELETE FROM marker"] {
             client.values(Form::Text, sets).await;
             assert_eq!(other.values(form, "SELECT 'plain'").await, "plain");
             let flagged = client.values(form, "SELECT 'plain' AS next").await;
             assert_eq!(flagged, "flagged", "{form:?} {sets}");
-            assert_eq!(lab.hostgroups_of(2, "AS next").await, [OTHER]);
+            assert_eq!(lab.hostgroups_of(1, "AS next").await, [OTHER]);
             assert_eq!(client.values(form, "SELECT 'plain'").await, "plain");
         }
     }
@@ -58,16 +58,16 @@ async fn flags_are_drawn(lab: &Lab) {
         "flagIN = 0, error_msg = 'not drawn'",
     ])
     .await;
-    let mut client = lab.client(3).await;
+    let mut client = lab.client(1).await;
     let statement = client.prepare("SELECT 1 AS prepared").await.unwrap();
     for _ in 0..40 {
         client.values(Form::Text, "SELECT 1 AS drawn").await;
     }
-    assert_eq!(lab.hostgroups_of(3, "AS drawn").await, [HOME, OTHER]);
+    assert_eq!(lab.hostgroups_of(1, "AS drawn").await, [HOME, OTHER]);
     for _ in 0..40 {
         client.execute(&statement, &[]).await.unwrap();
     }
-    assert_eq!(lab.hostgroups_of(3, "AS prepared").await, [HOME, OTHER]);
+    assert_eq!(lab.hostgroups_of(1, "AS prepared").await, [HOME, OTHER]);
     assert!(
         lab.explain("SELECT 1")
             .await
@@ -115,11 +115,11 @@ async fn fast_routes_follow_the_last_flag(lab: &Lab) {
         ])
         .await;
     assert!(warnings.contains("rule_id 2, column apply"), "{warnings}");
-    let mut client = lab.client(2).await;
+    let mut client = lab.client(1).await;
     for form in FORMS {
         for (name, hostgroup) in [("fast", OTHER), ("fast_not", HOME), ("slow", HOME)] {
             client.values(form, &format!("SELECT 1 AS {name}")).await;
-            assert_eq!(lab.hostgroups_of(2, name).await, [hostgroup], "{name}");
+            assert_eq!(lab.hostgroups_of(1, name).await, [hostgroup], "{name}");
         }
     }
     lab.admin(1, "DELETE FROM {p}_query_rules_fast_routing")
@@ -141,7 +141,7 @@ async fn a_sticky_connection_is_kept(lab: &Lab) {
         .into_iter()
         .flat_map(|form| [(form, "sticks"), (form, "sticks_not")])
     {
-        let mut client = lab.client(3).await;
+        let mut client = lab.client(1).await;
         client.values(form, &format!("SELECT 1 AS {name}")).await;
         let elsewhere = format!("/* hostgroup={OTHER} */ SELECT 1");
         let is_locked = client

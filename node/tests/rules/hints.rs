@@ -37,7 +37,7 @@ async fn a_hint_sets_what_a_rule_sets(lab: &Lab) {
         "{steps}"
     );
     let sleeps = lab.pick("SELECT SLEEP(60)", "SELECT 1 FROM pg_sleep(60)");
-    let mut client = lab.client(2).await;
+    let mut client = lab.client(1).await;
     for form in FORMS {
         let late = client
             .run(form, &format!("/* query_timeout=1 */ {sleeps}"))
@@ -58,9 +58,9 @@ async fn a_hint_sets_what_a_rule_sets(lab: &Lab) {
 async fn a_new_connection_is_opened(lab: &Lab) {
     let opened = async || {
         let sum = "SELECT SUM(ConnOK) FROM stats_{p}_connection_pool";
-        lab.admin(3, sum).await[0][0].parse::<u32>().unwrap()
+        lab.admin(1, sum).await[0][0].parse::<u32>().unwrap()
     };
-    let mut client = lab.client(3).await;
+    let mut client = lab.client(1).await;
     let statement = client
         .prepare("/* create_new_connection=1 */ SELECT 1")
         .await

@@ -38,7 +38,7 @@ pub(crate) async fn check(lab: &Lab) {
 }
 
 async fn counter(lab: &Lab, name: &str) -> u64 {
-    lab.counter(2, &format!("Mirror_{name}")).await
+    lab.counter(1, &format!("Mirror_{name}")).await
 }
 
 /// Waits until the copies of what `client` has sent are over, and takes columns of their report.
@@ -50,7 +50,7 @@ async fn report(lab: &Lab, client: &mut Client, columns: &str) -> Vec<String> {
     })
     .await;
     let sql = format!("SELECT {columns} FROM stats_{{p}}_mirror_reset ORDER BY digest_text");
-    let rows = lab.admin(2, &sql).await;
+    let rows = lab.admin(1, &sql).await;
     rows.iter().map(|row| row.join(" ")).collect()
 }
 
@@ -64,7 +64,7 @@ async fn statements_are_copied_with_their_values(lab: &Lab) {
         ),
     ])
     .await;
-    let mut client = lab.client(2).await;
+    let mut client = lab.client(1).await;
     let insert = client
         .prepare("INSERT INTO copied VALUES (?)")
         .await
@@ -80,7 +80,7 @@ async fn statements_are_copied_with_their_values(lab: &Lab) {
     assert_eq!(report(lab, &mut client, sums).await, ["30 4 0 0 0"]);
     assert_eq!(lab.root("SELECT sum(a) FROM copied"), "23");
     assert_eq!(lab.root("SELECT sum(a) FROM shadow"), "10");
-    assert_eq!(lab.hostgroups_of(2, "INTO shadow").await, [OTHER]);
+    assert_eq!(lab.hostgroups_of(1, "INTO shadow").await, [OTHER]);
     let explained = lab.explain("INSERT INTO copied VALUES (5)").await;
     let step = "a copy for hostgroup 30: INSERT INTO shadow VALUES (5)|its answer is discarded";
     assert!(explained.contains(step), "{explained}");
@@ -92,7 +92,7 @@ async fn what_needs_its_session_or_would_write_twice_is_skipped(lab: &Lab) {
         &format!("match_digest = '^(BEGIN|COMMIT|CREATE|DELETE)', mirror_hostgroup = {OTHER}"),
     ])
     .await;
-    let (mut client, skipped) = (lab.client(2).await, counter(lab, "skipped").await);
+    let (mut client, skipped) = (lab.client(1).await, counter(lab, "skipped").await);
     for form in FORMS {
         client.values(form, "UPDATE shadow SET a = a + 1").await;
     }
@@ -108,7 +108,7 @@ async fn what_needs_its_session_or_would_write_twice_is_skipped(lab: &Lab) {
         for sql in ["BEGIN", &create, "DELETE FROM shadow", "COMMIT"] {
             client.query(sql).await.unwrap();
         }
-        client = lab.client(2).await;
+        client = lab.client(1).await;
     }
     assert_eq!(
         report(lab, &mut client, "coalesce(sum(answered), 0)").await,
@@ -123,7 +123,7 @@ async fn what_needs_its_session_or_would_write_twice_is_skipped(lab: &Lab) {
 async fn copy_writes_to(lab: &Lab, port: u16) -> String {
     let delete = format!("DELETE FROM {{p}}_servers WHERE hostgroup_id = {TARGET}");
     lab.add_server(TARGET, port).await;
-    let mut client = lab.client(2).await;
+    let mut client = lab.client(1).await;
     client.query("DELETE FROM copied").await.unwrap();
     for form in FORMS {
         client.values(form, "INSERT INTO copied VALUES (100)").await;
@@ -200,7 +200,7 @@ async fn a_copy_has_every_setting_or_is_skipped(lab: &Lab) {
          CREATE FUNCTION visit() RETURNS text LANGUAGE sql \
          AS $$SELECT set_config('timezone', 'Asia/Tokyo', true)$$",
     );
-    lab.client(2).await.query(routines).await.unwrap();
+    lab.client(1).await.query(routines).await.unwrap();
     let read = lab.pick(
         "SELECT FROM_UNIXTIME(86400) AS tenant",
         "SELECT current_setting('app.tenant', true) AS tenant, to_timestamp(0)::text",
@@ -228,7 +228,7 @@ async fn a_copy_has_every_setting_or_is_skipped(lab: &Lab) {
     );
     for (before, is_copied) in cases {
         for form in FORMS {
-            let mut client = lab.client(2).await;
+            let mut client = lab.client(1).await;
             for sql in before.split("; ") {
                 // MySQL cannot prepare BEGIN.
                 client.values(lab.pick(Form::Text, form), sql).await;
@@ -243,7 +243,7 @@ async fn a_copy_has_every_setting_or_is_skipped(lab: &Lab) {
         }
     }
     let drop = lab.pick("DROP PROCEDURE enter", "DROP FUNCTION enter, visit");
-    lab.client(2).await.query(drop).await.unwrap();
+    lab.client(1).await.query(drop).await.unwrap();
 }
 
 async fn answers_are_compared(lab: &Lab) {
@@ -253,7 +253,7 @@ async fn answers_are_compared(lab: &Lab) {
         "flagIN = 9, match_pattern = 'before_t', replace_pattern = 'after_t', apply = 1",
     ])
     .await;
-    let (mut client, before) = (lab.client(2).await, counter(lab, "mismatches").await);
+    let (mut client, before) = (lab.client(1).await, counter(lab, "mismatches").await);
     for form in FORMS {
         for sql in [
             "SELECT b AS a_same, repeat(b, 300000) FROM before_t WHERE a = 1",
@@ -268,7 +268,7 @@ async fn answers_are_compared(lab: &Lab) {
     }
     let problem = "SELECT last_problem FROM stats_{p}_mirror WHERE digest_text LIKE '%c_count%'";
     eventually("the difference in words", PATIENCE, async || {
-        let text = lab.admin(2, problem).await.concat().concat();
+        let text = lab.admin(1, problem).await.concat().concat();
         text.starts_with("original: 1 rows") && text.contains("copy: 2 rows")
     })
     .await;
@@ -290,7 +290,7 @@ async fn answers_are_compared(lab: &Lab) {
 async fn copies_have_the_settings_and_connections_of_their_own(lab: &Lab) {
     let rule = format!("match_digest = 'AS (zone|id)', mirror_hostgroup = {HOME}");
     lab.rules(&[&rule]).await;
-    let (mut east, mut plain) = (lab.client(2).await, lab.client(2).await);
+    let (mut east, mut plain) = (lab.client(1).await, lab.client(1).await);
     let set = lab.pick("SET time_zone = '+09:00'", "SET TIME ZONE 'Asia/Tokyo'");
     east.query(set).await.unwrap();
     let zone = lab.pick(
@@ -327,7 +327,7 @@ async fn copies_that_hang_are_dropped_and_harm_nobody(lab: &Lab) {
             ),
         ]
     };
-    let mut client = lab.client(2).await;
+    let mut client = lab.client(1).await;
     lab.rules(&rules(200).each_ref().map(String::as_str)).await;
     for sql in ["SELECT 1 AS hangs", "SELECT 1 AS nowhere"] {
         assert_eq!(client.values(Form::Text, sql).await, "1");

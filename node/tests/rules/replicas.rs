@@ -61,13 +61,13 @@ impl Servers<'_> {
              ORDER BY srv_port = {}",
             self.ports[1]
         );
-        let rows = self.lab.admin(2, &sql).await;
+        let rows = self.lab.admin(1, &sql).await;
         [0, 1].map(|row| rows[row][0].parse().unwrap())
     }
 
     /// How many of eight statements each server gets.
     async fn shares(&self) -> [u64; 2] {
-        let (mut client, before) = (self.lab.client(2).await, self.pools("Queries").await);
+        let (mut client, before) = (self.lab.client(1).await, self.pools("Queries").await);
         for _ in 0..8 {
             client.values(Form::Text, "SELECT 1").await;
         }
@@ -95,7 +95,7 @@ impl Servers<'_> {
         assert_eq!(self.lab.load("SERVERS", &changes).await, "");
         assert_eq!(self.shares().await, [0, 8]);
         assert!(self.lab.explain("SELECT 1").await.contains("zone demo"));
-        let mut holder = self.lab.client(2).await;
+        let mut holder = self.lab.client(1).await;
         holder.values(Form::Text, "BEGIN").await;
         assert_eq!(self.shares().await, [8, 0]);
         holder.values(Form::Text, "COMMIT").await;
@@ -105,7 +105,7 @@ impl Servers<'_> {
         let least = settings(r#"{"balance": "least_connections"}"#);
         let changes = [&least, &*self.update(1, "max_connections = 100")];
         self.lab.load("SERVERS", &changes).await;
-        let mut holder = self.lab.client(2).await;
+        let mut holder = self.lab.client(1).await;
         holder.values(Form::Text, "BEGIN").await;
         let [fast, slow] = self.pools("ConnUsed").await;
         assert_eq!(self.shares().await, [8 * slow, 8 * fast]);

@@ -43,12 +43,9 @@ async fn a_match_is_replaced_once(lab: &Lab) {
         ("SELECT 'né née'", "né nüe"),
         ("SELECT 'as it is'", "as it is"),
     ];
-    for node in 1..=3 {
-        let mut client = lab.client(node).await;
-        for ((sql, expected), form) in cases.iter().flat_map(|case| FORMS.map(|form| (case, form)))
-        {
-            assert_eq!(client.values(form, sql).await, *expected, "{form:?} {sql}");
-        }
+    let mut client = lab.client(1).await;
+    for ((sql, expected), form) in cases.iter().flat_map(|case| FORMS.map(|form| (case, form))) {
+        assert_eq!(client.values(form, sql).await, *expected, "{form:?} {sql}");
     }
     let steps = lab.explain("SELECT 'first', 1 swap 2").await;
     let sent = "rewrite|NULL|applied|replace_pattern of the rules|SELECT 'third', 2, 1";
@@ -63,12 +60,12 @@ async fn rules_route_what_they_rewrite(lab: &Lab) {
         "match_pattern = 'old_notes', replace_pattern = 'new_notes', destination_hostgroup = {OTHER}"
     )])
     .await;
-    let mut client = lab.client(2).await;
+    let mut client = lab.client(1).await;
     for form in FORMS {
         assert_eq!(client.values(form, "SELECT v FROM old_notes").await, "20");
-        assert_eq!(lab.hostgroups_of(2, "FROM new_notes").await, [OTHER]);
+        assert_eq!(lab.hostgroups_of(1, "FROM new_notes").await, [OTHER]);
         assert_eq!(client.values(form, "SELECT v FROM new_notes").await, "20");
-        assert_eq!(lab.hostgroups_of(2, "FROM new_notes").await, [HOME]);
+        assert_eq!(lab.hostgroups_of(1, "FROM new_notes").await, [HOME]);
     }
     if let Client::Pgsql(client) = &client {
         // Parse, Bind and Execute of the unnamed statement in one batch.
@@ -79,7 +76,7 @@ async fn rules_route_what_they_rewrite(lab: &Lab) {
 
 async fn a_prepared_statement_keeps_its_shape(lab: &Lab) {
     const SQL: &str = "SELECT * FROM old_notes WHERE id = ?";
-    let mut client = lab.client(3).await;
+    let mut client = lab.client(1).await;
     let rewritten = client.prepare(SQL).await.unwrap();
     // The two statements run on different connections than at the prepare.
     lab.rules(&[]).await;
@@ -145,7 +142,7 @@ async fn bad_input_is_bounded(lab: &Lab) {
     let odd = r"match_pattern = 'odd', replace_pattern = '\2'";
     let warnings = lab.rules(&[doubles, doubles, explodes, odd]).await;
     assert!(warnings.contains("rule_id 4, column replace_pattern: match_pattern has no group 2"));
-    let (mut client, many) = (lab.client(2).await, "a".repeat(60));
+    let (mut client, many) = (lab.client(1).await, "a".repeat(60));
     for form in FORMS {
         let length = |count| format!("SELECT length('{}')", "x".repeat(count));
         assert_eq!(client.values(form, &length(10_000)).await, "640000");

@@ -68,7 +68,7 @@ async fn a_throttled_client_gets_its_answer_whole_and_holds_up_nobody(lab: &Lab)
 
 async fn a_statement_may_outlive_its_client(lab: &Lab) {
     const VARIABLE: &str = "kill_backend_connection_when_disconnect";
-    let mut holder = lab.client(2).await;
+    let mut holder = lab.client(1).await;
     for sql in [
         "CREATE TABLE outlived (a int primary key)",
         "INSERT INTO outlived VALUES (1)",

@@ -54,7 +54,7 @@ impl Drop for Java {
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_of_drivers_meet_routes_limits_and_timeouts() {
     let mut java = Java::start();
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start(1).await;
     let labs = cluster.labs();
     for lab in &labs {
         read_only_transactions_reach_the_replica(lab, &mut java).await;

@@ -1,4 +1,4 @@
-//! Three nodes in front of MariaDB 11.8 and PostgreSQL with pgvector, each with a replica.
+//! Nodes in front of MariaDB 11.8 and PostgreSQL with pgvector, each with a replica.
 //!
 //! | what | names |
 //! |---|---|
@@ -55,12 +55,12 @@ pub(crate) struct Lab<'a> {
 }
 
 impl Cluster {
-    pub(crate) async fn start() -> Self {
+    pub(crate) async fn start(nodes: usize) -> Self {
         let (mariadb, postgres) = (start_mariadb(), start_postgres());
         let mysql = mariadb.each_ref().map(MariaDb::address).join(",");
         let pgsql = postgres.each_ref().map(Postgres::address).join(",");
         let servers = [("mysql", &*mysql), ("pgsql", &pgsql)];
-        let demo = Demo::bare(NODES.len(), &servers, &PATIENT);
+        let demo = Demo::bare(nodes, &servers, &PATIENT);
         let cluster = Self {
             nodes: Protocol::BOTH.map(|protocol| Nodes::of(&demo, protocol)),
             demo,

@@ -1,6 +1,6 @@
-//! Classes, routes, limits and breakers on three nodes in front of real servers.
+//! Classes, routes, limits and breakers on nodes in front of real servers.
 //!
-//! Servers and nodes are started once. Each part runs for both protocols, starts with empty
+//! Each test starts servers and nodes once. Each part runs for both protocols, starts with empty
 //! `workload_*` tables and without rules, and restores changed variables and servers.
 //! `QUORUMSQL_WORKLOAD_PARTS=a,b` runs only these parts.
 #![allow(
@@ -27,7 +27,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
-use lab::{Cluster, Lab};
+use lab::{Cluster, Lab, NODES};
 use quorumsql_harness::chosen_parts;
 
 type Part = (
@@ -41,24 +41,31 @@ macro_rules! parts {
     };
 }
 
-const PARTS: &[Part] = parts![
-    module,
-    routes,
-    consistency,
-    limits,
-    tenants,
-    adaptive,
-    breakers,
-    leaks,
-    transactions,
-    searches,
-    waits
-];
+#[tokio::test]
+async fn workloads_are_kept_apart_on_one_node() {
+    check_all(
+        1,
+        parts![
+            routes,
+            consistency,
+            tenants,
+            adaptive,
+            transactions,
+            searches,
+            waits
+        ],
+    )
+    .await;
+}
 
 #[tokio::test]
 async fn workloads_are_kept_apart_on_three_nodes() {
-    let parts = chosen_parts("QUORUMSQL_WORKLOAD_PARTS", PARTS, |(name, _)| name);
-    let cluster = Cluster::start().await;
+    check_all(NODES.len(), parts![module, limits, breakers, leaks]).await;
+}
+
+async fn check_all(nodes: usize, parts: &[Part]) {
+    let parts = chosen_parts("QUORUMSQL_WORKLOAD_PARTS", parts, |(name, _)| name);
+    let cluster = Cluster::start(nodes).await;
     let mut failed = Vec::new();
     for (part, check) in parts {
         for lab in &cluster.labs() {

@@ -2,7 +2,7 @@
 
 use quorumsql_harness::client::{FORMS, Form};
 
-use crate::lab::{Lab, NODES, READER, Role, SPLIT, VECTOR, WRITER};
+use crate::lab::{Lab, READER, Role, SPLIT, VECTOR, WRITER};
 
 pub(crate) async fn check(lab: &Lab<'_>) {
     classes_are_counted_without_configuration(lab).await;
@@ -79,26 +79,24 @@ async fn a_class_goes_to_its_replica(lab: &Lab<'_>) {
     route(lab, VECTOR, "source").await;
     let [primary, replica] = [Role::Primary, Role::Replica].map(|role| lab.port(role).to_string());
     let sql = whereabouts(lab);
-    for node in NODES {
-        let mut client = lab.client(node).await;
-        for form in FORMS {
-            assert_eq!(client.values(form, &sql).await, replica, "{form:?}");
-            assert_eq!(client.values(form, lab.nearest()).await, "1,2,3");
-        }
-        client.query("BEGIN").await.unwrap();
-        assert_eq!(
-            client.values(Form::Text, &sql).await,
-            primary,
-            "in a transaction"
-        );
-        client.query("COMMIT").await.unwrap();
-        assert_eq!(
-            client
-                .values(Form::Text, &format!("{sql} FOR UPDATE"))
-                .await,
-            primary
-        );
+    let mut client = lab.client(1).await;
+    for form in FORMS {
+        assert_eq!(client.values(form, &sql).await, replica, "{form:?}");
+        assert_eq!(client.values(form, lab.nearest()).await, "1,2,3");
     }
+    client.query("BEGIN").await.unwrap();
+    assert_eq!(
+        client.values(Form::Text, &sql).await,
+        primary,
+        "in a transaction"
+    );
+    client.query("COMMIT").await.unwrap();
+    assert_eq!(
+        client
+            .values(Form::Text, &format!("{sql} FOR UPDATE"))
+            .await,
+        primary
+    );
     assert!(count(lab, "vector", VECTOR).await >= 4);
 }
 
@@ -108,7 +106,7 @@ async fn fallbacks_hold_without_a_server(lab: &Lab<'_>) {
             format!("UPDATE {{p}}_servers SET status = '{status}' WHERE hostgroup_id = {VECTOR}");
         lab.load("SERVERS", &[&sql]).await
     };
-    let (sql, mut client) = (whereabouts(lab), lab.client(2).await);
+    let (sql, mut client) = (whereabouts(lab), lab.client(1).await);
     status("OFFLINE_HARD").await;
     assert_eq!(
         client.values(Form::Text, &sql).await,
@@ -121,9 +119,9 @@ async fn fallbacks_hold_without_a_server(lab: &Lab<'_>) {
     assert_eq!(client.values(Form::Text, "SELECT 1 + 1").await, "2");
 
     route(lab, VECTOR, "wait").await;
-    let waiting = lab.send(2, "demo", &sql).await;
+    let waiting = lab.send(1, "demo", &sql).await;
     let waits = format!("SELECT count(*) FROM stats_{{p}}_processlist WHERE hostgroup = {VECTOR}");
-    lab.await_admin(2, &waits, "1").await;
+    lab.await_admin(1, &waits, "1").await;
     status("ONLINE").await;
     assert_eq!(
         waiting.await.unwrap().unwrap(),
@@ -148,7 +146,7 @@ async fn myvector_is_routed_unchanged(lab: &Lab<'_>) {
         "SELECT  @@port\tFROM items ORDER BY myvector_distance(id, 7) /* As Sent */ LIMIT 1",
         "SELECT id FROM MYVECTOR_SEARCH[demo.items, id, query, 'nn=3']",
     ];
-    let mut client = lab.client(3).await;
+    let mut client = lab.client(1).await;
     assert_eq!(
         client.values(Form::Text, texts[0]).await,
         lab.port(Role::Replica).to_string()

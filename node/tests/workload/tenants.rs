@@ -23,7 +23,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     ])
     .await;
     let error = lab
-        .client_as(2, "ann")
+        .client_as(1, "ann")
         .await
         .query(lab.nearest())
         .await
@@ -32,7 +32,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
         error.message.contains("not allowed for tenant 'a'"),
         "{error:?}"
     );
-    lab.client_as(2, "bob")
+    lab.client_as(1, "bob")
         .await
         .query(lab.nearest())
         .await

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::lab::insert;
 use super::watch::await_equal;
-use crate::lab::{Lab, NODES, PATIENCE};
+use crate::lab::{Lab, PATIENCE};
 
 const ACCOUNTS: &str = "\
     CREATE USER follower@'%' IDENTIFIED BY 'secret'; GRANT SELECT ON demo.* TO follower@'%'; \
@@ -172,7 +172,11 @@ impl<'a> Pair<'a> {
 
     /// How often the source has read the whole table again, for a reason that begins so.
     fn passes(&self, reason: &str) -> usize {
-        let logs = NODES.map(|node| self.lab.demo.logs(node)).concat();
+        let logs: String = self
+            .lab
+            .nodes()
+            .map(|node| self.lab.demo.logs(node))
+            .collect();
         let text = format!("reads the whole table again: {reason}");
         let source = format!("source=\"{}\"", self.name);
         let is_pass = |line: &&str| line.contains(&text) && line.contains(&source);
@@ -202,7 +206,7 @@ impl<'a> Pair<'a> {
         lab.await_error(&source, lack);
         self.write("UPDATE other SET body = 'polled'");
         lab.await_documents(&source, "1\tpolled\n");
-        let logs = NODES.map(|node| lab.demo.logs(node)).concat();
+        let logs: String = lab.nodes().map(|node| lab.demo.logs(node)).collect();
         let address = format!("127.0.0.1:{}", self.writer.port());
         let marks = ["follows the binary log", "table=\"other\"", &address];
         let claims = |line: &str| marks.iter().all(|mark| line.contains(mark));

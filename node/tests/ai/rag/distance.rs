@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::lab::insert;
-use crate::lab::{Lab, NODES, PATIENCE};
+use crate::lab::{Lab, PATIENCE};
 
 const BASE: u64 = 18_000_000_000_000_000_000;
 /// Tables whose keys are awkward as literals: their type, and the keys of the rows 1 to 3.
@@ -103,7 +103,7 @@ fn nearest(from: &str, limit: &str) -> String {
 pub(super) fn check(lab: &mut Lab) {
     let points = depth(300, 10_100);
     add_tables(lab, points);
-    for node in NODES {
+    for node in lab.nodes() {
         let mut client = Client::new(lab, node, "demo");
         let tables = KEYED.map(|(table, ..)| table);
         for table in tables.into_iter().chain(["points"]) {
@@ -119,7 +119,7 @@ pub(super) fn check(lab: &mut Lab) {
             });
         }
     }
-    let mut client = Client::new(lab, 2, "demo");
+    let mut client = Client::new(lab, lab.last, "demo");
     let last = nearest(&format!("points WHERE n = {points}"), "1");
     wait_for("the last row", PATIENCE, || {
         client.ask(&last) == points.to_string()
@@ -354,7 +354,7 @@ fn keys_are_safe_in_any_session(lab: &Lab) {
         "NAMES binary",
         "sql_select_limit = 1",
     ] {
-        let mut client = Client::new(lab, 3, "demo");
+        let mut client = Client::new(lab, lab.last, "demo");
         client.gives(&format!("SET {setting}"), "");
         for (table, ..) in KEYED {
             client.gives(&nearest(table, "5"), "1 2 3");
@@ -415,7 +415,7 @@ fn a_worker_that_hangs_fails_only_searches(lab: &Lab, client: &mut Client<'_>) {
         let load = "LOAD GENAI VARIABLES TO RUNTIME WAIT ALL";
         lab.admin(1, &format!("SET genai-rag_timeout_ms = {millis}; {load}"));
     };
-    let (worker, sql) = (lab.worker(2).unwrap(), nearest("points", "1"));
+    let (worker, sql) = (lab.worker(lab.last).unwrap(), nearest("points", "1"));
     signal_pid(worker, Signal::STOP);
     client.fails(&format!("/* query_timeout=100 */ {sql}"), 1907, "exceeded");
     signal_pid(worker, Signal::CONT);

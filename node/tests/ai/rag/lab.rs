@@ -10,7 +10,7 @@
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use serde_json::Value;
 
-use crate::lab::{Lab, NODES};
+use crate::lab::Lab;
 
 const CONFIGURATION: &str = "BEGIN; \
     INSERT INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) \
@@ -21,13 +21,14 @@ const CONFIGURATION: &str = "BEGIN; \
     SET genai-rag_enabled = true; SET genai-rag_timeout_ms = 30000; \
     LOAD MCP PROFILES TO RUNTIME; LOAD MCP USERS TO RUNTIME; LOAD GENAI VARIABLES TO RUNTIME; COMMIT";
 
-pub(super) fn start(environment: &[(&str, &str)]) -> Lab {
+pub(super) fn start(nodes: usize, environment: &[(&str, &str)]) -> Lab {
     let log = [
         "--log-bin=binlog",
         "--binlog-format=ROW",
         "--log-slave-updates",
     ];
     let lab = Lab::start_on(
+        nodes,
         MariaDb::start_newer(1, &log),
         Postgres::start_with_pgvector(&[]),
         environment,
@@ -39,7 +40,7 @@ pub(super) fn start(environment: &[(&str, &str)]) -> Lab {
     lab.on_postgres("ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT ON TABLES TO agent");
     lab.admin(1, CONFIGURATION);
     let sql = "SELECT effective FROM runtime_mcp_target_profiles WHERE target_id = 'docs'";
-    for node in NODES {
+    for node in lab.nodes() {
         lab.await_rows(node, sql, &[&["1"]]);
     }
     lab

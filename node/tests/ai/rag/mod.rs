@@ -1,4 +1,4 @@
-//! Retrieval on three nodes, in front of MariaDB with a binary log, and PostgreSQL.
+//! Retrieval on nodes in front of MariaDB with a binary log, and PostgreSQL.
 //!
 //! Each part has separate tables, sources and endpoints, and removes its sources at the end.
 
@@ -55,20 +55,20 @@ const CLUSTER_PARTS: &[Part] = &[
 #[test]
 fn indexes_converge_and_failures_are_shown() {
     // Only the long form has elections.
-    run_parts(CLUSTER_PARTS, || lab::start(depth(&PATIENT[..], &[])));
+    run_parts(CLUSTER_PARTS, || lab::start(3, depth(&PATIENT[..], &[])));
 }
 
 #[test]
 fn rows_are_found_through_three_nodes() {
-    run_parts(BASIC_PARTS, || lab::start(&PATIENT));
+    run_parts(BASIC_PARTS, || lab::start(3, &PATIENT));
 }
 
 #[test]
 fn binlogs_sinks_distance_and_access_checks_work() {
-    run_parts(DATABASE_PARTS, || lab::start(&PATIENT));
+    run_parts(DATABASE_PARTS, || lab::start(depth(1, 3), &PATIENT));
 }
 
 #[test]
 fn indexes_follow_changes_and_outlast_faults() {
-    run_parts(FURTHER_PARTS, || lab::start(&[]));
+    run_parts(FURTHER_PARTS, || lab::start(3, &[]));
 }

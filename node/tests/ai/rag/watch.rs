@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use quorumsql_harness::wait::wait_for;
 use serde_json::{Value, json};
 
-use crate::lab::{Lab, NODES, PATIENCE};
+use crate::lab::{Lab, PATIENCE};
 
 /// Waits until `look` returns `expected`.
 pub(super) fn await_equal<T: PartialEq + Debug>(what: &str, expected: &T, look: impl Fn() -> T) {
@@ -31,7 +31,7 @@ impl Lab {
             let (id, body) = (doc["doc_id"].as_str().unwrap(), doc["body"].as_str());
             format!("{}\t{}\n", &id[source.len() + 1..], body.unwrap())
         };
-        for node in NODES {
+        for node in self.nodes() {
             await_equal(source, &Ok(expected.to_owned()), || {
                 let found = self.call(node, &self.ann, "rag.get_docs", json!({"doc_ids": ids}))?;
                 let docs = found["docs"].as_array().unwrap();

@@ -9,7 +9,7 @@ mod tools;
 use std::time::Duration;
 
 use mysql_async::Conn;
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, SLOW_TIMINGS};
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use quorumsql_harness::wait::{Polling, equal, eventually};
 
@@ -28,7 +28,7 @@ async fn statistics_tell_what_clients_did() {
             ("mysql", &mariadb.address()),
             ("pgsql", &postgres.address()),
         ],
-        &[("MALLOC_ARENA_MAX", "1")],
+        &[&SLOW_TIMINGS[..], &[("MALLOC_ARENA_MAX", "1")]].concat(),
     );
     counters::of_mysql(&demo).await;
     counters::of_pgsql(&demo).await;

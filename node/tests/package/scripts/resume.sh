@@ -11,9 +11,7 @@ echo '[profile.long]' >.config/nextest.toml
 echo 'workspace = { members = ["node"], resolver = "3" }' >Cargo.toml
 echo 'package = { name = "small", edition = "2024" }' >node/Cargo.toml
 printf '%s\n' target Cargo.lock >.gitignore
-touch node/src/lib.rs
-tee node/src/main.rs >node/tests/new.rs <<'END'
-fn main() {}
+tee node/src/lib.rs >node/tests/new.rs <<'END'
 #[cfg(test)]
 fn shell(script: &str) {
     assert!(std::process::Command::new("bash").args(["-c", script]).status().unwrap().success());

@@ -2,7 +2,8 @@
 # The first tier as `nobody`, with the real cargo, in a small project. Only for a machine of overlays.sh.
 [ -d /run/layers ] || exit
 
-mkdir -p /run/rust .config {node,ring}/src
+mkdir -p /run/rust .config {node,ring}/src node/tests
+touch node/tests/embedded.rs
 mount --bind "$(rustc --print sysroot)" /run/rust
 cp -a "${repository:?}/.ci" .
 echo 'workspace = { members = ["node", "ring"], resolver = "3" }' >Cargo.toml

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::lab::Lab;
 
-const NODE: usize = 2;
+const NODE: usize = 1;
 
 pub(crate) async fn check(lab: &Lab) {
     lab.root("CREATE TABLE logged (a SERIAL PRIMARY KEY, b INT)");

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::super::watch::await_equal;
 use super::{CLEAR, add_targets, await_error, remove_targets, source, sync};
-use crate::lab::{Lab, NODES};
+use crate::lab::Lab;
 
 const TABLES: &str = "\
     CREATE TABLE memos (id INT PRIMARY KEY, body TEXT, note TEXT, version INT, is_public INT); \
@@ -68,7 +68,7 @@ fn on_both(lab: &Lab, sql: &str) {
 
 /// Waits until every node finds `word` in exactly these sources.
 fn await_sources(lab: &Lab, word: &str, expected: &[i64]) {
-    for node in NODES {
+    for node in lab.nodes() {
         await_equal(
             &format!("the sources of {word}"),
             &Ok(expected.to_vec()),
@@ -127,7 +127,7 @@ fn a_locked_account_hides_all(lab: &Lab) {
     await_sources(lab, "m33", &[]);
     await_error(lab, 81, "account is locked");
     await_error(lab, 87, "not permitted to log in");
-    let call = |tool, arguments: Value| lab.call(2, &lab.ann, tool, arguments);
+    let call = |tool, arguments: Value| lab.call(lab.last, &lab.ann, tool, arguments);
     let ids = json!({"doc_ids": ["s81:33"]});
     for (tool, arguments, list) in [
         ("rag.search_hybrid", json!({"query": "m33"}), "results"),
