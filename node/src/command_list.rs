@@ -4,29 +4,56 @@ use clap::Command;
 use clap::error::{ContextKind, ContextValue};
 
 /// Headings with the names of their commands, the everyday ones first.
-type Groups = &'static [(&'static str, &'static str)];
+type Groups = &'static [(&'static str, &'static [&'static str])];
 
 const COMMANDS: Groups = &[
-    ("Everyday", "ctl demo version"),
+    ("Everyday", &["ctl", "demo", "version"]),
     (
         "Set up a node",
-        "init token join run check-config client-certificate accept-server",
+        &[
+            "init",
+            "token",
+            "join",
+            "run",
+            "check-config",
+            "client-certificate",
+            "accept-server",
+        ],
     ),
     (
         "Recover a cluster",
-        "restore force-new-cluster raft-inspect raft-rebuild",
+        &[
+            "restore",
+            "force-new-cluster",
+            "raft-inspect",
+            "raft-rebuild",
+        ],
     ),
-    ("On a database host", "rejoin-setup rejoin-service rejoin"),
-    ("Tools", "mcp-stdio eventslog completions man"),
+    (
+        "On a database host",
+        &["rejoin-setup", "rejoin-service", "rejoin"],
+    ),
+    ("Tools", &["mcp-stdio", "eventslog", "completions", "man"]),
 ];
 
 const CTL_COMMANDS: Groups = &[
-    ("Everyday", "status doctor failover sql top tail"),
-    ("Configure", "setup apply config import rag"),
-    ("Maintain", "backup upgrade version"),
+    (
+        "Everyday",
+        &["status", "doctor", "failover", "sql", "top", "tail"],
+    ),
+    ("Configure", &["setup", "apply", "config", "import", "rag"]),
+    ("Maintain", &["backup", "upgrade", "version"]),
     (
         "Change the members",
-        "remove leave promote demote replace transfer-leadership rotate-peer-key",
+        &[
+            "remove",
+            "leave",
+            "promote",
+            "demote",
+            "replace",
+            "transfer-leadership",
+            "rotate-peer-key",
+        ],
     ),
 ];
 
@@ -40,7 +67,7 @@ fn grouped(parent: Command, groups: Groups) -> Command {
     let mut list = String::new();
     for (heading, names) in groups {
         list += &format!("{heading}:\n");
-        for name in names.split(' ') {
+        for name in *names {
             let about = parent.find_subcommand(name).and_then(Command::get_about);
             list += &format!("  {name:width$}  {}\n", about.cloned().unwrap_or_default());
         }
