@@ -42,7 +42,7 @@ pub(super) fn code(error: mysql_async::Error) -> u16 {
 async fn a_kill_finds_its_session_on_every_node() {
     let server = MariaDb::start(1, &[]);
     let _guest = server.root("CREATE USER guest@'%' IDENTIFIED BY 'guest'");
-    let demo = Demo::bare(3, &[("mysql", &server.address())], &PATIENT);
+    let demo = Demo::start_with(3, &["--mysql", &server.address()], &PATIENT);
     let mut operator = admin(&demo.host(1)).await;
     let guest = "INSERT INTO mysql_users (username, password, default_hostgroup) VALUES ('guest', 'guest', 10)";
     execute(&mut operator, &[guest, "LOAD MYSQL USERS TO RUNTIME"]).await;
@@ -129,7 +129,7 @@ fn command_kill(host: &str, id: u32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cancel_request_finds_its_session_on_every_node() {
     let server = Postgres::start(&[]);
-    let demo = Demo::bare(3, &[("pgsql", &server.address())], &PATIENT);
+    let demo = Demo::start_with(3, &["--pgsql", &server.address()], &PATIENT);
     let node = Arc::new(Mutex::new(String::new()));
     let balancer = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = balancer.local_addr().expect("it is bound").port();

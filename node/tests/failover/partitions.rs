@@ -2,6 +2,7 @@
 
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::network::Network;
+use quorumsql_harness::servers::Postgres;
 
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, writers_in_turn};
@@ -83,6 +84,8 @@ async fn without_a_quorum_the_minority_policy_holds() {
     const INSERT: &str = "INSERT INTO fenced VALUES (1)";
     let (pair, network) = start(3).await;
     let (cluster, host) = (&pair.cluster, pair.cluster.demo.host(1));
+    let postgres = Postgres::start(&[]);
+    cluster.demo.add_domain("pgsql", &postgres.address());
     let (mut client, pg_client) = (mysql(&host).await, pgsql(&host).await);
     pg_one(&pg_client, "CREATE TABLE fenced (n INT)").await;
     // Each on a new connection: a write that is under way when the lease ends loses its own.

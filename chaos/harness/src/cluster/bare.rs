@@ -98,12 +98,17 @@ impl Demo {
         }
         demo.await_voters(nodes);
         for (protocol, addresses) in servers {
-            demo.commit(&domain(protocol, addresses));
+            demo.add_domain(protocol, addresses);
         }
         for node in 1..=nodes {
             demo.await_service(node, servers);
         }
         demo
+    }
+
+    /// Puts a domain in force, as [`Self::bare`] does for each entry of its `servers`.
+    pub fn add_domain(&self, protocol: &str, addresses: &str) {
+        self.commit(&domain(protocol, addresses));
     }
 
     /// Starts node 1. `make_data` gets the node's directory, which has the bootstrap file.

@@ -1,5 +1,6 @@
 //! FREEZE and PROMOTE on a pair of MariaDB servers, and on a PostgreSQL server of another cluster.
 
+use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use quorumsql_proto::admin::ChangeRequest;
 use tonic::Code;
@@ -10,7 +11,12 @@ use crate::support::Cluster;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_overrule_a_pair() {
     let [first, second] = MariaDb::replicated();
-    let cluster = Cluster::start(3, "mysql", &[first.port, second.port]);
+    let servers = format!("{},{}", first.address(), second.address());
+    let cluster = Cluster {
+        demo: Demo::start(3, &["--mysql", &servers]),
+        protocol: "mysql",
+        nodes: vec![1, 2, 3],
+    };
     cluster.wait_writer(first.port).await;
     cluster.wait_role(second.port, "reader").await;
     no_role_changes_until_unfreeze(&cluster, &first, &second).await;
