@@ -9,7 +9,7 @@ use quorumsql_harness::cluster::{Demo, SmallDisk};
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::run;
 
-use crate::support::{admin, execute, mysql, one};
+use crate::support::{admin, execute, mysql, one, refusal_of};
 
 /// Runs `command`, and returns the file that the answer names.
 async fn written(operator: &mut Conn, command: &str, kind: &str) -> PathBuf {
@@ -23,7 +23,13 @@ async fn written(operator: &mut Conn, command: &str, kind: &str) -> PathBuf {
 
 pub(super) async fn a_memory_profile_has_what_was_allocated_meanwhile(demo: &Demo) {
     let operator = &mut admin(&demo.host(3)).await;
-    let refusal = crate::support::refusal_of(operator, "PROXYSQL MEMPROFILE STOP").await;
+    let figures = "SELECT group_concat(substr(Variable_Name, 10)) FROM stats_memory_metrics \
+                   WHERE Variable_Name LIKE 'jemalloc%'";
+    assert_eq!(
+        one(operator, figures).await,
+        "allocated,resident,active,mapped,metadata,retained"
+    );
+    let refusal = refusal_of(operator, "PROXYSQL MEMPROFILE STOP").await;
     assert!(refusal.contains("no profile is being taken"), "{refusal}");
     execute(operator, &["PROXYSQL MEMPROFILE START"]).await;
     // The session keeps these texts, and jemalloc takes a sample about every 512 KiB.

@@ -170,10 +170,20 @@ fn a_socket_moves_with_all_its_bytes_or_not_at_all() {
     });
 }
 
+/// The tests of one process together need more than the usual soft limit of 1,024 files.
+fn many_pairs(count: usize) -> Vec<(Driven, UnixStream)> {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).unwrap();
+    (0..count).map(|_| pair()).collect()
+}
+
 #[test]
 fn one_turn_serves_more_sockets_than_one_system_call_takes() {
     block_on(async {
-        let mut pairs: Vec<_> = (0..400).map(|_| pair()).collect();
+        let mut pairs = many_pairs(400);
         for (number, (socket, peer)) in pairs.iter_mut().enumerate() {
             assert_eq!(offer(socket, &stream(number, 10)), 10);
             peer.write_all(&stream(number, 20)).unwrap();
@@ -191,7 +201,7 @@ fn one_turn_serves_more_sockets_than_one_system_call_takes() {
 #[test]
 fn what_came_before_a_tick_is_known_when_the_tick_is() {
     block_on(async {
-        let mut pairs: Vec<_> = (0..200).map(|_| pair()).collect();
+        let mut pairs = many_pairs(200);
         next_tick().await;
         std::thread::sleep(2 * TICK);
         (pairs.iter_mut()).for_each(|(_, peer)| peer.write_all(b"x").unwrap());
