@@ -12,7 +12,7 @@ first_packages=(--locked "${workspace[@]:?}" --exclude=quorumsql-{bench,chaos}
 first_tier_filter() { echo "(kind(lib) - package(quorumsql-bench) | binary(embedded) | $(listed first-tier))"; }
 
 tiers_share_dependencies() {
-    ! diff <(features_of "${workspace[@]}") <(features_of "${first_packages[@]}") | grep '^>' | grep -v quorumsql-node && return
+    comm -13 <(features_of "${workspace[@]}") <(features_of "${first_packages[@]}") | grep -v quorumsql-node || return 0
     echo "these have other features in the first tier, so CI builds them twice, and all that uses them"
     return 1
 }

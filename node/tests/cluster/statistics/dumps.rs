@@ -23,11 +23,11 @@ async fn written(operator: &mut Conn, command: &str, kind: &str) -> PathBuf {
 
 pub(super) async fn a_memory_profile_has_what_was_allocated_meanwhile(demo: &Demo) {
     let operator = &mut admin(&demo.host(3)).await;
-    let figures = "SELECT group_concat(substr(Variable_Name, 10)) FROM stats_memory_metrics \
-                   WHERE Variable_Name LIKE 'jemalloc%'";
+    let figures = "SELECT group_concat(substr(Variable_Name, 10) ORDER BY Variable_Name) \
+                   FROM stats_memory_metrics WHERE Variable_Name LIKE 'jemalloc%'";
     assert_eq!(
         one(operator, figures).await,
-        "allocated,resident,active,mapped,metadata,retained"
+        "active,allocated,mapped,metadata,resident,retained"
     );
     let refusal = refusal_of(operator, "PROXYSQL MEMPROFILE STOP").await;
     assert!(refusal.contains("no profile is being taken"), "{refusal}");
