@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use quorumsql_config::{Protocol, RuntimeState};
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::{Fake, Script};
 use crate::dialer::Dialer;
@@ -36,6 +37,10 @@ pub(super) struct Session {
 
 impl Workers {
     pub(super) fn new(count: usize, state: RuntimeState) -> Self {
+        // The tests of one process together need more than the usual soft limit of 1,024 files.
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        setrlimit(Resource::Nofile, limit).unwrap();
         let rows = Arc::new(ServerRows::new(count));
         rows.apply(&state);
         let state = Arc::new(ArcSwap::from_pointee(state));
