@@ -1,5 +1,5 @@
-//! `quorumsql-chaos bench`: what the data plane and consensus cost, beside their peers in the same run. Only the part
-//! `idle-crowd` and the option `--stored` judge; elsewhere only a set-up that fails is an error.
+//! `quorumsql-chaos bench`: what the data plane and consensus cost, beside their peers in the same run. Only the parts
+//! `idle-crowd` and `tenants` and the option `--stored` judge; elsewhere only a set-up that fails is an error.
 #![forbid(unsafe_code)]
 
 mod ai;
@@ -32,6 +32,7 @@ mod rules;
 mod shapes;
 mod snapshot;
 mod split;
+mod tenants;
 mod traffic;
 mod usage;
 mod workload;
@@ -80,6 +81,8 @@ enum Part {
     FullPool,
     /// The first queries of 256 new PostgreSQL clients, with empty pools, beside HAProxy.
     ColdCrowd,
+    /// Writes of many tenants during a migration and a restart, with and without the catalog check, beside PgBouncer. Fails if a client gets an error.
+    Tenants,
     /// Point selects of 1,000 and 10,000 clients on 40 connections.
     Crowd,
     /// 90,000 clients on five nodes, one in a hundred active, through LOADs, a promotion and restarts. Fails if an idle client of another node is dropped, or a node does not answer.
@@ -155,6 +158,9 @@ pub struct BenchArgs {
     /// For the part split: the delays each way to the servers, up to 10,000 each.
     #[arg(long, value_name = "MICROSECONDS", value_delimiter = ',', default_values_t = [0, 500], value_parser = clap::value_parser!(u16).range(..=10_000))]
     delays: Vec<u16>,
+    /// For the part tenants: the numbers of schemas. The first is also the number of databases.
+    #[arg(long, value_delimiter = ',', default_values_t = [200, 2000], value_parser = clap::value_parser!(u16).range(2..))]
+    tenants: Vec<u16>,
     /// Users in the snapshot.
     #[arg(long, default_value_t = 100_000)]
     users: usize,
@@ -301,6 +307,8 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::FullPool => traffic(&[traffic::FULL_POOL], BOTH),
             Part::ColdCrowd if !generator(Protocol::Pgsql) => Vec::new(),
             Part::ColdCrowd => vec![cold_crowd::run(field, limits)],
+            Part::Tenants => args
+                .for_protocols(|protocol| runtime.block_on(tenants::run(protocol, &args.tenants))),
             Part::Crowd => (BOTH.iter().filter(|protocol| generator(**protocol)))
                 .map(|protocol| runtime.block_on(crowd::run(*protocol, field, limits)))
                 .collect(),

@@ -10,8 +10,9 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use quorumsql_io::driver;
+use quorumsql_io::{TICK, driver};
 use tokio::sync::Semaphore;
 
 use super::WorkerContext;
@@ -21,6 +22,8 @@ use super::runtime::SharedState;
 const SERVER_WAIT: usize = 50;
 /// The most requests to other nodes at a time; further ones are dropped.
 const MAX_REMOTE: usize = 64;
+/// The longest delay of a forced drop.
+const VACANCY_LIMIT: Duration = Duration::from_secs(2);
 
 /// Asks all other nodes to close their idle connections to a database.
 pub type RemoteVacate =
@@ -66,6 +69,26 @@ impl Vacating {
         });
         Self { _alive: alive }
     }
+}
+
+/// Closes the idle connections to a database before `session` drops it by force. That statement does
+/// not wait: it fails if its role may not end one of the connections.
+pub(crate) async fn await_vacancy(ctx: &WorkerContext, database: &str, session: u32) {
+    let shared = ctx.shared();
+    let vacate = async {
+        // The second round finds the connections that were on their way back to their pools.
+        for _ in 0..2 {
+            tokio::join!(
+                Arc::clone(shared).vacate_elsewhere(database.into()),
+                shared.vacate_here(database.into(), Some(session))
+            );
+            while shared.databases.is_vacating(database) {
+                ctx.ticker().next_tick().await;
+            }
+            driver::sleep(TICK).await;
+        }
+    };
+    let _is_late = ctx.ticker().guard(VACANCY_LIMIT, Box::pin(vacate)).await;
 }
 
 impl SharedState {

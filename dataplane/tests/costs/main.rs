@@ -8,3 +8,4 @@ mod mysql;
 mod node;
 mod pgsql;
 mod table;
+mod tenants;

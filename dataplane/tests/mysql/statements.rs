@@ -290,7 +290,7 @@ fn rules_and_the_guard_decide_where_statements_go() {
             client.disconnect().await.unwrap();
         }
         let mut tied = proxy.client().await;
-        assert_eq!(error(&mut tied, "SET @rows = ROW_COUNT()").await, 1235);
+        assert_eq!(error(&mut tied, "SET @rows = FOUND_ROWS()").await, 1235);
         run(
             &mut tied,
             &[

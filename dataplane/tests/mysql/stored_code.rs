@@ -287,9 +287,11 @@ fn a_full_pool_names_the_cause_its_object_and_the_cure() {
 }
 
 #[test]
-fn a_client_is_told_if_its_connection_closes_before_the_first_verdict() {
+fn only_the_verdict_ends_a_session_whose_connection_is_gone() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup::pool(server.port, 2).start();
+    let mut setup = Setup::pool(server.port, 2);
+    setup.variables.connect_timeout_server_max = Duration::from_secs(4);
+    let proxy = setup.start();
     block_on(async {
         let mut admin = direct(server.port).await;
         let mut blocker = direct(server.port).await;
@@ -312,8 +314,17 @@ fn a_client_is_told_if_its_connection_closes_before_the_first_verdict() {
             proxy.plane.sharing(Protocol::Mysql)[0].verdict,
             "never read"
         );
-        assert_eq!(error(&mut writer, "SELECT @all").await, 1053);
+        assert_eq!(error(&mut writer, "SELECT @all").await, 9001);
         assert_eq!(text(&mut reader, "SELECT COUNT(*) FROM t").await, "1");
+
+        // More clients write than there are connections, and each gets a clean one.
+        run(&mut admin, &["CREATE TABLE visits (n INT)"]).await;
+        let mut visitors = Vec::new();
+        for _ in 0..4 {
+            let mut visitor = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+            run(&mut visitor, &["INSERT INTO visits VALUES (1)"]).await;
+            visitors.push(visitor);
+        }
 
         // The connection is lost during a read, which would run again on another.
         run(&mut reader, &["INSERT INTO t (v) VALUES ('mine')"]).await;
@@ -342,9 +353,14 @@ fn a_client_is_told_if_its_connection_closes_before_the_first_verdict() {
             .await;
             set_status(ServerStatus::Online);
             run(&mut locker, &["UNLOCK TABLES"]).await;
+            run(&mut blocker, &["UNLOCK TABLES"]).await;
         };
         let read = error(&mut reader, "SELECT COUNT(*) FROM t");
         assert_eq!(tokio::join!(read, take_server_away).0, 1053);
+        assert_eq!(error(&mut writer, "SELECT @all").await, 1053);
+        for visitor in &mut visitors {
+            assert_eq!(text(visitor, "SELECT COUNT(*) FROM visits").await, "4");
+        }
     });
 }
 

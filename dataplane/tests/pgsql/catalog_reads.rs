@@ -77,7 +77,7 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     let on_reader = format!("/* hostgroup={} */ {LAST}", READER.0);
     assert_eq!(one(&b, LAST).await, "NULL");
     assert_eq!(one(&a, &on_reader).await, "a");
-    assert_eq!((plane.used(), pinned(&plane)), (3, 0));
+    assert_eq!(pinned(&plane), 0);
 
     // All three clients are idle when the verdict comes.
     drop(blocker);
@@ -92,7 +92,7 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     // A harmless verdict returns the connections to the pool, also that of a client that has left.
     plane.await_used(0, "the pin ends").await;
     let blocker = block_reads(&server, "demo").await;
-    run(&b, "CREATE TABLE more (id serial)").await;
+    run(&b, "CREATE DOMAIN age AS int").await;
     run(&author, "SELECT 1").await;
     drop(author);
     let opened = plane.opened();
@@ -130,10 +130,11 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     let _seen = raw.tags().await;
     drop(blocker);
     eventually("the callers are pinned", POLLING, async || {
-        (plane.used(), pinned(&plane)) == (2, 2)
+        equal((plane.used(), pinned(&plane)), (3, 3))
     })
     .await;
-    // Closing the block's connection releases the lock.
+    // The block's lock ends with its session.
+    drop(b);
     let direct = client_of(server.port, "demo").await;
     run(&direct, "SET lock_timeout = '1min'").await;
     run(&direct, "SELECT pg_advisory_lock(1)").await;
@@ -146,13 +147,14 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
 }
 
 #[tokio::test]
-async fn without_a_current_verdict_no_connection_passes_to_another_client() {
+async fn without_a_current_verdict_no_state_passes_to_another_client() {
     let server = start();
     directly(&server, TRIGGER);
     directly(&server, "CREATE FUNCTION one() RETURNS int RETURN 1");
     the_first_statement_comes_before_any_server(&server).await;
     the_first_read_fails(&server).await;
     a_client_is_told_of_lost_state(&server).await;
+    a_connection_with_visible_state_stays(&server).await;
     dynamic_sql_is_checked_after_the_first_verdict(&server).await;
     a_connection_is_lost_in_a_read(&server).await;
     directly(&server, "DROP TRIGGER remembers ON docs");
@@ -206,34 +208,47 @@ async fn the_first_read_fails(server: &Postgres) {
     directly(server, "ALTER DATABASE demo RESET lock_timeout");
 }
 
-/// Each client takes the only connection from the previous one.
+/// Each client takes the place of the only connection from the previous one.
 async fn a_client_is_told_of_lost_state(server: &Postgres) {
     let blocker = block_reads(server, "demo").await;
     let variables = Variables {
-        connect_timeout_server_max: Duration::from_secs(60),
+        connect_timeout_server_max: Duration::from_secs(4),
         ..Variables::default()
     };
     let plane = Setup::writer(server, 1).variables(variables).start();
-    let clients = join_all((0..4).map(|_| plane.client())).await;
-    let [early, late, harmless, reader] = &clients[..] else {
-        unreachable!()
-    };
-    let is_told = async |client: &Client| {
-        let error = client.simple_query(LAST).await.unwrap_err();
-        let error = error.as_db_error().unwrap();
-        assert_eq!(error.code().code(), "57P01", "{error}");
-    };
-    run(early, "INSERT INTO docs VALUES ('early')").await;
-    assert_eq!(one(reader, LAST).await, "NULL");
-    run(late, "INSERT INTO docs VALUES ('late')").await;
-    run(harmless, "INSERT INTO visits VALUES (1)").await;
-    assert_eq!(one(reader, LAST).await, "NULL");
-    is_told(early).await;
+    let (loser, harmless, reader) = tokio::join!(plane.client(), plane.client(), plane.client());
+    run(&loser, "INSERT INTO docs VALUES ('mine')").await;
+    assert_eq!(one(&loser, LAST).await, "mine");
+    assert_eq!(one(&reader, LAST).await, "NULL");
+    run(&harmless, "INSERT INTO visits VALUES (1)").await;
+    assert_eq!(one(&reader, LAST).await, "NULL");
+    let refusals = tokio::join!(
+        sqlstate(&loser, LAST),
+        sqlstate(&harmless, "INSERT INTO visits VALUES (2)")
+    );
+    assert_eq!(refusals, ("55P03".into(), "55P03".into()));
 
     drop(blocker);
     plane.await_used(0, "the verdict").await;
-    is_told(late).await;
-    assert_eq!(one(harmless, LAST).await, "NULL");
+    assert_eq!(sqlstate(&loser, LAST).await, "57P01");
+    assert_eq!(one(&harmless, "SELECT max(v) FROM visits").await, "1");
+}
+
+/// A default takes a lock. The other client gets the place of the connection that has none.
+async fn a_connection_with_visible_state_stays(server: &Postgres) {
+    directly(
+        server,
+        "CREATE TABLE jobs (taken bool DEFAULT pg_try_advisory_lock(9))",
+    );
+    let blocker = block_reads(server, "demo").await;
+    let plane = Setup::writer(server, 2).start();
+    let (locker, first, second) = tokio::join!(plane.client(), plane.client(), plane.client());
+    run(&locker, "INSERT INTO jobs DEFAULT VALUES").await;
+    for client in [&first, &second, &first, &second] {
+        run(client, "SELECT 1").await;
+    }
+    drop(blocker);
+    assert_eq!(one(&locker, "SELECT pg_advisory_unlock(9)").await, "t");
 }
 
 async fn dynamic_sql_is_checked_after_the_first_verdict(server: &Postgres) {
@@ -265,7 +280,7 @@ async fn dynamic_sql_is_checked_after_the_first_verdict(server: &Postgres) {
 
 /// The read would run again, on a connection without the trigger's setting.
 async fn a_connection_is_lost_in_a_read(server: &Postgres) {
-    let _blocker = block_reads(server, "demo").await;
+    let blocker = block_reads(server, "demo").await;
     let locker = client_of(server.port, "demo").await;
     run(&locker, "BEGIN; LOCK visits").await;
     let plane = Setup::writer(server, 2).start();
@@ -282,6 +297,7 @@ async fn a_connection_is_lost_in_a_read(server: &Postgres) {
         plane.await_used(0, "the loss").await;
         plane.set_status(ServerStatus::Online);
         run(&locker, "COMMIT").await;
+        drop(blocker);
     };
     let read = sqlstate(&client, "SELECT count(*) FROM visits");
     assert_eq!(tokio::join!(read, take_server_away).0, "57P01");
@@ -311,7 +327,7 @@ async fn a_small_pool_serves_all_clients_during_endless_ddl_and_a_hanging_read()
     let clients = join_all((0..5).map(|_| plane.client())).await;
     let endless = async {
         loop {
-            run(&author, "CREATE TABLE brief (a int); DROP TABLE brief").await;
+            run(&author, "CREATE DOMAIN brief AS int; DROP DOMAIN brief").await;
         }
     };
     let busy = async {
@@ -366,7 +382,7 @@ async fn many_databases_share_four_catalog_connections() {
     for name in &others[..5] {
         blockers.push(block_reads(&server, name).await);
         let author = client_of(plane.port, name).await;
-        run(&author, "CREATE TABLE more (a int)").await;
+        run(&author, "CREATE DOMAIN age AS int").await;
     }
 
     // The first tenant has lost the catalog connection, and is not polled while idle. State that

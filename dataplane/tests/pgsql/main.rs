@@ -42,4 +42,5 @@ mod split;
 mod state;
 mod stored_code;
 mod support;
+mod tenant_life;
 mod tenants;

@@ -6,7 +6,7 @@ use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSha
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, Failed, StatementTraits};
 use quorumsql_servers::pins::{Pin, PinSet};
-use quorumsql_servers::sharing::{Databases, Judgement, Key};
+use quorumsql_servers::sharing::{Databases, Judgement, Key, MissingName};
 use quorumsql_wire::sql::{Effects, SessionChange, StatementFacts};
 
 use super::{ExplainStep, NewSession};
@@ -128,8 +128,11 @@ fn of_stored_code(
         hostgroup: writer,
         scope: scope.into(),
     })?;
+    if catalog.is_read() && !catalog.covers(&schema.to_lowercase()) {
+        return None;
+    }
     let calls = if facts.effects.contains(Effects::CALLS_UNKNOWN) {
-        catalog.judge_calls(protocol, schema, facts, |_| true)
+        catalog.judge_calls(protocol, schema, facts, |_| MissingName::Absent)
     } else {
         Judgement::default()
     };

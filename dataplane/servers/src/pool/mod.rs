@@ -78,6 +78,7 @@ pub use connection::failover::{AvoidedServer, ROLLED_BACK};
 pub use connection::holder::{CutServers, Holder};
 pub use connection::moving::PoolShare;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
+pub(crate) use idle::claims::CLAIMED_DATABASES;
 pub use idle::upkeep::Upkeep;
 pub use key::{KeyParts, PoolKey};
 pub(crate) use limits::permits::Limit;
@@ -100,6 +101,9 @@ pub const DEDICATED: u64 = u64::MAX;
 pub trait Dialect: Sized + 'static {
     /// The protocol that this dialect speaks.
     const PROTOCOL: Protocol;
+    /// Whether [`Self::reset`] removes all that unknown stored code can leave. PostgreSQL keeps the names
+    /// of custom settings, and the variables of libraries and languages.
+    const RESET_CLEARS_ALL: bool = false;
     /// A logged-in server connection. Each statement moves the value, so box a large one.
     type Backend: 'static;
     /// The data that a login needs besides the key (secrets, the client's TLS details), and any
@@ -172,6 +176,19 @@ pub trait Dialect: Sized + 'static {
     /// Clears all session state, so that the backend can serve another client. `false` or a timeout
     /// closes the connection.
     fn reset(backend: &mut Self::Backend) -> impl Future<Output = bool>;
+
+    /// Asks the server for session state that no statement has shown. `None` closes the connection.
+    fn shows_state(_backend: &mut Self::Backend) -> impl Future<Output = Option<bool>> {
+        async { Some(false) }
+    }
+
+    /// Asks the server for the databases that someone waits to drop, rename or copy. `None` closes the
+    /// connection.
+    fn claimed_databases(
+        _backend: &mut Self::Backend,
+    ) -> impl Future<Output = Option<Vec<String>>> {
+        async { Some(Vec::new()) }
+    }
 
     /// The message that is sent, without waiting, before a healthy connection is closed
     /// (`COM_QUIT`, `Terminate`).
@@ -258,6 +275,7 @@ pub struct Pool<D: Dialect> {
     renewals: RefCell<rotation::Renewals<D>>,
     /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
     max_age: Cell<u64>,
+    claims: RefCell<idle::claims::Claims>,
 }
 
 impl<D: Dialect> Pool<D> {
@@ -274,6 +292,7 @@ impl<D: Dialect> Pool<D> {
             demands: RefCell::default(),
             renewals: RefCell::default(),
             max_age: Cell::new(u64::MAX),
+            claims: RefCell::default(),
         }
     }
 
@@ -281,6 +300,7 @@ impl<D: Dialect> Pool<D> {
     pub fn key(&self, parts: KeyParts) -> PoolKey {
         let key = PoolKey::interned(parts, &mut self.keys.borrow_mut());
         self.note_client(&key);
+        self.claims.borrow_mut().note_client(&key);
         key
     }
 

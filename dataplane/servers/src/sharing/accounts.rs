@@ -9,13 +9,15 @@ use super::Catalogs;
 use super::database::Database;
 use crate::backend::mysql::ServerLogin;
 use crate::passwords::ServerUser;
-use crate::pool::{ConnectError, Fault, PoolKey, ServerError};
+use crate::pool::{CLAIMED_DATABASES, ConnectError, Fault, PoolKey, ServerError};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 
 /// The most bytes of a response.
 const MAX_ANSWER: usize = 256 << 20;
 /// The time after which a refused monitor login is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// How long the monitor stays out of a database that a client is about to drop, rename or copy.
+const VACATED_FOR: Duration = Duration::from_secs(3);
 
 /// A session's credentials for its servers, which a catalog reader borrows if the monitor's account
 /// is not enough.
@@ -129,7 +131,9 @@ pub(super) struct Account {
 /// The monitor's and a client's account on one server. Only one is logged in at a time.
 pub(super) struct Accounts<'a> {
     pub(super) catalogs: &'a Catalogs,
-    database: &'a Database,
+    pub(super) database: &'a Database,
+    /// The time of the queries and logins so far.
+    pub(super) spent: Duration,
     pub(super) server: &'a ProbedServer,
     both: &'a mut [Account; 2],
     open: Option<(AccountKind, ProbeConnection)>,
@@ -148,6 +152,7 @@ impl<'a> Accounts<'a> {
             server,
             both,
             open: None,
+            spent: Duration::ZERO,
         }
     }
 
@@ -186,8 +191,42 @@ impl<'a> Accounts<'a> {
         Ok(grants)
     }
 
+    /// Closes the connection if it could make a client's login or command fail while it is idle.
+    pub(super) async fn leave_if_in_the_way(&mut self) {
+        let sql = match (&self.open, self.server.protocol) {
+            (None, _) | (Some((AccountKind::Monitor, _)), Protocol::Mysql) => return,
+            (Some(_), Protocol::Mysql) => {
+                "SELECT 1 FROM DUAL WHERE @@max_user_connections = 0".into()
+            }
+            // `DROP DATABASE … WITH (FORCE)` fails at once if its role may not end a connection
+            // (`TerminateOtherDBBackends` in procarray.c).
+            (Some(_), Protocol::Pgsql) => format!(
+                "SELECT 1 FROM pg_database d, pg_roles r WHERE datname = current_database() AND rolname = session_user \
+                 AND datconnlimit < 0 AND rolconnlimit < 0 AND pg_has_role(datdba, r.oid, 'USAGE') \
+                 AND d.oid NOT IN ({CLAIMED_DATABASES})"
+            ),
+        };
+        if let Some((_, connection)) = &mut self.open
+            && !connection
+                .query(&sql)
+                .await
+                .is_ok_and(|answer| answer.rows.len() == 1)
+        {
+            self.disconnect().await;
+        }
+    }
+
     /// Runs a query. Reconnects if the connection was closed while idle.
     pub(super) async fn query(&mut self, who: AccountKind, sql: &str) -> Result<Rows, Failure> {
+        let began = Instant::now();
+        let rows = self.run(who, sql).await;
+        if !matches!(rows, Err(Failure::Unreachable(_))) {
+            self.spent += began.elapsed();
+        }
+        rows
+    }
+
+    async fn run(&mut self, who: AccountKind, sql: &str) -> Result<Rows, Failure> {
         let mut is_new = false;
         loop {
             let mut connection = match self.open.take_if(|(open, _)| *open == who) {
@@ -222,8 +261,10 @@ impl<'a> Accounts<'a> {
             database: key.scope.to_string(),
         };
         let client = self.database.state.lock().clients.login.clone();
+        let is_vacated =
+            (self.database.state.lock().vacated).is_some_and(|at| at.elapsed() < VACATED_FOR);
         let (login, proof) = match (who, &side.monitor, client) {
-            (AccountKind::Monitor, Some(monitor), _) => {
+            (AccountKind::Monitor, Some(monitor), _) if !is_vacated => {
                 (account(&monitor.user, &monitor.password), None)
             }
             (AccountKind::Client, _, Some(ClientLogin::Pgsql { user, password, .. })) => {
@@ -264,6 +305,10 @@ impl<'a> Accounts<'a> {
             .await;
         match outcome.unwrap_or(Err(ConnectError::Timeout)) {
             Ok(connection) => Ok(set_up(key.protocol, connection).await),
+            // The monitor may have a limit or a way of logging in that the client has not.
+            Err(error) if who == AccountKind::Monitor && may_concern_account(&error) => Err(
+                Failure::Denied(format!("{} cannot log in: {error}", login.user)),
+            ),
             Err(error) if error.fault() == Fault::Full => Err(Failure::Full(error.to_string())),
             Err(error) if error.fault() == Fault::Client => {
                 let text = format!("{} cannot log in: {error}", login.user);
@@ -288,6 +333,12 @@ impl Account {
         let text = self.refused.as_ref().map(|(.., text)| text.as_str());
         Failure::Denied(text.unwrap_or("no account to log in with").into())
     }
+}
+
+/// Whether a failed login that is not known as a lasting fault of the account may yet be its own.
+fn may_concern_account(error: &ConnectError) -> bool {
+    let is_answer = !matches!(error, ConnectError::Io(_) | ConnectError::Timeout);
+    is_answer && !matches!(error.fault(), Fault::Client | Fault::Starting)
 }
 
 /// Whether an error says that the connection is lost or killed, or that the server shuts down.

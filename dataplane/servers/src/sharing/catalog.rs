@@ -1,11 +1,15 @@
 //! Judges a database's stored code, and from that each statement. Pure functions, without I/O.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{DYNAMIC_SQL_CALL, Effects, Names, StatementClass, StatementFacts};
+use quorumsql_wire::sql::{
+    DYNAMIC_SQL_CALL, DefinedRoutine, Definition, Effects, NameKey, Names, StatementClass,
+    StatementFacts,
+};
 
+use super::dependents::Dependents;
 use super::graph::Graph;
 use super::may_add_code;
 use super::object::{CodeEffects, Object, Runs, routine_key};
@@ -56,6 +60,11 @@ pub struct Catalog {
     hiding_routine: Option<String>,
     /// PostgreSQL: the types that lead to code with effects.
     pub(super) types: BTreeSet<u32>,
+    /// PostgreSQL: the functions with effects.
+    pub(super) functions: BTreeSet<u32>,
+    pub(super) dependents: Dependents,
+    /// MySQL: all schemas of the server. `schemas` has only those that have been read.
+    pub(super) listed: HashSet<NameKey>,
     /// A cached plan may contain the value of a setting.
     freezes_settings: bool,
     /// A trigger or default reads the session's last generated id, as `lastval()` does.
@@ -67,6 +76,17 @@ pub struct Catalog {
     pub(super) is_for_everybody: bool,
     pub(super) account: String,
     pub(super) schemas: BTreeMap<Box<str>, Schema>,
+}
+
+/// What is known of a called name that a catalog lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MissingName {
+    /// Nobody has looked for the routine.
+    Unasked,
+    /// A read will look for the routine, and its verdict judges the call again.
+    Asked,
+    /// The catalog was read again since, so the name is a built-in function or a keyword.
+    Absent,
 }
 
 /// The possible effects of the stored code that a statement runs.
@@ -151,6 +171,7 @@ impl Catalog {
         }
         if effects.implicit() != CodeEffects::default() {
             self.types.extend(&object.types);
+            self.functions.extend(&object.oids);
         }
         if let Some(key) = &object.key {
             let known = self.routines.entry(key.clone()).or_default();
@@ -190,6 +211,9 @@ impl Catalog {
             implicit_causes: self.implicit_causes.clone(),
             hiding_routine: self.hiding_routine.clone(),
             types: BTreeSet::new(),
+            functions: BTreeSet::new(),
+            dependents: Dependents::default(),
+            listed: HashSet::new(),
             dynamic_labels: self.dynamic_labels.clone(),
             source: Source::NotGranted,
             account: self.account.clone(),
@@ -231,6 +255,27 @@ impl Catalog {
     #[inline]
     pub fn reads_may_pin(&self, schema: &str) -> bool {
         !self.has_no_hidden_code() && self.reach.pins(&schema_key(schema)) == Some(Runs::Always)
+    }
+
+    /// Whether this MySQL schema has been read, or needs no read. `schema` is its name in lower case.
+    pub fn covers(&self, schema: &str) -> bool {
+        !self.is_never_read()
+            && (self.schemas.contains_key(schema)
+                || !self.listed.contains(&NameKey::of(schema.as_bytes())))
+    }
+
+    /// Whether no MySQL schema that a statement names is known to have code that the accounts cannot see.
+    pub fn hides_nothing(&self, schema: &str, facts: &StatementFacts) -> bool {
+        let schema = schema_key(schema);
+        let names = facts
+            .qualifiers
+            .iter()
+            .map(|name| &**name)
+            .chain([&*schema]);
+        self.source != Source::NotGranted
+            && names
+                .filter_map(|name| self.schemas.get(name))
+                .all(|known| known.problem.is_none())
     }
 
     /// Whether all objects of this schema are known. `schema` is its name in lower case.
@@ -276,28 +321,57 @@ impl Catalog {
         self.has_cached_sequence && self.is_read()
     }
 
+    /// Whether any code has effects on the sessions that run it.
+    pub(super) fn has_effects(&self) -> bool {
+        !self.has_no_hidden_code() || !self.functions.is_empty() || self.freezes_settings
+    }
+
+    /// Whether a text with these `names` may run implicit code that has effects.
+    pub(super) fn leads_to_effects(&self, schemas: (&str, &[Box<str>]), names: &Names) -> bool {
+        self.reach.of(schemas, names, Runs::OnDdl).effects != CodeEffects::default()
+    }
+
+    /// Whether no verdict of this catalog can be too lenient after PostgreSQL DDL.
+    pub(super) fn outlasts(&self, ddl: &Definition) -> bool {
+        let effects_of = |name: &str| self.routines.get(name).copied().unwrap_or_default();
+        let is_known =
+            |name: &str| !self.lacks(name) || ddl.routines.iter().any(|new| *new.name == *name);
+        // Callers are routed and planned by what the catalog knows of the routine's name.
+        let is_foreseen = |new: &DefinedRoutine| {
+            let known = effects_of(&new.name);
+            let called = || new.calls.iter().map(|name| effects_of(name));
+            let writes = new.writes || called().any(|effects| effects.writes);
+            let reads_settings =
+                new.reads_settings || called().any(|effects| effects.reads_settings);
+            (known.writes || !writes)
+                && (known.reads_settings && !new.is_immutable || !reads_settings)
+        };
+        !ddl.may_have_effects
+            && !self.leads_to_effects(("", &[]), &ddl.sources)
+            && (ddl.calls.iter()).all(|name| effects_of(name).implicit() == CodeEffects::default())
+            && ddl.trigger_functions.iter().all(|name| is_known(name))
+            && ddl.routines.iter().all(is_foreseen)
+    }
+
     /// Whether the catalog has no routine with this key.
     pub(super) fn lacks(&self, key: &str) -> bool {
         !self.routines.contains_key(key)
     }
 
     /// Judges the routines that a statement calls.
-    ///
-    /// `is_absent` says that the catalog was read again after a name was first missed. The name is
-    /// then a built-in function or a keyword.
     pub fn judge_calls(
         &self,
         protocol: Protocol,
         schema: &str,
         facts: &StatementFacts,
-        is_absent: impl Fn(&str) -> bool,
+        missing: impl Fn(&str) -> MissingName,
     ) -> Judgement {
         let unproved = CodeEffects {
             keeps: true,
             writes: true,
             ..CodeEffects::default()
         };
-        // A pin would outlast the first verdict, which judges the call again.
+        // A pin would outlast the verdict, which judges the call again.
         let deferred = CodeEffects {
             writes: true,
             reads_numbers: true,
@@ -328,8 +402,10 @@ impl Catalog {
                         || name.starts_with("service_get_"));
             match self.routines.get(&key) {
                 Some(effects) => *effects,
-                None if self.is_never_read() => deferred,
-                None if self.is_read() && !must_exist && is_absent(&key) => CodeEffects::default(),
+                None if self.is_never_read() || missing(&key) == MissingName::Asked => deferred,
+                None if self.is_read() && !must_exist && missing(&key) == MissingName::Absent => {
+                    CodeEffects::default()
+                }
                 None => unproved,
             }
         };

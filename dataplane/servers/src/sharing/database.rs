@@ -8,14 +8,15 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
-use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+use quorumsql_wire::sql::{Definition, Effects, StatementClass, StatementFacts};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::accounts::Failure;
 use super::catalog::{Catalog, Schema};
+use super::mysql::ddl::Change;
 use super::quota::Quota;
-use super::state::{Answer, Freshness, ReaderEvent, State, Verdict};
-use super::{Ddl, SharingRow, UnreadCatalog};
+use super::state::{Answer, Freshness, ReaderEvent, ReaderPhase, State, Verdict};
+use super::{SharingRow, UnreadCatalog};
 use crate::hashing::Hashing;
 
 /// The most databases that have a catalog reader at the same time.
@@ -74,13 +75,6 @@ impl Database {
         self.epoch.store(epoch, Ordering::Release);
     }
 
-    /// Requests a read of the catalog, and returns its ticket.
-    pub(super) fn request_read(&self, state: &mut State) -> u64 {
-        state.requests.must_read = true;
-        self.wake.notify_one();
-        state.requests.issue(Instant::now())
-    }
-
     /// Records that statements use the verdict, and requests a new one if it is too old.
     pub(super) fn note_use(&self, state: &mut State) {
         if state.note_use(Instant::now()) {
@@ -91,13 +85,16 @@ impl Database {
 
     /// Records that a statement has got a connection while the verdict is in doubt. Returns the
     /// ticket that must be cleared before the connection passes to another client.
-    pub(super) fn note_held(&self) -> u64 {
+    pub(super) fn note_held(&self, has_ddl: bool) -> u64 {
         let mut state = self.state.lock();
         if state.note_held(Instant::now()) {
             self.advance_epoch();
             self.wake.notify_one();
         }
-        state.requests.doubted
+        state
+            .requests
+            .doubted
+            .max(if has_ddl { state.ddl.ticket } else { 0 })
     }
 
     fn unread(&self) -> Option<UnreadCatalog> {
@@ -223,22 +220,45 @@ impl Databases {
         }
     }
 
-    /// Records that DDL has finished in the database `name` of the writer `hostgroup`; for MySQL,
-    /// in any of its schemas. The verdict is in doubt until the catalog is read again.
+    /// Records that DDL has ended in a PostgreSQL database.
     #[cold]
-    pub fn note_ddl(&self, protocol: Protocol, hostgroup: HostgroupId, name: &str, ddl: Ddl) {
-        let is_hit = |key: &Key| {
-            (key.protocol, key.hostgroup) == (protocol, hostgroup)
-                && (protocol == Protocol::Mysql || *key.scope == *name)
+    pub fn note_pgsql_ddl(&self, key: &Key, definition: &Definition) {
+        let Some(database) = self.known(key) else {
+            return;
         };
-        let all = self.all.lock();
-        for database in all.values().filter(|database| is_hit(&database.key)) {
-            let mut state = database.state.lock();
-            state.requests.note_ddl(ddl, Instant::now());
-            state.requests.must_read |= ddl != Ddl::TableRename;
+        let mut state = database.state.lock();
+        state.ddl.add(definition);
+        if state.judge_ddl(Instant::now()) {
             database.advance_epoch();
             database.wake.notify_one();
         }
+    }
+
+    /// Records that a text for which [`may_add_code`] holds has run in `schema`, on the MySQL servers
+    /// of the writer `hostgroup`. A changed schema is read again when a statement next needs it.
+    #[cold]
+    pub fn note_mysql_ddl(&self, hostgroup: HostgroupId, schema: &str, facts: &StatementFacts) {
+        let change = Change::of(schema, facts);
+        let is_hit = |key: &Key| key.protocol == Protocol::Mysql && key.hostgroup == hostgroup;
+        for database in self
+            .all
+            .lock()
+            .values()
+            .filter(|database| is_hit(&database.key))
+        {
+            let state = &mut *database.state.lock();
+            if state.demand.note_change(&change, &state.catalog) {
+                database.advance_epoch();
+            }
+        }
+    }
+
+    /// Whether a reader is still at work in the PostgreSQL database `name` after [`Self::vacate`].
+    pub fn is_vacating(&self, name: &str) -> bool {
+        let is_stopping = |database: &Arc<Database>| {
+            *database.key.scope == *name && database.state.lock().reader == ReaderPhase::Stopping
+        };
+        self.all.lock().values().any(is_stopping)
     }
 
     /// Closes the catalog readers' connections to the PostgreSQL database `name`.
@@ -257,6 +277,7 @@ impl Databases {
         for database in all.values().filter(|database| is_hit(&database.key)) {
             let mut state = database.state.lock();
             state.note_reader(ReaderEvent::Vacated);
+            state.vacated = Some(Instant::now());
             state.freshness = Freshness::default();
             database.wake.notify_one();
         }
@@ -273,8 +294,8 @@ impl Databases {
         unread
     }
 
-    /// The rows of `stats_*_sharing`: one for each database, or for each schema that a MySQL user
-    /// sees.
+    /// The rows of `stats_*_sharing`: one for each database, or for each MySQL schema that
+    /// has been used.
     pub fn rows(&self, protocol: Protocol) -> Vec<SharingRow> {
         let keys: Vec<_> = self
             .all

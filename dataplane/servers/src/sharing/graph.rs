@@ -93,14 +93,9 @@ impl<'o> Graph<'o> {
     fn spread_to_callers(&mut self, mut changed: Vec<usize>) {
         while let Some(called) = changed.pop() {
             let object = &self.objects[called];
-            let callees = [
-                object.key.as_deref().map(Callee::Name),
-                object.oid.map(Callee::Oid),
-            ];
-            let callers = callees
-                .iter()
-                .flatten()
-                .filter_map(|callee| self.callers.get(callee));
+            let oids = object.oids.iter().copied().map(Callee::Oid);
+            let callees = oids.chain(object.key.as_deref().map(Callee::Name));
+            let callers = callees.filter_map(|callee| self.callers.get(&callee));
             for &caller in callers.flatten() {
                 let before = self.effects[caller];
                 self.effects[caller] = before.with(self.effects[called]);

@@ -11,20 +11,19 @@
 //!    └─► Hold: connections that wait for a newer verdict
 //! ```
 //! A session judges each statement before it takes a connection, and sends a statement that will
-//! pin to the writer. The statement waits for the reader only if there is no recent verdict, after
-//! its own session's DDL, and when it calls a routine that the catalog lacks. After another
-//! session's DDL it runs at once, and its connection stays in the session's [`Hold`].
+//! pin to the writer. A statement has no verdict if the catalog is unread or too old
+//! (`state::Verdict`), lacks a routine that it calls, or is in doubt for one of its names
+//! (`pgsql::ddl`, `mysql::demand`). The statement then waits briefly for the read, unless that read
+//! concerns mostly other tenants. If it runs without a verdict, the session's [`Hold`] protects.
 //!
-//! The same hold protects while a catalog has never been read, or its reader fails or hangs
-//! (`state::Verdict`). Only a missing grant lets sessions share connections without a catalog.
+//! Only a missing grant lets sessions share connections without a catalog.
 
 mod accounts;
 mod borrowed;
+mod budget;
 mod catalog;
-mod changes;
 mod database;
-mod ddl;
-mod grants;
+mod dependents;
 mod graph;
 mod hold;
 mod mysql;
@@ -34,6 +33,7 @@ mod progress;
 mod quota;
 mod reach;
 mod reader;
+mod record;
 mod requests;
 mod sequences;
 mod state;
@@ -41,7 +41,6 @@ mod state;
 mod tests;
 mod verdicts;
 mod view;
-mod visibility;
 
 use std::time::Duration;
 
@@ -49,11 +48,10 @@ use quorumsql_config::{HostgroupId, ProtocolConfig};
 use quorumsql_wire::sql::StatementClass;
 
 pub use accounts::ClientLogin;
-pub use catalog::Judgement;
+pub use catalog::{Judgement, MissingName};
 pub use database::{Databases, Key, may_add_code};
-pub use ddl::Ddl;
-pub use grants::Grants;
-pub use hold::{Hold, PinnedConnection, STATE_LOST};
+pub use hold::{Hold, NO_VERDICT, STATE_LOST};
+pub use mysql::grants::Grants;
 pub use sequences::SequenceUse;
 pub use view::{Basis, CatalogWait, Catalogs, Lookup, View};
 
@@ -79,7 +77,7 @@ pub struct SharingRow {
     pub problem: Option<String>,
 }
 
-/// A catalog in use whose reader fails or hangs, so that connections stay with their clients.
+/// A catalog in use whose reader fails or hangs, so that connections are cleaned between clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnreadCatalog {
     /// The catalog.

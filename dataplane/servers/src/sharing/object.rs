@@ -27,8 +27,8 @@ pub(super) struct Object {
     pub(super) label: String,
     /// A routine's name, as [`routine_key`] spells it.
     pub(super) key: Option<Box<str>>,
-    /// PostgreSQL: the OID of a function or operator.
-    pub(super) oid: Option<u32>,
+    /// PostgreSQL: the OID of an operator, or the OIDs of all copies of a function.
+    pub(super) oids: Vec<u32>,
     /// PostgreSQL: the OIDs that the object's definition uses.
     pub(super) references: Vec<u32>,
     pub(super) runs: Option<Runs>,

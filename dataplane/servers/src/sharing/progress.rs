@@ -3,7 +3,7 @@
 //!
 //! Most defaults, checks and indexes call only harmless functions, and there may be 100,000 of
 //! them. So a poll looks only at those whose row is newer than the last poll, and the few that
-//! matter are remembered by OID.
+//! matter are remembered by OID. Likewise, a trigger is read only if its function has effects.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -18,6 +18,8 @@ const OBJECTS: &str = include_str!("pgsql/objects.sql");
 
 /// The most transactions between two polls. The ages of rows wrap around at twice as many.
 const MAX_TRANSACTIONS: u64 = 1 << 30;
+/// The reads after which all triggers are read. Each read follows a chain of triggers one step.
+const MAX_ROUNDS: u32 = 3;
 
 /// A regular expression for the names of the built-in functions that matter in an expression.
 static BUILTINS: LazyLock<String> = LazyLock::new(|| {
@@ -38,6 +40,10 @@ pub(super) struct Progress {
     has_links: bool,
     /// The types whose carriers are read too, because code with effects stands behind them.
     types: BTreeSet<u32>,
+    /// The functions whose triggers are read, because they have effects.
+    functions: BTreeSet<u32>,
+    /// The reads in a row that have shown the need for another.
+    rounds: u32,
     /// The result of the poll before the last read.
     fingerprint: Option<String>,
 }
@@ -68,14 +74,21 @@ impl Progress {
 
     /// The query for the types and tables that lead to the code of types.
     pub(super) fn carriers(&self) -> String {
-        let types: Vec<_> = self.types.iter().map(u32::to_string).collect();
-        CARRIERS.replace("$types", &types.join(","))
+        CARRIERS.replace("$types", &list(&self.types))
     }
 
     fn fill(&self, sql: &str) -> String {
-        let expressions: Vec<_> = self.expressions.iter().map(u32::to_string).collect();
-        sql.replace("$expressions", &expressions.join(","))
+        let triggers = if self.rounds >= MAX_ROUNDS {
+            "true".into()
+        } else {
+            format!(
+                "tgfoid IN (SELECT unnest('{{{}}}'::oid[]))",
+                list(&self.functions)
+            )
+        };
+        sql.replace("$expressions", &list(&self.expressions))
             .replace("$links", &self.has_links.to_string())
+            .replace("$triggers", &triggers)
     }
 
     /// Takes the result of [`Self::poll`].
@@ -97,17 +110,23 @@ impl Progress {
         }
     }
 
-    /// Notes that the objects were read. Returns `false` if the catalog `needs_links` or the carriers
-    /// of `types`, and was read without them, so that the poll and the read must be repeated.
+    /// Notes that the objects were read. Returns `false` if the catalog `needs_links`, the carriers of
+    /// `types` or the triggers of `functions`, and was read without them. The poll and the read must
+    /// then be repeated.
     pub(super) fn note_read(
         &mut self,
         fingerprint: String,
         needs_links: bool,
         types: &BTreeSet<u32>,
+        functions: &BTreeSet<u32>,
     ) -> bool {
-        let is_whole = (self.has_links || !needs_links) && types.is_subset(&self.types);
+        let is_whole = (self.has_links || !needs_links)
+            && types.is_subset(&self.types)
+            && (functions.is_subset(&self.functions) || self.rounds >= MAX_ROUNDS);
         self.has_links = needs_links;
         self.types.clone_from(types);
+        self.functions.clone_from(functions);
+        self.rounds = if is_whole { 0 } else { self.rounds + 1 };
         self.fingerprint = is_whole.then_some(fingerprint);
         is_whole
     }
@@ -120,6 +139,14 @@ impl Progress {
     pub(super) fn require_read(&mut self) {
         self.fingerprint = None;
     }
+}
+
+/// The elements of an array of OIDs.
+pub(super) fn list<'o>(oids: impl IntoIterator<Item = &'o u32>) -> String {
+    oids.into_iter()
+        .map(u32::to_string)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 #[cfg(test)]
@@ -137,7 +164,7 @@ mod tests {
             assert!(progress.poll().contains("'0'::xid"));
             let first = note(&mut progress, ["a", "800", "16500,16600", "x"]);
             assert_eq!(first, Change::To("x".into()));
-            assert!(progress.note_read("x".into(), false, &BTreeSet::new()));
+            assert!(progress.note_read("x".into(), false, &BTreeSet::new(), &BTreeSet::new()));
             assert!(progress.poll().contains("'800'::xid"));
             assert!(progress.read().contains("{16500,16600}"));
             assert_eq!(note(&mut progress, ["a", "801", "", "x"]), Change::None);
@@ -150,9 +177,9 @@ mod tests {
     #[test]
     fn a_catalog_with_implicit_code_is_read_again_with_its_links() {
         let mut progress = Progress::default();
-        assert!(!progress.note_read("x".into(), true, &BTreeSet::new()));
+        assert!(!progress.note_read("x".into(), true, &BTreeSet::new(), &BTreeSet::new()));
         let change = note(&mut progress, ["a", "800", "", "x"]);
         assert_eq!(change, Change::To("x".into()));
-        assert!(progress.note_read("x".into(), true, &BTreeSet::new()));
+        assert!(progress.note_read("x".into(), true, &BTreeSet::new(), &BTreeSet::new()));
     }
 }

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
+use super::budget::{Budgets, Priority};
+
 /// The most catalog connections of a node to one server.
 const CONNECTIONS: usize = 4;
 /// The most turns for routine polls, and the most for slow reads. Neither can take all turns from
@@ -20,6 +22,7 @@ const CROWDED_FOR: Duration = Duration::from_secs(60);
 
 /// The turns of one server.
 pub(super) struct Quota {
+    pub(super) budgets: Mutex<Budgets>,
     turns: Semaphore,
     routine: Semaphore,
     /// The permits for attempts that take long. An attempt without one gives way to waiting readers.
@@ -53,6 +56,7 @@ impl Drop for Waiting<'_> {
 impl Default for Quota {
     fn default() -> Self {
         Self {
+            budgets: Mutex::default(),
             turns: Semaphore::new(CONNECTIONS),
             routine: Semaphore::new(SHARE),
             slow: Semaphore::new(SHARE),
@@ -84,6 +88,11 @@ impl Quota {
         self.note_crowded();
         self.wanted.notify_one();
         self.turns.acquire().await.ok()
+    }
+
+    /// Whether the budget lets a read begin now.
+    pub(super) fn admits(&self, priority: Priority) -> bool {
+        self.budgets.lock().admit(priority, Instant::now())
     }
 
     pub(super) fn has_free_turn(&self) -> bool {

@@ -3,7 +3,10 @@
 //! A reader that has a turn at the server's [`Quota`] polls every two seconds. When another reader
 //! needs the turn, the reader ends, and the next statement that finds an old verdict starts a new
 //! one. That reader needs a turn only if it cannot confirm the verdict on a borrowed connection.
+//!
+//! Each attempt first waits for the server's budget (`budget`).
 
+use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,13 +14,14 @@ use std::time::{Duration, Instant};
 
 use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_io::driver;
+use quorumsql_wire::sql::NameKey;
 use tokio::sync::SemaphorePermit;
 
 use super::accounts::{Account, AccountKind, Accounts, Failure};
 use super::borrowed::{self, Outcome};
 use super::catalog::Catalog;
-use super::changes::ChangeDetector;
 use super::database::{Database, MAX_READERS};
+use super::mysql::changes::ChangeDetector;
 use super::progress::Progress;
 use super::quota::{Quota, Snapshot};
 use super::state::{Freshness, ReaderEvent, ReaderPhase, State};
@@ -33,6 +37,8 @@ const POLL_TICKS: u64 = 20;
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(300);
 /// The time after which an attempt needs one of [`Quota::slow`].
 const SLOW_ATTEMPT: Duration = Duration::from_secs(1);
+/// How long a server may take to say whether the reader's connection is in the way.
+const LEAVE_LIMIT: Duration = Duration::from_secs(2);
 /// How many ticks a routine poll waits for an idle connection of the pool.
 const BORROW_TICKS: u64 = 5;
 /// How long a reader borrows no connection after a poll on one has failed. Each failure is a line
@@ -50,13 +56,18 @@ pub(super) struct ReadResult {
     pub(super) accounts: Option<String>,
     /// The grant for lack of which the server does not show its code.
     pub(super) refusal: Option<String>,
+    /// MySQL: the wanted schemas that are left to the next attempt.
+    pub(super) postponed: HashSet<NameKey>,
+    /// MySQL: the catalog differs from the last only by schemas that no shared connection has used.
+    pub(super) has_only_unused_code: bool,
 }
 
 /// The state that lets a reader see cheaply that nothing has changed on its server.
 #[derive(Default)]
 pub(super) struct PollState {
     pub(super) pgsql: Progress,
-    pub(super) mysql: mysql::LastRead,
+    /// Unlike the rest, the schemas outlast a change of the server.
+    pub(super) mysql: mysql::Schemas,
     pub(super) changes: ChangeDetector,
 }
 
@@ -136,18 +147,42 @@ impl Reader<'_> {
         let mut memory = self.database.state.lock().memory.take();
         loop {
             if let Some(server) = self.server() {
-                memory.take_if(|memory| memory.server != server);
+                let former = memory.take_if(|memory| memory.server != server);
                 let memory = memory.get_or_insert_with(|| {
                     Box::new(Memory {
                         server,
-                        poll_state: PollState::default(),
+                        poll_state: PollState {
+                            mysql: former
+                                .map(|former| former.poll_state.mysql)
+                                .unwrap_or_default(),
+                            ..PollState::default()
+                        },
                         accounts: Default::default(),
                         is_slow: false,
                         borrow_failed: None,
                     })
                 });
-                if !self.confirm_without_turn(memory).await {
-                    self.take_turn(memory).await;
+                let quota =
+                    (self.catalogs.databases).quota(memory.server.protocol, &memory.server.address);
+                if !self.await_budget(&quota).await {
+                    break;
+                }
+                let is_crowded = !quota.has_free_turn();
+                if is_crowded {
+                    quota.note_crowded();
+                }
+                let Memory {
+                    server,
+                    poll_state,
+                    borrow_failed,
+                    ..
+                } = &mut **memory;
+                if !(is_crowded
+                    && self
+                        .confirm_on_borrowed(server, &quota, &mut poll_state.pgsql, borrow_failed)
+                        .await)
+                {
+                    self.take_turn(memory, &quota).await;
                 }
             } else {
                 let attempt = Attempt::begin(&mut self.database.state.lock());
@@ -179,16 +214,41 @@ impl Reader<'_> {
         }
     }
 
-    /// Polls on a connection of the pool if all turns are taken. Returns whether that has confirmed
-    /// the verdict.
-    async fn confirm_without_turn(&self, memory: &mut Memory) -> bool {
-        let (server, progress) = (&memory.server, &mut memory.poll_state.pgsql);
-        let quota = (self.catalogs.databases).quota(server.protocol, &server.address);
-        let has_failed = (memory.borrow_failed).is_some_and(|at| at.elapsed() < BORROW_PAUSE);
-        if has_failed || !progress.has_fingerprint() || quota.has_free_turn() {
+    /// Waits until the budget admits the next attempt. Returns `false` if none is needed any more.
+    async fn await_budget(&self, quota: &Arc<Quota>) -> bool {
+        self.database.state.lock().quota = Some(Arc::clone(quota));
+        while !self.is_admitted(quota) {
+            tokio::select! {
+                () = self.database.wake.notified() => {}
+                () = self.catalogs.worker.ticker().next_tick() => {}
+            }
+            let state = self.database.state.lock();
+            if self.is_paused(&state) || !state.needs_polls(Instant::now()) {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn is_admitted(&self, quota: &Quota) -> bool {
+        quota.admits(self.database.state.lock().requests.priority())
+    }
+
+    /// Polls on a connection of the pool. Returns whether that has confirmed the verdict.
+    async fn confirm_on_borrowed(
+        &self,
+        server: &ProbedServer,
+        quota: &Arc<Quota>,
+        progress: &mut Progress,
+        failed: &mut Option<Instant>,
+    ) -> bool {
+        let has_failed = failed.is_some_and(|at| at.elapsed() < BORROW_PAUSE);
+        if has_failed
+            || !progress.has_fingerprint()
+            || self.database.state.lock().requests.must_read
+        {
             return false;
         }
-        quota.note_crowded();
         let Some(mut connection) = self.borrow(server).await else {
             return false;
         };
@@ -196,22 +256,26 @@ impl Reader<'_> {
             let state = &mut *self.database.state.lock();
             (Attempt::begin(state), state.connections.accounts.clone())
         };
+        if attempt.must_read {
+            progress.require_read();
+        }
         let (ticker, asked) = (self.catalogs.worker.ticker(), Instant::now());
         let outcome = borrowed::poll(&mut connection, ticker, progress, accounts.as_deref()).await;
+        attempt.charge(quota, attempt.priority, asked.elapsed());
         // `DROP DATABASE` has closed the idle connections meanwhile, and waits for this one.
         if self.database.state.lock().reader != ReaderPhase::Stopping {
             connection.release_to_others();
         }
         match outcome {
             Outcome::Unchanged(snapshot) => {
-                attempt.snapshot = snapshot.map(|text| Snapshot::new(&quota, asked, text));
+                attempt.snapshot = snapshot.map(|text| Snapshot::new(quota, asked, text));
                 let unchanged = Ok(ReadResult::default());
                 publish(self.catalogs, self.database, attempt, unchanged);
                 true
             }
             Outcome::Different => false,
             Outcome::Failed => {
-                memory.borrow_failed = Some(Instant::now());
+                *failed = Some(Instant::now());
                 false
             }
         }
@@ -236,9 +300,8 @@ impl Reader<'_> {
     }
 
     /// Waits for a turn, and polls until the turn is needed elsewhere or no longer here.
-    async fn take_turn(&self, memory: &mut Memory) {
+    async fn take_turn(&self, memory: &mut Memory, quota: &Arc<Quota>) {
         let server = &memory.server;
-        let quota = (self.catalogs.databases).quota(server.protocol, &server.address);
         let turn = async {
             let slow = if memory.is_slow {
                 quota.slow.acquire().await.ok()
@@ -254,23 +317,25 @@ impl Reader<'_> {
         };
         let mut accounts =
             Accounts::new(self.catalogs, self.database, server, &mut memory.accounts);
+        let mut has_left = false;
         loop {
-            let mut attempt = Attempt::begin(&mut self.database.state.lock());
-            let read = read(&mut accounts, &mut memory.poll_state, &quota, &mut attempt);
-            let outcome = self.limit(read, server, &quota, slow.take()).await;
-            memory.is_slow = outcome.is_none();
-            let Some(outcome) = outcome else {
-                self.database.state.lock().requests.must_read |= attempt.must_read;
-                break;
-            };
-            let is_read = matches!(&outcome, Ok(result) if result.refusal.is_none());
-            let goes_on = is_read || accounts.is_connected();
-            if matches!(&outcome, Err(Failure::Unreachable(_))) {
-                self.database.unreached.fetch_add(1, Ordering::Relaxed);
-            }
-            publish(self.catalogs, self.database, attempt, outcome);
-            if !goes_on {
-                break;
+            let progress = &mut memory.poll_state.pgsql;
+            if !(has_left
+                && self
+                    .confirm_on_borrowed(server, quota, progress, &mut memory.borrow_failed)
+                    .await)
+            {
+                if has_left && self.is_dismissed() {
+                    break;
+                }
+                let goes_on = self
+                    .attempt(&mut accounts, &mut memory.poll_state, quota, slow.take())
+                    .await;
+                memory.is_slow = goes_on.is_none();
+                if goes_on != Some(true) {
+                    break;
+                }
+                has_left = !accounts.is_connected();
             }
             self.database
                 .state
@@ -287,7 +352,7 @@ impl Reader<'_> {
                 () = asked_for_turn => false,
                 is_due = self.next_attempt(keeps_turn) => is_due && keeps_turn(),
             };
-            if !polls_again {
+            if !polls_again || !self.is_admitted(quota) {
                 break;
             }
         }
@@ -296,6 +361,48 @@ impl Reader<'_> {
             .lock()
             .note_reader(ReaderEvent::LeftTurn);
         accounts.disconnect().await;
+    }
+
+    /// Whether a client needs the database without connections, and nobody waits for a verdict.
+    fn is_dismissed(&self) -> bool {
+        let state = self.database.state.lock();
+        state.reader == ReaderPhase::Stopping && !state.requests.is_pending()
+    }
+
+    /// Reads on the reader's own connection, and publishes the outcome. Returns whether the server
+    /// answers, or `None` as [`Self::limit`] does.
+    async fn attempt<'q>(
+        &self,
+        accounts: &mut Accounts<'_>,
+        poll_state: &mut PollState,
+        quota: &'q Arc<Quota>,
+        slow: Option<SemaphorePermit<'q>>,
+    ) -> Option<bool> {
+        let server = accounts.server;
+        let mut attempt = Attempt::begin(&mut self.database.state.lock());
+        let read = read(accounts, poll_state, quota, &mut attempt);
+        let outcome = self.limit(read, server, quota, slow).await;
+        attempt.charge(quota, attempt.priority, std::mem::take(&mut accounts.spent));
+        let outcome = outcome?;
+        let is_read = matches!(&outcome, Ok(result) if result.refusal.is_none());
+        let answers = is_read || accounts.is_connected();
+        if matches!(&outcome, Err(Failure::Unreachable(_))) {
+            self.database.unreached.fetch_add(1, Ordering::Relaxed);
+        }
+        publish(self.catalogs, self.database, attempt, outcome);
+        let leave = Box::pin(accounts.leave_if_in_the_way());
+        if self
+            .catalogs
+            .worker
+            .ticker()
+            .guard(LEAVE_LIMIT, leave)
+            .await
+            .is_err()
+        {
+            accounts.close(AccountKind::Monitor);
+            accounts.close(AccountKind::Client);
+        }
+        Some(answers)
     }
 
     /// Runs an attempt within its limits. Returns `None` if it must begin again, because it was
@@ -409,10 +516,15 @@ async fn read(
 ) -> Result<ReadResult, Failure> {
     if accounts.server.protocol == Protocol::Mysql {
         let asked = Instant::now();
-        let result = mysql::read(accounts, poll_state, attempt.must_read).await?;
+        let result = mysql::read(accounts, poll_state, quota, attempt).await?;
         let counters = Snapshot::new(quota, asked, poll_state.changes.counters());
-        attempt.snapshot = (poll_state.changes.settled_until()).map(|end| counters.until(end));
+        attempt.snapshot = (poll_state.changes.settled_until())
+            .filter(|_| poll_state.mysql.is_settled)
+            .map(|end| counters.until(end));
         return Ok(result);
+    }
+    if attempt.must_read {
+        poll_state.pgsql.require_read();
     }
     if quota.is_crowded() {
         attempt.snapshot = snapshot(accounts, quota).await?;
@@ -439,10 +551,10 @@ async fn snapshot(
 }
 
 /// Runs `judge` on another thread, because a large catalog would hold up this worker's clients.
-pub(super) async fn judge_off_worker(
+pub(super) async fn judge_off_worker<T: Send + 'static>(
     catalogs: &Catalogs,
-    judge: impl FnOnce() -> Catalog + Send + 'static,
-) -> Result<Catalog, Failure> {
+    judge: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failure> {
     let judged = catalogs.databases.judging.run("", judge).await;
     judged.ok_or_else(|| Failure::Failed("the node has no thread to read the catalog".into()))
 }

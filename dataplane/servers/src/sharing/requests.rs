@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::Ddl;
+use super::budget::Priority;
 
 /// The longest that statements wait for a catalog reader that makes no progress.
 const MAX_WAIT: Duration = Duration::from_secs(3);
@@ -21,16 +21,20 @@ pub(super) struct Requests {
     pub(super) cleared: u64,
     /// The ticket for a missing or outdated verdict, which all statements wait for.
     pub(super) outdated: u64,
-    /// The ticket that must be cleared before a connection passes to another client.
+    /// The ticket that must be cleared before any connection passes to another client.
     pub(super) doubted: u64,
-    /// MySQL: the next attempt must read the catalog, whatever the server's counters say.
+    /// PostgreSQL: the next attempt must read the catalog, whatever its poll finds.
     pub(super) must_read: bool,
     /// The last value of `outdated` that statements have stopped waiting for.
     overdue: u64,
-    /// The ticket of the last DDL.
-    ddl: u64,
-    /// The ticket of the last [`Ddl::Code`].
-    code: u64,
+    /// The newest ticket that only some statements need: for a routine, a schema or DDL.
+    partial: u64,
+    /// The newest ticket of [`Priority::FirstUse`].
+    pub(super) first_use: u64,
+    /// A read takes long, and concerns mostly other tenants. Statements then wait only for polls.
+    pub(super) is_large: bool,
+    /// The last attempt could not reach its server.
+    pub(super) is_unreachable: bool,
     waits_until: Option<Instant>,
 }
 
@@ -45,8 +49,10 @@ impl Default for Requests {
             doubted: 1,
             must_read: false,
             overdue: 0,
-            ddl: 0,
-            code: 0,
+            partial: 0,
+            first_use: 1,
+            is_large: false,
+            is_unreachable: false,
             waits_until: None,
         }
     }
@@ -73,11 +79,19 @@ impl Requests {
         self.doubted = self.issue(now);
     }
 
-    pub(super) fn note_ddl(&mut self, ddl: Ddl, now: Instant) {
-        self.ddl = self.issue(now);
-        self.doubted = self.ddl;
-        if ddl != Ddl::Tables {
-            self.code = self.ddl;
+    /// Issues a ticket that only some statements need.
+    pub(super) fn issue_partial(&mut self, now: Instant) -> u64 {
+        self.partial = self.issue(now);
+        self.partial
+    }
+
+    pub(super) fn priority(&self) -> Priority {
+        if self.first_use > self.cleared {
+            Priority::FirstUse
+        } else if self.is_urgent() {
+            Priority::Awaited
+        } else {
+            Priority::Routine
         }
     }
 
@@ -107,35 +121,34 @@ impl Requests {
         self.issued > self.attempted
     }
 
-    /// Whether the last verdict may be too lenient.
+    /// Whether the last verdict may be too lenient for some statement.
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.doubted > self.cleared
+        self.doubted > self.cleared || self.has_partial_doubt()
     }
 
-    /// Whether no verdict has come since the last DDL.
-    pub(super) fn has_unread_ddl(&self) -> bool {
-        self.ddl > self.cleared
+    pub(super) fn has_partial_doubt(&self) -> bool {
+        self.partial > self.cleared
     }
 
-    /// Whether there has been no verdict yet, or the read after the last [`Ddl::Code`] is still
-    /// under way.
+    /// Whether a statement that needs `ticket` must run on the writer, where a verdict can pin it.
+    /// While the writer is away, the replicas go on serving.
     #[inline]
-    pub(super) fn has_unread_code(&self) -> bool {
-        self.cleared == 0 || self.code > self.attempted
+    pub(super) fn needs_writer(&self, ticket: u64) -> bool {
+        self.cleared == 0 || ticket > self.cleared && !self.is_unreachable
     }
 
     /// Whether the reader has brought no verdict in the time that statements wait.
     pub(super) fn is_late(&self, now: Instant) -> bool {
-        self.is_late_by(Duration::ZERO, now)
-    }
-
-    /// Whether the reader has been late for at least `time`.
-    pub(super) fn is_late_by(&self, time: Duration, now: Instant) -> bool {
-        self.waits_until.is_none_or(|until| until + time <= now)
+        self.waits_until.is_none_or(|until| until <= now)
     }
 
     /// How much longer a statement waits for `ticket`; `None` if it does not wait.
     pub(super) fn wait(&self, ticket: u64, now: Instant) -> Option<Duration> {
+        let ticket = match (self.is_large, self.cleared) {
+            (false, _) => ticket,
+            (true, 0) => 0,
+            (true, _) => self.outdated,
+        };
         let is_open = ticket.min(self.issued) > self.attempted;
         (self.waits_until.filter(|_| is_open))?.checked_duration_since(now)
     }
@@ -148,15 +161,15 @@ mod tests {
     #[test]
     fn only_a_verdict_from_after_the_ddl_ends_the_doubt() {
         let (mut requests, now) = (Requests::default(), Instant::now());
-        assert!(requests.is_in_doubt() && requests.has_unread_code());
+        assert!(requests.is_in_doubt() && requests.needs_writer(0));
         requests.note_attempt(requests.issued, true, now);
         let earlier = requests.issue(now);
         assert!(!requests.is_in_doubt());
-        requests.note_ddl(Ddl::Code, now);
+        let ddl = requests.issue_partial(now);
         requests.note_attempt(earlier, true, now);
-        assert!(requests.is_in_doubt() && requests.has_unread_code());
+        assert!(requests.is_in_doubt() && requests.needs_writer(ddl) && !requests.needs_writer(0));
         requests.note_attempt(requests.issued, false, now);
-        assert!(requests.is_in_doubt() && !requests.has_unread_code());
+        assert!(requests.is_in_doubt());
         assert_eq!(requests.wait(requests.issued, now), None);
         requests.note_attempt(requests.issued, true, now);
         assert!(!requests.is_in_doubt());

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use super::accounts::{ClientLogin, Failure};
 use super::catalog::Catalog;
-use super::quota::Snapshot;
+use super::mysql::demand::Demand;
+use super::pgsql::ddl::UnreadDdl;
+use super::quota::{Quota, Snapshot};
 use super::reader::Memory;
 use super::requests::Requests;
 use crate::pool::DatabaseUse;
@@ -16,7 +18,7 @@ const POLL_AGE: Duration = Duration::from_millis(2500);
 /// The age of a verdict at which statements wait for a new one, if the reader has no turn.
 const MAX_AGE: Duration = Duration::from_millis(4500);
 /// A reader ends after this time without a statement.
-const IDLE_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(60);
 
 /// The state of one database, which all workers share.
 #[derive(Default)]
@@ -34,6 +36,16 @@ pub(super) struct State {
     pub(super) read_time: Duration,
     pub(super) requests: Requests,
     pub(super) reader: ReaderPhase,
+    /// The start of the attempt that is running.
+    pub(super) attempt_began: Option<Instant>,
+    /// The turns and budgets of the server that was read last.
+    pub(super) quota: Option<Arc<Quota>>,
+    /// PostgreSQL: when a client last needed the database without connections.
+    pub(super) vacated: Option<Instant>,
+    /// PostgreSQL's partial doubts.
+    pub(super) ddl: UnreadDdl,
+    /// MySQL's partial doubts.
+    pub(super) demand: Demand,
     /// The last reader's knowledge of the server.
     pub(super) memory: Option<Box<Memory>>,
     pub(super) clients: Clients,
@@ -43,7 +55,7 @@ pub(super) struct State {
 /// How far a database's catalog can be relied on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
-    /// No connection that has run a statement passes to another client.
+    /// A connection is cleaned before it passes to another client.
     NeverRead,
     /// The catalog decides which connections pass to another client.
     Current,
@@ -199,21 +211,52 @@ impl State {
         let Freshness { verified, snapshot } = &mut self.freshness;
         *verified = (*verified).max(snapshot.as_ref().and_then(Snapshot::unchanged_until));
         let age = verified.map_or(Duration::MAX, |since| now - since);
-        if self.reader == ReaderPhase::Polling {
+        let is_backing_off = was_in_use && self.is_backing_off(now);
+        if self.reader == ReaderPhase::Polling || is_backing_off {
+            if age >= POLL_AGE {
+                self.note_reader(ReaderEvent::PollDue);
+            }
+            let silence = match self.attempt_began {
+                _ if !is_backing_off => age,
+                Some(began) => now - began,
+                None => Duration::ZERO,
+            };
             // The reader hangs or fails, so statements would wait for it in vain.
-            let is_stalled = age >= self.max_polled_age() && !self.requests.is_in_doubt();
+            let is_stalled =
+                silence >= self.max_polled_age() && self.requests.doubted <= self.requests.cleared;
             if is_stalled {
                 self.requests.note_doubt(now);
             }
             return is_stalled;
         }
         if age >= MAX_AGE {
-            self.requests.must_read |= age >= IDLE_LIMIT;
             self.requests.note_outdated(now);
+            if !was_in_use {
+                self.requests.first_use = self.requests.outdated;
+            }
         } else if age >= POLL_AGE {
             self.note_reader(ReaderEvent::PollDue);
         }
         age >= MAX_AGE
+    }
+
+    /// Whether the verdict ages only because the server's budget allows no earlier poll.
+    fn is_backing_off(&self, now: Instant) -> bool {
+        let is_short = |quota: &Arc<Quota>| quota.budgets.lock().is_short(now);
+        !self.has_lapsed
+            && self.freshness.verified.is_some()
+            && self.quota.as_ref().is_some_and(is_short)
+    }
+
+    /// PostgreSQL: asks for a read if the unread DDL puts a statement in doubt, and returns whether so.
+    pub(super) fn judge_ddl(&mut self, now: Instant) -> bool {
+        let is_in_doubt = self.ddl.judge(&self.catalog, self.requests.is_large);
+        if is_in_doubt {
+            self.ddl.ticket = self.requests.issue_partial(now);
+            // A poll does not see the new name of a table whose code has no effects.
+            self.requests.must_read = true;
+        }
+        is_in_doubt
     }
 
     /// Records that a statement has got a connection while the verdict is in doubt. If the last
@@ -248,8 +291,9 @@ impl State {
     pub(super) fn note_failure(&mut self, failure: Failure, began: Instant, now: Instant) -> bool {
         let is_outage = matches!(failure, Failure::Unreachable(_));
         let is_recent = |verified: Instant| began - verified < self.max_polled_age();
-        let was_current =
-            self.freshness.verified.is_some_and(is_recent) && !self.requests.has_unread_ddl();
+        let was_current = (self.freshness.verified.is_some_and(is_recent)
+            || self.is_backing_off(now))
+            && !self.requests.has_partial_doubt();
         let holds = match self.verdict(now) {
             Verdict::NeverRead => false,
             Verdict::Current | Verdict::Outdated => is_outage && was_current,
@@ -299,7 +343,6 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sharing::Ddl;
     use crate::sharing::catalog::Source;
 
     fn verified_at(time: Instant) -> State {
@@ -388,7 +431,7 @@ mod tests {
         let now = Instant::now();
         assert!(!fail(&mut verified_at(now), outage(), now + MAX_AGE));
         let mut after_ddl = verified_at(now);
-        after_ddl.requests.note_ddl(Ddl::Code, now);
+        after_ddl.requests.issue_partial(now);
         assert!(!fail(&mut after_ddl, outage(), now));
         let mut vacated = verified_at(now);
         vacated.freshness = Freshness::default();

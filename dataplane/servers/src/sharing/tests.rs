@@ -4,7 +4,7 @@ use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{NameKey, ScanOptions, StatementFacts, read_mysql_code, scan_mysql};
 
 use super::Judgement;
-use super::catalog::{Catalog, Schema};
+use super::catalog::{Catalog, MissingName, Schema};
 use super::object::{Object, Runs, routine_key};
 use crate::pins;
 
@@ -45,7 +45,11 @@ fn pin(catalog: &Catalog, schema: &str, sql: &str) -> Option<&'static str> {
         Judgement::default()
     } else {
         catalog.judge_calls(Protocol::Mysql, schema, &facts, |key| {
-            key.ends_with("builtin")
+            if key.ends_with("builtin") {
+                MissingName::Absent
+            } else {
+                MissingName::Unasked
+            }
         })
     };
     catalog.judge(schema, &facts, calls).pin

@@ -2,23 +2,30 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorumsql_config::Protocol;
 
 use super::Catalogs;
 use super::accounts::Failure;
+use super::budget::Priority;
 use super::catalog::Catalog;
 use super::database::{Database, Key};
-use super::quota::Snapshot;
+use super::quota::{Quota, Snapshot};
 use super::reader::ReadResult;
 use super::state::{Freshness, State};
+
+/// The time beyond that of the last read from which an attempt is taken to wait for a lock. A wait
+/// costs the server nothing.
+const LOCK_WAIT: Duration = Duration::from_secs(1);
 
 /// The facts about an attempt, apart from its outcome.
 pub(super) struct Attempt {
     /// The newest ticket that the attempt serves.
     ticket: u64,
     began: Instant,
+    pub(super) priority: Priority,
+    max_cost: Duration,
     /// See [`Requests::must_read`](super::requests::Requests::must_read).
     pub(super) must_read: bool,
     pub(super) snapshot: Option<Snapshot>,
@@ -27,12 +34,24 @@ pub(super) struct Attempt {
 impl Attempt {
     /// Begins an attempt that serves all requests so far.
     pub(super) fn begin(state: &mut State) -> Self {
+        state.attempt_began = Some(Instant::now());
+        state.ddl.note_attempt();
         Self {
+            priority: state.requests.priority(),
+            max_cost: state.read_time + LOCK_WAIT,
             ticket: state.requests.issued,
             began: Instant::now(),
             must_read: std::mem::take(&mut state.requests.must_read),
             snapshot: None,
         }
+    }
+
+    /// Takes the time that the attempt has `spent` on the server from the budget of `priority`.
+    pub(super) fn charge(&self, quota: &Quota, priority: Priority, spent: Duration) {
+        quota
+            .budgets
+            .lock()
+            .charge(priority, spent.min(self.max_cost), Instant::now());
     }
 }
 
@@ -70,12 +89,22 @@ pub(super) fn publish(
         other => Err(other),
     });
     let had_lapsed = state.has_lapsed();
+    state.attempt_began = None;
+    state.requests.is_unreachable = matches!(outcome, Err(Failure::Unreachable(_)));
+    let mut ticket = attempt.ticket;
     let is_cleared = match outcome {
-        Ok(result) => {
+        Ok(mut result) => {
+            let postponed = std::mem::take(&mut result.postponed);
             if result.catalog.is_some() {
                 state.read_time = attempt.began.elapsed();
             }
             adopt(catalogs, &database.key, &mut state, result);
+            let state = &mut *state;
+            ticket = state
+                .demand
+                .note_verdict(ticket, &postponed, &state.catalog);
+            state.ddl.note_verdict();
+            state.judge_ddl(Instant::now());
             state.freshness = Freshness {
                 verified: Some(attempt.began),
                 snapshot: attempt.snapshot,
@@ -91,8 +120,8 @@ pub(super) fn publish(
     if state.has_lapsed() != had_lapsed {
         log_lapse(&database.key, &state);
     }
-    (state.requests).note_attempt(attempt.ticket, is_cleared, Instant::now());
-    if was_in_doubt || !Arc::ptr_eq(&catalog, &state.catalog) {
+    (state.requests).note_attempt(ticket, is_cleared, Instant::now());
+    if was_in_doubt || state.requests.is_in_doubt() || !Arc::ptr_eq(&catalog, &state.catalog) {
         database.advance_epoch();
     }
     let is_for_everybody = state.catalog.is_for_everybody && state.problem.is_none();
@@ -108,6 +137,8 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
         catalog,
         accounts,
         refusal,
+        has_only_unused_code,
+        postponed: _,
     } = result;
     let loses_proofs = state.catalog.is_read() && key.protocol == Protocol::Pgsql;
     if refusal.is_some() && (loses_proofs || state.catalog.is_never_read()) {
@@ -126,7 +157,7 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
     if let Some(catalog) = catalog {
         if catalog.is_stricter_than(&state.catalog) {
             log_verdicts(key, &state.catalog, &catalog);
-            if state.catalog.is_read() || state.connections.were_unjudged {
+            if state.catalog.is_read() && !has_only_unused_code || state.connections.were_unjudged {
                 state.connections.oldest = renew_connections(catalogs);
             }
         }
@@ -145,7 +176,7 @@ fn log_lapse(key: &Key, state: &State) {
             hostgroup,
             catalog,
             cause = failure.text(),
-            "stored code cannot be checked, so connections stay with their clients; see stats_*_sharing"
+            "stored code cannot be checked, so connections are cleaned between clients; see stats_*_sharing"
         ),
         None => tracing::info!(hostgroup, catalog, "stored code is checked again"),
     }

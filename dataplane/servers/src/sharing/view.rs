@@ -2,7 +2,7 @@
 //! statement one atomic load.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,11 +10,12 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
-use quorumsql_wire::sql::{Effects, StatementFacts};
+use quorumsql_wire::sql::{NameKey, StatementFacts};
 
 use super::accounts::ClientLogin;
-use super::catalog::{Catalog, Judgement};
+use super::catalog::{Catalog, Judgement, MissingName};
 use super::database::{Database, Databases, Key};
+use super::mysql::ddl::{only_defines, schemas_of};
 use super::object::routine_key;
 use super::reader;
 use super::requests::Requests;
@@ -25,6 +26,8 @@ use crate::pool::{Pool, WorkerResources};
 
 /// The most views per worker, and the most missed names per view. At the limit, all are dropped.
 const LIMIT: usize = 4096;
+/// Ticks between two reports that a MySQL schema is in use.
+const REPORT_TICKS: u64 = 100;
 
 /// A session's handle to the catalog of its database.
 #[derive(Default)]
@@ -72,6 +75,8 @@ pub struct View {
     requests: Cell<Requests>,
     /// Routine names that the catalog lacked, each with the ticket of the read that it has caused.
     missed: RefCell<HashMap<Box<str>, u64>>,
+    /// MySQL: the schemas and other qualifiers that are known to need no read at this epoch.
+    current: RefCell<BTreeSet<NameKey>>,
 }
 
 /// Identifies the verdict by which a statement was judged. The default stands for none.
@@ -198,6 +203,7 @@ impl View {
                 oldest_connection: Cell::default(),
                 requests: Cell::default(),
                 missed: RefCell::default(),
+                current: RefCell::default(),
             })
         }))
     }
@@ -213,20 +219,26 @@ impl View {
         self.oldest_connection.get()
     }
 
-    /// Identifies [`Self::catalog`], for [`Lookup::outdated_view`].
+    /// Identifies the verdict on a request that needs `ticket`, for [`Lookup::outdated_view`].
     #[inline]
-    pub fn basis(&self) -> Basis {
-        if self.requests.get().is_in_doubt() {
+    pub fn basis(&self, ticket: u64) -> Basis {
+        let requests = self.requests.get();
+        let is_in_doubt = match self.key.protocol {
+            Protocol::Mysql => ticket.max(requests.doubted) > requests.cleared,
+            // Any text may still join the request's batch.
+            Protocol::Pgsql => requests.is_in_doubt(),
+        };
+        if is_in_doubt {
             Basis::PROVISIONAL
         } else {
             Basis(self.checked.get().1)
         }
     }
 
-    /// Whether [`Self::catalog`] was never read, or DDL has defined code that it does not know yet.
+    /// Whether a request that needs `ticket` has no verdict, so that it must run on the writer.
     #[inline]
-    pub fn has_unread_code(&self) -> bool {
-        self.requests.get().has_unread_code()
+    pub fn needs_writer(&self, ticket: u64) -> bool {
+        self.requests.get().needs_writer(ticket)
     }
 
     #[inline]
@@ -263,10 +275,17 @@ impl View {
         state.clients.login.get_or_insert(client);
         reader::ensure(catalogs, &database, state);
         self.adopt(state);
-        (self.checked).set((catalogs.worker.ticker().now(), self.epoch()));
+        let now = catalogs.worker.ticker().now();
+        let (before, _) = self.checked.replace((now, self.epoch()));
+        if now / REPORT_TICKS != before / REPORT_TICKS {
+            self.current.borrow_mut().clear();
+        }
     }
 
     fn adopt(&self, state: &State) {
+        if self.checked.get().1 != self.epoch() {
+            self.current.borrow_mut().clear();
+        }
         self.catalog.replace(Arc::clone(&state.catalog));
         self.requests.set(state.requests);
         self.oldest_connection
@@ -297,68 +316,111 @@ impl View {
         Some(CatalogWait { view, ticket })
     }
 
-    /// Adopts the newest catalog for a statement that waits no longer. If the read for `ticket` is
-    /// still missing, the verdict is in doubt.
+    /// Adopts the newest catalog for a statement that waits no longer for `ticket`.
     fn adopt_for(&self, catalogs: &Catalogs, ticket: u64) {
         let database = self.database.borrow();
         let state = &mut *database.state.lock();
-        let requests = &mut state.requests;
-        let ticket = ticket.min(requests.issued);
-        if ticket > requests.cleared.max(requests.doubted) {
-            requests.doubted = ticket;
-            database.advance_epoch();
-        }
-        if ticket >= requests.outdated && retire_unchecked(catalogs, state) {
+        if ticket >= state.requests.outdated && retire_unchecked(catalogs, state) {
             database.advance_epoch();
         }
         self.adopt(state);
     }
 
-    /// Requests a new read if the catalog lacks a routine that the statement calls, because the
-    /// routine may be new. Each name causes one read. Returns the ticket for [`Self::wait`].
-    pub fn ask_for_calls(
-        &self,
-        catalogs: &Rc<Catalogs>,
-        schema: &str,
-        facts: &StatementFacts,
-    ) -> u64 {
-        let (catalog, mut missed) = (self.catalog(), self.missed.borrow_mut());
-        let database = self.database.borrow();
-        let ask = || {
-            let state = &mut *database.state.lock();
-            let ticket = database.request_read(state);
-            reader::ensure(catalogs, &database, state);
-            ticket
+    /// The ticket of the read that the verdict on a statement in `schema` needs, apart from a read that
+    /// all statements need. Requests the read, if there is one.
+    #[inline]
+    pub fn ticket_for(&self, catalogs: &Rc<Catalogs>, schema: &str, facts: &StatementFacts) -> u64 {
+        let is_current = self.checked.get().1 == self.epoch()
+            && match self.key.protocol {
+                Protocol::Pgsql => !self.requests.get().has_partial_doubt(),
+                Protocol::Mysql => {
+                    let current = self.current.borrow();
+                    schemas_of(schema, facts).all(|name| current.contains(&name))
+                }
+            };
+        let of_names = if is_current {
+            0
+        } else {
+            self.ask_for_names(catalogs, schema, facts)
         };
-        let mut ticket = 0;
+        if facts.calls.is_empty() {
+            return of_names;
+        }
+        of_names.max(self.ask_for_calls(catalogs, schema, facts))
+    }
+
+    #[cold]
+    fn ask_for_names(&self, catalogs: &Rc<Catalogs>, schema: &str, facts: &StatementFacts) -> u64 {
+        self.ask(catalogs, |state| {
+            if self.key.protocol == Protocol::Pgsql {
+                return if state.ddl.concerns(facts) {
+                    state.ddl.ticket
+                } else {
+                    0
+                };
+            }
+            if only_defines(facts) {
+                return 0;
+            }
+            let mut current = self.current.borrow_mut();
+            if current.len() >= LIMIT {
+                current.clear();
+            }
+            let own = (!schema.is_empty()).then(|| NameKey::of(schema.as_bytes()));
+            let tickets = schemas_of(schema, facts).map(|name| {
+                let ticket = state.demand.note_use(
+                    name,
+                    own == Some(name),
+                    &state.catalog,
+                    &mut state.requests,
+                );
+                if ticket <= state.requests.cleared {
+                    current.insert(name);
+                }
+                ticket
+            });
+            tickets.max().unwrap_or(0)
+        })
+    }
+
+    /// Requests a read if the catalog lacks a routine that the statement calls, because the routine may
+    /// be new. Each name causes one read.
+    fn ask_for_calls(&self, catalogs: &Rc<Catalogs>, schema: &str, facts: &StatementFacts) -> u64 {
+        let mut missed = self.missed.borrow_mut();
         if missed.len() >= LIMIT {
             missed.clear();
         }
-        for name in &facts.calls {
-            let key = routine_key(self.key.protocol, schema, name);
-            if catalog.lacks(&key) {
-                ticket = ticket.max(*missed.entry(key).or_insert_with(ask));
-            }
-        }
-        ticket
+        let ask = |key: &str| {
+            self.ask(catalogs, |state| match key.split_once('.') {
+                Some((schema, _)) if self.key.protocol == Protocol::Mysql => state
+                    .demand
+                    .require_read(NameKey::of(schema.as_bytes()), &mut state.requests),
+                _ => state.requests.issue_partial(Instant::now()),
+            })
+        };
+        let keys = facts
+            .calls
+            .iter()
+            .map(|name| routine_key(self.key.protocol, schema, name));
+        let lacking = keys.filter(|key| self.catalog().lacks(key));
+        lacking
+            .map(|key| *missed.entry(key).or_insert_with_key(|key| ask(key)))
+            .max()
+            .unwrap_or(0)
     }
 
-    /// Judges all stored code that a statement in `schema` runs, by `catalog`.
-    pub(super) fn judge_by(
-        &self,
-        catalog: &Catalog,
-        schema: &str,
-        facts: &StatementFacts,
-    ) -> Judgement {
-        let calls = if facts.effects.contains(Effects::CALLS_UNKNOWN) {
-            let missed = self.missed.borrow();
-            catalog.judge_calls(self.key.protocol, schema, facts, |key| {
-                missed.contains_key(key)
-            })
-        } else {
-            Judgement::default()
-        };
-        catalog.judge(schema, facts, calls)
+    /// Lets `choose` pick or issue a ticket, and has the reader serve it.
+    fn ask(&self, catalogs: &Rc<Catalogs>, choose: impl FnOnce(&mut State) -> u64) -> u64 {
+        let database = self.database.borrow();
+        let state = &mut *database.state.lock();
+        self.adopt(state);
+        let ticket = choose(state);
+        self.requests.set(state.requests);
+        if ticket > state.requests.cleared {
+            database.wake.notify_one();
+            reader::ensure(catalogs, &database, state);
+        }
+        ticket
     }
 
     /// Judges the routines that a statement in `schema` calls.
@@ -366,7 +428,11 @@ impl View {
         let missed = self.missed.borrow();
         self.catalog()
             .judge_calls(self.key.protocol, schema, facts, |key| {
-                missed.contains_key(key)
+                match missed.get(key) {
+                    None => MissingName::Unasked,
+                    Some(ticket) if *ticket > self.requests.get().cleared => MissingName::Asked,
+                    Some(_) => MissingName::Absent,
+                }
             })
     }
 

@@ -52,6 +52,7 @@ impl SessionState {
             && !self.may_lack_insert_id(server, request)
             && !request.has_lost(Effects::NEXTVAL)
             && !request.may_read_counts_of_others()
+            && !(request.facts.needs_row_count && server.state.row_count != self.row_count)
     }
 
     /// The session's `LAST_INSERT_ID()`, if the request may need it and `server` may not have it.

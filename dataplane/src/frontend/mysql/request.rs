@@ -124,7 +124,7 @@ impl Request {
     /// Whether code that is not visible in the text could read the `ROW_COUNT()` or `FOUND_ROWS()`
     /// that another client left on the connection.
     pub(super) fn may_read_counts_of_others(&self) -> bool {
-        !self.on_held && (self.pin.is_some() || self.may_pin)
+        !self.on_held && (self.pin.is_some() || self.may_pin && !self.facts.needs_row_count)
             || self.has_lost(Effects::PREPARE_TEXT)
             || self.has_lost(Effects::EXECUTE_TEXT)
             || self.has_lost(Effects::AMBIGUOUS)

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break};
 use std::pin::pin;
 
+use quorumsql_servers::sharing::NO_VERDICT;
 use quorumsql_wire::mysql::error_code;
 
 use super::acquire::Acquired;
@@ -58,6 +59,9 @@ impl MysqlSession {
                 if let Break(catalog) = self.judge(&mut request) {
                     return Break(self.start_dialogue(Task::Wait(request, Wait::Catalog(catalog))));
                 }
+                if self.lacks_earlier_verdict(&request) {
+                    return Break(self.await_earlier_verdict(request));
+                }
                 if request.cache.is_used() {
                     request = self.cache(request)?;
                 }
@@ -78,6 +82,18 @@ impl MysqlSession {
                 Break(self.settle(answered))
             }
         }
+    }
+
+    #[cold]
+    pub(super) fn await_earlier_verdict(&mut self, mut request: Request) -> Next {
+        request.is_judged = false;
+        request.cache.leave();
+        let wait = self.core.verdict_wait(
+            &request.config.mysql,
+            request.route.hostgroup(),
+            request.facts.sets_context(),
+        );
+        self.start_dialogue(Task::Wait(request, wait))
     }
 
     /// Runs a request that has waited, or that needs no plan.
@@ -107,9 +123,13 @@ impl MysqlSession {
             request.count_unsent(self.log());
         }
         match waited {
+            Ok(Ok(())) if matches!(wait, Wait::Verdict(_)) && self.core.hold.must_wait() => {
+                return self.fail(request, error_code::CONNECT_TIMEOUT, NO_VERDICT);
+            }
             Ok(Ok(())) => {
                 if let Wait::Catalog(wait) = &wait {
-                    self.judge_by(&mut request, &wait.view);
+                    let ticket = self.ticket_for(&request, &wait.view);
+                    self.judge_by(&mut request, &wait.view, ticket);
                     self.place(&mut request);
                 }
             }

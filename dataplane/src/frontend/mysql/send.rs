@@ -51,6 +51,15 @@ impl MysqlSession {
             let _told = self.fail(request, error_code::SERVER_SHUTDOWN, STATE_LOST);
             return Next::End;
         }
+        // A read that runs again after the loss of its connection comes here directly.
+        if self.lacks_earlier_verdict(&request) {
+            if request.on_held {
+                self.held = Some(server);
+            } else {
+                self.core.release(server);
+            }
+            return self.await_earlier_verdict(request);
+        }
         if self.state.expects_other_quoting(&server.state)
             && let Err(text) = self.pass_quoting(&server.state, &mut request)
         {
@@ -70,7 +79,11 @@ impl MysqlSession {
         let lacks_count = request.facts.needs_select
             && self.state.affinity.count == SelectCount::Foreign
             || request.facts.needs_row_count && server.state.row_count != self.state.row_count;
-        if request.has_lost(Effects::FOUND_ROWS) || lacks_count && request.command.runs() {
+        // Any connection with the session's row count gives the right answer.
+        let needs_own_connection = !request.facts.needs_row_count || request.facts.needs_last_gtid;
+        if request.has_lost(Effects::FOUND_ROWS) && needs_own_connection
+            || lacks_count && request.command.runs()
+        {
             return self.fail_on(server, request, |client, sequence| {
                 client
                     .reply()

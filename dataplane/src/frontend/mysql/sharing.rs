@@ -10,7 +10,7 @@ use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::{CatalogWait, Ddl, Judgement, View};
+use quorumsql_servers::sharing::{CatalogWait, Judgement, View, may_add_code};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
@@ -56,13 +56,28 @@ impl SessionState {
         // Before the first verdict the connection is held, and that verdict judges the request.
         let decides = |view: Rc<View>| {
             let catalog = view.catalog();
-            catalog.is_never_read() || catalog.is_verified(&self.schema_of(request).to_lowercase())
+            let schema = self.schema_of(request).to_lowercase();
+            !catalog.covers(&schema) || catalog.is_verified(&schema)
         };
         let is_proved = request.pin.is_none() && request.view(core).is_some_and(decides);
         let has_call = request.traits.class == StatementClass::Call
             || (request.facts.sets.as_ref()).is_some_and(|sets| sets.has_call());
         if has_call && request.traits.is_opaque() && is_proved {
             return false;
+        }
+        // MariaDB reports the variables of a SET STATEMENT, in which drivers wrap a statement that has a
+        // time limit. Only in an unverified schema can the report also stand for an unseen trigger.
+        if request.traits.effects.contains(Effects::SETS_FOR_ITSELF)
+            && request.traits.is_single_plain()
+            && request.pin.is_none()
+        {
+            let is_verified = |view: Rc<View>| {
+                view.catalog()
+                    .hides_nothing(self.schema_of(request), &request.facts)
+            };
+            if request.view(core).is_none_or(is_verified) {
+                return false;
+            }
         }
         let side = &request.config.mysql;
         let writer = (request.route.read().writer).unwrap_or(side.writer_of(server.hostgroup()));
@@ -110,13 +125,17 @@ impl SessionState {
                 self.affinity.note_hidden_state(pin);
             }
         }
-        let ddl = Ddl::of(Protocol::Mysql, &request.facts).filter(|_| request.command.runs());
-        if let Some(ddl) = ddl {
-            core.note_ddl(&request.config.mysql, request.route.hostgroup(), ddl);
+        if may_add_code(Protocol::Mysql, &request.facts) && request.command.runs() {
+            let writer = request.config.mysql.writer_of(request.route.hostgroup());
+            core.ctx.shared().databases.note_mysql_ddl(
+                writer,
+                self.schema_of(request),
+                &request.facts,
+            );
         }
         if let Some(view) = core.sharing.outdated_view(request.basis) {
             let text = request.pin.is_none().then_some(&request.facts);
-            core.record_outdated(view, server, self.schema_of(request), text, ddl.is_some());
+            core.record_outdated(view, server, self.schema_of(request), text, false);
         }
         if self.affinity.pins.has_state() || !self.affinity.tickets.is_empty() {
             let mut tickets = std::mem::take(&mut self.affinity.tickets);
@@ -154,15 +173,12 @@ impl MysqlSession {
         {
             match request.view(&self.core) {
                 Some(view) => {
-                    let calling = request.traits.is_opaque().then_some(&request.facts);
-                    let schema = || self.state.schema_of(request);
-                    if let Some(wait) =
-                        self.core
-                            .catalog_wait(&view, request.traits.class, schema, calling)
-                    {
+                    self.core.refresh(&view);
+                    let ticket = self.ticket_for(request, &view);
+                    if let Some(wait) = view.wait(&self.core.ctx.catalogs, ticket) {
                         return Break(wait);
                     }
-                    self.judge_by(request, &view);
+                    self.judge_by(request, &view, ticket);
                 }
                 None => request.pin = self.core.pin_of_user(),
             }
@@ -172,9 +188,15 @@ impl MysqlSession {
     }
 
     #[inline]
-    pub(super) fn judge_by(&mut self, request: &mut Request, view: &View) {
-        request.basis = view.basis();
-        request.may_pin = self.core.awaits_verdict(view);
+    pub(super) fn ticket_for(&self, request: &Request, view: &View) -> u64 {
+        self.core
+            .ticket_for(view, self.state.schema_of(request), [&**request.facts])
+    }
+
+    #[inline]
+    pub(super) fn judge_by(&mut self, request: &mut Request, view: &View, ticket: u64) {
+        request.basis = view.basis(ticket);
+        request.may_pin = self.core.awaits_verdict(view, ticket);
         if request.may_pin {
             request.cache.leave();
         }
@@ -267,6 +289,15 @@ impl MysqlSession {
         }
     }
 
+    /// Whether the request must wait for the verdict on an earlier write. A transaction does not: it
+    /// has begun before that write's connection was lost, and in another hostgroup.
+    #[inline]
+    pub(super) fn lacks_earlier_verdict(&self, request: &Request) -> bool {
+        self.core.hold.must_wait()
+            && request.command.runs()
+            && !self.state.affinity.pins.in_transaction()
+    }
+
     /// Pins the session if a new verdict has found that one of its statements leaves state.
     #[cold]
     pub(super) fn follow_verdict(&mut self) {
@@ -274,12 +305,13 @@ impl MysqlSession {
             && self.state.begin.is_none()
             && self.state.lost_transaction.is_none();
         if is_between_statements
-            && let Some(pinned) = self.core.hold.take_pinned(self.entry.holder())
+            && let Some((connection, (reason, tickets))) =
+                self.core.hold.take_pinned(self.entry.holder())
         {
             let affinity = &mut self.state.affinity;
-            affinity.note_hidden_state(Pin::of_stored_code(pinned.reason));
-            affinity.tickets = pinned.tickets;
-            self.held = Some(pinned.connection);
+            affinity.note_hidden_state(Pin::of_stored_code(reason));
+            affinity.tickets = tickets;
+            self.held = Some(connection);
         }
     }
 }

@@ -21,7 +21,6 @@ use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::startup::{self, FirstPacket, StartupPacket, StartupParameters};
 use quorumsql_wire::pgsql::{WireError, sqlstate};
-use quorumsql_wire::sql::StatementClass;
 
 use super::proof::authenticate;
 use super::quoting::{ENCODING, told};
@@ -281,7 +280,7 @@ async fn dialogue(
     if let Some(view) = core.view(&ctx.config().pgsql, hostgroup)
         && !core.is_paused()
         && ctx.rows.cutovers(Protocol::Pgsql).hold(hostgroup).is_none()
-        && let Some(wait) = core.catalog_wait(&view, StatementClass::Empty, || "", None)
+        && let Some(wait) = core.login_wait(&view)
     {
         wait.finish(&ctx.catalogs).await;
     }

@@ -76,10 +76,10 @@ use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::notifiers::ListenStart;
 use quorumsql_servers::pins::{PinSet, PinTickets};
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::Ddl;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::sql::Definition;
 use quorumsql_wire::sql::{Encoding, SessionChange};
 
 pub(super) use self::login::await_startup;
@@ -318,8 +318,8 @@ struct TransactionChanges {
     has_new_functions: bool,
     /// The transaction may have changed the schema.
     has_ddl: bool,
-    /// The transaction's DDL that needs a new verdict on stored code.
-    ddl: Option<Ddl>,
+    /// The transaction's changes to stored code.
+    ddl: Option<Box<Definition>>,
     /// The transaction has changed the defaults of new sessions.
     redefines: bool,
     /// The transaction has written or taken row or advisory locks, or may have.

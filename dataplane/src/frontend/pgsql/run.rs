@@ -6,7 +6,10 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::NO_VERDICT;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
+use quorumsql_wire::pgsql::sqlstate;
 
 use super::admission::workload_error;
 use super::messages::MessageStep;
@@ -64,6 +67,11 @@ impl PgsqlSession {
                 if let Break(wait) = self.judge(config, &mut request) {
                     return Break(self.phase.wait_for(request, wait));
                 }
+                if self.core.hold.is_active()
+                    && let Break(wait) = self.pass_hold(config, &mut request)
+                {
+                    return Break(self.phase.wait_for(request, wait));
+                }
                 if request.cache.is_used() {
                     request = self.cache(config, request, header)?;
                 }
@@ -115,6 +123,14 @@ impl PgsqlSession {
                     }
                 };
                 match waited {
+                    Ok(Ok(()))
+                        if matches!(wait, Wait::Verdict(_)) && self.core.hold.must_wait() =>
+                    {
+                        self.fail(&ErrorFields::error(
+                            sqlstate::LOCK_NOT_AVAILABLE,
+                            NO_VERDICT,
+                        ));
+                    }
                     Ok(Ok(())) => {}
                     Ok(Err(refusal)) => self.fail(&workload_error(&refusal)),
                     Err(Interruption::ClientGone) => return Err(End::Quiet),

@@ -20,7 +20,7 @@ use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, 
 use quorumsql_servers::notifiers::Notifier;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{Ddl, Judgement, may_add_code};
+use quorumsql_servers::sharing::{Judgement, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::sql::{DYNAMIC_SQL_CALL, Effects, SessionChange, SettingValue, StatementClass};
 
@@ -173,8 +173,8 @@ impl PgsqlSession {
         }
         server.note_pins(&self.core, &self.state, None);
         let is_idle = server.conn.status == TransactionStatus::Idle;
-        let ddl = server.transaction.ddl.filter(|_| is_idle);
-        server.settle_hold(&mut self.core, &self.state, ddl);
+        let ddl = server.transaction.ddl.take_if(|_| is_idle);
+        server.settle_hold(&mut self.core, &self.state, ddl.as_deref());
         if is_idle {
             let TransactionChanges {
                 redefines,
@@ -503,10 +503,12 @@ impl AttachedServer {
         if judgement.asks || !is_declared_stateless && is_dynamic_block() {
             self.note_dynamic_sql(Some(text));
         }
-        if may_add_code(Protocol::Pgsql, text) {
-            let transaction = &mut self.transaction;
-            transaction.has_ddl = true;
-            transaction.ddl = transaction.ddl.max(Ddl::of(Protocol::Pgsql, text));
+        self.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
+        if let Some(definition) = &text.definition {
+            self.transaction
+                .ddl
+                .get_or_insert_default()
+                .merge(definition);
         }
         if judgement.pin.is_none()
             && !is_declared_stateless

@@ -9,9 +9,9 @@ use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig, UserSharing};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins::{self, Pin};
-use quorumsql_servers::sharing::{Basis, Ddl, Judgement, SequenceUse, View};
+use quorumsql_servers::sharing::{Basis, Judgement, Key, SequenceUse, View};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::sql::{Effects, FIRST_USER_OID, Names, StatementFacts};
+use quorumsql_wire::sql::{Definition, Effects, FIRST_USER_OID, Names, StatementFacts};
 
 use super::request::Request;
 use super::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState};
@@ -163,7 +163,7 @@ impl AttachedServer {
             && self.request.multiplex != Some(Multiplex::AssumeStateless)
             && let Some(view) = core.view(&config.pgsql, self.conn.hostgroup())
         {
-            self.request.verdict.basis = view.basis();
+            self.request.verdict.basis = view.basis(0);
         }
         if !core.sharing.has_no_hidden_code()
             && self.request.multiplex != Some(Multiplex::AssumeStateless)
@@ -205,10 +205,15 @@ impl AttachedServer {
         &mut self,
         core: &mut PgsqlCore,
         state: &SessionState,
-        ddl: Option<Ddl>,
+        ddl: Option<&Definition>,
     ) {
         if let Some(ddl) = ddl {
-            core.note_ddl(&core.ctx.config().pgsql, self.conn.hostgroup(), ddl);
+            let key = Key {
+                protocol: Protocol::Pgsql,
+                hostgroup: core.ctx.config().pgsql.writer_of(self.conn.hostgroup()),
+                scope: core.account.key.parts().database.as_str().into(),
+            };
+            core.ctx.shared().databases.note_pgsql_ddl(&key, ddl);
         }
         if let Some(view) = core.sharing.outdated_view(self.request.verdict.basis) {
             // The texts of a provisional request were recorded when they were sent. Any other
@@ -241,6 +246,7 @@ impl PgsqlSession {
         let is_declared_stateless = request.multiplex == Some(Multiplex::AssumeStateless);
         match self.core.view(&config.pgsql, request.route.hostgroup()) {
             Some(view) => {
+                let mut may_wait = false;
                 let needs_check = request.verdict.stage == Stage::New && !self.is_in_batch();
                 if needs_check
                     && !view.is_checked(&self.core.ctx.catalogs)
@@ -252,19 +258,22 @@ impl PgsqlSession {
                         return Break(Wait::Resume);
                     }
                 } else if needs_check {
-                    let calling = (request.texts.iter())
-                        .filter(|text| !is_declared_stateless && !text.calls.is_empty());
-                    if let Some(wait) = self.core.catalog_wait(&view, request.class, || "", calling)
-                    {
-                        request.verdict.stage = Stage::HasWaited;
-                        return Break(Wait::Catalog(wait));
-                    }
+                    self.core.refresh(&view);
+                    may_wait = true;
+                }
+                let texts = (request.verdict.texts().chain(&request.texts))
+                    .filter(|_| !is_declared_stateless);
+                let ticket = self.core.ticket_for(&view, "", texts.map(|text| &***text));
+                if may_wait && let Some(wait) = view.wait(&self.core.ctx.catalogs, ticket) {
+                    request.verdict.stage = Stage::HasWaited;
+                    return Break(Wait::Catalog(wait));
                 }
                 request.judge_by(
                     &mut self.core,
                     self.server.as_deref(),
                     self.begin.is_some(),
                     &view,
+                    ticket,
                     is_declared_stateless,
                 );
             }
@@ -285,7 +294,15 @@ impl PgsqlSession {
         {
             self.core.pin_on_writer(&config.pgsql, &mut request.route);
         }
-        Continue(())
+        let definition = request
+            .verdict
+            .first
+            .as_ref()
+            .and_then(|text| text.definition.as_ref());
+        match definition.and_then(|definition| definition.forced_drop.as_deref()) {
+            Some(database) => Break(Wait::Vacancy(database.into())),
+            None => Continue(()),
+        }
     }
 
     /// Parks the session's connection if the request leaves its domain, and takes the connection
@@ -308,6 +325,27 @@ impl PgsqlSession {
         }
     }
 
+    /// Breaks if the request must wait for the verdict on an earlier write. A transaction does not: it
+    /// has begun before that write's connection was lost, and in another hostgroup.
+    #[cold]
+    pub(super) fn pass_hold(
+        &mut self,
+        config: &RuntimeConfig,
+        request: &mut Request,
+    ) -> ControlFlow<Wait> {
+        let is_idle = self.server.as_deref().is_none_or(AttachedServer::is_idle);
+        // A session that has lost state meanwhile ends when its message is read again.
+        if !is_idle || !(self.core.hold.must_wait() || self.core.hold.has_lost_state()) {
+            return Continue(());
+        }
+        request.verdict.stage = Stage::HasWaited;
+        Break(self.core.verdict_wait(
+            &config.pgsql,
+            request.route.hostgroup(),
+            request.sets_context,
+        ))
+    }
+
     /// Pins the session if a new verdict has found that one of its statements leaves state.
     #[cold]
     pub(super) fn follow_verdict(&mut self) {
@@ -319,15 +357,17 @@ impl PgsqlSession {
             return;
         }
         self.core.note_no_connection();
-        if let Some(pinned) = self.core.hold.take_pinned(self.entry.holder()) {
-            self.attach(pinned.connection, Effects::NONE);
+        if let Some((connection, (reason, tickets))) =
+            self.core.hold.take_pinned(self.entry.holder())
+        {
+            self.attach(connection, Effects::NONE);
             if let Some(server) = &mut self.server {
-                if pinned.reason == pins::DYNAMIC_SQL {
+                if reason == pins::DYNAMIC_SQL {
                     server.note_dynamic_sql(None);
                 } else {
-                    server.pins.add(Pin::of_stored_code(pinned.reason));
+                    server.pins.add(Pin::of_stored_code(reason));
                 }
-                server.tickets = pinned.tickets;
+                server.tickets = tickets;
             }
         }
     }
@@ -374,6 +414,7 @@ impl Request {
         server: Option<&AttachedServer>,
         has_deferred_begin: bool,
         view: &View,
+        ticket: u64,
         is_declared_stateless: bool,
     ) {
         let catalog = view.catalog();
@@ -388,8 +429,8 @@ impl Request {
         if is_declared_stateless {
             return;
         }
-        self.verdict.basis = view.basis();
-        if core.awaits_verdict(view) {
+        self.verdict.basis = view.basis(ticket);
+        if core.awaits_verdict(view, ticket) {
             self.verdict.needs_writer = true;
             self.cache.leave();
         }
@@ -397,7 +438,7 @@ impl Request {
             all.with(judge_calls(server, view, text))
         });
         // A function that has just been replaced may write.
-        if !calls.calls_write && !self.texts.is_empty() && !view.has_unread_code() {
+        if !calls.calls_write && !self.texts.is_empty() && !view.needs_writer(ticket) {
             self.effects = self.effects.without(Effects::CALLS_UNKNOWN);
         }
         let verdict = &mut self.verdict;

@@ -6,19 +6,25 @@
 //! that are not in use are *parked*.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::pins::{Pin, PinSet, PinTickets, PinnedSession};
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::{Basis, CatalogWait, Ddl, Lookup, View};
-use quorumsql_wire::sql::StatementClass;
+use quorumsql_servers::sharing::{Basis, CatalogWait, Lookup, View};
+use quorumsql_wire::sql::StatementFacts;
 
 use super::account::SessionDialect;
 use super::reader::Route;
 use super::scope::Scope;
 use super::session_core::SessionCore;
+use super::wait::Wait;
 use crate::session::DefaultHostgroup;
+
+/// How long a statement such as BEGIN waits for the verdict on its session's last write. Its refusal
+/// would end the session.
+const CONTEXT_WAIT: Duration = Duration::from_secs(300);
 
 /// A session's catalog and its parked connections. `P` is a connection with the protocol's state.
 pub(crate) struct Sharing<P> {
@@ -117,23 +123,47 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         self.sharing.view(self.scope(), side, hostgroup, name)
     }
 
-    /// The wait for the catalog that must precede a request's verdict. `calling` are the request's
-    /// texts that call routines, whose names are resolved in `schema`.
     #[inline]
-    pub(crate) fn catalog_wait<'a>(
+    pub(crate) fn refresh(&self, view: &View) {
+        view.refresh(&self.ctx.catalogs, || D::catalog_login(&self.account));
+    }
+
+    /// The wait of a login for a recent look at the server's accounts.
+    pub(crate) fn login_wait(&self, view: &Rc<View>) -> Option<CatalogWait> {
+        self.refresh(view);
+        view.wait(&self.ctx.catalogs, 0)
+    }
+
+    /// The ticket of the read that the verdict on a request with these `texts` needs.
+    #[inline]
+    pub(crate) fn ticket_for<'a>(
         &self,
-        view: &Rc<View>,
-        class: StatementClass,
-        schema: impl Fn() -> &'a str,
-        calling: impl IntoIterator<Item = &'a Rc<KnownStatement>>,
-    ) -> Option<CatalogWait> {
-        let catalogs = &self.ctx.catalogs;
-        view.refresh(catalogs, || D::catalog_login(&self.account));
-        let mut ticket = self.hold.awaited(view, class == StatementClass::Ddl);
-        for text in calling {
-            ticket = ticket.max(view.ask_for_calls(catalogs, schema(), text));
-        }
-        view.wait(catalogs, ticket)
+        view: &View,
+        schema: &str,
+        texts: impl IntoIterator<Item = &'a StatementFacts>,
+    ) -> u64 {
+        let tickets = texts
+            .into_iter()
+            .map(|text| view.ticket_for(&self.ctx.catalogs, schema, text));
+        tickets.fold(self.hold.ticket(view), u64::max)
+    }
+
+    /// The wait of a request whose session may have lost state with a connection.
+    #[cold]
+    pub(crate) fn verdict_wait(
+        &self,
+        side: &ProtocolConfig,
+        hostgroup: HostgroupId,
+        sets_context: bool,
+    ) -> Wait {
+        // The reader may need this session's login.
+        self.view(side, hostgroup)
+            .inspect(|view| self.refresh(view));
+        Wait::Verdict(if sets_context {
+            CONTEXT_WAIT
+        } else {
+            side.variables.connect_timeout_server_max
+        })
     }
 
     /// Rules out the connections that were opened before the defaults in `view` changed.
@@ -145,8 +175,8 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
 
     /// Whether a verdict that has not taken effect yet may pin the session.
     #[inline]
-    pub(crate) fn awaits_verdict(&self, view: &View) -> bool {
-        view.has_unread_code() || self.hold.has_pinned()
+    pub(crate) fn awaits_verdict(&self, view: &View, ticket: u64) -> bool {
+        view.needs_writer(ticket) || self.hold.pin_in(|_| true).is_some()
     }
 
     /// The pin of a session whose user's attributes overrule the catalog.
@@ -189,19 +219,6 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         }
     }
 
-    /// Reports DDL that a server of `hostgroup` has run, so that its catalog is read again.
-    #[cold]
-    pub(crate) fn note_ddl(&self, side: &ProtocolConfig, hostgroup: HostgroupId, ddl: Ddl) {
-        // A MySQL connection has no database of its own.
-        let database = &self.account.key.parts().database;
-        (self.ctx.shared().databases).note_ddl(
-            D::PROTOCOL,
-            side.writer_of(hostgroup),
-            database,
-            ddl,
-        );
-    }
-
     /// Records that `texts` have used `connection` under an outdated verdict of `view`.
     #[cold]
     pub(crate) fn record_outdated<'a>(
@@ -213,10 +230,8 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         has_ddl: bool,
     ) {
         let shared = (&self.ctx.catalogs, &self.ctx.shared().pins, &self.origin);
-        self.hold.record(shared, view, connection, schema, texts);
-        if has_ddl {
-            self.hold.note_own_ddl();
-        }
+        self.hold
+            .record(shared, &view, connection, schema, texts, has_ddl);
     }
 
     /// Attributes the new `pins` on a connection to `hostgroup` to the statement `facts`.

@@ -13,6 +13,7 @@ use super::admission::{Admission, TransactionSlot};
 use super::cache::Cache;
 use super::session_core::SessionCore;
 use crate::worker::session::SessionEntry;
+use crate::worker::vacate::await_vacancy;
 
 /// A wait of a request before it asks for a connection.
 #[derive(Debug)]
@@ -25,6 +26,10 @@ pub(crate) enum Wait {
     Turn,
     /// The catalog of stored code.
     Catalog(CatalogWait),
+    /// The verdict on the session's last write, whose connection is gone, for at most this time.
+    Verdict(Duration),
+    /// PostgreSQL: the end of the idle connections to a database that the request drops by force.
+    Vacancy(Box<str>),
     /// The result of another session's equal statement.
     CachedResult,
     /// A slot under the workload limits.
@@ -51,6 +56,10 @@ impl Wait {
             }
             Self::Turn => entry.await_turn().await,
             Self::Catalog(wait) => wait.finish(&core.ctx.catalogs).await,
+            Self::Verdict(limit) => Box::pin(core.hold.await_verdict(*limit)).await,
+            Self::Vacancy(database) => {
+                Box::pin(await_vacancy(&core.ctx, database, entry.id())).await
+            }
             Self::CachedResult => {
                 if let Some(wait) = cache.wait(core.scope()) {
                     wait.await;

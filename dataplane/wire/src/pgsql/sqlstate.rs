@@ -59,3 +59,5 @@ pub const CRASH_SHUTDOWN: &str = "57P02";
 pub const CANNOT_CONNECT_NOW: &str = "57P03";
 /// `idle_session_timeout`.
 pub const IDLE_SESSION_TIMEOUT: &str = "57P05";
+/// `lock_not_available`. Unlike class 08, it does not make drivers give up their connection.
+pub const LOCK_NOT_AVAILABLE: &str = "55P03";

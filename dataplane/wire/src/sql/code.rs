@@ -48,6 +48,16 @@ impl Code {
         self.keep(reason);
     }
 
+    /// Whether a session that runs this code is pinned, or must follow what the code does.
+    #[must_use]
+    pub fn has_effects(&self) -> bool {
+        self.keeps.is_some()
+            || self.reads_numbers
+            || self.names_settings
+            || self.sets_locally
+            || self.is_dynamic
+    }
+
     /// Removes duplicate names.
     pub(super) fn finished(mut self) -> Self {
         for names in [&mut self.calls, &mut self.qualifiers, &mut self.schemas] {

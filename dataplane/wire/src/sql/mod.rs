@@ -60,9 +60,9 @@ pub use mysql::{
 };
 pub use names::{FIRST_USER_OID, NameKey, Names};
 pub use pgsql::{
-    ConfigCall, DYNAMIC_SQL_CALL, Prelude, RESERVED_PREFIX, SessionChange, SettingValue,
-    exclusive_database, is_pgsql_builtin, note_pgsql_call, read_pgsql_code, scan_pgsql,
-    stateful_pgsql_builtins,
+    ConfigCall, DYNAMIC_SQL_CALL, DefinedRoutine, Definition, Prelude, RESERVED_PREFIX,
+    SessionChange, SettingValue, exclusive_database, is_pgsql_builtin, note_pgsql_call,
+    read_pgsql_code, scan_pgsql, stateful_pgsql_builtins,
 };
 pub use readings::other_readings;
 pub use skeleton::{Dialect, NoSkeleton, Skeleton};
@@ -170,6 +170,8 @@ pub struct StatementFacts {
     pub needs_select: bool,
     /// MySQL: the text reads the `ROW_COUNT()` of an earlier text.
     pub needs_row_count: bool,
+    /// MariaDB: the text reads `@@last_gtid`.
+    pub needs_last_gtid: bool,
     /// The text has a FROM or TABLE, and so may read a table.
     pub names_table: bool,
     /// The routines that cause [`Effects::CALLS_UNKNOWN`], in lower case, and for MySQL with their
@@ -197,6 +199,8 @@ pub struct StatementFacts {
     pub changes: Vec<SessionChange>,
     /// PostgreSQL: the leading statements that only set parameters.
     pub prelude: Prelude,
+    /// PostgreSQL: the text's changes to stored code.
+    pub definition: Option<Box<Definition>>,
     /// The hints in the first comment.
     pub hints: Option<Box<Hints>>,
 }
@@ -227,6 +231,7 @@ impl StatementFacts {
         self.found_rows = FoundRows::Unchanged;
         self.needs_select = false;
         self.needs_row_count = false;
+        self.needs_last_gtid = false;
         self.names_table = false;
         self.calls.clear();
         self.calls_only_vectors = false;
@@ -237,6 +242,7 @@ impl StatementFacts {
         self.names.clear();
         self.command = None;
         self.sets = None;
+        self.definition = None;
         self.changes.clear();
         self.prelude = Prelude::default();
     }

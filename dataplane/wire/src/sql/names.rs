@@ -95,6 +95,13 @@ impl Names {
         self.push(NameKey::of_oid(oid));
     }
 
+    /// Adds the names of `other`, and removes repeats.
+    pub fn merge(&mut self, other: &Self) {
+        self.is_open |= other.is_open;
+        other.keys.iter().for_each(|key| self.push(*key));
+        self.compact();
+    }
+
     /// Notes that the text may use names that it does not show.
     pub fn open(&mut self) {
         self.is_open = true;

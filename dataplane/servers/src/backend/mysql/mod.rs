@@ -246,6 +246,7 @@ fn is_tracked(name: &[u8]) -> bool {
 
 impl Dialect for Mysql {
     const PROTOCOL: Protocol = Protocol::Mysql;
+    const RESET_CLEARS_ALL: bool = true;
     type Backend = Backend;
     type Login = ServerLogin;
     type State = BackendState;
@@ -327,6 +328,15 @@ impl Dialect for Mysql {
 
     async fn reset(backend: &mut Backend) -> bool {
         matches!(backend.reset().await, Ok(true))
+    }
+
+    /// Only MariaDB shows user variables to every account.
+    async fn shows_state(backend: &mut Self::Backend) -> Option<bool> {
+        const VARIABLES: &str = "SELECT 1 FROM information_schema.USER_VARIABLES WHERE VARIABLE_VALUE IS NOT NULL LIMIT 1";
+        Some(
+            backend.state.product == Product::Mariadb
+                && !backend.select_row(VARIABLES).await.ok()?.is_empty(),
+        )
     }
 
     fn quit_message() -> &'static [u8] {

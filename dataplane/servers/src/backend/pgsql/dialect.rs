@@ -6,19 +6,20 @@ use std::sync::Arc;
 use quorumsql_config::{Password, PasswordRef, Protocol, Server};
 use quorumsql_io::{Chunk, Link};
 use quorumsql_wire::pgsql::auth::ClientAuthError;
-use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::pgsql::backend::{TransactionStatus, decode_data_row};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scram::ScramError;
 use quorumsql_wire::pgsql::sqlstate;
 
+use super::check::Findings;
 use super::login::connect;
 use super::names::{self, SettingNames};
 use super::{BackendError, ConnectionState, Credentials, PgBackend};
 use crate::machine::Machine;
 use crate::named_server::NamedServer;
 use crate::pool::{
-    ConnectError, DEDICATED, Dialect, Evidence, Fault, PoolKey, ReportedTransaction, ServerError,
-    WorkerResources,
+    CLAIMED_DATABASES, ConnectError, DEDICATED, Dialect, Evidence, Fault, PoolKey,
+    ReportedTransaction, ServerError, WorkerResources,
 };
 
 /// The pool's [`Dialect`] for PostgreSQL.
@@ -180,6 +181,28 @@ impl Dialect for Pgsql {
 
     async fn reset(backend: &mut Self::Backend) -> bool {
         backend.reset().await.is_ok()
+    }
+
+    async fn shows_state(backend: &mut Self::Backend) -> Option<bool> {
+        let mut batch = Vec::new();
+        backend.state.encode_check(&mut batch);
+        let findings = Findings::decode(&backend.run(&batch).await.ok()?)?;
+        Some(!findings.pins.is_empty())
+    }
+
+    async fn claimed_databases(backend: &mut Self::Backend) -> Option<Vec<String>> {
+        let sql = format!(
+            "SET LOCAL search_path = pg_catalog, pg_temp; SELECT string_agg(datname, chr(10)) \
+             FROM pg_database WHERE oid IN ({CLAIMED_DATABASES})"
+        );
+        let row = backend.select_row(&sql).await.ok()?;
+        let names = decode_data_row(&row).ok()?.pop()?.unwrap_or_default();
+        Some(
+            String::from_utf8_lossy(names)
+                .lines()
+                .map(str::to_owned)
+                .collect(),
+        )
     }
 
     fn quit_message() -> &'static [u8] {

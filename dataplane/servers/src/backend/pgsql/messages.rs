@@ -214,7 +214,7 @@ impl PgBackend {
     }
 
     /// Sends a request that yields one ReadyForQuery and waits for it. Returns the last row.
-    async fn run(&mut self, request: &[u8]) -> Result<Vec<u8>, BackendError> {
+    pub(super) async fn run(&mut self, request: &[u8]) -> Result<Vec<u8>, BackendError> {
         // The pending entry keeps the connection from being reused if the caller stops waiting.
         self.due.push(PendingResponse::own(
             Expects::OwnCommands,

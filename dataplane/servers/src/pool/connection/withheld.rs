@@ -2,8 +2,12 @@
 //! pool neither swaps nor takes back such a connection, so a session that forgets one closes it.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use crate::pool::{ConnectionRequest, Dialect, Holder, PoolKey, PooledConnection};
+
+/// How long a server may take for each step of [`PooledConnection::clean`].
+const CLEAN_LIMIT: Duration = Duration::from_secs(5);
 
 impl<D: Dialect> PooledConnection<D> {
     pub(crate) fn set_withheld(&mut self, is_withheld: bool) {
@@ -18,9 +22,10 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// Records a detached connection as the one that the session of `holder` uses.
-    pub(crate) fn attach(&mut self, holder: &Rc<Holder>) {
+    pub(crate) fn attach(mut self, holder: &Rc<Holder>) -> Self {
         self.holder = Rc::clone(holder);
         self.claim();
+        self
     }
 
     /// Whether the pool could have offered this connection for `request`.
@@ -42,6 +47,34 @@ impl<D: Dialect> PooledConnection<D> {
     /// Whether the idle socket is still open.
     pub(crate) fn is_alive(&mut self) -> bool {
         (self.connection.as_mut()).is_some_and(|connection| connection.is_alive())
+    }
+
+    /// Frees the connection's place for another client. Returns the connection instead if it
+    /// `may_stay`, and the server shows session state on it.
+    pub(crate) async fn clean(mut self, may_stay: bool) -> Option<Self> {
+        let worker = Rc::clone(&self.pool.worker);
+        let ticker = worker.ticker();
+        if may_stay
+            && ticker
+                .guard(CLEAN_LIMIT, Box::pin(D::shows_state(&mut self)))
+                .await
+                .ok()??
+        {
+            return Some(self);
+        }
+        if D::RESET_CLEARS_ALL
+            && ticker
+                .guard(CLEAN_LIMIT, Box::pin(D::reset(&mut self)))
+                .await
+                .ok()?
+        {
+            worker.stats(D::PROTOCOL).resets.add(1);
+            self.set_withheld(false);
+            self.release();
+        } else {
+            self.close();
+        }
+        None
     }
 
     /// Closes an idle connection with the protocol's quit message.

@@ -1,6 +1,7 @@
 //! One worker's idle connections, listed by server and key, and the sweep that closes or pings
 //! them. The sweep runs once a second, and at once after a configuration change.
 
+pub(super) mod claims;
 pub(super) mod minimum;
 pub(super) mod upkeep;
 
@@ -218,6 +219,7 @@ impl<D: Dialect> Sweep for Pool<D> {
         self.serve_waiters();
         self.fill_minimums(has_client);
         self.start_renewals();
+        self.yield_claimed_databases(has_client);
         self.worker.rows.ledger(D::PROTOCOL).advance(Instant::now());
         self.ping(
             ticks(variables.ping_interval_server),

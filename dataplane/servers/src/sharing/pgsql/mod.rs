@@ -4,12 +4,13 @@
 //! migration's locks, so the functions and tables that an expression uses are taken from its stored
 //! tree.
 
+pub(super) mod ddl;
 mod objects;
 
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::accounts::{AccountKind, Accounts, Failure};
-use super::progress::Change;
+use super::progress::{Change, list};
 use super::reader::{PollState, ReadResult, judge_off_worker};
 
 /// The catalog tables that the queries read.
@@ -28,6 +29,10 @@ pub(super) const ACCOUNTS: &str = "SELECT hashtext(concat(\
     (SELECT string_agg(concat(setdatabase, ' ', setrole, setconfig), ',' ORDER BY setdatabase, setrole) FROM pg_db_role_setting), \
     (SELECT concat(datallowconn, datacl) FROM pg_database WHERE datname = current_database()), \
     (SELECT sum(xmin::text::bigint) FROM pg_event_trigger), extract(epoch FROM pg_conf_load_time())))";
+
+const DEPENDENTS: &str = include_str!("dependents.sql");
+/// Has a row if the database has so many schemas that most belong to other tenants.
+const IS_LARGE: &str = "SELECT 1 FROM pg_namespace WHERE nspname !~ '^pg_' OFFSET 20 LIMIT 1";
 
 /// Reads the catalog as the monitor or, if the server refuses that, as a client.
 pub(super) async fn read(
@@ -82,6 +87,9 @@ async fn read_as(
         Err(failure) => return Err(failure),
     }
     let progress = &mut poll_state.pgsql;
+    if !accounts.has_catalog() {
+        note_size(accounts, who).await?;
+    }
     loop {
         let polled = accounts.query(who, &progress.poll()).await?.concat();
         let fingerprint = match progress.note(&polled) {
@@ -91,12 +99,32 @@ async fn read_as(
         };
         let rows = accounts.query(who, &progress.read()).await?;
         let carriers = accounts.query(who, &progress.carriers()).await?;
+        let references = list(&objects::references(&rows));
+        let pairs = accounts
+            .query(who, &DEPENDENTS.replace("$references", &references))
+            .await?;
         let account = accounts.user(who).to_owned();
-        let judge = move || objects::catalog(&rows, &carriers, account);
+        let judge = move || objects::catalog(&rows, &carriers, &pairs, account);
         let catalog = judge_off_worker(accounts.catalogs, judge).await?;
-        if progress.note_read(fingerprint, !catalog.has_no_hidden_code(), &catalog.types) {
+        if accounts.has_catalog() {
+            note_size(accounts, who).await?;
+        }
+        if progress.note_read(
+            fingerprint,
+            !catalog.has_no_hidden_code(),
+            &catalog.types,
+            &catalog.functions,
+        ) {
             answer.catalog = Some(catalog);
             return Ok(());
         }
     }
+}
+
+/// Ends the waits of statements if the database is large.
+async fn note_size(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<(), Failure> {
+    let is_large = !accounts.query(who, IS_LARGE).await?.is_empty();
+    accounts.database.state.lock().requests.is_large = is_large;
+    accounts.database.attempts.send_replace(());
+    Ok(())
 }

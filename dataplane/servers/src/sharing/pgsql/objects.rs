@@ -4,7 +4,7 @@
 //! only the objects that it means. Casts, domains and most operators have no name in either. They
 //! stand behind the *carriers* of their types: the types and tables that can yield such a value.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
@@ -13,6 +13,7 @@ use quorumsql_wire::sql::{
 
 use crate::sharing::accounts::Rows;
 use crate::sharing::catalog::{Catalog, Schema};
+use crate::sharing::dependents::Dependents;
 use crate::sharing::graph::READ_BY_STRING;
 use crate::sharing::object::{Object, Runs};
 
@@ -38,7 +39,7 @@ const WRITING_LIBRARIES: [&str; 4] = ["adminpack", "pg_cron", "postgis_topology"
 /// The names and OIDs of each type's carriers.
 type Carriers = HashMap<u32, Vec<NameKey>>;
 
-pub(super) fn catalog(rows: &Rows, carriers: &Rows, account: String) -> Catalog {
+pub(super) fn catalog(rows: &Rows, carriers: &Rows, pairs: &Rows, account: String) -> Catalog {
     let carriers = parse_carriers(carriers);
     let (mut objects, mut has_cached_sequence) = (Vec::new(), false);
     for row in rows.iter().filter_map(|row| Row::parse(row)) {
@@ -56,7 +57,58 @@ pub(super) fn catalog(rows: &Rows, carriers: &Rows, account: String) -> Catalog 
     let schemas = BTreeMap::from([("".into(), Schema::default())]);
     let mut catalog = Catalog::new(Protocol::Pgsql, &objects, schemas);
     (catalog.account, catalog.has_cached_sequence) = (account, has_cached_sequence);
+    catalog.dependents = dependents(&objects, pairs);
     catalog
+}
+
+/// The OIDs that the objects in `rows` use.
+pub(super) fn references(rows: &Rows) -> BTreeSet<u32> {
+    rows.iter()
+        .filter_map(|row| Row::parse(row))
+        .flat_map(|row| oids(row.references))
+        .collect()
+}
+
+/// Joins the ways through `objects` with the rows of `dependents.sql`.
+fn dependents(objects: &[Object], pairs: &Rows) -> Dependents {
+    let key = |name: &str| NameKey::of(name.as_bytes());
+    let mut dependents = Dependents::default();
+    // TRUNCATE … CASCADE follows foreign keys of every kind.
+    for word in READ_BY_STRING
+        .iter()
+        .chain(&MAINTENANCE)
+        .chain(&["cascade"])
+    {
+        dependents.add(key(word), None);
+    }
+    for row in pairs {
+        if let [user, used, ids] = &row[..] {
+            for user in oids(ids).map(NameKey::of_oid).chain([key(user)]) {
+                dependents.add(user, Some(key(used)));
+            }
+        }
+    }
+    for object in objects {
+        let own = object
+            .key
+            .as_deref()
+            .map_or_else(|| key(&object.label), key);
+        let ids = object.oids.iter().copied().map(NameKey::of_oid);
+        for user in ids.chain(object.behind.iter().copied()) {
+            dependents.add(user, Some(own));
+        }
+        // The carriers of a type are known only while its code has effects.
+        if object.runs.is_some() && (object.behind.is_empty() || !object.types.is_empty()) {
+            dependents.add_hidden(own);
+        }
+        match object.code.names.keys() {
+            Some(names) => names
+                .iter()
+                .for_each(|used| dependents.add(own, Some(*used))),
+            None => dependents.add(own, None),
+        }
+    }
+    dependents
 }
 
 fn parse_carriers(rows: &Rows) -> Carriers {
@@ -145,7 +197,7 @@ impl<'r> Row<'r> {
             schema: "".into(),
             label: self.label.into(),
             key: is_callable.then(|| self.word.to_lowercase().into()),
-            oid: oids(self.id).next(),
+            oids: oids(self.id).collect(),
             references: oids(self.references).collect(),
             runs: self.runs(),
             behind,

@@ -60,7 +60,7 @@ WITH expression (id) AS (
   -- Before PostgreSQL 15, a partition's copy of its parent's trigger is internal.
   SELECT concat('trigger ', tgname, ' on ', tgrelid::regclass), CASE tgtype & 32 WHEN 0 THEN 'write' ELSE 'truncate' END,
     tgrelid, true, tgqual IS NULL AND tgfoid IN (TABLE postgis), concat('funcid ', tgfoid, ' ', tgqual)
-  FROM pg_trigger WHERE NOT tgisinternal OR tgfoid >= 16384
+  FROM pg_trigger WHERE (NOT tgisinternal OR tgfoid >= 16384) AND (tgqual IS NOT NULL OR $triggers)
   UNION ALL
   SELECT concat('event trigger ', evtname), CASE evtevent WHEN 'login' THEN 'login' ELSE 'ddl' END,
     0, false, false, concat('funcid ', evtfoid)
@@ -118,6 +118,11 @@ WITH expression (id) AS (
   -- Not an object: this row says that a sequence has a cache.
   SELECT '', 'cache', NULL, NULL, NULL, NULL, false, '', '', '', '', false, NULL, NULL
   WHERE EXISTS (SELECT FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid WHERE seqcache > 1 AND relpersistence <> 't')
+), alike AS (
+  -- Each tenant's schema may have a copy of the same function.
+  SELECT min(label) AS label, string_agg(id::text, ' ') AS id,
+    runs, word, relation, types, is_postgis, language, volatility, library, source, settings, uses, tree
+  FROM object GROUP BY 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, CASE language WHEN '' THEN label END
 )
 SELECT label, runs, id, word, relation, types, is_postgis, language, volatility, library, source, settings,
   -- The names of the built-in functions that the object calls.
@@ -133,4 +138,4 @@ SELECT label, runs, id, word, relation, types, is_postgis, language, volatility,
   -- The OIDs of the functions, operators, relations and types that the object uses, among other words.
   concat_ws(' ', uses, (SELECT string_agg(DISTINCT found[1], ' ') FROM regexp_matches(tree,
     '(?:funcid|fnoid|opno|eqop|sortop|:relid|type|typeid) [0-9]{5,}|(?:opnos|types) [(]o[ 0-9]+', 'g') AS found))
-FROM object
+FROM alike

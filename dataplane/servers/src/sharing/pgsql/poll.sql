@@ -1,5 +1,5 @@
 -- One row: the instance, the next poll's horizon, the expressions that call code, and a fingerprint
--- of all that objects.sql and carriers.sql read. 16384 is the first OID of user objects.
+-- of all that the other queries read. 16384 is the first OID of user objects.
 WITH expression AS (
   SELECT id, version, relation FROM (
     SELECT oid, xmin, adrelid, adbin, NULL::pg_node_tree FROM pg_attrdef
@@ -15,7 +15,8 @@ WITH expression AS (
       FROM pg_proc WHERE oid < 16384 AND proname ~ '$builtins') END
 ), bound (version, relation) AS (
   SELECT version, relation FROM expression
-  UNION ALL SELECT xmin, tgrelid FROM pg_trigger WHERE NOT tgisinternal OR tgfoid >= 16384
+  UNION ALL SELECT xmin, tgrelid FROM pg_trigger
+  WHERE (NOT tgisinternal OR tgfoid >= 16384) AND (tgqual IS NOT NULL OR $triggers)
   UNION ALL SELECT xmin, ev_class FROM pg_rewrite WHERE oid >= 16384
   UNION ALL SELECT xmin, polrelid FROM pg_policy
   UNION ALL SELECT xmin, partrelid FROM pg_partitioned_table WHERE partexprs IS NOT NULL
@@ -29,6 +30,10 @@ WITH expression AS (
   WHERE relation = 0 OR relpersistence <> 't' AND relkind NOT IN ('i', 'I')
   UNION ALL SELECT xmin, NULL FROM pg_proc
   WHERE oid >= 16384 AND pronamespace NOT IN (SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_temp_')
+  UNION ALL SELECT xmin, NULL FROM pg_trigger WHERE tgfoid >= 16384
+  UNION ALL SELECT xmin, NULL FROM pg_inherits
+  UNION ALL SELECT xmin, NULL FROM pg_constraint
+  WHERE contype = 'f' AND (confupdtype IN ('c', 'n', 'd') OR confdeltype IN ('c', 'n', 'd'))
   UNION ALL SELECT xmin, NULL FROM pg_event_trigger
   UNION ALL SELECT xmin, NULL FROM pg_type WHERE typtype = 'd' AND typdefaultbin IS NOT NULL
   UNION ALL SELECT xmin, NULL FROM pg_operator WHERE oid >= 16384

@@ -5,6 +5,7 @@ mod classify;
 mod code;
 mod composed;
 mod database;
+mod definition;
 pub(super) mod digest;
 mod functions;
 mod kill;
@@ -20,6 +21,7 @@ mod similarity;
 pub use classify::RESERVED_PREFIX;
 pub use code::{DYNAMIC_SQL_CALL, is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
 pub use database::exclusive_database;
+pub use definition::{DefinedRoutine, Definition};
 pub use functions::stateful_pgsql_builtins;
 pub(super) use lexer::Lexer;
 pub(super) use literal::block_comment_end;
@@ -40,6 +42,7 @@ pub fn scan_pgsql(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) 
         scan.effects |= kill::effect(sql, options.backslash_escapes).unwrap_or_default();
     }
     scan.finish(options);
+    scan.definition = definition::read(sql, options.backslash_escapes, scan);
 }
 
 #[cfg(test)]

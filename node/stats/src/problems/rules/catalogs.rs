@@ -25,7 +25,7 @@ fn finding(UnreadCatalog { key, cause }: &UnreadCatalog, others: usize) -> Findi
     }
     let subject = Subject::Hostgroup(key.protocol, key.hostgroup);
     Finding {
-        summary: format!("Clients of {subject} do not share server connections."),
+        summary: format!("Clients of {subject} may wait for the catalog check."),
         cause: format!("The stored code cannot be checked for {clients}: {cause}."),
         action: format!(
             "Remove the cause, which stats_{}_sharing shows for each catalog. If no stored code \

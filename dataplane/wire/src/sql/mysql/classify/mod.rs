@@ -177,6 +177,7 @@ struct Statement<'a> {
     needs_select: bool,
     /// The statement calls `ROW_COUNT()`.
     needs_row_count: bool,
+    needs_last_gtid: bool,
     /// The previous token was the opening parenthesis of LAST_INSERT_ID.
     calls_last_insert_id: bool,
     /// The previous token, if it is a name. A following dot keeps it.
@@ -468,7 +469,10 @@ impl<'a> Statement<'a> {
             _ if name.eq_ignore_ascii_case(b"error_count") => {
                 self.effects |= Effects::SHOW_WARNINGS
             }
-            _ if name.eq_ignore_ascii_case(b"last_gtid") => self.effects |= Effects::FOUND_ROWS,
+            _ if name.eq_ignore_ascii_case(b"last_gtid") => {
+                self.needs_last_gtid = true;
+                self.effects |= Effects::FOUND_ROWS;
+            }
             _ if name.eq_ignore_ascii_case(b"pseudo_thread_id") => {
                 self.effects |= Effects::CONNECTION_ID
             }
@@ -549,6 +553,7 @@ impl<'a> Statement<'a> {
             self.effects = self.effects.without(Effects::RELEASE_LOCKS);
         }
         scan.needs_select |= self.needs_select && !scan.found_rows.is_replaced();
+        scan.needs_last_gtid |= self.needs_last_gtid;
         scan.needs_row_count |= self.needs_row_count && scan.statements == 0;
         scan.found_rows = match scan.statements {
             0 => self.found_rows(),

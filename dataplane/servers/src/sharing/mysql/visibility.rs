@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, HashSet};
 
 use quorumsql_wire::sql::quote::mysql_identifier;
 
-use super::accounts::Rows;
-use super::catalog::Schema;
 use super::grants::Grants;
-use super::object::Object;
 use crate::advice::mysql_grant;
+use crate::sharing::accounts::Rows;
+use crate::sharing::catalog::Schema;
+use crate::sharing::object::Object;
 
 /// The privileges that `information_schema.COLUMNS` lists.
 const OF_COLUMNS: [&str; 4] = ["SELECT", "INSERT", "UPDATE", "REFERENCES"];

@@ -1,5 +1,5 @@
-//! Detects cheaply that a MySQL catalog may have changed. A full read is expensive: on MariaDB it
-//! opens every table.
+//! Detects cheaply that a MySQL catalog may have changed. A read is expensive: on MariaDB it opens
+//! every table of a schema.
 //!
 //! The server counts DDL when it begins, and the DDL may then wait for a lock or copy a table for
 //! hours. So the catalog is read when a counter changes, and again whenever a statement ends that
@@ -10,8 +10,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::accounts::{AccountKind, Accounts, Failure, Rows};
 use super::grants::Grants;
+use crate::sharing::accounts::{AccountKind, Accounts, Failure, Rows};
 
 /// The server's counters of statements that change code, which include replicated statements. Only
 /// MariaDB allows code in column defaults; MySQL skips the comment. On MariaDB, a temporary
@@ -33,13 +33,13 @@ const MAX_READ_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state of change detection between two polls.
 #[derive(Default)]
-pub(super) struct ChangeDetector {
-    /// The counters of all DDL but `ALTER TABLE` and `DROP TABLE`.
+pub(in crate::sharing) struct ChangeDetector {
+    /// The counters of all DDL but `CREATE TABLE`, `ALTER TABLE` and `DROP TABLE`.
     code: Watch,
     alters: Watch,
     drops: Watch,
     due: Due,
-    /// When the catalog was last read; `None` if it never was.
+    /// When a read was last due; `None` if it never was.
     read: Option<Instant>,
     /// The server has refused the monitor's last poll.
     lacks_monitor: bool,
@@ -70,8 +70,12 @@ enum Unfinished {
     #[default]
     None,
     Listed(Rows),
-    /// The account lacks PROCESS and cannot list statements. A counter changed at this time.
-    Unseen(Instant),
+    /// The account lacks PROCESS and cannot list statements. A counter changed at `since`, and the
+    /// DDL is looked for ever more rarely: next at the age `due`.
+    Unseen {
+        since: Instant,
+        due: Duration,
+    },
 }
 
 impl ChangeDetector {
@@ -128,13 +132,16 @@ impl ChangeDetector {
         }
     }
 
-    /// The work that is due. It stays due until a read or check succeeds.
-    pub(super) fn due(&self) -> Due {
-        self.due
+    /// Hands over the work that has become due for all schemas.
+    pub(super) fn take_due(&mut self, now: Instant) -> Due {
+        if self.due == Due::Read {
+            self.read = Some(now);
+        }
+        std::mem::take(&mut self.due)
     }
 
     /// The counters of the last poll, as one text.
-    pub(super) fn counters(&self) -> String {
+    pub(in crate::sharing) fn counters(&self) -> String {
         let rows = self
             .watches()
             .into_iter()
@@ -144,7 +151,7 @@ impl ChangeDetector {
 
     /// The time up to which equal counters prove the catalog current. `None` if a read or check is
     /// due, or if DDL that was counted may still be running.
-    pub(super) fn settled_until(&self) -> Option<Instant> {
+    pub(in crate::sharing) fn settled_until(&self) -> Option<Instant> {
         let is_finished = |watch: &Watch| matches!(watch.unfinished, Unfinished::None);
         let is_settled = self.due == Due::Nothing && self.watches().into_iter().all(is_finished);
         Some(self.read.filter(|_| is_settled)? + MAX_READ_INTERVAL)
@@ -154,16 +161,8 @@ impl ChangeDetector {
         [&self.code, &self.alters, &self.drops]
     }
 
-    pub(super) fn require_read(&mut self) {
+    fn require_read(&mut self) {
         self.due = Due::Read;
-    }
-
-    pub(super) fn note_check(&mut self) {
-        self.due = Due::Nothing;
-    }
-
-    pub(super) fn note_read(&mut self, now: Instant) {
-        (self.due, self.read) = (Due::Nothing, Some(now));
     }
 }
 
@@ -172,7 +171,7 @@ fn split(counters: Rows) -> [Rows; 3] {
     let mut parts: [Rows; 3] = Default::default();
     for row in counters {
         let part = match row.first().map(String::as_str) {
-            Some("Com_alter_table") => 1,
+            Some("Com_alter_table" | "Com_create_table" | "Com_create_sequence") => 1,
             Some("Com_drop_table") => 2,
             _ => 0,
         };
@@ -193,19 +192,37 @@ impl Watch {
         let (unfinished, is_due) = match (std::mem::take(&mut self.unfinished), running) {
             (_, Some(running)) if has_moved => (Unfinished::of(running.clone()), true),
             (_, None) if is_first => (Unfinished::None, true),
-            (_, None) if has_moved => (Unfinished::Unseen(now), true),
+            (_, None) if has_moved => (
+                Unfinished::Unseen {
+                    since: now,
+                    due: Duration::ZERO,
+                },
+                true,
+            ),
             (Unfinished::Listed(mut listed), Some(running)) => {
                 let before = listed.len();
                 listed.retain(|statement| running.binary_search(statement).is_ok());
                 let has_ended = listed.len() < before;
                 (Unfinished::of(listed), has_ended)
             }
-            (Unfinished::Listed(_), None) => (Unfinished::Unseen(now), true),
-            (Unfinished::Unseen(since), _) if now - since < MAX_READ_INTERVAL => {
-                (Unfinished::Unseen(since), true)
+            (Unfinished::Listed(_), None) => (
+                Unfinished::Unseen {
+                    since: now,
+                    due: Duration::ZERO,
+                },
+                true,
+            ),
+            (Unfinished::Unseen { since, due }, _) if now - since < MAX_READ_INTERVAL => {
+                let is_due = now - since >= due;
+                let due = if is_due {
+                    2 * (now - since).max(Duration::from_secs(1))
+                } else {
+                    due
+                };
+                (Unfinished::Unseen { since, due }, is_due)
             }
             // The previous poll may be long ago, so the end of that time needs a read too.
-            (Unfinished::Unseen(_), _) => (Unfinished::None, true),
+            (Unfinished::Unseen { .. }, _) => (Unfinished::None, true),
             (Unfinished::None, _) => (Unfinished::None, false),
         };
         self.unfinished = unfinished;
@@ -252,13 +269,7 @@ mod tests {
             .map(|(name, count)| vec![(*name).into(), count.to_string()]);
         let running = running.map(|all| all.chars().map(|one| vec![one.into()]).collect());
         changes.note(split(rows.collect()), running.as_ref(), now);
-        let due = changes.due();
-        if due == Due::Read {
-            changes.note_read(now);
-        } else {
-            changes.note_check();
-        }
-        due
+        changes.take_due(now)
     }
 
     /// Each step: seconds since the start, the counter, the running statements, and whether the
@@ -310,12 +321,16 @@ mod tests {
     }
 
     #[test]
-    fn without_the_process_list_it_is_read_each_time_for_ten_minutes() {
+    fn without_the_process_list_it_is_read_ever_more_rarely_for_ten_minutes() {
         play(&[
             (0, 1, None, true),
             (2, 1, None, false),
             (4, 2, None, true),
             (6, 2, None, true),
+            (8, 2, None, true),
+            (10, 2, None, false),
+            (12, 2, None, true),
+            (18, 2, None, false),
             (603, 2, None, true),
             (605, 2, None, true),
             (607, 2, None, false),

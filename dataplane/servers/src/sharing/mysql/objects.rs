@@ -1,0 +1,228 @@
+//! Turns the rows of MySQL schemas into a catalog. Pure functions.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use quorumsql_config::Protocol;
+use quorumsql_wire::sql::{Code, NameKey, is_mysql_builtin, read_mysql_code};
+
+use super::queries::{Account, SchemaRows};
+use super::visibility::{Visibility, spread_problems};
+use crate::sharing::accounts::Rows;
+use crate::sharing::catalog::{Catalog, Schema};
+use crate::sharing::object::{Object, Runs, routine_key};
+
+/// The code of one schema.
+pub(super) struct SchemaCode {
+    name: String,
+    problem: Option<String>,
+    /// Some account certainly sees all routines.
+    shows_routines: bool,
+    objects: Vec<Object>,
+    /// The names in the code that may be other schemas.
+    pub(super) uses: BTreeSet<NameKey>,
+    /// No trigger or view can have effects, whatever the tables are named. `objects` omits them.
+    pub(super) is_inert: bool,
+}
+
+impl SchemaCode {
+    /// `rows` has what each of the `accounts` sees in the schema.
+    pub(super) fn new(name: String, accounts: &[Account], rows: &[SchemaRows]) -> Self {
+        let visible: Vec<_> = (accounts.iter().zip(rows))
+            .map(|(account, rows)| Visibility::new(&account.user, account.grants(), &rows.applied))
+            .collect();
+        let allow = |privilege, schema| {
+            visible
+                .iter()
+                .any(|account| account.allow(privilege, schema))
+        };
+        let mut is_verified = allow("TRIGGER", Some(&name));
+        let mut objects = Vec::new();
+        for (id @ (kind, ..), definition) in definitions(rows.iter().flat_map(|rows| &rows.objects))
+        {
+            if matches!(kind, "trigger" | "view") && definition.text.is_empty() {
+                is_verified = false;
+                continue;
+            }
+            let mut object = object(id, &definition);
+            if kind == "trigger" && accounts.iter().any(|account| account.has_cascades) {
+                object.behind.clear();
+            }
+            objects.extend((kind == "view").then(|| object.written_through()));
+            objects.push(object);
+        }
+        // A view that no account sees may lead to any table of its schema.
+        if !is_verified {
+            objects.iter_mut().for_each(|object| object.behind.clear());
+        }
+        let uses: BTreeSet<_> = objects.iter().flat_map(other_schemas).collect();
+        let shows_routines = allow("EXECUTE", Some(&name)) || allow("SELECT", None);
+        let is_plain = |Object { code, .. }: &Object| {
+            !code.has_effects() && (shows_routines || code.calls.is_empty())
+        };
+        let is_inert = uses.is_empty() && objects.iter().all(is_plain);
+        if is_inert {
+            objects.retain(|object| object.key.is_some());
+            objects.shrink_to_fit();
+        }
+        let problem = (!is_verified).then(|| {
+            format!(
+                "no account is certain to see its triggers and views: {}",
+                visible[0].cure(&name)
+            )
+        });
+        Self {
+            name,
+            problem,
+            shows_routines,
+            objects,
+            uses,
+            is_inert,
+        }
+    }
+}
+
+fn other_schemas(object: &Object) -> impl Iterator<Item = NameKey> {
+    let Code {
+        qualifiers,
+        schemas,
+        calls,
+        ..
+    } = &object.code;
+    let qualifiers = qualifiers
+        .iter()
+        .filter(|name| !matches!(&***name, "new" | "old"));
+    let of_calls = calls.iter().filter_map(|key| Some(key.rsplit_once('.')?.0));
+    let names = qualifiers
+        .chain(schemas)
+        .map(|name| &**name)
+        .chain(of_calls);
+    names
+        .filter(|name| **name != *object.schema)
+        .map(|name| NameKey::of(name.as_bytes()))
+}
+
+/// Judges the schemas that have been `read`, which include all that their code uses.
+pub(super) fn catalog(accounts: &[Account], read: &[Arc<SchemaCode>]) -> Catalog {
+    let mut objects: Vec<_> = read.iter().flat_map(|code| code.objects.clone()).collect();
+    let mut schemas = BTreeMap::<Box<str>, Schema>::new();
+    for code in read {
+        let schema = schemas.entry(code.name.to_lowercase().into()).or_default();
+        schema.name.clone_from(&code.name);
+        schema.problem = schema.problem.take().or_else(|| code.problem.clone());
+    }
+    let no_rows = Rows::new();
+    let visible: Vec<_> = (accounts.iter())
+        .map(|account| Visibility::new(&account.user, account.grants(), &no_rows))
+        .collect();
+    spread_problems(&mut schemas, &objects, &visible);
+
+    // Stored code can call routines that the client may not call, and therefore cannot see.
+    let known: HashSet<_> = objects
+        .iter()
+        .filter_map(|object| object.key.clone())
+        .collect();
+    let showing: HashSet<_> = (read.iter().filter(|code| code.shows_routines))
+        .map(|code| code.name.to_lowercase())
+        .collect();
+    let is_shown = |key: &str| {
+        known.contains(key)
+            || key
+                .split_once('.')
+                .is_some_and(|(schema, _)| showing.contains(schema))
+    };
+    for Object { code, .. } in &mut objects {
+        if !code.calls.iter().all(|key| is_shown(key)) {
+            code.keep("calls a routine that no account sees");
+        }
+    }
+
+    let mut catalog = Catalog::new(Protocol::Mysql, &objects, schemas);
+    for code in read {
+        for used in &code.uses {
+            catalog
+                .dependents
+                .add(NameKey::of(code.name.as_bytes()), Some(*used));
+        }
+    }
+    let listed = accounts.iter().flat_map(|account| &account.schemas);
+    catalog.listed = listed.map(|name| NameKey::of(name.as_bytes())).collect();
+    catalog.is_for_everybody = accounts[0].serves_everybody();
+    catalog.account = accounts
+        .iter()
+        .map(|account| &*account.user)
+        .collect::<Vec<_>>()
+        .join(", ");
+    catalog
+}
+
+/// An object's definition, as the server returns it.
+#[derive(Default)]
+struct Definition<'r> {
+    /// Empty if no account may see the definition.
+    text: &'r str,
+    sql_mode: &'r str,
+    table: &'r str,
+    parameters: Vec<&'r str>,
+}
+
+/// Definitions by kind, schema and name.
+type Definitions<'r> = HashMap<(&'r str, &'r str, &'r str), Definition<'r>>;
+
+fn definitions<'r>(rows: impl Iterator<Item = &'r Vec<String>>) -> Definitions<'r> {
+    let mut all = Definitions::new();
+    for row in rows {
+        let [kind, schema, name, text, sql_mode, table] = &row[..] else {
+            continue;
+        };
+        let routine = kind.strip_prefix("parameter of ");
+        let known = all
+            .entry((routine.unwrap_or(kind), schema, name))
+            .or_default();
+        if routine.is_some() {
+            known.parameters.push(text);
+        } else if !text.is_empty() {
+            (known.text, known.sql_mode, known.table) = (text, sql_mode, table);
+        }
+    }
+    all
+}
+
+fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>) -> Object {
+    let mut code = if definition.text.is_empty() {
+        Code {
+            keeps: Some("has a body that no account sees, or that is not SQL"),
+            writes: true,
+            ..Code::default()
+        }
+    } else {
+        read_mysql_code(
+            definition.text.as_bytes(),
+            definition.sql_mode,
+            &definition.parameters,
+        )
+    };
+    for call in &mut code.calls {
+        *call = routine_key(Protocol::Mysql, schema, call);
+    }
+    let is_routine = matches!(kind, "function" | "procedure");
+    let through = if is_routine { name } else { definition.table };
+    // The lexer takes the start of such a name for a number.
+    let is_found = !through.starts_with(|first: char| first.is_ascii_digit());
+    Object {
+        schema: schema.to_lowercase().into(),
+        behind: Vec::from_iter(is_found.then(|| NameKey::of(through.as_bytes()))),
+        label: format!("{kind} {schema}.{name}"),
+        key: is_routine.then(|| format!("{schema}.{name}").to_lowercase().into()),
+        runs: match kind {
+            "trigger" | "default of" => Some(Runs::OnWrite),
+            "view" => Some(Runs::Always),
+            // The name is built into the other product (MySQL or MariaDB), so the lexer reports no
+            // call.
+            "function" if is_mysql_builtin(name) => Some(Runs::Always),
+            _ => None,
+        },
+        code,
+        ..Object::default()
+    }
+}

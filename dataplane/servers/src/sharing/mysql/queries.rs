@@ -1,0 +1,184 @@
+//! The queries of MySQL's catalog.
+//!
+//! Each query of objects compares one column with one schema's name. Only then does MariaDB leave the
+//! other schemas' files closed (`get_lookup_field_values` in sql_show.cc).
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use quorumsql_wire::sql::quote::mysql_string;
+
+use super::grants::Grants;
+use crate::sharing::accounts::{AccountKind, Accounts, Failure, Rows};
+
+const SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA \
+    WHERE SCHEMA_NAME NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
+/// From MySQL 9.7, this variable lets a cascading foreign key fire triggers. No other server does.
+const CASCADES: &str =
+    "SHOW GLOBAL VARIABLES WHERE Variable_name = 'enable_cascade_triggers' AND Value = 'ON'";
+const APPLIED: &str = "SELECT DISTINCT CAST(TABLE_SCHEMA AS BINARY), PRIVILEGES FROM information_schema.COLUMNS \
+    WHERE ORDINAL_POSITION = 1 AND TABLE_SCHEMA";
+
+// Each row has: kind, schema, name, definition, `sql_mode`, and the table or view through which
+// statements reach the object.
+pub(super) const TRIGGERS: &str = "SELECT 'trigger', TRIGGER_SCHEMA, TRIGGER_NAME, ACTION_STATEMENT, SQL_MODE, EVENT_OBJECT_TABLE \
+    FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA";
+/// MySQL allows no session state in a default, and skips the comment.
+pub(super) const DEFAULTS: &str = "SELECT 'default of', TABLE_SCHEMA, CONCAT(TABLE_NAME, '.', COLUMN_NAME), COLUMN_DEFAULT, '', TABLE_NAME \
+    FROM information_schema.COLUMNS WHERE (0 /*M! OR 1 */) \
+    AND COLUMN_DEFAULT REGEXP '@|(nextval|lastval|setval|connection_id|last_insert_id)[(]' AND TABLE_SCHEMA";
+const VIEWS: &str = "SELECT 'view', TABLE_SCHEMA, TABLE_NAME, VIEW_DEFINITION, '', TABLE_NAME \
+    FROM information_schema.VIEWS WHERE TABLE_SCHEMA";
+const ROUTINES: &str = "SELECT LOWER(ROUTINE_TYPE), ROUTINE_SCHEMA, ROUTINE_NAME, IF(ROUTINE_BODY = 'SQL', ROUTINE_DEFINITION, NULL), SQL_MODE, '' \
+    FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA";
+const PARAMETERS: &str = "SELECT CONCAT('parameter of ', LOWER(ROUTINE_TYPE)), SPECIFIC_SCHEMA, SPECIFIC_NAME, PARAMETER_NAME, '', '' \
+    FROM information_schema.PARAMETERS WHERE SPECIFIC_SCHEMA";
+
+/// The privileges of one account, and the schemas that it sees.
+#[derive(PartialEq, Eq)]
+pub(super) struct Account {
+    pub(super) who: AccountKind,
+    pub(super) user: String,
+    grants: Vec<String>,
+    has_partial_revokes: bool,
+    /// Cascading keys can fire triggers.
+    pub(super) has_cascades: bool,
+    pub(super) schemas: BTreeSet<String>,
+}
+
+/// One account's rows of one schema.
+#[derive(Default)]
+pub(super) struct SchemaRows {
+    pub(super) objects: Rows,
+    /// The privileges that the server applies to the schema's columns.
+    pub(super) applied: Rows,
+    pub(super) hashes: Hashes,
+}
+
+/// The hashes of [`SchemaRows`]; 0 stands for no rows.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Hashes {
+    pub(super) triggers: u64,
+    pub(super) defaults: u64,
+    /// The other rows, and the account's privileges.
+    rest: u64,
+}
+
+impl Account {
+    /// Reads the monitor's account, and a client's unless the monitor sees everything.
+    pub(super) async fn read_all(accounts: &mut Accounts<'_>) -> Result<Vec<Self>, Failure> {
+        let mut all = Vec::new();
+        for who in [AccountKind::Monitor, AccountKind::Client] {
+            match Self::read(accounts, who).await {
+                // Any other failure ends the attempt, because the remaining account may not see the
+                // objects that this account would have shown.
+                Err(Failure::NotGranted(_) | Failure::Denied(_)) if who == AccountKind::Monitor => {
+                }
+                // After the first catalog, that would drop the objects that only the client sees.
+                Err(Failure::NotGranted(_)) if !all.is_empty() && !accounts.has_catalog() => {}
+                account => all.push(account?),
+            }
+            if all.iter().any(Self::serves_everybody) {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    async fn read(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<Self, Failure> {
+        Ok(Self {
+            who,
+            grants: accounts.grants(who).await?,
+            user: accounts.user(who).into(),
+            has_partial_revokes: !accounts
+                .query(who, Grants::PARTIAL_REVOKES)
+                .await?
+                .is_empty(),
+            has_cascades: !accounts.query(who, CASCADES).await?.is_empty(),
+            schemas: accounts
+                .query(who, SCHEMAS)
+                .await?
+                .into_iter()
+                .flatten()
+                .collect(),
+        })
+    }
+
+    pub(super) fn grants(&self) -> Grants {
+        Grants::parse(self.grants.iter().map(String::as_str))
+            .with_partial_revokes(self.has_partial_revokes)
+    }
+
+    fn sees_everything(&self) -> bool {
+        let grants = self.grants();
+        ["TRIGGER", "SELECT", "SHOW VIEW"]
+            .iter()
+            .all(|privilege| grants.allow(privilege, None))
+    }
+
+    pub(super) fn serves_everybody(&self) -> bool {
+        self.who == AccountKind::Monitor && self.sees_everything()
+    }
+
+    /// Runs one of the queries above for `schema`.
+    pub(super) async fn query(
+        &self,
+        accounts: &mut Accounts<'_>,
+        sql: &str,
+        schema: &str,
+    ) -> Result<Rows, Failure> {
+        if !self.schemas.contains(schema) {
+            return Ok(Rows::new());
+        }
+        let mut rows = accounts
+            .query(self.who, &format!("{sql} = {}", mysql_string(schema)))
+            .await?;
+        // The comparison may ignore accents.
+        let own = schema.to_lowercase();
+        rows.retain(|row| {
+            sql == APPLIED || row.get(1).is_some_and(|name| name.to_lowercase() == own)
+        });
+        Ok(rows)
+    }
+
+    pub(super) async fn read_schema(
+        &self,
+        accounts: &mut Accounts<'_>,
+        schema: &str,
+    ) -> Result<SchemaRows, Failure> {
+        let triggers = self.query(accounts, TRIGGERS, schema).await?;
+        let defaults = self.query(accounts, DEFAULTS, schema).await?;
+        let mut others = self.query(accounts, ROUTINES, schema).await?;
+        if !others.is_empty() {
+            others.extend(self.query(accounts, PARAMETERS, schema).await?);
+        }
+        others.extend(self.query(accounts, VIEWS, schema).await?);
+        let applied = if self.sees_everything() {
+            Rows::new()
+        } else {
+            self.query(accounts, APPLIED, schema).await?
+        };
+        let privileges = (&self.grants, self.has_partial_revokes, self.has_cascades);
+        let hashes = Hashes {
+            triggers: hash_rows(&triggers),
+            defaults: hash_rows(&defaults),
+            rest: hash(&(privileges, hash_rows(&others), hash_rows(&applied))),
+        };
+        Ok(SchemaRows {
+            objects: [triggers, defaults, others].concat(),
+            applied,
+            hashes,
+        })
+    }
+}
+
+/// A hash for which the order of the rows does not count.
+pub(super) fn hash_rows(rows: &Rows) -> u64 {
+    rows.iter().map(hash).fold(0, u64::wrapping_add)
+}
+
+fn hash(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}

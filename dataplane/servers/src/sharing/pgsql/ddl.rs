@@ -1,0 +1,180 @@
+//! The DDL that has passed through this node since a database's catalog was read, and the statements
+//! whose verdict it puts in doubt.
+//!
+//! Most DDL causes no doubt, because its new code has no effect on sessions and leads to no code
+//! that has. The next routine poll finds such DDL.
+
+use std::collections::HashSet;
+
+use quorumsql_wire::sql::{Definition, NameKey, StatementFacts};
+
+use crate::sharing::catalog::Catalog;
+
+/// The statements in doubt.
+#[derive(Debug, Default)]
+pub(in crate::sharing) enum Doubted {
+    #[default]
+    None,
+    /// The statements that have one of these names.
+    Naming(HashSet<NameKey>),
+    All,
+}
+
+#[derive(Default)]
+pub(in crate::sharing) struct UnreadDdl {
+    /// All DDL since the last successful attempt began.
+    all: Option<Definition>,
+    /// The part of `all` that the running attempt may not see.
+    newest: Option<Definition>,
+    doubted: Doubted,
+    /// The ticket whose verdict ends the doubt.
+    pub(in crate::sharing) ticket: u64,
+}
+
+impl UnreadDdl {
+    pub(in crate::sharing) fn add(&mut self, definition: &Definition) {
+        self.all.get_or_insert_default().merge(definition);
+        self.newest.get_or_insert_default().merge(definition);
+    }
+
+    pub(in crate::sharing) fn note_attempt(&mut self) {
+        self.newest = None;
+    }
+
+    pub(in crate::sharing) fn note_verdict(&mut self) {
+        self.all.clone_from(&self.newest);
+    }
+
+    /// Decides which statements are in doubt under `catalog`, and returns whether any is.
+    ///
+    /// Dropped code only causes needless pins, so it counts only where a read is cheap.
+    pub(in crate::sharing) fn judge(&mut self, catalog: &Catalog, is_large: bool) -> bool {
+        self.doubted = match &self.all {
+            None => Doubted::None,
+            Some(all) if all.drops && !is_large && catalog.has_effects() => Doubted::All,
+            Some(all) if catalog.outlasts(all) => Doubted::None,
+            Some(all) => (all.targets.keys())
+                .filter(|_| catalog.is_read())
+                .and_then(|targets| catalog.dependents.reaching(targets.iter().copied()))
+                .map_or(Doubted::All, Doubted::Naming),
+        };
+        !matches!(self.doubted, Doubted::None)
+    }
+
+    pub(in crate::sharing) fn concerns(&self, facts: &StatementFacts) -> bool {
+        match (&self.doubted, facts.names.keys()) {
+            (Doubted::None, _) => false,
+            (Doubted::Naming(doubted), Some(names)) => {
+                names.iter().any(|name| doubted.contains(name))
+            }
+            (Doubted::Naming(_), None) | (Doubted::All, _) => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_wire::sql::{ScanOptions, scan_pgsql};
+
+    use super::*;
+    use crate::sharing::pgsql::objects;
+
+    fn scan(sql: &str) -> StatementFacts {
+        let mut facts = StatementFacts::new();
+        scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
+        facts
+    }
+
+    /// The tables whose writes are in doubt after `ddl`. A trigger of `orders` writes to `log`, one of
+    /// `visits` is harmless, and one of `logins` leaves state.
+    fn doubted(ddl: &str) -> String {
+        let rows = |rows: &[&str]| {
+            rows.iter()
+                .map(|row| row.split('|').map(String::from).collect())
+                .collect()
+        };
+        let objects = rows(&[
+            "f||20001|touch|||f|plpgsql|v||BEGIN RETURN NEW; END|f||",
+            "g||20002|note|||f|plpgsql|v||BEGIN INSERT INTO log VALUES (1); END|f||",
+            "h||20003|remember|||f|plpgsql|v||BEGIN SET app.last = 1; END|f||",
+            "t|write||logins|20004||f|||||f||20003",
+        ]);
+        let pairs = rows(&["visits|touch|", "orders|note|", "logins|remember|"]);
+        let catalog = objects::catalog(&objects, &Vec::new(), &pairs, String::new());
+        let mut unread = UnreadDdl::default();
+        scan(ddl)
+            .definition
+            .inspect(|definition| unread.add(definition));
+        unread.judge(&catalog, true);
+        let mut tables = vec!["log", "logins", "orders", "visits"];
+        tables.retain(|table| unread.concerns(&scan(&format!("DELETE FROM {table}"))));
+        tables.join(" ")
+    }
+
+    #[test]
+    fn an_ordinary_migration_causes_no_doubt() {
+        for ddl in [
+            "CREATE SCHEMA s CREATE TABLE visits (id serial, at timestamptz DEFAULT now(), v varchar(9))",
+            "ALTER TABLE IF EXISTS ONLY s.logins ADD n int DEFAULT 0, ALTER m SET NOT NULL",
+            "ALTER TABLE visits ADD FOREIGN KEY (a) REFERENCES orders ON DELETE CASCADE",
+            "CREATE UNIQUE INDEX CONCURRENTLY i ON visits (lower(a))",
+            "CREATE TRIGGER t BEFORE UPDATE OF a ON s.visits EXECUTE FUNCTION s.touch()",
+            "CREATE OR REPLACE FUNCTION s.note() RETURNS trigger AS $$ BEGIN DELETE FROM log; END $$ LANGUAGE plpgsql",
+            "DO $$ BEGIN CREATE TYPE mood AS ENUM ('ok'); ALTER TABLE visits ADD m mood; END $$",
+            "CREATE TEMP TABLE visits (a int DEFAULT remember())",
+            "GRANT CREATE, USAGE ON SCHEMA s TO app; DROP SCHEMA old CASCADE",
+            "BEGIN; INSERT INTO visits VALUES (1) ON CONFLICT DO NOTHING; COMMIT",
+        ] {
+            assert_eq!(doubted(ddl), "", "{ddl}");
+        }
+    }
+
+    #[test]
+    fn code_with_effects_puts_in_doubt_what_reaches_it() {
+        const ALL: &str = "log logins orders visits";
+        let touch =
+            |rest: &str| format!("CREATE OR REPLACE FUNCTION s.touch() RETURNS trigger {rest}");
+        for (ddl, tables) in [
+            (
+                "CREATE TRIGGER t AFTER INSERT ON s.log EXECUTE PROCEDURE remember()",
+                "log orders",
+            ),
+            (
+                "CREATE TRIGGER t AFTER INSERT ON visits EXECUTE FUNCTION unknown()",
+                "visits",
+            ),
+            (
+                "ALTER TABLE visits ALTER a SET DEFAULT set_config('a.b', '', false)",
+                "visits",
+            ),
+            (
+                "ALTER TABLE logins ADD v int REFERENCES visits ON DELETE CASCADE",
+                "logins visits",
+            ),
+            ("ALTER TABLE logins RENAME TO \"visits\"", "logins visits"),
+            ("CREATE VIEW visits AS TABLE logins", "visits"),
+            (
+                "DO 'BEGIN CREATE POLICY p ON visits USING (remember()); END'",
+                "visits",
+            ),
+            (
+                &touch("LANGUAGE plpgsql AS 'BEGIN LISTEN a; END'"),
+                "visits",
+            ),
+            (
+                &touch("LANGUAGE plpgsql AS 'BEGIN DELETE FROM logins; END'"),
+                "visits",
+            ),
+            (
+                &touch("LANGUAGE plpgsql AS 'BEGIN LIS'\n'TEN a; END'"),
+                "visits",
+            ),
+            (&touch("LANGUAGE plperl AS 'return'"), "visits"),
+            ("CREATE EXTENSION dblink", ALL),
+            ("CREATE RULE r AS ON DELETE TO visits DO SELECT 1", ALL),
+            ("DO $$ BEGIN EXECUTE 'CREATE ' || a; END $$", ALL),
+        ] {
+            assert_eq!(doubted(ddl), tables, "{ddl}");
+        }
+    }
+}

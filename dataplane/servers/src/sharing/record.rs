@@ -1,0 +1,197 @@
+//! The statements that have run on one connection without a verdict.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use quorumsql_config::Protocol;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_wire::sql::{Effects, StatementFacts};
+
+use super::catalog::{Catalog, Judgement, MissingName};
+use super::database::Database;
+use super::mysql::ddl::only_defines;
+use super::{Catalogs, View};
+use crate::pins::{DYNAMIC_SQL, STORED_CODE};
+
+/// The most different statements of a record. A connection with more is closed.
+const MAX_STATEMENTS: usize = 256;
+
+/// A statement with its MySQL schema.
+type Recorded = (Box<str>, Rc<KnownStatement>);
+
+pub(super) struct Record {
+    pub(super) database: Arc<Database>,
+    /// The catalog whose findings the session has followed.
+    catalog: Arc<Catalog>,
+    /// The tickets of the reads that the first and the last statement need.
+    first_ticket: u64,
+    pub(super) ticket: u64,
+    statements: Vec<Recorded>,
+    pub(super) has_call: bool,
+    pub(super) has_write: bool,
+}
+
+/// The verdict on a [`Record`].
+pub(super) enum Outcome {
+    Clean,
+    /// The session needs nothing on the connection, but no other client may get it.
+    Unclean,
+    /// A statement pins the session because of an `object`.
+    Pinned {
+        reason: &'static str,
+        statement: Rc<KnownStatement>,
+        object: Option<String>,
+    },
+}
+
+impl Record {
+    pub(super) fn new(view: &View) -> Self {
+        Self {
+            database: Arc::clone(&view.database.borrow()),
+            catalog: Arc::clone(&view.catalog.borrow()),
+            first_ticket: 0,
+            ticket: 0,
+            statements: Vec::new(),
+            has_call: false,
+            has_write: false,
+        }
+    }
+
+    pub(super) fn is_of(&self, view: &View) -> bool {
+        Arc::ptr_eq(&self.database, &view.database.borrow())
+    }
+
+    /// See [`Hold::record`](super::Hold::record).
+    pub(super) fn extend<'s>(
+        &mut self,
+        catalogs: &Rc<Catalogs>,
+        view: &View,
+        schema: &str,
+        statements: impl IntoIterator<Item = &'s Rc<KnownStatement>>,
+        has_ddl: bool,
+    ) {
+        // A MySQL user's catalog has given way to that of all users, or the reverse.
+        if !self.is_of(view) {
+            self.database = Arc::clone(&view.database.borrow());
+            let tickets = self
+                .statements
+                .iter()
+                .map(|(schema, known)| view.ticket_for(catalogs, schema, known));
+            self.ticket = tickets.max().unwrap_or(0);
+        }
+        self.ticket = self.ticket.max(self.database.note_held(has_ddl));
+        for statement in statements {
+            self.ticket = self
+                .ticket
+                .max(view.ticket_for(catalogs, schema, statement));
+            self.add(schema, statement);
+        }
+        if self.first_ticket == 0 {
+            self.first_ticket = self.ticket;
+        }
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        self.ticket = self.ticket.max(other.ticket);
+        other
+            .statements
+            .iter()
+            .for_each(|(schema, statement)| self.add(schema, statement));
+    }
+
+    pub(super) fn has_outlasted_verdict(&self) -> bool {
+        self.first_ticket <= self.database.state.lock().requests.cleared
+    }
+
+    /// Whether the connection must close without a verdict, because the verdict is late and the pool
+    /// has given the connection up, or because the reader needs its place on the server.
+    pub(super) fn must_give_way(&self, is_given_up: bool) -> bool {
+        let state = self.database.state.lock();
+        let is_late =
+            self.ticket > state.requests.cleared && state.requests.is_late(Instant::now());
+        is_late && (is_given_up || state.is_server_full())
+    }
+
+    fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {
+        // DDL names the code that it defines without running it.
+        if self.is_ddl(statement) && statement.calls.is_empty() {
+            return;
+        }
+        self.has_call |= statement.effects.contains(Effects::CALLS_UNKNOWN);
+        self.has_write |= statement.writes || self.has_call;
+        let is_same = |(known_schema, known): &Recorded| {
+            **known_schema == *schema
+                && known.digest_text == statement.digest_text
+                && known.names == statement.names
+                && known.calls == statement.calls
+                && known.qualifiers == statement.qualifiers
+        };
+        if self.statements.len() < MAX_STATEMENTS && !self.statements.iter().any(is_same) {
+            self.statements.push((schema.into(), Rc::clone(statement)));
+        }
+    }
+
+    /// The verdict, if it has come, on a connection that was `born` at this `Dialer::new_defaults`.
+    pub(super) fn verdict(&self, born: u64) -> Option<Outcome> {
+        let state = self.database.state.lock();
+        let catalog =
+            &*(state.requests.cleared >= self.ticket).then(|| Arc::clone(&state.catalog))?;
+        // A stricter verdict may concern a statement from before the record began.
+        let is_too_old = born < state.connections.oldest;
+        drop(state);
+        let pinned = |reason, (schema, statement): &Recorded| Outcome::Pinned {
+            reason,
+            statement: Rc::clone(statement),
+            object: catalog.cause(self.database.key.protocol, schema, statement, reason),
+        };
+
+        let is_first = self.catalog.is_never_read();
+        // The record lacks what ran outside its statements, such as a login trigger.
+        let mut is_clean =
+            self.statements.len() < MAX_STATEMENTS && (!is_first || catalog.is_harmless());
+        let mut unchecked = None;
+        for recorded @ (schema, statement) in &self.statements {
+            let now = self.judge_one(catalog, recorded, MissingName::Absent);
+            let followed = self.judge_one(&self.catalog, recorded, MissingName::Asked);
+            let is_unchecked = now.asks && !followed.asks;
+            let pin = now
+                .pin
+                .or((is_unchecked && catalog.may_hide_state()).then_some(STORED_CODE));
+            // A server's report of a change was ignored in the hope that the schema is verified.
+            let is_unverified = !self.catalog.covers(&schema.to_lowercase())
+                && !catalog.is_verified(&schema.to_lowercase());
+            is_clean &= followed.with(now) == followed && pin.is_none() && !is_unverified;
+            // DDL must not pin its author by the code that it defines.
+            if is_first || !self.is_ddl(statement) {
+                if let Some(reason) = pin {
+                    return Some(pinned(reason, recorded));
+                }
+                unchecked = unchecked.or(is_unchecked.then_some(recorded));
+            }
+        }
+        Some(match unchecked {
+            Some(recorded) => pinned(DYNAMIC_SQL, recorded),
+            None if is_clean && !is_too_old => Outcome::Clean,
+            None => Outcome::Unclean,
+        })
+    }
+
+    fn judge_one(
+        &self,
+        catalog: &Catalog,
+        (schema, facts): &Recorded,
+        missing: MissingName,
+    ) -> Judgement {
+        let calls = (facts.effects.contains(Effects::CALLS_UNKNOWN))
+            .then(|| catalog.judge_calls(self.database.key.protocol, schema, facts, |_| missing));
+        catalog.judge(schema, facts, calls.unwrap_or_default())
+    }
+
+    fn is_ddl(&self, facts: &StatementFacts) -> bool {
+        match self.database.key.protocol {
+            Protocol::Mysql => only_defines(facts),
+            Protocol::Pgsql => facts.definition.is_some(),
+        }
+    }
+}
