@@ -58,7 +58,7 @@ pub(crate) fn first_variables(password: &str) -> Vec<SeedRow> {
     .into()
 }
 
-fn password_file(config: &NodeConfig) -> Option<&Path> {
+pub(crate) fn password_file(config: &NodeConfig) -> Option<&Path> {
     let file = config.cluster.admin_password_file.as_path();
     (!file.as_os_str().is_empty()).then_some(file)
 }

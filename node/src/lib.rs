@@ -25,6 +25,7 @@ mod scheduler;
 mod service;
 mod shutdown;
 mod spans;
+mod unused_values;
 mod web_port;
 mod wiring;
 mod workers;
@@ -248,6 +249,7 @@ async fn check_config(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
         data_dir.display()
     );
     config.listen.check_machine()?;
+    unused_values::print(&config);
     formation::seeds(&config)?;
     Telemetry::check(&config)?;
     if config.tls != TlsSection::default() || config.server_certificate().0.exists() {

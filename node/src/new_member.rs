@@ -7,7 +7,7 @@ use quorumsql_raft::membership;
 use serde_json::json;
 
 use crate::cli::{InitArgs, JoinArgs};
-use crate::{formation, wiring};
+use crate::{formation, unused_values, wiring};
 
 const HOW_TO_START: &str = "start it with `quorumsql run` or `systemctl restart quorumsql`";
 
@@ -21,6 +21,7 @@ pub(crate) async fn init(
     } else {
         admin_password::choose(args.admin_password_file.as_deref())?
     };
+    unused_values::print(config);
     let options = wiring::raft_options(config);
     if args.member.advertise.is_some()
         && let Ok(identity) = membership::identity(&options)
@@ -76,6 +77,7 @@ pub(crate) async fn join(
     config: &NodeConfig,
     output: Format,
 ) -> anyhow::Result<()> {
+    unused_values::print(config);
     let options = wiring::raft_options(config);
     let report = membership::join(&options, &args.token, &args.peer, args.replace).await?;
     let answer = json!({

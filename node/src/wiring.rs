@@ -44,6 +44,7 @@ use crate::passwords::PasswordReader;
 use crate::scheduler;
 use crate::service::Service;
 use crate::shutdown::Signals;
+use crate::unused_values;
 use crate::web_port::WebPort;
 
 /// Runs a node until it is told to stop.
@@ -55,7 +56,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     }
     let life = Arc::new(Lifecycle::new());
     let mut signals = Signals::install()?;
-    let raft = RaftOptions {
+    unused_values::log(&config)?;
+    let mut raft = RaftOptions {
         seeds: formation::seeds(&config)?,
         ..raft_options(&config)
     };
@@ -63,7 +65,11 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         return Ok(());
     }
     // Check the identity before any other file, so that a wiped directory is reported as such.
-    quorumsql_raft::membership::identity(&raft)?;
+    let identity = quorumsql_raft::membership::identity(&raft)?;
+    // A container gets a new host name at each start, which is no wish to rename the node.
+    if config.node.is_named_after_host {
+        raft.name = identity.name;
+    }
     if let Err(error) = add_certificate_names(&config) {
         tracing::error!(
             "the certificate that clients are shown lacks names of [tls] extra_names: {error}"
@@ -260,8 +266,7 @@ pub(crate) fn load_certificates(config: &NodeConfig) -> anyhow::Result<Arc<Certi
 /// Adds `[tls] extra_names` to the generated certificate, if clients are shown that certificate.
 pub(crate) fn add_certificate_names(config: &NodeConfig) -> Result<(), StartError> {
     let names = config.tls.names();
-    let own = config.node.data_dir.join("tls/server-cert.pem");
-    if names.is_empty() || config.server_certificate().0 != own || own.is_symlink() {
+    if names.is_empty() || !unused_values::shows_generated_certificate(config) {
         return Ok(());
     }
     if quorumsql_raft::membership::add_certificate_names(&raft_options(config), &names)? {

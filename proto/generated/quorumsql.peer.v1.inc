@@ -81,6 +81,9 @@ pub struct AppendRequest {
     pub entries: ::prost::alloc::vec::Vec<Entry>,
     #[prost(message, optional, tag = "4")]
     pub leader_commit: ::core::option::Option<LogId>,
+    /// The receiver has acknowledged its log up to this index; 0 = not known.
+    #[prost(uint64, tag = "5")]
+    pub acknowledged_index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
@@ -227,15 +230,30 @@ pub struct NodeReport {
     /// How old the report was when it was passed on; 0 from the node itself.
     #[prost(uint64, tag = "10")]
     pub age_ms: u64,
-    /// Set = the node takes no part in consensus any more.
+    /// Set = the node takes no part in consensus, for good or for a while.
     #[prost(string, tag = "11")]
     pub stopped: ::prost::alloc::string::String,
+    /// A random number for each start of the node; 0 from earlier builds.
+    #[prost(uint64, tag = "12")]
+    pub process: u64,
+    /// The name in the node's bootstrap file.
+    #[prost(string, tag = "13")]
+    pub configured_name: ::prost::alloc::string::String,
+    /// The advertised address in the node's bootstrap file.
+    #[prost(string, tag = "14")]
+    pub configured_addr: ::prost::alloc::string::String,
+    /// A snapshot is arriving, or is being installed.
+    #[prost(bool, tag = "15")]
+    pub receives_snapshot: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportAnswer {
     /// The answering node's own report and, from the leader, those of all others.
     #[prost(message, repeated, tag = "1")]
     pub reports: ::prost::alloc::vec::Vec<NodeReport>,
+    /// The caller has held the committed entries up to this index; 0 = not known.
+    #[prost(uint64, tag = "2")]
+    pub acknowledged_index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {}

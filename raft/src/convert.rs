@@ -185,6 +185,7 @@ pub(crate) fn append_request_to(request: &AppendEntriesRequest<TypeConfig>) -> p
         prev_log_id: some_log_id_to(request.prev_log_id.as_ref()),
         entries: request.entries.iter().map(entry_to).collect(),
         leader_commit: some_log_id_to(request.leader_commit.as_ref()),
+        acknowledged_index: 0,
     }
 }
 
@@ -438,6 +439,7 @@ mod tests {
             prev_log_id: Some(pb::LogId { term: 1, index: 4 }),
             entries,
             leader_commit: None,
+            acknowledged_index: 0,
         };
         assert!(append_request_from(request(vec![blank(5), blank(6)])).is_ok());
         assert!(append_request_from(request(vec![blank(5), blank(7)])).is_err());

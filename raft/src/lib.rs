@@ -20,8 +20,9 @@
 //! |---|---|
 //! | `type_config`, `convert`, `identity`, `status` | openraft's types, their messages, the data directory |
 //! | `proposer` | runs a statement on the leader and captures its row changes as an entry |
-//! | `snapshots`, `network`, `options` | snapshot files; calls to peers, their TLS and keys; settings |
+//! | `snapshots`, `options`, `presence` | snapshot files; settings; detects deleted files |
 //! | `log_store`, `full_disk`, `divergence`, `machine` | the durable log; drives the store's state machine |
+//! | `participation`, `network` | whether this node may vote and lead now; calls to peers, their TLS and keys |
 //! | `core`, `membership` | the running node; how nodes join, change role and leave |
 //! | `peer_port`, `recovery` | the server that peers call; backup and restore |
 //! | `handle` | [`Consensus`] |
@@ -33,7 +34,7 @@
 //! - R3: the commit mark never exceeds the log.
 //! - R4: a state that is ahead of its log gets a snapshot first.
 //!
-//! A storage error ends this node's part in consensus, never the process.
+//! A storage error ends this node's part in consensus, never the process. A slow disk only suspends it.
 #![forbid(unsafe_code)]
 
 mod blocking;
@@ -50,7 +51,9 @@ pub mod membership;
 mod network;
 mod options;
 mod own_file;
+mod participation;
 mod peer_port;
+mod presence;
 mod proposer;
 pub mod recovery;
 mod runtime;
@@ -73,4 +76,4 @@ pub use network::seeds::Seeds;
 pub use network::validity::expired_on;
 pub use options::{LogStoreKind, RaftOptions, Timings};
 pub use proposer::{Draft, DraftReader, TableRead};
-pub use status::{ClusterStatus, LogStatus, MemberStatus};
+pub use status::{Abstention, ClusterStatus, LogStatus, MemberStatus};

@@ -24,8 +24,8 @@ pub struct Timings {
     pub election_min: Duration,
     /// The longest election timeout, which is also the length of the leader lease.
     pub election_max: Duration,
-    /// The time limit of one flush of the log or one commit of `state.db`. A slower disk stops this
-    /// node's consensus.
+    /// The time limit of one flush of the log or one commit of `state.db`. A slower disk suspends
+    /// this node's consensus until the disk answers.
     pub storage_timeout: Duration,
 }
 

@@ -1,7 +1,9 @@
 //! The status of the cluster and of this node's log.
 
+use std::{net::IpAddr, time::Duration};
+
 /// This node's view of a member.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemberStatus {
     /// The member's id.
     pub node_id: u64,
@@ -9,7 +11,7 @@ pub struct MemberStatus {
     pub slot: u8,
     /// The member's name.
     pub name: String,
-    /// `leader`, `follower`, `candidate`, `learner`, `stopped` (the member no longer takes part in
+    /// `leader`, `follower`, `candidate`, `learner`, `stopped` (the member takes no part in
     /// consensus) or `unreachable` (not heard for three seconds). A satellite has `satellite`
     /// instead of `learner`, and `absent` instead of `unreachable`.
     pub role: &'static str,
@@ -31,6 +33,14 @@ pub struct MemberStatus {
     pub feature_level: u32,
     /// The transport's error for this node's last call to the member; empty if the call was answered.
     pub last_error: String,
+    /// For how long the member has neither applied an entry nor received a snapshot; 0 for this node.
+    pub unchanged_ms: u64,
+    /// The address from which a second process with the member's identity calls.
+    pub second_process: Option<IpAddr>,
+    /// The name in the member's bootstrap file, if that differs from `name`.
+    pub ignored_name: Option<String>,
+    /// The advertised address in the member's bootstrap file, if that differs from `raft_addr`.
+    pub ignored_addr: Option<String>,
 }
 
 impl MemberStatus {
@@ -69,8 +79,10 @@ pub struct ClusterStatus {
     pub leader_contact_ms: Option<u64>,
     /// The error with which writes are refused at present, if any.
     pub read_only_reason: Option<String>,
-    /// The reason why this node's consensus has stopped, if it has.
+    /// The reason why this node's consensus has stopped or is suspended, if any.
     pub consensus_stopped: Option<String>,
+    /// Why this node neither votes nor leads for a while; `None` once consensus has stopped for good.
+    pub abstention: Option<Abstention>,
     /// This node's tables differ from the majority's, or no version of the tables has a majority.
     pub config_diverged: bool,
     /// The number of voters.
@@ -101,4 +113,26 @@ pub struct LogStatus {
     /// The number of files that the log store wrote but does not flush (sled's `blobs/`). Should be
     /// 0.
     pub strays: usize,
+}
+
+/// Why a node neither votes nor leads for a while. Each cause ends without a restart.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Abstention {
+    /// The disk has not answered within this time.
+    #[error("a flush to the disk takes longer than {} ms", .0.as_millis())]
+    SlowDisk(Duration),
+    /// The voters keep to another process with this node's identity.
+    #[error("another process is this member, and this one runs on a copy of its data directory")]
+    SecondProcess,
+    /// The node had acknowledged its log up to this index, and has lost a part.
+    #[error("the data directory went back in time: its log was acknowledged up to index {0}")]
+    Reverted(u64),
+}
+
+impl Abstention {
+    /// Whether the node's tables may lack changes that the cluster believes to be in force there.
+    #[must_use]
+    pub fn is_outdated_copy(self) -> bool {
+        matches!(self, Self::SecondProcess | Self::Reverted(_))
+    }
 }

@@ -1,5 +1,5 @@
-//! The leader's disk hangs, and then the next leader's disk is full. Both nodes leave consensus and
-//! report that, all nodes go on serving, and acknowledged changes survive the restarts.
+//! The leader's disk hangs, and then the next leader's disk is full. The first node goes on by
+//! itself, and the second after a restart. Both report their fault and keep serving.
 
 use std::fs;
 use std::io::Write;
@@ -30,15 +30,11 @@ async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
     let fault = demo.node_dir(slow).join("data/raft/fault");
     fs::write(&fault, "delay 600000").expect("the fault is set");
     acknowledged.push(add(&demo, slow % 3 + 1, "slow", 0).await);
-    says_that_it_stopped(
-        &demo,
-        slow,
-        "raft log: a durable point takes longer than 5000 ms",
-    )
-    .await;
+    says_that_it_stopped(&demo, slow, "a flush to the disk takes longer than 5000 ms").await;
+    assert!(log(&demo, slow).contains("consensus is suspended"));
     acknowledged.push(add(&demo, slow % 3 + 1, "while one is stopped", 0).await);
     fs::remove_file(&fault).expect("the fault is removed");
-    repaired(&mut demo, slow).await;
+    takes_part(&demo, slow).await;
 
     for node in 1..=3 {
         demo.kill(node);
@@ -51,6 +47,7 @@ async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
     // Large enough for the log, or for state.db, to ask for more space.
     acknowledged.push(add(&demo, full % 3 + 1, "full", 300_000).await);
     says_that_it_stopped(&demo, full, "").await;
+    assert!(log(&demo, full).contains("consensus stopped on this node"));
     acknowledged.push(add(&demo, full % 3 + 1, "while one is full", 0).await);
     demo.kill(full);
     fill(&filler);
@@ -99,6 +96,10 @@ async fn add(demo: &Demo, node: usize, name: &str, comment: usize) -> String {
     added
 }
 
+fn log(demo: &Demo, node: usize) -> String {
+    own_file::read_to_string(demo.node_dir(node).join("log")).unwrap_or_default()
+}
+
 /// Writes until nothing fits any more.
 fn fill(filler: &Path) {
     let mut file = (fs::File::options().create(true).append(true).open(filler)).expect("a filler");
@@ -108,7 +109,7 @@ fn fill(filler: &Path) {
     }
 }
 
-/// Health, log, metric and tables say that `node` takes no part any more; it serves traffic and admin reads.
+/// Health, metric and tables say that `node` takes no part; it serves traffic and admin reads.
 async fn says_that_it_stopped(demo: &Demo, node: usize, reason: &str) {
     let body = format!("degraded: consensus stopped: {reason}");
     eventually("the node to say that it stopped", LIMIT, async || {
@@ -123,12 +124,6 @@ async fn says_that_it_stopped(demo: &Demo, node: usize, reason: &str) {
             .any(|line| line == "quorumsql_raft_stopped 1"),
         "{metrics}"
     );
-    let log = own_file::read_to_string(demo.node_dir(node).join("log")).unwrap_or_default();
-    assert!(
-        log.contains("consensus stopped on this node"),
-        "no line in the log"
-    );
-
     let role = format!("SELECT role FROM stats_cluster_nodes WHERE slot = {node}");
     for seen_from in [node, node % 3 + 1] {
         eventually("stats_cluster_nodes to say so", LIMIT, async || {
@@ -157,14 +152,12 @@ async fn says_that_it_stopped(demo: &Demo, node: usize, reason: &str) {
     );
 }
 
-/// Restarts the node as an operator would, and waits until the node takes part in consensus.
-async fn repaired(demo: &mut Demo, node: usize) {
-    demo.kill(node);
-    started(demo, node).await;
-}
-
 async fn started(demo: &mut Demo, node: usize) {
     demo.restart(node);
+    takes_part(demo, node).await;
+}
+
+async fn takes_part(demo: &Demo, node: usize) {
     eventually("the node to take part again", LIMIT, async || {
         let Ok(mut conn) = try_mysql(&demo.host(node), ADMIN_MYSQL, "admin", "admin", None).await
         else {

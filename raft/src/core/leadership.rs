@@ -1,18 +1,22 @@
 //! Background tasks that follow openraft and the storage: who leads, and whether this node can still take part.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use openraft::{Instant, ServerState, async_runtime::WatchReceiver};
 
 use super::Core;
 use crate::own_file;
-use crate::{blocking, machine::Raft, proposer::Proposer};
+use crate::{
+    blocking, identity::Layout, log_store, machine::Raft, presence::Presence, proposer::Proposer,
+};
 
 /// The log size that triggers a snapshot, however few entries the log has.
 const SNAPSHOT_BYTES: usize = 64 << 20;
 /// Entries between two syncs of the WAL of `state.db`: about a sixth of the WAL between two checkpoints.
 const FLUSH_ENTRIES: u64 = 10;
-/// How often the disks and the log's size are checked.
+/// How often the files of the stores are looked for.
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the log's size is checked.
 const TICK: Duration = Duration::from_millis(500);
 
 /// The leader and the members, as far as this node knows.
@@ -31,17 +35,24 @@ pub struct Leadership {
 /// Keeps [`Leadership`] up to date. After openraft has ended, the leader is `None`.
 pub(crate) async fn publish(core: Arc<Core>) {
     let mut metrics = core.raft.server_metrics();
+    let mut slow_disk = core.participation.slow_disk.subscribe();
     loop {
         let seen = metrics.borrow_watched().clone();
+        // A suspended leader does not hear of its successor.
+        let is_suspended = slow_disk.borrow_and_update().is_some();
         let now = Leadership {
             term: seen.vote.leader_id.term,
-            leader: seen.current_leader,
+            leader: seen.current_leader.filter(|_| !is_suspended),
             voters: seen.membership_config.voter_ids().collect(),
             members: seen.membership_config.nodes().map(|(id, _)| *id).collect(),
         };
         core.leadership
             .send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
-        if metrics.changed().await.is_err() {
+        let has_ended = tokio::select! {
+            changed = metrics.changed() => changed.is_err(),
+            _ = slow_disk.changed() => false,
+        };
+        if has_ended {
             return core.leadership.send_modify(|known| known.leader = None);
         }
     }
@@ -94,42 +105,37 @@ pub(crate) async fn follow(
     }
 }
 
-/// Stops consensus when a disk fails, or when a flush of the log or a commit of `state.db` takes too long.
+/// Stops consensus when a store fails or is gone, and suspends consensus while a disk is slow.
 pub(crate) async fn watch_storage(core: Arc<Core>) {
-    let (mut progress, mut state) = (core.log.progress(), core.state.failure());
-    let mut tick = tokio::time::interval(TICK);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut progress = core.log.progress();
+    let mut state = core.state.failure();
     let limit = core.options.timings.storage_timeout;
-    let (mut flushing, mut committing) = (Duration::ZERO, Duration::ZERO);
-    let reason = loop {
-        tokio::select! {
-            changed = progress.wait_for(|progress| progress.failed.is_some()) => {
-                let reason = changed.ok().and_then(|progress| progress.failed.clone());
-                break format!("raft log: {}", reason.unwrap_or_else(|| "the log writer ended".into()));
-            }
-            changed = state.wait_for(Option::is_some) => {
-                break changed.ok().and_then(|failed| failed.clone()).unwrap_or_else(|| "state.db: closed".into());
-            }
-            _ = tick.tick() => {}
+    let busy_for = || core.log.busy_for().max(core.state.committing_for());
+    let reason = tokio::select! {
+        changed = progress.wait_for(|progress| progress.failed.is_some()) => {
+            let reason = changed.ok().and_then(|progress| progress.failed.clone());
+            format!("raft log: {}", reason.unwrap_or_else(|| "the log writer ended".into()))
         }
-        // Each check adds at most one tick, because time in which the whole process was frozen says nothing about the
-        // disk.
-        flushing = core.log.busy_for().min(flushing + TICK);
-        committing = core.state.committing_for().min(committing + TICK);
-        if flushing > limit {
-            break format!(
-                "raft log: a durable point takes longer than {} ms",
-                limit.as_millis()
-            );
+        changed = state.wait_for(Option::is_some) => {
+            changed.ok().and_then(|failed| failed.clone()).unwrap_or_else(|| "state.db: closed".into())
         }
-        if committing > limit {
-            break format!(
-                "state.db: a commit takes longer than {} ms",
-                limit.as_millis()
-            );
-        }
+        error = lost_file(&core.layout) => error.to_string(),
+        never = core.participation.watch_disk(limit, busy_for) => match never {},
     };
     core.stop(&reason);
+}
+
+/// Waits until a file of the log or the tables is gone. The log checks at each flush too, but an idle node has none.
+async fn lost_file(layout: &Layout) -> io::Error {
+    let tables = [layout.state(), layout.state().with_extension("db-wal")];
+    let presence = Presence::of(log_store::files(&layout.raft()).into_iter().chain(tables));
+    loop {
+        tokio::time::sleep(PRESENCE_INTERVAL).await;
+        let presence = presence.clone();
+        if let Ok(Err(error)) = blocking::run(move || presence.check()).await {
+            return error;
+        }
+    }
 }
 
 /// Syncs the WAL of `state.db` in small steps. Otherwise a checkpoint, which runs inside a commit, would wait 20 ms for

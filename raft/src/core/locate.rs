@@ -10,7 +10,7 @@ use futures::future::join_all;
 
 use super::Core;
 use crate::blocking;
-use crate::network::{locations::is_name, metadata};
+use crate::network::{locations::is_name, metadata, processes};
 
 /// The time limit for connecting to an address and getting an answer.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,7 +26,9 @@ pub(super) async fn run(core: Arc<Core>) {
         for (id, node) in membership.nodes() {
             if is_name(&node.raft_addr) {
                 let candidates = locations.candidates(*id, Instant::now()).into_iter();
-                trials.extend(candidates.map(|address| try_address(&core, *id, address)));
+                trials.extend(
+                    candidates.map(|address| try_address(&core, *id, &node.raft_addr, address)),
+                );
             }
         }
         if join_all(trials).await.contains(&true) {
@@ -37,24 +39,32 @@ pub(super) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Returns whether the address was adopted. TLS accepts only the member's own key, so no other host can answer.
-async fn try_address(core: &Core, id: u64, address: SocketAddr) -> bool {
-    let locations = core.peers.locations();
-    let Ok(mut client) = core.peers.trial(id, address) else {
+/// Returns whether the address was adopted. TLS accepts only the member's own key, but a clone has that key too.
+async fn try_address(core: &Core, id: u64, advertised: &str, address: SocketAddr) -> bool {
+    let sent = Instant::now();
+    let (found, present) = tokio::join!(process_at(core, id, address), core.call(id, advertised));
+    let processes = core.peers.processes();
+    let Some(found) =
+        found.filter(|found| processes.may_follow(id, *found, present, Instant::now()))
+    else {
         return false;
     };
-    let call = client.report_status(locations.announce(core.report()));
-    let has_answered = match tokio::time::timeout(TRIAL_TIMEOUT, call).await {
-        Ok(Ok(_)) => true,
-        // The next report takes this address, and then tells this node of its removal.
-        Ok(Err(refusal)) => metadata::is_expelled(&refusal),
-        Err(_) => false,
-    };
-    if has_answered {
-        locations.adopt(id, address);
-        tracing::info!(peer = id, %address, "peer is called at this address instead of its name");
+    processes.note_answer(id, found, sent);
+    core.peers.locations().adopt(id, address);
+    tracing::info!(peer = id, %address, "peer is called at this address instead of its name");
+    true
+}
+
+/// The process of member `id` that answers at `address`.
+async fn process_at(core: &Core, id: u64, address: SocketAddr) -> Option<u64> {
+    let mut client = core.peers.trial(id, address).ok()?;
+    let call = client.report_status(core.peers.locations().announce(core.report()));
+    match tokio::time::timeout(TRIAL_TIMEOUT, call).await.ok()? {
+        Ok(answer) => Some(answer.get_ref().reports.first()?.process),
+        // The next report takes this address, and then tells this node why it is refused.
+        Err(refusal) => (metadata::is_expelled(&refusal) || metadata::is_second_process(&refusal))
+            .then_some(processes::UNKNOWN),
     }
-    has_answered
 }
 
 /// Writes the voters' addresses for the next start. They are only hints, so the file is not flushed.

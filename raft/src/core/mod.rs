@@ -76,6 +76,7 @@ use crate::{
         tls::KeyHash,
     },
     options::RaftOptions,
+    participation::Participation,
     proposer::Proposer,
     snapshots::Snapshots,
     type_config::Metrics,
@@ -90,6 +91,9 @@ pub(crate) struct Core {
     pub(crate) state: Arc<StateMachine>,
     pub(crate) log: LogStore,
     pub(crate) snapshots: Arc<Snapshots>,
+    /// Counts the snapshots that are arriving or being installed: each transfer holds a receiver.
+    pub(crate) incoming_snapshots: watch::Sender<()>,
+    pub(crate) participation: Arc<Participation>,
     pub(crate) peers: Peers,
     pub(crate) tls: PeerTls,
     pub(crate) proposer: Proposer,
@@ -156,6 +160,12 @@ impl Core {
 
     pub(crate) fn metrics(&self) -> Metrics {
         self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// Why this node takes no entries, for good or for a while.
+    pub(crate) fn stopped_or_suspended(&self) -> Option<String> {
+        let stopped = self.stopped.borrow().clone();
+        stopped.or_else(|| Some(self.participation.suspension()?.to_string()))
     }
 
     /// Stops consensus on this node until a restart. The process and the data plane go on.

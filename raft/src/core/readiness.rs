@@ -11,7 +11,7 @@ use super::{
     Core,
     reports::{FRESH, LivePeer},
 };
-use crate::type_config::Metrics;
+use crate::{status::Abstention, type_config::Metrics};
 
 /// A node that finds no leader for this long becomes ready. The time outlasts the 30 s for which Kubernetes' DNS may
 /// keep the peers' former addresses.
@@ -39,6 +39,9 @@ pub enum Shortfall {
     /// The node has left consensus, as after a storage error.
     #[error("consensus has stopped on this node")]
     Stopped,
+    /// The node neither votes nor leads for a while.
+    #[error("{0}")]
+    Abstains(Abstention),
     /// No leader is heard, and none is known to have a quorum.
     #[error("this node finds no leader")]
     NoLeader,
@@ -90,7 +93,8 @@ impl ReadinessState {
             };
             return Readiness::Counts;
         };
-        if shortfall == Shortfall::Removed {
+        let is_copy = matches!(shortfall, Shortfall::Abstains(why) if why.is_outdated_copy());
+        if shortfall == Shortfall::Removed || is_copy {
             self.is_ready = false;
         } else if facts.others_have_quorum {
             self.last_leader = now;
@@ -138,6 +142,9 @@ impl Core {
         }
         if self.stopped.borrow().is_some() {
             return Some(Shortfall::Stopped);
+        }
+        if let Some(abstention) = self.participation.abstention() {
+            return Some(Shortfall::Abstains(abstention));
         }
         let patience = FRESH.max(self.options.timings.election_max);
         let leader = match self.leader_contact(metrics) {
@@ -218,6 +225,19 @@ mod tests {
             (1, None, true, Counts),
             (2, Some(Removed), false, Unready(Removed)),
             (500, Some(Removed), false, Unready(Removed)),
+        ]);
+    }
+
+    #[test]
+    fn without_a_quorum_a_slow_node_stays_ready_and_a_reverted_one_does_not() {
+        let slow = Abstains(Abstention::SlowDisk(Duration::from_secs(5)));
+        let reverted = Abstains(Abstention::Reverted(9));
+        play(&[
+            (1, None, true, Counts),
+            (100, Some(slow), false, Degraded(slow)),
+            (101, Some(reverted), false, Unready(reverted)),
+            (500, Some(reverted), false, Unready(reverted)),
+            (501, None, true, Counts),
         ]);
     }
 

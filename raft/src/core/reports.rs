@@ -17,9 +17,13 @@ use openraft::ServerState;
 use parking_lot::Mutex;
 use quorumsql_proto::peer as pb;
 use quorumsql_store::tables::newest_level;
+use tonic::Status;
 
 use super::{Core, ms};
-use crate::{network::client::explain, type_config::Metrics};
+use crate::{
+    network::{client::explain, metadata, processes},
+    type_config::Metrics,
+};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A peer that takes longer to answer does not count as reachable.
@@ -99,6 +103,8 @@ pub(crate) struct Reports {
 #[derive(Clone, Default)]
 struct PeerRecord {
     report: Option<(pb::NodeReport, Instant)>,
+    /// When the reports last showed progress: another applied index, or a snapshot on its way.
+    advanced: Option<Instant>,
     last_call: Option<Call>,
     /// When the peer's own call last arrived here.
     last_called_here: Option<Instant>,
@@ -119,6 +125,8 @@ enum Call {
 pub(crate) struct LastReport {
     pub(crate) report: pb::NodeReport,
     pub(crate) age: Duration,
+    /// For how long before this report the peer had made no progress.
+    pub(crate) unchanged: Duration,
 }
 
 /// A peer whose recent report, direct or passed on, says that the peer takes part in consensus.
@@ -175,6 +183,13 @@ impl Reports {
             .as_ref()
             .is_none_or(|(_, before)| *before <= at)
         {
+            let applied_before = known
+                .report
+                .as_ref()
+                .map(|(before, _)| before.applied_index);
+            if report.receives_snapshot || applied_before != Some(report.applied_index) {
+                known.advanced = Some(at);
+            }
             known.report = Some((report, at));
         }
     }
@@ -202,10 +217,12 @@ impl Reports {
 
     pub(crate) fn seen(&self, id: u64) -> Option<LastReport> {
         let peers = self.peers.lock();
-        let (report, at) = peers.get(&id)?.report.as_ref()?;
+        let known = peers.get(&id)?;
+        let (report, at) = known.report.as_ref()?;
         Some(LastReport {
             report: report.clone(),
             age: at.elapsed(),
+            unchanged: *at - known.advanced?,
         })
     }
 
@@ -273,6 +290,8 @@ impl Core {
     /// This node's own report.
     pub(crate) fn report(&self) -> pb::NodeReport {
         let metrics = self.metrics();
+        let stopped = self.stopped.borrow().clone();
+        let abstention = || Some(self.participation.abstention()?.to_string());
         pb::NodeReport {
             node_id: self.identity.node_id,
             role: role(&metrics).into(),
@@ -284,12 +303,16 @@ impl Core {
             feature_level: newest_level(),
             protocol: PROTOCOL,
             age_ms: 0,
-            stopped: self.stopped.borrow().clone().unwrap_or_default(),
+            stopped: stopped.or_else(abstention).unwrap_or_default(),
+            process: self.peers.process(),
+            configured_name: self.options.name.clone(),
+            configured_addr: self.options.advertise.clone(),
+            receives_snapshot: self.incoming_snapshots.receiver_count() > 0,
         }
     }
 
     /// The answer to a report: this node's report, and on the leader also the reports of all other nodes.
-    pub(crate) fn report_answer(&self) -> pb::ReportAnswer {
+    pub(crate) fn report_answer(&self, caller: u64) -> pb::ReportAnswer {
         let own = self.report();
         let others = if own.role() == pb::Role::Leader {
             self.reports.all()
@@ -298,6 +321,7 @@ impl Core {
         };
         pb::ReportAnswer {
             reports: [vec![own], others].concat(),
+            acknowledged_index: self.participation.acknowledged.committed(caller),
         }
     }
 }
@@ -338,10 +362,14 @@ pub(super) async fn run(core: Arc<Core>) {
         let is_kept = |id: u64| rows.get(&id).is_none_or(|row| !row.gone);
         core.reports.retain(is_kept);
         core.peers.retain(is_kept);
+        core.participation.acknowledged.retain(is_kept);
+        let is_contested = |id| core.peers.processes().is_contested(id);
         // While all is well, a voter without news skips every other round: reports were a fifth of an idle node's work.
         let report = core.report();
         let settled = report.role() != pb::Role::Learner
-            && membership.voter_ids().all(|id| core.reports.reachable(id));
+            && membership
+                .voter_ids()
+                .all(|id| core.reports.reachable(id) && !is_contested(id));
         if just_sent
             .take()
             .is_some_and(|sent| settled && sent == report)
@@ -353,22 +381,21 @@ pub(super) async fn run(core: Arc<Core>) {
         let is_sought = |id: &u64| leads || rows.get(id).is_none_or(|row| !row.satellite);
         just_sent = Some(report);
         let learners = membership.membership().non_write_voter_ids();
-        for id in membership
-            .voter_ids()
-            .chain(learners.filter(|id| is_sought(id) && core.reports.is_in_doubt(*id)))
-            .filter(|id| *id != core.identity.node_id)
+        for id in
+            membership
+                .voter_ids()
+                .chain(learners.filter(|id| {
+                    is_sought(id) && (core.reports.is_in_doubt(*id) || is_contested(*id))
+                }))
+                .filter(|id| *id != core.identity.node_id)
         {
             let Some(address) = membership.get_node(&id).map(|node| node.raft_addr.clone()) else {
                 continue;
             };
             if busy.lock().insert(id) {
                 let (core, busy) = (core.clone(), busy.clone());
-                let is_voter = membership.voter_ids().any(|voter| voter == id);
                 quorumsql_tasks::spawn(async move {
-                    core.call(id, &address, is_voter).await;
-                    if !is_voter {
-                        core.reports.forget_calls([id].into_iter());
-                    }
+                    core.call(id, &address).await;
                     busy.lock().remove(&id);
                 });
             }
@@ -377,41 +404,69 @@ pub(super) async fn run(core: Arc<Core>) {
 }
 
 impl Core {
-    async fn call(&self, id: u64, address: &str, is_voter: bool) {
-        let mut client = match self.peers.internal(id, address) {
-            Ok(client) => client,
-            Err(status) => return self.reports.called(id, Call::Failed, status.message()),
-        };
-        let locations = self.peers.locations();
-        let call = client.report_status(locations.announce(self.report()));
-        let outcome = tokio::time::timeout(TIMEOUT, call).await;
-        match outcome {
-            Ok(Ok(_)) => locations.note_answer(id),
-            Ok(Err(_)) | Err(_) => locations.note_failure(id, Instant::now()),
-        }
-        match outcome {
-            Ok(Ok(answer)) => {
-                if is_voter {
-                    locations.note_relayed(answer.metadata());
-                }
-                for report in answer.into_inner().reports {
-                    if report.node_id != self.identity.node_id {
-                        self.reports.told(report);
-                    }
-                }
+    /// Exchanges reports with a member at its present address, and returns the process that has answered.
+    pub(super) async fn call(&self, id: u64, address: &str) -> Option<u64> {
+        let is_voter = self
+            .metrics()
+            .membership_config
+            .voter_ids()
+            .any(|voter| voter == id);
+        let sent = Instant::now();
+        let outcome = self.exchange_reports(id, address, is_voter).await;
+        match &outcome {
+            Ok(process) => {
+                self.peers.locations().note_answer(id);
+                self.peers.processes().note_answer(id, *process, sent);
                 self.reports.called(id, Call::Answered(Instant::now()), "");
             }
-            Ok(Err(status)) => {
-                // A learner's tables may be far behind, so only a voter's refusal can expel this node.
+            Err(status) => {
+                self.peers.locations().note_failure(id, Instant::now());
+                // A learner's tables may be far behind, so only a voter's refusal counts.
                 if is_voter {
-                    self.heed(&status);
+                    self.heed(status);
+                    if metadata::is_second_process(status) {
+                        self.participation.note_refusal();
+                    }
                 }
-                self.reports.called(id, Call::Failed, &explain(&status));
+                self.reports.called(id, Call::Failed, &explain(status));
             }
-            Err(_) => self
-                .reports
-                .called(id, Call::Failed, "no answer within 1 s"),
         }
+        if !is_voter {
+            self.reports.forget_calls([id].into_iter());
+        }
+        outcome.ok()
+    }
+
+    async fn exchange_reports(
+        &self,
+        id: u64,
+        address: &str,
+        is_voter: bool,
+    ) -> Result<u64, Status> {
+        let mut client = self.peers.internal(id, address)?;
+        let locations = self.peers.locations();
+        let call = client.report_status(locations.announce(self.report()));
+        let late = |_| Status::deadline_exceeded("no answer within 1 s");
+        let answer = tokio::time::timeout(TIMEOUT, call).await.map_err(late)??;
+        if is_voter {
+            locations.note_relayed(answer.metadata());
+            // `watch_storage` reports a log that cannot be written.
+            drop(
+                self.participation
+                    .verify_log_by(std::slice::from_ref(answer.get_ref()))
+                    .await,
+            );
+        }
+        let reports = answer.into_inner().reports;
+        let process = reports
+            .first()
+            .map_or(processes::UNKNOWN, |own| own.process);
+        for report in reports {
+            if report.node_id != self.identity.node_id {
+                self.reports.told(report);
+            }
+        }
+        Ok(process)
     }
 }
 
@@ -451,6 +506,25 @@ mod tests {
         assert_eq!(reports.seen(2).unwrap().report.term, 7);
         reports.told(report(2, 8, 0));
         assert_eq!(reports.seen(2).unwrap().report.term, 8);
+    }
+
+    #[test]
+    fn an_applied_entry_and_an_arriving_snapshot_are_progress() {
+        let reports = Reports::default();
+        for (age_ms, applied_index, receives_snapshot, stands_still) in [
+            (400, 5, false, false),
+            (300, 5, false, true),
+            (200, 5, true, false),
+            (100, 6, false, false),
+        ] {
+            reports.told(pb::NodeReport {
+                applied_index,
+                receives_snapshot,
+                ..report(2, 1, age_ms)
+            });
+            let unchanged = reports.seen(2).unwrap().unchanged;
+            assert_eq!(!unchanged.is_zero(), stands_still, "{age_ms}");
+        }
     }
 
     #[test]

@@ -31,6 +31,7 @@ use crate::{
     },
     options::{RaftOptions, Timings},
     own_file,
+    participation::Participation,
     proposer::Proposer,
 };
 
@@ -72,9 +73,24 @@ impl Core {
             listens.filter(|_| is_name(&options.advertise)),
             &own_file::read_to_string(layout.locations()).unwrap_or_default(),
         );
-        let peers = Peers::new(&identity, tls.clone(), roster.clone(), locations);
-        membership::refuse_expelled(&layout, &identity, &membership, &roster.rows(), &peers)
-            .await?;
+        let participation = Participation::new(log.clone(), state.clone(), snapshots.clone());
+        let process = getrandom::u64().map_err(StartError::storage)?;
+        let peers = Peers::new(
+            &identity,
+            tls.clone(),
+            roster.clone(),
+            locations,
+            process,
+            participation.clone(),
+        );
+        let answers =
+            membership::refuse_expelled(&layout, &identity, &membership, &roster.rows(), &peers)
+                .await?;
+        // A node that went back in time must know that before its first vote and its first client.
+        participation
+            .verify_log_by(&answers)
+            .await
+            .map_err(StartError::storage)?;
         let config = Arc::new(config(
             &identity.cluster_id,
             identity.node_id,
@@ -102,6 +118,8 @@ impl Core {
             state,
             log,
             snapshots,
+            incoming_snapshots: watch::Sender::default(),
+            participation,
             peers,
             tls,
             proposer,
@@ -191,6 +209,8 @@ pub(crate) fn config(
         enable_pre_vote: Some(true),
         // A restarted leader would campaign at once, without a pre-vote, and could depose its successor.
         enable_leader_restore: Some(false),
+        // The leader refills a member that went back in time. `participation` keeps the member from voting meanwhile.
+        allow_log_reversion: Some(true),
         // Without this pause, a leader that reaches only one member keeps the others from electing a new leader.
         // openraft demands at least the lease plus the longest election timeout.
         quorum_loss_probe_interval: Some(2 * ms(timings.election_max)),

@@ -23,6 +23,7 @@ impl Core {
     pub(super) fn leads(&self, metrics: &Metrics) -> bool {
         metrics.state == ServerState::Leader
             && metrics.current_leader == Some(self.identity.node_id)
+            && self.participation.abstention().is_none()
     }
 
     /// The last leader, and the age of the last contact with that leader.
@@ -47,7 +48,13 @@ impl Core {
     /// The number of voters, the number that answer (including this node), and whether the answering voters are a
     /// majority of every configuration.
     fn quorum(&self, metrics: &Metrics) -> (usize, usize, bool) {
-        let answers = |id: &u64| *id == self.identity.node_id || self.reports.reachable(*id);
+        let answers = |id: &u64| {
+            if *id == self.identity.node_id {
+                self.participation.abstention().is_none()
+            } else {
+                self.reports.reachable(*id)
+            }
+        };
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
         let reachable = voters.iter().filter(|id| answers(id)).count();
         let quorate = metrics
@@ -60,7 +67,7 @@ impl Core {
 
     /// The reason why a write would be refused now; `None` = a write may be tried.
     pub(crate) fn read_only_reason(&self, metrics: &Metrics) -> Option<String> {
-        if let Some(reason) = &*self.stopped.borrow() {
+        if let Some(reason) = self.stopped_or_suspended() {
             return Some(format!(
                 "configuration is read-only: consensus stopped on node {}: {reason}",
                 self.identity.node_id
@@ -124,7 +131,11 @@ impl Core {
             members,
             leader_contact_ms: contact.map(|(_, age)| ms(age)),
             read_only_reason: self.read_only_reason(&metrics),
-            consensus_stopped: self.stopped.borrow().clone(),
+            consensus_stopped: self.stopped_or_suspended(),
+            abstention: self
+                .participation
+                .abstention()
+                .filter(|_| self.stopped.borrow().is_none()),
             config_diverged: self.divergence.confirmed(),
             voters,
             voters_reachable,
@@ -138,7 +149,9 @@ impl Core {
             .leader_contact(metrics)
             .is_some_and(|(_, age)| age < LEADER_SILENCE)
             || self.leads(metrics) && self.quorum(metrics).2;
-        metrics.current_leader.filter(|_| fresh)
+        metrics
+            .current_leader
+            .filter(|_| fresh && self.participation.suspension().is_none())
     }
 
     fn members(&self, metrics: &Metrics) -> Vec<MemberStatus> {
@@ -192,6 +205,12 @@ impl Core {
                     build: report.map_or_else(String::new, |report| report.build.clone()),
                     feature_level: report.map_or(0, |report| report.feature_level),
                     last_error: self.reports.last_error(*id),
+                    unchanged_ms: seen.as_ref().map_or(0, |seen| ms(seen.unchanged)),
+                    second_process: self.peers.processes().second(*id),
+                    ignored_name: report
+                        .and_then(|report| ignored(&report.configured_name, &node.name)),
+                    ignored_addr: report
+                        .and_then(|report| ignored(&report.configured_addr, &node.raft_addr)),
                 }
             })
             .collect();
@@ -205,6 +224,11 @@ impl Core {
         }
         members
     }
+}
+
+/// The value of a member's bootstrap file, if the cluster has recorded another. Earlier builds report no values.
+fn ignored(configured: &str, recorded: &str) -> Option<String> {
+    (!configured.is_empty() && configured != recorded).then(|| configured.to_owned())
 }
 
 /// Whether a write is worth trying. A leader that reaches a quorum ignores `silent`: on a busy machine, or before a new

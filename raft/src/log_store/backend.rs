@@ -19,6 +19,8 @@ pub(crate) enum MetaKey {
     Identity,
     /// The number of flushes so far; see [`super::witness`].
     DurablePoints,
+    /// How far this node had come before its log went back in time; index 0 = the log is refilled.
+    RevertedFrom,
 }
 
 impl MetaKey {
@@ -30,6 +32,7 @@ impl MetaKey {
             Self::Format => "format",
             Self::Identity => "identity",
             Self::DurablePoints => "durable_points",
+            Self::RevertedFrom => "reverted_from",
         }
     }
 }

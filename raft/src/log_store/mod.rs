@@ -27,13 +27,16 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::watch;
+use quorumsql_proto::peer as pb;
+use tokio::sync::{oneshot, watch};
 
 #[cfg(test)]
 pub(crate) use self::backend::Scanned;
 pub(crate) use self::{
     backend::{Backend, BackendReader, MetaKey},
+    open::files,
     reader::LogReader,
+    tail::KnownPosition,
     writer::{Progress, WriterLoop},
 };
 use self::{
@@ -106,6 +109,24 @@ impl LogStore {
             .lock()
             .vote
             .map_or(0, |vote| vote.leader_id.term)
+    }
+
+    /// How far this node had come before its log went back in time, until the log is refilled.
+    pub(crate) fn reverted_from(&self) -> Option<KnownPosition> {
+        self.shared.state.lock().reverted_from
+    }
+
+    /// Stores [`Self::reverted_from`]. Nothing waits for the flush: the value is durable before any later entry or vote.
+    pub(crate) async fn set_reverted_from(&self, from: Option<KnownPosition>) -> io::Result<()> {
+        let KnownPosition { term, index } = from.unwrap_or_default();
+        let command = WriterCommand::Meta {
+            key: MetaKey::RevertedFrom,
+            value: pb::LogId { term, index }.encode_to_vec(),
+            done: oneshot::channel().0,
+        };
+        self.writer.send(command).await?;
+        self.shared.state.lock().reverted_from = from;
+        Ok(())
     }
 
     /// Waits until everything is durable and ends the writer.

@@ -13,8 +13,8 @@ use quorumsql_proto::peer as pb;
 use crate::{convert, error::StartError, options::LogStoreKind};
 
 use super::{
-    Backend, LogStore, MetaKey, SharedLog, WriterLoop, backend::damaged, reader::decode_entry,
-    sled, sqlite, tail::LogTail, witness::WitnessedBackend, writer::Writer,
+    Backend, KnownPosition, LogStore, MetaKey, SharedLog, WriterLoop, backend::damaged,
+    reader::decode_entry, sled, sqlite, tail::LogTail, witness::WitnessedBackend, writer::Writer,
 };
 
 const FORMAT: &[u8] = b"1";
@@ -96,6 +96,9 @@ impl LogStore {
             .map(|id| convert::log_id_from(&id));
         state.committed = read_meta::<pb::LogId>(backend.as_mut(), MetaKey::Committed)?
             .map(|id| convert::log_id_from(&id));
+        state.reverted_from = read_meta::<pb::LogId>(backend.as_mut(), MetaKey::RevertedFrom)?
+            .map(|pb::LogId { term, index }| KnownPosition { term, index })
+            .filter(|from| from.index != 0);
         state.last = state.purged;
         load_entries(backend.as_mut(), &mut state)?;
         let flushed_below = state.end();
@@ -176,6 +179,11 @@ fn load_entries(backend: &mut dyn Backend, state: &mut LogTail) -> Result<(), St
             .map_err(storage)?;
     }
     Ok(())
+}
+
+/// The files under `raft/` in which a log of either kind keeps its entries.
+pub(crate) fn files(directory: &Path) -> [PathBuf; 3] {
+    ["log/db", "log.sqlite", "log.sqlite-wal"].map(|name| directory.join(name))
 }
 
 /// The path of a log of this kind under `raft/`.

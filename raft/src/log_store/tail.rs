@@ -9,12 +9,22 @@ const TAIL_BYTES: usize = 32 << 20;
 /// The number of newest entries that are never purged for size, so that a slightly lagging follower needs no snapshot.
 const MIN_KEPT: u64 = 256;
 
+/// How far this node had come, as its peers know.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct KnownPosition {
+    /// The peers' current term, up to which this node may have voted.
+    pub(crate) term: u64,
+    /// The last index that this node has acknowledged.
+    pub(crate) index: u64,
+}
+
 #[derive(Default)]
 pub(super) struct LogTail {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
+    pub(super) reverted_from: Option<KnownPosition>,
     tail: BTreeMap<u64, InMemory>,
     tail_bytes: usize,
     /// The size of the entries that are evicted from memory but not purged.

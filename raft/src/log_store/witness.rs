@@ -4,11 +4,13 @@
 //! would then vote as if it had never acknowledged the lost entries. So flushes are counted twice: in the store, and in
 //! a witness file beside the store. The file is written after each flush and never synced, so a crash can leave the
 //! file behind or unreadable, but never ahead.
+//!
+//! A flush also fails if the files of the store are no longer in their directory.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path, sync::Arc};
 
 use super::backend::{Backend, BackendReader, MetaKey, Scanned, seal, unseal};
-use crate::own_file;
+use crate::{own_file, presence::Presence};
 
 /// The name of the witness file under `raft/`.
 const FILE: &str = "durable-points";
@@ -17,6 +19,7 @@ const FILE: &str = "durable-points";
 pub(super) struct WitnessedBackend {
     backend: Box<dyn Backend>,
     file: File,
+    presence: Presence,
     /// The count of flushes in the store.
     durable_points: u64,
 }
@@ -46,6 +49,7 @@ impl WitnessedBackend {
         Ok((durable_points >= witnessed).then_some(Self {
             backend,
             file,
+            presence: Presence::of(super::files(directory)),
             durable_points,
         }))
     }
@@ -57,6 +61,7 @@ impl Backend for WitnessedBackend {
         let count = self.durable_points.to_be_bytes();
         self.backend.put_meta(MetaKey::DurablePoints, &count)?;
         self.backend.sync()?;
+        self.presence.check()?;
         self.file.write_all_at(&seal(&count), 0)
     }
 

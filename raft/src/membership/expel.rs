@@ -49,14 +49,14 @@ fn mark(layout: &Layout, reason: &str) -> std::io::Result<()> {
 }
 
 /// Fails with [`StartError::Removed`] if a marker file, the node's own row or a peer says that this node is no longer a
-/// member. Runs before consensus starts.
+/// member. Runs before consensus starts. Returns the answers of the voters that were reached.
 pub(crate) async fn refuse_expelled(
     layout: &Layout,
     identity: &Identity,
     membership: &StoredMembership,
     rows: &Rows,
     peers: &Peers,
-) -> Result<(), StartError> {
+) -> Result<Vec<pb::ReportAnswer>, StartError> {
     match own_file::read_to_string(layout.removed()) {
         Ok(text) => return Err(StartError::Removed(text.trim_end().to_owned())),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
@@ -90,17 +90,18 @@ pub(crate) async fn refuse_expelled(
                     tokio::time::timeout(ASK_TIMEOUT, client.report_status(report)).await
                 })
             });
-    let refusals = join_all(asked)
-        .await
-        .into_iter()
-        .filter_map(|answer| answer.ok()?.err());
-    match refusals.into_iter().find(metadata::is_expelled) {
-        None => Ok(()),
-        Some(status) => {
-            mark(layout, status.message()).map_err(StartError::storage)?;
-            Err(StartError::Removed(status.message().to_owned()))
+    let mut answers = Vec::new();
+    for answer in join_all(asked).await.into_iter().flatten() {
+        match answer {
+            Ok(answer) => answers.push(answer.into_inner()),
+            Err(status) if metadata::is_expelled(&status) => {
+                mark(layout, status.message()).map_err(StartError::storage)?;
+                return Err(StartError::Removed(status.message().to_owned()));
+            }
+            Err(_) => {}
         }
     }
+    Ok(answers)
 }
 
 /// Checks this node's row in its own `cluster_nodes`.

@@ -221,9 +221,11 @@ async fn ask(
 ) -> Result<pb::JoinResponse, StartError> {
     let tls = |e: tonic::transport::Error| StartError::Join(format!("{peer}: {e}"));
     let verifier = tls::joining(token.pins.clone(), &token.cluster_id);
+    // The verifier ignores the name. By default tonic takes the host, and refuses the brackets of an IPv6 address.
+    let config = ClientTlsConfig::new().domain_name("join.quorumsql.internal");
     let channel = endpoint(peer)
         .map_err(tls)?
-        .tls_config_with_verifier(ClientTlsConfig::new(), verifier)
+        .tls_config_with_verifier(config, verifier)
         .map_err(tls)?
         .connect_lazy();
     let mut client = InternalClient::new(channel);

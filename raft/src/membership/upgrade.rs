@@ -75,7 +75,7 @@ mod tests {
             contact_ms: None,
             build: "0.1.0".into(),
             feature_level,
-            last_error: String::new(),
+            ..MemberStatus::default()
         };
         for (members, expected) in [
             ([member(1, "leader", 2), member(4, "learner", 3)], None),

@@ -35,6 +35,7 @@ use tonic::{
 
 use super::locations::Locations;
 use super::patience::{ENTRIES_TIMEOUT, Patience};
+use super::processes::Processes;
 use super::roster::Roster;
 use super::{
     MAX_INTERNAL_BYTES, MAX_MESSAGE_BYTES, credentials::PeerTls, metadata, snapshot_sender,
@@ -42,6 +43,7 @@ use super::{
 use crate::convert;
 use crate::{
     identity::Identity,
+    participation::Participation,
     type_config::{Member, Snapshot, SnapshotData, TypeConfig, Vote},
 };
 
@@ -64,6 +66,9 @@ struct PeerNetwork {
     cluster_id: String,
     node_id: u64,
     incarnation: String,
+    process: u64,
+    participation: Arc<Participation>,
+    processes: Processes,
     tls: PeerTls,
     /// Verifies the key of the node that answers.
     roster: Arc<Roster>,
@@ -82,6 +87,7 @@ pub(crate) struct Caller {
     from: MetadataValue<Ascii>,
     to: MetadataValue<Ascii>,
     incarnation: MetadataValue<Ascii>,
+    process: MetadataValue<Ascii>,
 }
 
 impl Interceptor for Caller {
@@ -91,6 +97,7 @@ impl Interceptor for Caller {
         headers.insert(metadata::FROM, self.from.clone());
         headers.insert(metadata::TO, self.to.clone());
         headers.insert(metadata::INCARNATION, self.incarnation.clone());
+        headers.insert(metadata::PROCESS, self.process.clone());
         Ok(request)
     }
 }
@@ -101,6 +108,8 @@ impl Peers {
         tls: PeerTls,
         roster: Arc<Roster>,
         locations: Locations,
+        process: u64,
+        participation: Arc<Participation>,
     ) -> Self {
         let Identity {
             cluster_id,
@@ -113,6 +122,9 @@ impl Peers {
                 cluster_id,
                 node_id,
                 incarnation,
+                process,
+                participation,
+                processes: Processes::default(),
                 tls,
                 roster,
                 locations,
@@ -125,6 +137,16 @@ impl Peers {
     /// The IP addresses that replace the members' names.
     pub(crate) fn locations(&self) -> &Locations {
         &self.shared.locations
+    }
+
+    /// The random number of this process.
+    pub(crate) fn process(&self) -> u64 {
+        self.shared.process
+    }
+
+    /// The processes of the other members.
+    pub(crate) fn processes(&self) -> &Processes {
+        &self.shared.processes
     }
 
     /// Creates a channel that connects at first use and reconnects after each failure, resolving the name each time.
@@ -148,6 +170,7 @@ impl Peers {
             from: (*node_id).into(),
             to: id.into(),
             incarnation: value(incarnation),
+            process: self.process().into(),
         };
         Ok(InterceptedService::new(channel, caller))
     }
@@ -177,6 +200,7 @@ impl Peers {
     /// Closes the channels to the nodes that have left.
     pub(crate) fn retain(&self, is_kept: impl Fn(u64) -> bool) {
         self.shared.channels.lock().retain(|id, _| is_kept(*id));
+        self.processes().retain(&is_kept, Instant::now());
         self.locations().retain(is_kept);
     }
 
@@ -287,7 +311,17 @@ impl Peer {
         self.peers.locations().route(self.target, &self.address)
     }
 
+    /// Fails while this node abstains, so that openraft reaches nobody.
+    fn check_participation(&self) -> Result<(), Unreachable<TypeConfig>> {
+        self.peers
+            .shared
+            .participation
+            .check()
+            .map_err(Unreachable::from_string)
+    }
+
     fn client(&mut self) -> Result<Transport, Unreachable<TypeConfig>> {
+        self.check_participation()?;
         let wanted = (self.route(), self.peers.shared.tls.generation());
         let client = match self.client.take() {
             Some((dialled, client)) if dialled == wanted => client,
@@ -302,6 +336,7 @@ impl Peer {
 
     /// A new connection for one long transfer.
     fn bulk_client(&self) -> Result<Transport, Unreachable<TypeConfig>> {
+        self.check_participation()?;
         bulk_endpoint(&self.route())
             .and_then(|endpoint| self.peers.dial(self.target, endpoint))
             .map(transport)
@@ -311,6 +346,7 @@ impl Peer {
     /// A client on the shared channel. openraft creates a new `Peer` for each vote, and a new connection would spend
     /// two more round trips of the election timeout.
     fn election_client(&self) -> Result<Transport, Unreachable<TypeConfig>> {
+        self.check_participation()?;
         self.peers
             .standing(self.target, &self.address)
             .map(transport)
@@ -359,7 +395,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, Rpc> {
-        let request = convert::append_request_to(&rpc);
+        let participation = self.peers.shared.participation.clone();
+        let request = participation.append_request(self.target, &rpc);
         let (bytes, began) = (request.encoded_len(), Instant::now());
         let (mut client, option) = match self.patience.extended(bytes) {
             Some(time) => (self.bulk_client()?, RPCOption::new(time)),
@@ -370,7 +407,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             .await;
         self.patience
             .learn(bytes, began.elapsed(), response.is_ok());
-        convert::append_response_from(response?, convert::AppendRange::of(&rpc)).map_err(malformed)
+        let answer = convert::append_response_from(response?, convert::AppendRange::of(&rpc))
+            .map_err(malformed)?;
+        participation
+            .acknowledged
+            .note_append(self.target, &rpc, &answer);
+        Ok(answer)
     }
 
     async fn vote(

@@ -4,7 +4,8 @@
 //! its address with each status report, and voters relay the addresses at which the other voters answer.
 //!
 //! An address is only a hint: NAT or a service mesh may make it wrong. It replaces the member's name only after the
-//! member has answered there with its own key (`core::locate`), and only for as long as the member answers.
+//! member has answered there with its own key (`core::locate`), and only for as long as the member answers. A
+//! process that still answers is never left for another one ([`super::processes`]).
 //!
 //! A member that has not moved is called by name, even while its name fails. The name may lead over a relay or a
 //! network that the operator has chosen.

@@ -11,6 +11,7 @@ pub(crate) mod locations;
 pub(crate) mod login_secret;
 mod patience;
 pub(crate) mod pending_logins;
+pub(crate) mod processes;
 pub(crate) mod refusals;
 pub(crate) mod request;
 pub(crate) mod roster;
@@ -33,6 +34,11 @@ pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 /// A snapshot transfer is abandoned when no chunk has arrived for this long.
 pub(crate) const SNAPSHOT_STALL: std::time::Duration = std::time::Duration::from_secs(30);
 
+/// The status for a call after openraft has ended. The caller may try another node.
+pub(crate) fn stopped(e: impl std::fmt::Display) -> tonic::Status {
+    tonic::Status::unavailable(format!("consensus stopped: {e}"))
+}
+
 /// Metadata of every call between members.
 pub(crate) mod metadata {
     pub(crate) const CLUSTER: &str = "quorumsql-cluster";
@@ -40,6 +46,10 @@ pub(crate) mod metadata {
     pub(crate) const TO: &str = "quorumsql-to";
     /// The incarnation of the sender's data directory.
     pub(crate) const INCARNATION: &str = "quorumsql-incarnation";
+    /// The random number of the sender's process.
+    pub(crate) const PROCESS: &str = "quorumsql-process";
+    /// The key that marks a refusal as "another process is this member".
+    const SECOND_PROCESS: &str = "quorumsql-second-process";
     /// In a status report: the address of the sender's peer port.
     pub(crate) const LISTENS: &str = "quorumsql-listens";
     /// In the answer to a status report: the addresses at which the voters answer.
@@ -58,6 +68,18 @@ pub(crate) mod metadata {
             .metadata_mut()
             .insert(EXPELLED, tonic::metadata::MetadataValue::from_static(why));
         status
+    }
+
+    /// Builds the refusal of a second process of node `id`.
+    pub(crate) fn second_process(id: u64) -> tonic::Status {
+        let mut status =
+            tonic::Status::unavailable(format!("another process answers as node {id}"));
+        status.metadata_mut().insert(SECOND_PROCESS, id.into());
+        status
+    }
+
+    pub(crate) fn is_second_process(status: &tonic::Status) -> bool {
+        status.metadata().contains_key(SECOND_PROCESS)
     }
 
     pub(crate) fn is_expelled(status: &tonic::Status) -> bool {

@@ -8,6 +8,7 @@ use std::{
     convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
+    time::Instant,
 };
 
 use tonic::{
@@ -19,6 +20,7 @@ use tonic::{
 };
 use tower::Service;
 
+use crate::network::client::Peers;
 use crate::network::limited_stream::StreamLimiter;
 use crate::network::refusals::Refusals;
 use crate::network::roster::{Roster, Unrecognised};
@@ -36,6 +38,7 @@ pub(crate) struct Admission {
     pub(crate) cluster_id: String,
     pub(crate) node_id: u64,
     pub(crate) roster: Arc<Roster>,
+    pub(crate) peers: Peers,
     pub(crate) limiter: StreamLimiter,
     pub(crate) refusals: Arc<Refusals>,
 }
@@ -146,6 +149,14 @@ impl Admission {
         if let Some(address) = connection.and_then(|connection| connection.get_ref().remote_addr())
         {
             self.limiter.lift(address);
+            if let Some(process) = header(metadata::PROCESS).and_then(|text| text.parse().ok())
+                && !self
+                    .peers
+                    .processes()
+                    .admit(from, process, address.ip(), Instant::now())
+            {
+                return Err(metadata::second_process(from));
+            }
         }
         Ok(PeerId(from))
     }

@@ -15,13 +15,15 @@ use quorumsql_proto::peer::{
 };
 use quorumsql_store::command::{NodeChange, Op, RequestId};
 use quorumsql_store::state_machine::StateMachine;
-use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
+use tokio::{net::TcpListener, task::JoinHandle};
 use tonic::{Request, Response, Status, Streaming, transport::Server};
 
 use self::gate::{Admission, Gate, PeerId};
 use crate::convert;
 use crate::network::limited_stream::{StreamLimiter, StreamLimits};
-use crate::network::{MAX_INTERNAL_BYTES, MAX_JOIN_BYTES, MAX_MESSAGE_BYTES, SNAPSHOT_STALL};
+use crate::network::{
+    MAX_INTERNAL_BYTES, MAX_JOIN_BYTES, MAX_MESSAGE_BYTES, SNAPSHOT_STALL, stopped,
+};
 use crate::{
     core::{Core, inquiry},
     identity::Identity,
@@ -55,13 +57,11 @@ pub(crate) fn serve(core: Arc<Core>, listener: TcpListener) -> JoinHandle<()> {
         cluster_id,
         node_id,
         roster,
+        peers: core.peers.clone(),
         limiter,
         refusals,
     });
-    let service = Service {
-        core,
-        transfers: Arc::default(),
-    };
+    let service = Service { core };
     let transport = RaftTransportServer::new(service.clone())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -84,13 +84,6 @@ pub(crate) fn serve(core: Arc<Core>, listener: TcpListener) -> JoinHandle<()> {
 #[derive(Clone)]
 struct Service {
     core: Arc<Core>,
-    /// Counts the snapshots that are arriving or being installed: each transfer holds a receiver.
-    transfers: Arc<watch::Sender<()>>,
-}
-
-/// The status for a call after openraft has ended. The caller may try another node.
-fn stopped(e: impl std::fmt::Display) -> Status {
-    Status::unavailable(format!("consensus stopped: {e}"))
 }
 
 impl RaftTransport for Service {
@@ -98,57 +91,62 @@ impl RaftTransport for Service {
         &self,
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendResponse>, Status> {
-        let request = convert::append_request_from(request.into_inner())?;
-        let (vote, range) = (request.vote, convert::AppendRange::of(&request));
-        let response = self
-            .core
-            .raft
-            .append_entries(request)
-            .await
-            .map_err(stopped)?;
-        if !matches!(response, Err(openraft::raft::AppendError::HigherVote(_))) {
-            self.core.contact.heard(vote.leader_id.voted_for);
+        let Core {
+            participation,
+            raft,
+            contact,
+            ..
+        } = &*self.core;
+        let leader = request.get_ref().vote.unwrap_or_default().node_id;
+        let response = participation.append(raft, request.into_inner()).await?;
+        if !matches!(
+            response.result,
+            Some(pb::append_response::Result::HigherVote(_))
+        ) {
+            contact.heard(leader);
         }
-        Ok(Response::new(convert::append_response_to(&response, range)))
+        Ok(Response::new(response))
     }
 
     async fn vote(
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
-        let request = convert::vote_request_from(request.get_ref(), self.core.metrics().vote)?;
-        let response = self.core.raft.vote(request).await.map_err(stopped)?;
-        Ok(Response::new(convert::vote_response_to(&response)))
+        let core = &self.core;
+        let answer = core.participation.vote(&core.raft, request.into_inner());
+        answer.await.map(Response::new)
     }
 
     async fn pre_vote(
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
-        let request = convert::vote_request_from(request.get_ref(), self.core.metrics().vote)?;
-        let response = self.core.raft.pre_vote(request).await.map_err(stopped)?;
-        Ok(Response::new(convert::vote_response_to(&response)))
+        let core = &self.core;
+        let answer = core
+            .participation
+            .pre_vote(&core.raft, request.into_inner());
+        answer.await.map(Response::new)
     }
 
     async fn transfer_leader(
         &self,
         request: Request<pb::TransferLeaderRequest>,
     ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
-        let request = convert::transfer_request_from(request.get_ref())?;
-        let response = self
-            .core
-            .raft
-            .handle_transfer_leader(request)
-            .await
-            .map_err(stopped)?;
-        Ok(Response::new(convert::transfer_response_to(&response)))
+        let core = &self.core;
+        let answer = core
+            .participation
+            .transfer_leader(&core.raft, request.into_inner());
+        answer.await.map(Response::new)
     }
 
     async fn install_snapshot(
         &self,
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::SnapshotResponse>, Status> {
-        let _in_progress = self.transfers.subscribe();
+        if let Some(suspension) = self.core.participation.suspension() {
+            return Err(suspension.into());
+        }
+        let _in_progress = self.core.incoming_snapshots.subscribe();
         let (vote, snapshot) = receive(&self.core, request.into_inner()).await?;
         let vote = convert::vote_from(&vote);
         let last = snapshot.meta.last_log_id;
@@ -174,7 +172,7 @@ impl RaftTransport for Service {
         _: Request<pb::Blank>,
     ) -> Result<Response<pb::SnapshotState>, Status> {
         Ok(Response::new(pb::SnapshotState {
-            is_in_progress: self.transfers.receiver_count() > 0,
+            is_in_progress: self.core.incoming_snapshots.receiver_count() > 0,
         }))
     }
 }
@@ -257,8 +255,10 @@ impl Internal for Service {
         if let Some(source) = request.remote_addr() {
             locations.note_announced(from, request.metadata(), source.ip());
         }
+        let acknowledged = &self.core.participation.acknowledged;
+        acknowledged.note_applied(from, request.get_ref().applied_index);
         self.core.reports.received(request.into_inner());
-        let mut answer = Response::new(self.core.report_answer());
+        let mut answer = Response::new(self.core.report_answer(from));
         locations.relay(&self.core.leadership.borrow().voters, answer.metadata_mut());
         Ok(answer)
     }

@@ -1,5 +1,5 @@
-//! Tests disks that fail or hang under a leader: the leader's consensus stops, the other nodes go on, and no
-//! acknowledged write is lost.
+//! Tests disks that fail or hang under a leader: the leader's consensus stops or is suspended, the other nodes go
+//! on, and no acknowledged write is lost.
 
 use std::{
     fs,
@@ -41,9 +41,8 @@ impl Fault {
         match self {
             Self::LogError => "raft log: Input/output error",
             Self::LogFull => "raft log: No space left on device",
-            Self::LogHangs => "raft log: a durable point takes longer than",
+            Self::LogHangs | Self::CommitHangs => "a flush to the disk takes longer than",
             Self::StateFull => "state.db: database or disk is full",
-            Self::CommitHangs => "state.db: a commit takes longer than",
             Self::SnapshotFails => "snapshot directory: ",
         }
     }
@@ -93,14 +92,6 @@ impl Fault {
     }
 }
 
-/// Waits for a flush that hung. In this process the writer thread outlives the node, and would write into the restarted
-/// node's files.
-async fn settled(node: &Node) {
-    while node.on().core().log.busy_for() > Duration::ZERO {
-        tokio::time::sleep(Duration::from_millis(1)).await; // the pause between two looks
-    }
-}
-
 /// Inserts rows until one insert is acknowledged. The earlier inserts may or may not have taken effect.
 async fn acknowledged(node: &mut Node, name: &str, size: usize) -> String {
     let begin = Instant::now();
@@ -118,7 +109,7 @@ async fn acknowledged(node: &mut Node, name: &str, size: usize) -> String {
     unreachable!("it returns or panics");
 }
 
-/// Injects each fault into the current leader, and repairs the node by a restart.
+/// Injects each fault into the current leader, and repairs the node.
 async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
     let mut nodes = cluster(3, log_store).await;
     let hanging = Arc::new(AtomicBool::new(false));
@@ -186,11 +177,16 @@ async fn leaders_fail(log_store: LogStoreKind, faults: &[Fault]) {
             })
             .await;
 
-        // A restart repairs the node.
+        // Only an error needs a restart.
         Fault::heal(&nodes[leader], &hanging);
-        settled(&nodes[leader]).await;
-        nodes[leader].kill();
-        nodes[leader].start().await;
+        if matches!(fault, Fault::LogHangs | Fault::CommitHangs) {
+            nodes[leader]
+                .await_status("going on", |status| status.read_only_reason.is_none())
+                .await;
+        } else {
+            nodes[leader].kill();
+            nodes[leader].start().await;
+        }
         all.push(acknowledged(&mut nodes[leader], &format!("after-{fault:?}"), 0).await);
         nodes[other]
             .await_status("whole", |status| {
@@ -237,4 +233,27 @@ async fn a_leader_whose_state_fails_steps_down() {
         &[Fault::StateFull, Fault::CommitHangs, Fault::SnapshotFails],
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_store_that_is_gone_acknowledges_nothing() {
+    for (log_store, file) in [
+        (LogStoreKind::Sled, "raft/log/db"),
+        (LogStoreKind::Sqlite, "raft/log.sqlite-wal"),
+        (LogStoreKind::Sqlite, "state.db"),
+    ] {
+        let mut node = cluster(1, log_store).await.remove(0);
+        fs::remove_file(node.options.data_dir.join(file)).unwrap();
+        // The loss of the tables is noticed without any write.
+        if file != "state.db" {
+            let sql = "INSERT INTO mysql_servers (hostname) VALUES ('lost')";
+            let outcome = node.submit(sql.into()).await;
+            assert!(!matches!(outcome, Outcome::Committed(_)), "{file}");
+        }
+        let status = node
+            .await_status("stopped", |status| status.consensus_stopped.is_some())
+            .await;
+        let reason = status.consensus_stopped.unwrap();
+        assert!(reason.contains(&format!("{file} was deleted")), "{reason}");
+    }
 }

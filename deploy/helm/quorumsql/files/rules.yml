@@ -59,7 +59,7 @@ groups:
         expr: quorumsql_raft_stopped == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no part in consensus any more."
+          summary: "{{ $labels.instance }} takes no part in consensus."
           runbook_url: "file:///usr/share/doc/quorumsql/manual/operate/alerts.md#quorumsqlconsensusstopped"
       - alert: QuorumsqlConfigDiverged
         expr: quorumsql_config_diverged == 1
@@ -70,8 +70,8 @@ groups:
           runbook_url: "file:///usr/share/doc/quorumsql/manual/operate/alerts.md#quorumsqlconfigdiverged"
       - alert: QuorumsqlNodeDegraded
         expr: >-
-          max by (job, severity, kind, subject) (quorumsql_problem{kind=~"node_not_serving|config_refused"}
-          or quorumsql_problem{name=~"config_not_in_force|interfaces_unbound"}) > 0
+          max by (job, severity, kind, subject) (quorumsql_problem{kind=~"node_not_serving|config_refused|node_cloned|node_behind|bootstrap_ignored"}
+          or quorumsql_problem{name=~"config_not_in_force|interfaces_unbound|reverted"}) > 0
         for: 5m
         annotations:
           summary: "{{ $labels.subject }} takes no new clients, or has an outdated configuration."

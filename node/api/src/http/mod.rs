@@ -109,9 +109,11 @@ async fn livez() -> &'static str {
 }
 
 async fn readyz(State(facts): State<HealthFacts>) -> Response {
-    let stopped = facts
-        .consensus
-        .status()
+    let cluster = facts.consensus.status();
+    if let Some(why) = cluster.abstention.filter(|why| why.is_outdated_copy()) {
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response();
+    }
+    let stopped = cluster
         .consensus_stopped
         .map(|reason| format!("consensus stopped: {reason}"));
     let overridden = (!facts.runtime.effective().overrides.is_empty())

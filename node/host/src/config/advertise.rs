@@ -11,6 +11,7 @@ use anyhow::{Context as _, ensure};
 use tempfile::NamedTempFile;
 use toml::{Table, Value};
 
+use super::ipv6::is_ipv6_only;
 use super::listeners::is_host_and_port;
 use super::{DEFAULT_FILE, NodeConfig, environment, given, is_loopback};
 use crate::user_file::{self, FileError};
@@ -49,7 +50,7 @@ impl BootstrapEdit {
         let old = String::from_utf8(bytes)
             .context(user_file::NOT_UTF8)
             .with_context(in_file)?;
-        let (text, advertise) = with_address(&old, address).with_context(in_file)?;
+        let (text, advertise) = with_address(&old, address, is_ipv6_only).with_context(in_file)?;
         let config = NodeConfig::parse(path, without_mark(&text), environment::of_process())?;
         ensure!(
             config.advertise() == advertise,
@@ -137,7 +138,11 @@ fn parse(text: &str) -> Result<Table, toml::de::Error> {
 }
 
 /// Returns `old` with the missing keys added, and `address` with a port.
-fn with_address(old: &str, address: &str) -> anyhow::Result<(String, String)> {
+fn with_address(
+    old: &str,
+    address: &str,
+    is_ipv6_only: impl Fn(&str) -> bool,
+) -> anyhow::Result<(String, String)> {
     let table = parse(old)?;
     let value = |key| given(&table, key).and_then(Value::as_str);
     let peer = value("listen.peer").and_then(|peer| peer.parse::<SocketAddr>().ok());
@@ -161,7 +166,7 @@ fn with_address(old: &str, address: &str) -> anyhow::Result<(String, String)> {
         "listen.peer is on loopback, where no other node reaches it; change or remove that line"
     );
 
-    let everywhere = if host.starts_with('[') {
+    let everywhere = if host.starts_with('[') || is_ipv6_only(&advertise) {
         "[::]"
     } else {
         "0.0.0.0"
@@ -237,6 +242,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_name_with_only_ipv6_addresses_gets_ipv6_listeners() {
+        let (text, _) = with_address("", "node1", |address| address == "node1:6035").unwrap();
+        assert!(text.contains("peer = \"[::]:6035\""), "{text}");
+    }
+
+    #[test]
     fn missing_keys_are_added_and_every_line_is_kept() {
         for (old, address, expected) in [
             (
@@ -255,8 +266,11 @@ mod tests {
                 "listen = { peer = '10.0.0.1:7000', http = '' }\n\n[cluster]\nadvertise = \"a:7000\"\n",
             ),
         ] {
-            assert_eq!(with_address(old, address).unwrap().0, expected);
-            assert_eq!(with_address(expected, address).unwrap().0, expected);
+            assert_eq!(with_address(old, address, |_| false).unwrap().0, expected);
+            assert_eq!(
+                with_address(expected, address, |_| false).unwrap().0,
+                expected
+            );
         }
     }
 
@@ -270,7 +284,9 @@ mod tests {
             ("", "a:70000", "HOST or HOST:PORT"),
             ("", "", "HOST or HOST:PORT"),
         ] {
-            let error = with_address(old, address).unwrap_err().to_string();
+            let error = with_address(old, address, |_| false)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(why), "{old}: {error}");
         }
     }

@@ -8,6 +8,7 @@
 mod advertise;
 mod cluster;
 mod environment;
+mod ipv6;
 mod listeners;
 mod sections;
 mod span;
@@ -162,6 +163,7 @@ impl NodeConfig {
         config.log.level = normalize_level(&config.log.level)
             .map_err(|why| ConfigError::value("log.level", why))?;
         if config.node.name.is_empty() {
+            config.node.is_named_after_host = true;
             config.node.name = own_file::read_to_string("/proc/sys/kernel/hostname")
                 .map_or_else(|_| "quorumsql".into(), |name| name.trim().to_owned());
         }

@@ -12,6 +12,9 @@ use super::Span;
 pub struct NodeSection {
     /// Name in the cluster, unique; empty = the host's name.
     pub name: String,
+    /// No name was given, so `name` is that of the host.
+    #[serde(skip)]
+    pub is_named_after_host: bool,
     /// The directory for everything that this node stores.
     pub data_dir: PathBuf,
     /// The scheduler starts only programs below this directory; empty = none.
@@ -108,7 +111,7 @@ pub struct RaftSection {
     pub election_min: Span,
     /// The longest such wait, which is also the length of the leader's lease.
     pub election_max: Span,
-    /// The node leaves consensus if its disk takes longer than this to make the log or a commit
+    /// The node suspends consensus while its disk takes longer than this to make the log or a commit
     /// durable.
     pub storage_timeout: Span,
 }
@@ -251,6 +254,7 @@ impl Default for NodeSection {
     fn default() -> Self {
         Self {
             name: String::new(),
+            is_named_after_host: false,
             data_dir: "/var/lib/quorumsql".into(),
             programs_dir: PathBuf::new(),
             import_dir: "import".into(),

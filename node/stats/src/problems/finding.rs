@@ -50,6 +50,9 @@ words! {
         NodeLost = "node_lost",
         NodeCutOff = "node_cut_off",
         NodeTrouble = "node_trouble",
+        NodeCloned = "node_cloned",
+        NodeBehind = "node_behind",
+        BootstrapIgnored = "bootstrap_ignored",
         NodeNotServing = "node_not_serving",
         LocalOverride = "local_override",
         ConfigRefused = "config_refused",
@@ -69,7 +72,7 @@ impl Kind {
     /// pool all cause brief findings.
     pub(super) fn patience(self) -> Duration {
         Duration::from_millis(match self {
-            Self::NodeNotServing | Self::CatalogUnread => 9500,
+            Self::NodeNotServing | Self::NodeBehind | Self::CatalogUnread => 9500,
             // The other nodes may take some seconds longer to notice a death.
             Self::NodeCutOff => 5500,
             // A single failed lookup at the default interval is no problem.
@@ -78,6 +81,7 @@ impl Kind {
             | Self::ReplicaUnproven
             | Self::ServerShunned
             | Self::NoQuorum
+            | Self::BootstrapIgnored
             | Self::PoolFull
             | Self::TargetFailing
             | Self::EndpointFailing

@@ -8,7 +8,7 @@ use quorumsql_host::lifecycle::Stage;
 use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_observe::stats::{LimitRow, LoginFailure};
 use quorumsql_proto::admin::Alert;
-use quorumsql_raft::MemberStatus;
+use quorumsql_raft::{Abstention, MemberStatus};
 use quorumsql_runtime::DiscoveryFault;
 use quorumsql_servers::consistency::UnprovenReplica;
 use quorumsql_servers::passwords::UnreadablePassword;
@@ -94,6 +94,7 @@ pub(super) struct NodeState {
     pub(super) voters_reachable: usize,
     /// Why the node takes no part in consensus.
     pub(super) consensus_stopped: Option<String>,
+    pub(super) abstention: Option<Abstention>,
     pub(super) config_diverged: bool,
     /// Why the newest configuration is not in force.
     pub(super) config_error: Option<String>,

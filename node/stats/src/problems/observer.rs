@@ -238,6 +238,7 @@ impl Observer {
             voters: cluster.voters,
             voters_reachable: cluster.voters_reachable,
             consensus_stopped: cluster.consensus_stopped,
+            abstention: cluster.abstention,
             config_diverged: cluster.config_diverged,
             config_error: self.runtime.trouble(),
             config_refusal: self.statistics.config_refusals.repeated(Instant::now()),

@@ -417,3 +417,20 @@ async fn a_node_that_lost_its_log_takes_its_place_as_the_error_says() {
         .await_status("in the old one's place", in_its_place)
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_node_joins_through_an_ipv6_address() {
+    let nodes = cluster_of(2, |name| {
+        let mut node = Node::new(name, LogStoreKind::Sqlite);
+        // A mapped address works even where the loopback interface has no `::1`.
+        node.options.advertise = node
+            .options
+            .advertise
+            .replace("127.0.0.1", "[::ffff:127.0.0.1]");
+        node
+    })
+    .await;
+    nodes[1]
+        .await_status("linked", |status| status.voters_reachable == 2)
+        .await;
+}

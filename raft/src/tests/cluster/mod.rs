@@ -23,6 +23,7 @@ use crate::{
     network::{client::endpoint, metadata, tls::joining},
 };
 
+mod copies;
 mod diverge;
 mod failover;
 mod impostors;

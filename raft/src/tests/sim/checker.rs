@@ -36,6 +36,8 @@ pub(crate) enum Violation {
     NoProgress(String),
     /// An isolated node has raised its term, and so would depose the leader on return.
     TermRaised { node: u64, from: u64, to: u64 },
+    /// A node has withheld its vote, although its disk has lost nothing that was flushed.
+    TakenForReverted { node: u64 },
     /// Two nodes led one term.
     TwoLeaders { term: u64, leaders: [u64; 2] },
 }

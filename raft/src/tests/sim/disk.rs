@@ -14,6 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::dice::SeededRandom;
 use crate::log_store::{Backend, BackendReader, MetaKey, Scanned, WriterLoop};
@@ -33,18 +34,22 @@ pub(crate) struct Disk(Arc<Inner>);
 struct Inner {
     content: Mutex<Content>,
     flush: Mutex<Range<Duration>>,
+    /// No flush returns before this time.
+    paused_until: Mutex<Instant>,
+    flushing_since: Mutex<Option<Instant>>,
     /// The mutant: acknowledges a flush before flushing.
     lies: AtomicBool,
     dice: SeededRandom,
 }
 
-#[derive(Default)]
-struct Content {
+#[derive(Clone, Default)]
+pub(crate) struct Content {
     entries: BTreeMap<u64, Bytes>,
     meta: BTreeMap<&'static str, Vec<u8>>,
     unflushed: Vec<Write>,
 }
 
+#[derive(Clone)]
 enum Write {
     Entry(u64, Bytes),
     Truncate(Option<u64>),
@@ -72,6 +77,8 @@ impl Disk {
         let inner = Inner {
             content: Mutex::default(),
             flush: Mutex::new(flush),
+            paused_until: Mutex::new(Instant::now()),
+            flushing_since: Mutex::default(),
             lies: AtomicBool::new(false),
             dice,
         };
@@ -82,12 +89,41 @@ impl Disk {
         *self.0.flush.lock() = flush;
     }
 
+    pub(crate) fn pause(&self, duration: Duration) {
+        *self.0.paused_until.lock() = Instant::now() + duration;
+    }
+
+    pub(crate) fn busy_for(&self) -> Duration {
+        self.0
+            .flushing_since
+            .lock()
+            .map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    pub(crate) fn image(&self) -> Content {
+        self.0.content.lock().clone()
+    }
+
+    pub(crate) fn revert(&self, image: Content) {
+        *self.0.content.lock() = image;
+    }
+
+    /// Whether a node has ever found this log shorter than acknowledged.
+    pub(crate) fn has_revert_mark(&self) -> bool {
+        self.0
+            .content
+            .lock()
+            .meta
+            .contains_key(MetaKey::RevertedFrom.name())
+    }
+
     pub(crate) fn lies(&self) {
         self.0.lies.store(true, Ordering::Relaxed);
     }
 
     /// Drops unflushed writes as a crash would, and returns the number of lost writes.
     pub(crate) fn crash(&self, tail: Tail) -> usize {
+        *self.0.flushing_since.lock() = None;
         let mut content = self.0.content.lock();
         let unflushed = content.unflushed.len();
         let kept = match tail {
@@ -124,7 +160,11 @@ impl Disk {
             if self.0.lies.load(Ordering::Relaxed) {
                 writes.answer(std::mem::take(&mut batch), &Ok(()));
             }
-            tokio::time::sleep(flush).await;
+            let now = Instant::now();
+            let end = now.max(*self.0.paused_until.lock()) + flush;
+            *self.0.flushing_since.lock() = Some(now);
+            tokio::time::sleep_until(end).await;
+            *self.0.flushing_since.lock() = None;
             writes.sync().expect("this disk has no errors");
             if writes.answer(batch, &Ok(())) {
                 return;

@@ -1,4 +1,4 @@
-//! Injects random crashes, partitions, message loss, leadership transfers and snapshots.
+//! Injects random crashes, disk pauses, partitions, message loss, leadership transfers and snapshots.
 
 use std::sync::Arc;
 
@@ -36,7 +36,9 @@ fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
     let leader = cluster.known_leader().map(|leader| leader.id);
     let victim = leader.filter(|_| dice.percent(60)).unwrap_or(any);
     match dice.below(100) {
-        0..40 => crash(cluster, dice, &[victim]),
+        0..4 => pause(cluster, dice, &[victim]),
+        4..6 => pause(cluster, dice, &NODES.collect::<Vec<_>>()),
+        6..40 => crash(cluster, dice, &[victim]),
         40..48 => crash(cluster, dice, &[victim, any]),
         48..52 => crash(cluster, dice, &NODES.collect::<Vec<_>>()),
         52..60 => {
@@ -121,6 +123,18 @@ fn crash(cluster: &Arc<Cluster>, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHa
         })
     };
     running.map(crash).collect()
+}
+
+/// Holds the flushes of some nodes, often for longer than the storage timeout.
+fn pause(cluster: &Cluster, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHandle<()>> {
+    let duration = ms(dice.below(12_000));
+    cluster
+        .journal
+        .note(format!("the disks of {ids:?} pause for {duration:?}"));
+    for id in ids {
+        cluster.disk(*id).pause(duration);
+    }
+    vec![tokio::spawn(tokio::time::sleep(duration))]
 }
 
 fn repair_later(cluster: &Arc<Cluster>, dice: &SeededRandom) -> JoinHandle<()> {

@@ -4,10 +4,11 @@
 //! ```text
 //! clients ─► Node (proposer, openraft, machine, state.db) ─► Network (delay, loss, cuts) ─► other nodes
 //!                       └─► LogStore ─► Disk (flushes late, forgets its unflushed tail)
-//! faults: crash, cut, isolate, partition, lose, transfer, snapshot        checker: answers to clients = stored rows
+//! faults: crash, pause, cut, isolate, partition, lose, transfer, snapshot   checker: answers to clients = stored rows
 //! ```
 //! Only threads, time, random numbers, sockets and the log's disk differ from production.
 
+mod abstentions;
 mod checker;
 mod client;
 mod cluster;

@@ -14,7 +14,7 @@ use super::{
 use crate::peer_port::install::install_snapshot;
 
 /// Gives all messages and flushes the same short time, so that a scenario controls the order of events.
-fn plan() -> Plan {
+pub(super) fn plan() -> Plan {
     Plan {
         delay: ms(1)..ms(2),
         flush: ms(1)..ms(2),
@@ -23,7 +23,7 @@ fn plan() -> Plan {
 }
 
 /// Repairs all faults, waits until the nodes agree, and returns the violations.
-async fn verdict(cluster: &Cluster) -> Vec<Violation> {
+pub(super) async fn verdict(cluster: &Cluster) -> Vec<Violation> {
     cluster.heal().await;
     cluster.settle().await;
     check(cluster);
@@ -32,13 +32,13 @@ async fn verdict(cluster: &Cluster) -> Vec<Violation> {
 }
 
 /// The leader, and the ids of the other nodes in order.
-async fn roles(cluster: &Cluster) -> (Arc<Node>, [u64; 4]) {
+pub(super) async fn roles(cluster: &Cluster) -> (Arc<Node>, [u64; 4]) {
     let leader = cluster.leader().await;
     let others: Vec<u64> = NODES.filter(|id| *id != leader.id).collect();
     (leader, others.try_into().expect("four others"))
 }
 
-fn index_of(outcome: &Outcome) -> u64 {
+pub(super) fn index_of(outcome: &Outcome) -> u64 {
     match outcome {
         Outcome::Committed(committed) => committed.index,
         other => panic!("{other:?}"),

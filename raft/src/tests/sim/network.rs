@@ -11,9 +11,7 @@ use std::{
 
 use openraft::{
     RaftNetworkFactory, RaftNetworkV2,
-    errors::{
-        NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout, Unreachable,
-    },
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{RPCOption, RPCTypes},
     raft::{
         AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
@@ -30,6 +28,7 @@ use crate::own_file;
 use crate::{
     convert,
     network::client::patience,
+    participation::Participation,
     peer_port::install::install_snapshot,
     snapshots,
     type_config::{Member, Snapshot, SnapshotData, TypeConfig, Vote},
@@ -51,6 +50,8 @@ struct Wires {
     dice: BTreeMap<(u64, u64), SeededRandom>,
     /// The mutant: counts every pre-vote as granted without asking, as openraft's default does.
     grants_pre_votes: bool,
+    /// The mutant: no leader tells a member what the member has acknowledged.
+    hides_reverts: bool,
 }
 
 /// Why there is no answer.
@@ -70,6 +71,7 @@ impl Network {
             loss_percent: 0,
             dice: BTreeMap::new(),
             grants_pre_votes: false,
+            hides_reverts: false,
         };
         Self(Arc::new(Mutex::new(wires)))
     }
@@ -121,6 +123,10 @@ impl Network {
         let mut wires = self.0.lock();
         wires.cut.clear();
         wires.loss_percent = 0;
+    }
+
+    pub(crate) fn hide_reverts(&self) {
+        self.0.lock().hides_reverts = true;
     }
 
     pub(crate) fn grant_pre_votes(&self) {
@@ -205,10 +211,12 @@ struct Round<A>(oneshot::Receiver<Result<A, Gone>>);
 pub(crate) struct Dialer {
     pub(crate) network: Network,
     pub(crate) from: u64,
+    pub(crate) participation: Arc<Participation>,
 }
 
 /// openraft's client from one node to another.
 pub(crate) struct Wire {
+    participation: Arc<Participation>,
     network: Network,
     from: u64,
     to: u64,
@@ -222,6 +230,7 @@ impl RaftNetworkFactory<TypeConfig> for Dialer {
             network: self.network.clone(),
             from: self.from,
             to,
+            participation: self.participation.clone(),
         }
     }
 }
@@ -239,6 +248,9 @@ impl Wire {
         A: Message + Default + 'static,
         F: Future<Output = Option<A>> + Send + 'static,
     {
+        self.participation
+            .check()
+            .map_err(Unreachable::from_string)?;
         let round = async {
             match self
                 .network
@@ -268,11 +280,6 @@ fn malformed(e: convert::Malformed) -> Rpc {
     NetworkError::from_string(e).into()
 }
 
-/// openraft's answer; `None` if openraft has ended.
-fn answered<T>(result: Result<T, RaftError<TypeConfig>>) -> Option<T> {
-    result.ok()
-}
-
 impl RaftNetworkV2<TypeConfig> for Wire {
     type SnapshotData = SnapshotData;
 
@@ -283,22 +290,21 @@ impl RaftNetworkV2<TypeConfig> for Wire {
     ) -> Result<AppendResult<TypeConfig>, Rpc> {
         let timeout = patience(&rpc, option).soft_ttl();
         let range = convert::AppendRange::of(&rpc);
+        let mut request = self.participation.append_request(self.to, &rpc);
+        if self.network.0.lock().hides_reverts {
+            request.acknowledged_index = 0;
+        }
         let serve = move |node: Arc<Node>, request| async move {
-            let response = node
-                .raft
-                .append_entries(convert::append_request_from(request).ok()?)
-                .await;
-            answered(response).map(|response| convert::append_response_to(&response, range))
+            node.participation.append(&node.raft, request).await.ok()
         };
         let answer = self
-            .call(
-                RPCTypes::AppendEntries,
-                timeout,
-                convert::append_request_to(&rpc),
-                serve,
-            )
+            .call(RPCTypes::AppendEntries, timeout, request, serve)
             .await?;
-        convert::append_response_from(answer, range).map_err(malformed)
+        let answer = convert::append_response_from(answer, range).map_err(malformed)?;
+        self.participation
+            .acknowledged
+            .note_append(self.to, &rpc, &answer);
+        Ok(answer)
     }
 
     async fn vote(
@@ -307,11 +313,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Rpc> {
         let serve = |node: Arc<Node>, request| async move {
-            let response = node
-                .raft
-                .vote(convert::vote_request_from(&request, node.metrics().vote).ok()?)
-                .await;
-            answered(response).map(|response| convert::vote_response_to(&response))
+            node.participation.vote(&node.raft, request).await.ok()
         };
         let answer = self
             .call(
@@ -333,11 +335,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
             return Ok(VoteResponse::new(rpc.vote, None, true));
         }
         let serve = |node: Arc<Node>, request| async move {
-            let response = node
-                .raft
-                .pre_vote(convert::vote_request_from(&request, node.metrics().vote).ok()?)
-                .await;
-            answered(response).map(|response| convert::vote_response_to(&response))
+            node.participation.pre_vote(&node.raft, request).await.ok()
         };
         let answer = self
             .call(
@@ -356,12 +354,10 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Rpc> {
         let serve = |node: Arc<Node>, request| async move {
-            let response = node
-                .raft
-                .handle_transfer_leader(convert::transfer_request_from(&request).ok()?)
+            node.participation
+                .transfer_leader(&node.raft, request)
                 .await
-                .ok()?;
-            Some(convert::transfer_response_to(&response))
+                .ok()
         };
         let answer = self
             .call(

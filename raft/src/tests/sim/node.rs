@@ -24,6 +24,8 @@ use crate::{
     log_store::LogStore,
     machine::{Machine, Raft},
     network::request,
+    options::Timings,
+    participation::Participation,
     proposer::{Proposer, ProposerAnswer},
     snapshots::Snapshots,
     type_config::Metrics,
@@ -57,6 +59,7 @@ pub(crate) struct Node {
     pub(crate) raft: Raft,
     pub(crate) state: Arc<StateMachine>,
     pub(crate) snapshots: Arc<Snapshots>,
+    pub(crate) participation: Arc<Participation>,
     proposer: Proposer,
     network: Network,
     /// The reason why the node's consensus has stopped.
@@ -82,7 +85,7 @@ impl Node {
             mutation,
         } = parts;
         let (log, state, snapshots) =
-            open_storage(&host, disk, &directory).map_err(|e| e.to_string())?;
+            open_storage(&host, disk.clone(), &directory).map_err(|e| e.to_string())?;
         let progress = (mutation != Mutation::AppliesUnflushed).then(|| log.progress());
         let mut machine = Machine::new(state.clone(), snapshots.clone(), progress);
         if let Mutation::Skips { index } = mutation {
@@ -91,7 +94,12 @@ impl Node {
         snapshot_if_ahead(&machine, &log)
             .await
             .map_err(|e| e.to_string())?;
+        let participation = Participation::new(log.clone(), state.clone(), snapshots.clone());
+        let watched = participation.clone();
+        let limit = Timings::default().storage_timeout;
+        host.spawn(async move { watched.watch_disk(limit, || disk.busy_for()).await });
         let dialer = Dialer {
+            participation: participation.clone(),
             network: network.clone(),
             from: id,
         };
@@ -110,6 +118,7 @@ impl Node {
             raft,
             state,
             snapshots,
+            participation,
             proposer,
             network,
             ended: Mutex::default(),

@@ -105,6 +105,9 @@ fn run(seed: u64, duration: Duration) -> Arc<Journal> {
         must_progress(&cluster).await;
         cluster.settle().await;
         check(&cluster);
+        for node in NODES.filter(|id| cluster.disk(*id).has_revert_mark()) {
+            cluster.journal.fail(Violation::TakenForReverted { node });
+        }
         cluster.journal.clone()
     })
 }

@@ -8,6 +8,7 @@ mod decay;
 mod discovery;
 mod failover;
 mod hostgroups;
+mod members;
 mod nodes;
 mod passwords;
 mod positions;
@@ -23,6 +24,7 @@ use super::observations::Observations;
 /// All conditions that hold on one node.
 pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     let mut all = nodes::findings(seen);
+    all.extend(members::findings(&seen.node));
     all.extend(decay::findings(seen));
     all.extend(passwords::findings(seen));
     // A node that starts has no clients, and has not checked all servers yet.

@@ -6,13 +6,14 @@ use quorumsql_host::lifecycle::Stage;
 use quorumsql_raft::MemberStatus;
 
 use super::decay::expired;
+use super::members::{abstention, wrong_address};
 use crate::problems::finding::Severity::{Critical, Info, Warning};
 use crate::problems::finding::{Cause, Finding, Kind, Subject};
 use crate::problems::observations::{NodeState, Observations};
 use crate::resources::certificates::CertificateUse;
 
 /// The names of a [`Kind::NodeCutOff`], which say what the node is cut off from.
-const FROM_QUORUM: &str = "quorum";
+pub(super) const FROM_QUORUM: &str = "quorum";
 pub(super) const FROM_SERVERS: &str = "servers";
 
 pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
@@ -31,6 +32,9 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
 /// The problem that keeps this node from following the cluster, if any.
 pub(super) fn isolation(seen: &Observations) -> Option<Cause> {
     match seen.node.consensus_stopped {
+        Some(_) if seen.node.abstention.is_some() => {
+            abstention(&seen.node).as_ref().map(Finding::as_cause)
+        }
         Some(_) => Some(trouble(&seen.node, "consensus_stopped")),
         None => lack_of_quorum(seen).as_ref().map(Finding::as_cause),
     }
@@ -71,7 +75,9 @@ fn lack_of_quorum(seen: &Observations) -> Option<Finding> {
                 ),
                 cause: format!("{view}."),
                 action: if reachable < needed {
-                    "Bring a majority of the nodes back, or repair the network between them."
+                    "Bring a majority of the nodes back, or repair the network between them. If a \
+                     majority will not return, run quorumsql force-new-cluster on one survivor: see \
+                     \"Lost majority\" in the manual."
                 } else {
                     "Relieve the nodes' processors, disks and links, which are too slow for an \
                      election."
@@ -82,6 +88,7 @@ fn lack_of_quorum(seen: &Observations) -> Option<Finding> {
             });
         }
     };
+    causes.push(wrong_address(name));
     Some(Finding {
         name: FROM_QUORUM.into(),
         summary: format!(
@@ -123,8 +130,11 @@ fn troubles(node: &NodeState) -> impl Iterator<Item = Finding> {
         (
             "consensus_stopped",
             "takes no part in consensus, and misses failovers and changes",
-            node.consensus_stopped.clone(),
-            "Repair its disk or make room on it, then restart the node.",
+            node.consensus_stopped
+                .clone()
+                .filter(|_| node.abstention.is_none()),
+            "Repair its disk or make room on it, then restart the node. If its files are gone, see \
+             \"Replace a node\" in the manual.",
         ),
         (
             "config_diverged",
