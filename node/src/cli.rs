@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, FromArgMatches as _, Parser, Subcommand};
 use quorumsql_ai_mcp::stdio::StdioArgs;
-use quorumsql_ctl::args::{CtlArgs, TokenArgs};
+use quorumsql_ctl::args::{CtlArgs, TokenArgs, rag_ingest};
 use quorumsql_ctl::output::Format;
 use quorumsql_demo::DemoArgs;
 use quorumsql_rejoin::RejoinArgs;
@@ -43,6 +43,12 @@ impl Cli {
             .is_some_and(|name| Path::new(name).ends_with("rag_ingest"))
         {
             words.splice(..1, ["quorumsql", "ctl", "rag"].map(OsString::from));
+        }
+        if let [_, command, group, rest @ ..] = &words[..]
+            && command == "ctl"
+            && group == "rag"
+        {
+            rag_ingest::check(rest).unwrap_or_else(|advice| advice.exit());
         }
         let mut program = command_line();
         let matches = program.try_get_matches_from_mut(&words);

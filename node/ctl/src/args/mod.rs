@@ -4,6 +4,7 @@ pub(crate) mod config;
 pub(crate) mod failover;
 pub(crate) mod members;
 pub(crate) mod rag;
+pub mod rag_ingest;
 pub(crate) mod setup;
 pub(crate) mod traffic;
 

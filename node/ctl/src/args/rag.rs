@@ -55,18 +55,18 @@ pub(crate) struct QueryArgs {
     #[arg(value_name = "TEXT", required_unless_present = "text")]
     pub(crate) words: Option<String>,
     /// The same as TEXT.
-    #[arg(long, conflicts_with = "words")]
+    #[arg(short, long, conflicts_with = "words")]
     pub(crate) text: Option<String>,
     /// By words, by meaning, or by both.
     #[arg(long, default_value = "hybrid", value_parser = ["fts", "vector", "hybrid"])]
     pub(crate) mode: String,
     /// The most hits.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(short, long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: u32,
     /// A source's name; can be repeated [default: all that are enabled].
     #[arg(long = "source", value_name = "NAME")]
     pub(crate) sources: Vec<String>,
     /// A source's id; can be repeated.
-    #[arg(long = "source-id", value_name = "ID")]
+    #[arg(short, long = "source-id", value_name = "ID")]
     pub(crate) source_ids: Vec<i64>,
 }

@@ -132,6 +132,12 @@ fn the_shell_searches(lab: &Lab, node: usize) {
     ]);
     let hits: Value = serde_json::from_str(&hits).unwrap();
     assert_eq!(hits["results"][0]["doc_id"], "memos:1");
+    let hits = run(&[link, "query", "-t", "disk", "-s41", "-l1", &endpoint]);
+    assert!(hits.contains("memos:1#0"), "{hits}");
+    let as_in_proxysql = std::process::Command::new(link)
+        .args(["ingest", "-h", "db1"])
+        .output();
+    assert_eq!(as_in_proxysql.unwrap().status.code(), Some(2));
 
     let accounts =
         |list| format!("SET admin-stats_credentials = '{list}'; LOAD ADMIN VARIABLES TO RUNTIME");

@@ -89,7 +89,8 @@ pub(super) fn report(import: &mut Import) {
             add(NotSupported, name, format!("it has no effect: {loss}"));
         }
         if name == "mysql-passthrough_auth_enabled" && spelling::number(value) == "1" {
-            let need = "users who are not in the tables also need a row '*' in mysql_users";
+            let need = "users who are not in the tables also need a row '*' in mysql_users, \
+                        and the other mysql-passthrough_* variables do not limit them here";
             add(NeedsDecision, name, need.into());
         }
     }

@@ -7,6 +7,7 @@ pub mod live;
 mod losses;
 #[cfg(test)]
 mod tests;
+mod unknown;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -155,7 +156,7 @@ fn adapt_variable(import: &mut Import, name: &str, value: String) {
             format!("each node has its own, see its bootstrap file; the source has '{value}'"),
         );
     } else if !is_loadable_variable(name) {
-        import.report(NotSupported, name, "no such variable here");
+        unknown::report(import, name, &value);
     } else if name == "admin-admin_credentials" && value == "admin:admin" {
         import.report(
             Ignored,

@@ -24,11 +24,11 @@ scheduler:
   - {id: 1, active: 0, interval_ms: 1000, filename: "/bin/true"}
 needs decision: mysql-wait_timeout
 needs decision: scheduler
-not supported: mysql-no_such
 not supported: mysql_servers.colour
 ignored: admin-admin_credentials
 ignored: admin-cluster_*, admin-checksum_*
 ignored: datadir
+ignored: mysql-no_such
 ignored: mysql-threads
 ignored: proxysql_servers
 "#;
@@ -241,5 +241,31 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
             stops == expected.is_some() && report.contains(expected.unwrap_or("")),
             "{text}: {report}"
         );
+    }
+}
+
+#[test]
+fn an_unknown_variable_stops_the_import_only_if_it_may_restrict_access() {
+    for (name, value, stops) in [
+        ("mysql-zstd_compression_level", "19", false),
+        ("mysql-user_variable_tracking", "1", false),
+        ("genai-llm_max_tokens", "100", false),
+        ("sqliteserver-read_only", "true", false),
+        ("mysql-passthrough_auth_require_tls", "1", false),
+        ("mysql-passthrough_auth_max_failures_per_ip", "10", false),
+        ("mysql-passthrough_auth_max_failures_per_ip", "2", true),
+        ("mysql-passthrough_auth_username_pattern", "", false),
+        ("mysql-passthrough_auth_username_pattern", "^app_", true),
+        ("pgsql-future_TLS_floor", "1.3", true),
+        ("admin-future_allow_remote", "false", true),
+        ("mcp-future_token", "hunter2", true),
+    ] {
+        let mut source = Document::default();
+        source.variables.insert(name.into(), value.into());
+        let import = migrate(source.into());
+        assert_eq!(import.needs_consent(), stops, "{name} = {value}");
+        assert_eq!(import.findings[0].subject, name);
+        assert!(!import.findings[0].explanation.contains("hunter2"));
+        assert!(import.document.variables.is_empty());
     }
 }
