@@ -3,8 +3,9 @@
 use serde_json::{Map, Value};
 
 use crate::error::{ErrorCode, ToolError};
-use crate::parameter::{Parameter, integer, normalize_members};
+use crate::parameter::{Parameter, integer};
 use crate::sizes::first_chars;
+use crate::spelling::normalize_arguments;
 
 /// How much of an unknown name an error message repeats.
 const MAX_QUOTED_CHARS: usize = 64;
@@ -14,13 +15,12 @@ const MAX_QUOTED_CHARS: usize = 64;
 pub struct Arguments(Map<String, Value>);
 
 impl Arguments {
-    /// Checks `given` against `parameters`. A null counts as omitted, because many clients send
-    /// null for an omitted argument, also inside an object.
+    /// Checks `given` against `parameters`, after the module `spelling` has converted the values.
     pub fn check(
         parameters: &[Parameter<&str>],
         mut given: Map<String, Value>,
     ) -> Result<Self, ToolError> {
-        normalize_members(parameters, &mut given);
+        normalize_arguments(parameters, &mut given)?;
         let is_known = |name: &str| parameters.iter().any(|parameter| parameter.name == name);
         if let Some(name) = given.keys().find(|name| !is_known(name)) {
             let name = first_chars(name, MAX_QUOTED_CHARS);
@@ -182,7 +182,6 @@ mod tests {
         };
         assert_eq!(check("9007199254740993"), Some((1 << 53) + 1));
         assert_eq!(check("-9007199254740993"), None);
-        assert_eq!(check("7"), None);
     }
 
     #[test]

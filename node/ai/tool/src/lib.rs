@@ -12,6 +12,7 @@ mod names;
 mod parameter;
 mod schema;
 mod sizes;
+mod spelling;
 
 pub use self::arguments::Arguments;
 pub use self::clock::{now_ms, now_us};

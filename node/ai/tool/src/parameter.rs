@@ -1,19 +1,14 @@
 //! A tool's parameters. One description gives both the input schema and the check of arguments.
 
-use serde_json::{Map, Value};
-
-use crate::json::large_integer;
-
-/// The longest JSON text that may stand for an object, and its deepest nesting. The caps on a
-/// request's JSON do not see inside a string.
-const MAX_JSON_TEXT_BYTES: usize = 16 << 10;
-const MAX_JSON_TEXT_DEPTH: usize = 32;
+use serde_json::Value;
 
 /// The values that a parameter takes.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Kind {
-    /// A string of at most this many bytes.
+    /// A string of at most this many bytes. An empty one counts as omitted, if it may be omitted.
     Text(usize),
+    /// Like `Text`, but the empty string is a value, as it is in SQL.
+    Literal(usize),
     /// A whole number within bounds, both included.
     Integer(i64, i64),
     /// A number within bounds, both included.
@@ -42,38 +37,12 @@ impl Kind {
     /// An id or a count that has no bound of its own.
     pub const ID: Self = Self::Integer(0, i64::MAX);
 
-    /// Brings `value` into the form that rules and tools see: an object that came as JSON text is
-    /// parsed, an `Object` loses its null members, and a large integer, which results show as a
-    /// string, becomes a number again.
-    pub(crate) fn normalize(&self, value: &mut Value) {
-        if matches!(self, Self::Object(..) | Self::Json(_))
-            && let Some(object) = value.as_str().and_then(parse_object)
-        {
-            *value = object;
-        }
-        if matches!(self, Self::Integer(..))
-            && let Some(number) = value.as_str().and_then(large_integer).map(Value::Number)
-            && self.admits(&number)
-        {
-            *value = number;
-        }
-        match (*self, value) {
-            (Self::Object(members, _), Value::Object(given)) => normalize_members(members, given),
-            (Self::List(item, _), Value::Array(items)) => {
-                items.iter_mut().for_each(|value| item.normalize(value));
-            }
-            (Self::Either(first, second), value) => {
-                first.normalize(value);
-                second.normalize(value);
-            }
-            _ => {}
-        }
-    }
-
     /// Whether `value` is of this kind.
     pub(crate) fn admits(&self, value: &Value) -> bool {
         match *self {
-            Self::Text(max) => value.as_str().is_some_and(|text| text.len() <= max),
+            Self::Text(max) | Self::Literal(max) => {
+                value.as_str().is_some_and(|text| text.len() <= max)
+            }
             Self::Integer(min, max) => integer(value).is_some_and(|n| (min..=max).contains(&n)),
             Self::Number(min, max) => value.as_f64().is_some_and(|n| (min..=max).contains(&n)),
             Self::Flag => value.is_boolean(),
@@ -92,7 +61,7 @@ impl Kind {
     /// The kind in words, for an error message.
     pub(crate) fn expected(&self) -> String {
         match *self {
-            Self::Text(max) => format!("a string of at most {max} bytes"),
+            Self::Text(max) | Self::Literal(max) => format!("a string of at most {max} bytes"),
             Self::Integer(i64::MIN, i64::MAX) => "an integer".into(),
             Self::Number(f64::MIN, f64::MAX) => "a number".into(),
             Self::Integer(min, i64::MAX) => format!("an integer of {min} or more"),
@@ -111,37 +80,6 @@ impl Kind {
     }
 }
 
-/// Normalizes the members of `given`, and removes those that count as absent: null, and an
-/// optional `Object` without members. Hosts in strict mode send every member that a schema has.
-pub(crate) fn normalize_members(parameters: &[Parameter<&str>], given: &mut Map<String, Value>) {
-    given.retain(|name, value| {
-        if let Some(parameter) = parameters.iter().find(|it| it.name == name) {
-            parameter.kind.normalize(value);
-            let is_optional = !parameter.required && matches!(parameter.kind, Kind::Object(..));
-            if is_optional && value.as_object().is_some_and(Map::is_empty) {
-                return false;
-            }
-        }
-        !value.is_null()
-    });
-}
-
-fn parse_object(text: &str) -> Option<Value> {
-    if text.len() > MAX_JSON_TEXT_BYTES {
-        return None;
-    }
-    let value: Value = serde_json::from_str(text).ok()?;
-    (value.is_object() && depth(&value) <= MAX_JSON_TEXT_DEPTH).then_some(value)
-}
-
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
-}
-
 /// JSON Schema counts `5.0` as an integer, and some models write it so.
 pub(crate) fn integer(value: &Value) -> Option<i64> {
     const EXACT: f64 = (1_u64 << 53) as f64;
@@ -157,6 +95,8 @@ pub(crate) fn integer(value: &Value) -> Option<i64> {
 pub struct Parameter<Text = &'static str> {
     /// The name in a call's arguments.
     pub name: Text,
+    /// Another name that a call may use. The schema does not show it.
+    pub alias: Option<Text>,
     /// The values that are accepted.
     pub kind: Kind,
     /// Whether every call must give this parameter.
@@ -178,10 +118,17 @@ impl Parameter {
     pub const fn optional(name: &'static str, kind: Kind) -> Self {
         Self {
             name,
+            alias: None,
             kind,
             required: false,
             about: "",
         }
+    }
+
+    /// Adds a second name.
+    pub const fn alias(mut self, alias: &'static str) -> Self {
+        self.alias = Some(alias);
+        self
     }
 
     /// Adds a description.

@@ -67,7 +67,7 @@ fn property(parameter: &Parameter<&str>, level: Level) -> Value {
 fn alternatives(kind: &Kind) -> Vec<Value> {
     let plain = |names: &[&str]| names.iter().map(|name| json!({"type": name})).collect();
     match *kind {
-        Kind::Text(_) | Kind::Json(_) => plain(&["string"]),
+        Kind::Text(_) | Kind::Literal(_) | Kind::Json(_) => plain(&["string"]),
         Kind::Integer(..) => plain(&["integer"]),
         Kind::Number(..) => plain(&["number"]),
         Kind::Flag => plain(&["boolean"]),

@@ -94,15 +94,16 @@ impl Declared {
     pub(super) fn visible(&self) -> Option<Parameter<&str>> {
         self.claim.is_none().then(|| Parameter {
             name: self.name.as_str(),
+            alias: None,
             kind: match self.kind {
-                Type::String => Kind::Text(MAX_STRING_BYTES),
+                Type::String => Kind::Literal(MAX_STRING_BYTES),
                 Type::Integer => Kind::Integer(i64::MIN, i64::MAX),
                 Type::Number => Kind::Number(f64::MIN, f64::MAX),
                 Type::Boolean => Kind::Flag,
                 Type::Array if self.item() == Type::Integer => {
                     Kind::List(&Kind::Integer(i64::MIN, i64::MAX), MAX_ITEMS)
                 }
-                Type::Array => Kind::List(&Kind::Text(MAX_STRING_BYTES), MAX_ITEMS),
+                Type::Array => Kind::List(&Kind::Literal(MAX_STRING_BYTES), MAX_ITEMS),
             },
             required: self.required.unwrap_or(true),
             about: self.description.as_str(),
@@ -112,11 +113,7 @@ impl Declared {
     /// The value to bind. `arguments` have been checked against the visible parameters.
     pub(super) fn value(&self, arguments: &Arguments, claims: &Claims) -> Result<Value, ToolError> {
         let Some(claim) = &self.claim else {
-            let given = arguments.value(&self.name).cloned().unwrap_or_default();
-            return Ok(match self.item() {
-                Type::Integer => without_fraction(given),
-                _ => given,
-            });
+            return Ok(arguments.value(&self.name).cloned().unwrap_or_default());
         };
         let of_claim = |value: &Value| self.item().of_claim(value);
         let value = match self.kind {
@@ -139,15 +136,6 @@ impl Declared {
             let message = format!("this tool needs an OAuth token whose claim {claim} is {kind}");
             ToolError::new(ErrorCode::Forbidden, message)
         })
-    }
-}
-
-/// Some models write an integer as `5.0`, which PostgreSQL refuses.
-fn without_fraction(value: Value) -> Value {
-    match value {
-        Value::Array(items) => items.into_iter().map(without_fraction).collect(),
-        Value::Number(number) if number.is_f64() => number.as_f64().map(|it| it as i64).into(),
-        other => other,
     }
 }
 

@@ -45,3 +45,19 @@ fn a_claim_is_bound_only_as_its_type() {
         assert_eq!(bound.map(|it| it["params"][0].clone()), expected, "{token}");
     }
 }
+
+#[test]
+fn only_a_text_parameter_keeps_the_empty_string() {
+    let claims = Claims::new(Map::from_iter([("sub".into(), "u1".into())])).unwrap();
+    for (kind, given, expected) in [
+        ("string", "", json!("")),
+        ("integer", "", Value::Null),
+        ("integer", "5.0", json!(5)),
+        ("array", r#"[""]"#, json!([""])),
+    ] {
+        let parameters = json!([{"name": "x", "type": kind, "required": false}]);
+        let tool = CuratedTool::parse(row("SELECT ?", parameters)).unwrap();
+        let bound = tool.bind(Map::from_iter([("x".into(), given.into())]), &claims);
+        assert_eq!(bound.unwrap()["params"], json!([expected]), "{kind}");
+    }
+}

@@ -35,7 +35,10 @@ pub const COUNT: Kind = Kind::Integer(1, i64::MAX);
 const IDS: Kind = Kind::List(&Kind::Text(8192), 1000);
 
 const QUERY: Parameter = Parameter::required("query", TEXT);
-const K: Parameter = Parameter::optional("k", COUNT).about("hits; default 10");
+/// The aliases in this file are the names in ProxySQL's manual, under "RAG Tools".
+const K: Parameter = Parameter::optional("k", COUNT)
+    .alias("limit")
+    .about("hits; default 10");
 /// The ids of the documents to fetch.
 pub const DOC_IDS: Parameter = Parameter::required("doc_ids", IDS);
 const FILTERS: Parameter = Parameter::optional("filters", Kind::Object(request::FILTERS, 1 << 20));
@@ -84,12 +87,14 @@ pub const SEARCH_FTS: Operation = Operation {
 pub const SEARCH_VECTOR: Operation = Operation {
     name: "rag.search_vector",
     parameters: &[
-        Parameter::optional("query_text", TEXT),
+        Parameter::optional("query_text", TEXT).alias("query"),
         Parameter::optional("query_embedding", Kind::Object(request::EMBEDDING, 1 << 20)),
         K,
         FILTERS,
         RETURN,
         Parameter::optional("exact", Kind::Flag).about("slower, and only for large sources"),
+        // ProxySQL's callers name a model here, but only the source's model fits its vectors.
+        Parameter::optional("embedding", Kind::Json(1024)).about("ignored"),
     ],
 };
 

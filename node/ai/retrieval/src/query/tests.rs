@@ -329,3 +329,19 @@ fn what_does_not_fit_is_refused_by_name() {
         assert!(error.starts_with(expected), "{error}");
     }
 }
+
+#[test]
+fn the_searches_take_the_names_of_proxysql() {
+    let sources = Sources::new();
+    for tool in [SEARCH_FTS, SEARCH_VECTOR, SEARCH_HYBRID] {
+        let mut arguments = json!({"query": "disk", "limit": "1", "filters": {"source_ids": 1}});
+        if tool.name == SEARCH_VECTOR.name {
+            arguments["embedding"] = json!({"model": "any"});
+        }
+        let result = sources.call(tool, arguments.clone()).unwrap();
+        assert_eq!(chunk_ids(&result).len(), 1, "{}", tool.name);
+        arguments["k"] = 2.into();
+        let error = sources.call(tool, arguments).unwrap_err();
+        assert!(error.contains("limit must be left out if k"), "{error}");
+    }
+}

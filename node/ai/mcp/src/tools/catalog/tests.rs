@@ -109,9 +109,11 @@ impl Shop {
     ) -> Result<T, ToolError> {
         let given = arguments.as_object().unwrap();
         let parameters = TOOLS.iter().flat_map(|tool| tool.parameters).copied();
-        let parameters: Vec<_> = parameters
+        let mut parameters: Vec<_> = parameters
             .filter(|it| given.contains_key(it.name))
             .collect();
+        // Tools share names. The first parameter of a name decides whether "" counts as omitted.
+        parameters.sort_by_key(|parameter| !parameter.required);
         let arguments = Arguments::check(&parameters, given.clone())?;
         store::run(&mut self.store, Path::new(":memory:"), |store| {
             work(&View {
