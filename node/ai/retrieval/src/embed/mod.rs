@@ -1,6 +1,7 @@
 //! Turns texts into vectors, by an OpenAI-compatible service or by a model in a folder.
 
 mod answer;
+mod batch_limit;
 mod cache;
 mod client;
 mod health;

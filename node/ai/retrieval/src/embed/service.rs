@@ -1,10 +1,11 @@
 //! The client of one OpenAI-compatible service: rate limits, retries, and finding the text for
 //! which a request fails.
 
+use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use quorumsql_host::renewal::{Renewable, system_authorities};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Response, Url};
@@ -13,6 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::answer::{self, Fault};
+use super::batch_limit::BatchLimit;
 use super::repeats::Repeats;
 use super::{Call, EmbedError, NO_DIRECTION, PROBE, Vectors, back_off, client};
 use crate::config::Endpoint;
@@ -45,6 +47,8 @@ pub(super) struct Service {
     in_flight: [Semaphore; 2],
     pace: Mutex<Pace>,
     repeats: Mutex<Repeats>,
+    /// By the name of the model, because a gateway passes each model to another service.
+    batch_limits: Mutex<HashMap<String, BatchLimit>>,
 }
 
 struct Pace {
@@ -70,6 +74,7 @@ impl Service {
                 held_until: now,
             }),
             repeats: Mutex::default(),
+            batch_limits: Mutex::default(),
             endpoint: endpoint.clone(),
             url,
         })
@@ -92,9 +97,14 @@ impl Service {
         let filled = (0..texts.len()).filter(|at| !texts[*at].trim().is_empty());
         let mut requests: Vec<(Vec<usize>, u32)> = vec![(filled.collect(), 1)];
         let mut is_probed = false;
+        let mut halved: Vec<(Vec<usize>, Fault)> = Vec::new();
         while let Some((mut places, tries)) =
             requests.pop().filter(|(places, _)| !places.is_empty())
         {
+            let max_texts = self.batch_limit(call).max_texts(Instant::now());
+            if places.len() > max_texts {
+                requests.push((places.split_off(max_texts), 1));
+            }
             let inputs: Vec<&str> = places.iter().map(|at| texts[*at].as_str()).collect();
             let fault = match self
                 .send_with_retries(call, &inputs, purpose, Fault::is_outage)
@@ -103,6 +113,16 @@ impl Service {
                 Ok(found) => {
                     for (at, vector) in places.into_iter().zip(found) {
                         vectors[at] = Some(vector);
+                    }
+                    let mut limit = self.batch_limit(call);
+                    limit.note_success(inputs.len());
+                    // If every text of a failed request has its vector, no text was at fault.
+                    let is_embedded =
+                        |places: &[usize]| places.iter().all(|at| vectors[*at].is_some());
+                    while let Some((places, fault)) =
+                        halved.pop_if(|(places, _)| is_embedded(places))
+                    {
+                        limit.note_split(places.len(), &fault, Instant::now());
                     }
                     continue;
                 }
@@ -126,11 +146,18 @@ impl Service {
             if places.len() == 1 {
                 requests.push((places, tries + 1));
             } else {
+                halved.push((places.clone(), fault));
                 requests.push((places.split_off(places.len() / 2), 1));
                 requests.push((places, 1));
             }
         }
         Ok(vectors)
+    }
+
+    fn batch_limit(&self, call: Call<'_>) -> MappedMutexGuard<'_, BatchLimit> {
+        MutexGuard::map(self.batch_limits.lock(), |limits| {
+            limits.entry(call.model.name.clone()).or_default()
+        })
     }
 
     /// Checks that the service embeds a harmless text, after it has failed for `suspect`.
@@ -222,8 +249,8 @@ impl Service {
         inputs: &[&str],
         purpose: Purpose,
     ) -> Result<Vec<Vec<f32>>, Fault> {
-        let mut body =
-            json!({"model": call.model.name, "input": inputs, "encoding_format": "float"});
+        // Some services refuse optional keys, even `encoding_format` with its default value.
+        let mut body = json!({"model": call.model.name, "input": inputs});
         if call.model.requests_dimension() {
             body["dimensions"] = call.model.dim.into();
         }

@@ -145,7 +145,7 @@ async fn a_request_is_as_openai_describes_it() {
     let vectors = mock.embed(&["a", " ", "ccc"], LONG).await;
     assert_eq!(vectors.unwrap(), [vector(1.0), None, vector(3.0)]);
     let expected = json!({
-        "model": "tiny", "input": ["a", "ccc"], "encoding_format": "float",
+        "model": "tiny", "input": ["a", "ccc"],
         "authorization": format!("Bearer {KEY}"),
     });
     assert_eq!(*mock.requests.lock(), [expected]);
@@ -449,4 +449,27 @@ fn addresses_of_metadata_services_are_known() {
             .into_iter()
             .any(is_refused)
     );
+}
+
+#[tokio::test]
+async fn a_batch_limit_is_remembered_and_a_bad_text_sets_none() {
+    let mock = Mock::start(|_, texts| {
+        if texts.len() > 4 || texts.iter().any(|text| text == "bad") {
+            failure(400, "refused")
+        } else {
+            success(texts)
+        }
+    })
+    .await;
+    let requests_for = async |texts: &[&str]| {
+        let before = mock.count();
+        let vectors = mock.embed(texts, LONG).await.unwrap();
+        assert_eq!(vectors, vec![vector(1.0); texts.len()]);
+        mock.count() - before
+    };
+    mock.embed(&["a", "bad", "a", "a"], LONG).await.unwrap();
+    assert_eq!(requests_for(&["a"; 4]).await, 1);
+    // The requests of 16 and 8 texts fail, and one request is the probe.
+    assert_eq!(requests_for(&["a"; 16]).await, 4 + 3);
+    assert_eq!(requests_for(&["a"; 16]).await, 4);
 }

@@ -1,9 +1,12 @@
 //! Finds deleted rows, which no watermark shows, by looking up the index's keys in the table. This
 //! needs neither all keys in memory nor the server's sort order.
 
+use std::collections::HashSet;
+
 use quorumsql_ai_tool::now_ms;
 
 use super::IngestError;
+use super::deletion_guard::{MissingKeys, Refusal};
 use super::document::Change;
 use super::table::{PAGE_ROWS, Table};
 use super::task::Task;
@@ -11,22 +14,8 @@ use crate::machine::Machine;
 
 /// Up to this many keys, a comparison is cheap enough for every refresh.
 const SMALL_SOURCE_KEYS: usize = 10_000;
-/// Up to this many deletions are never suspicious, however small the table is.
-const FEW_DELETIONS: u64 = 10;
 /// The pause between comparisons of a table that can hide rows without moving a watermark.
 const PRIVACY_PAUSE_MS: u64 = 60_000;
-
-/// The reason for refusing to delete `missing` of `total` documents, if they are too many. The
-/// table may be empty by mistake, or the wrong one.
-pub(super) fn refusal(missing: u64, total: u64, max_fraction: f64) -> Option<String> {
-    let is_suspicious = missing > FEW_DELETIONS && missing as f64 > total as f64 * max_fraction;
-    is_suspicious.then(|| {
-        format!(
-            "{missing} of {total} documents have no row any more, and are kept: \
-             if that is right, raise watermark_json.max_delete_fraction from {max_fraction}"
-        )
-    })
-}
 
 impl Task {
     /// Whether `reconcile_hours` have passed.
@@ -92,10 +81,16 @@ impl Task {
                 cursor.expects_deletions || cursor.expects_losses && scanned != Some(0);
             self.compare(table, is_expected).await?
         };
+        let (reason, kept) = refusal
+            .map(|refusal| (refusal.reason, refusal.kept))
+            .unwrap_or_default();
+        if !self.index.is_dry {
+            self.kept_keys = kept;
+        }
         let cursor = &mut self.index.cursor;
         cursor.reconciled_ms = now_ms();
         (cursor.expects_deletions, cursor.expects_losses) = (false, false);
-        cursor.refusal = refusal.unwrap_or_default();
+        cursor.refusal = reason;
         self.reading.has_compared = true;
         Ok(())
     }
@@ -114,15 +109,16 @@ impl Task {
         Ok(Some(counts.docs + counts.skipped.values().sum::<u64>()))
     }
 
-    /// Compares all keys with the table, and returns the reason if it refuses to delete. Documents
+    /// Compares all keys with the table, and returns the guard's refusal, if any. Documents
     /// whose rows exist but no longer count are deleted at once. Rows that are gone are counted
     /// first; their pages are then read again to delete them. With `is_expected`, nothing is refused.
     async fn compare(
         &mut self,
         table: &Table,
         is_expected: bool,
-    ) -> Result<Option<String>, IngestError> {
-        let (mut total, mut missing) = (0, 0);
+    ) -> Result<Option<Refusal>, IngestError> {
+        let mut total = 0;
+        let mut missing = MissingKeys::default();
         let (mut after, mut pages) = (None, Vec::new());
         loop {
             let keys = self.keys_after(after.clone()).await?;
@@ -134,28 +130,37 @@ impl Task {
             let excluded = table
                 .excluded(&unwanted, self.index.cursor.position.as_ref())
                 .await?;
-            let count = (unwanted.len() - excluded.len()) as u64;
+            let existing: HashSet<_> = excluded.iter().collect();
+            let gone = unwanted.iter().filter(|key| !existing.contains(key));
+            gone.for_each(|key| missing.add(key));
+            let count = unwanted.len() - excluded.len();
             self.delete(excluded).await?;
-            missing += count;
             let start = after.replace(last.clone());
             pages.extend((count > 0).then_some((start, last)));
         }
         let max_fraction = self.definition.source.watermark.max_delete_fraction;
-        let refusal = refusal(missing, total, max_fraction);
-        if refusal.is_some() && !is_expected && !table.may_hide_rows().await? {
-            return Ok(refusal);
+        let count = missing.count;
+        let mut refusal = missing.judge(&self.kept_keys, total, max_fraction);
+        if refusal.is_some() && (is_expected || table.may_hide_rows().await?) {
+            refusal = None;
         }
-        let mut left = missing;
+        let mut left = refusal.as_ref().map_or(count, |refusal| refusal.deletions);
         for (start, last) in pages {
+            if left == 0 {
+                break;
+            }
             let mut keys = self.keys_after(start).await?;
             keys.retain(|key| *key <= last);
+            if let Some(refusal) = &refusal {
+                keys.retain(|key| !refusal.kept.contains(key));
+            }
             let mut gone = self.missing(table, keys).await?;
             // The table may have been emptied since the count.
             gone.truncate(left as usize);
             left -= gone.len() as u64;
             self.delete(gone).await?;
         }
-        Ok(None)
+        Ok(refusal)
     }
 
     async fn keys_after(&mut self, after: Option<String>) -> Result<Vec<String>, IngestError> {

@@ -15,6 +15,7 @@ mod access;
 mod chunks;
 mod continuity;
 mod cursor;
+mod deletion_guard;
 mod deletions;
 mod document;
 mod index;

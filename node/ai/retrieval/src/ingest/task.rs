@@ -8,6 +8,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::access::Access;
+use super::deletion_guard::KeptKeys;
 use super::index::Index;
 use super::passes::ReadState;
 use super::progress::Reporter;
@@ -74,6 +75,8 @@ pub(super) struct Task {
     pub(super) index: Index,
     pub(super) reporter: Reporter,
     pub(super) reading: ReadState,
+    /// Apart from `reading`, which a dry run or a failed commit resets.
+    pub(super) kept_keys: KeptKeys,
     pub(super) embedding: Embedding,
     /// The manual run in progress.
     pub(super) manual_run: Option<Run>,
@@ -100,6 +103,7 @@ impl Task {
                 caller: None,
             },
             reading: ReadState::default(),
+            kept_keys: KeptKeys::default(),
             embedding: Embedding::default(),
             manual_run: None,
             is_shed: false,

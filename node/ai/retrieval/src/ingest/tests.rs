@@ -299,13 +299,6 @@ fn time_alone_is_not_worth_a_batch() {
 }
 
 #[test]
-fn only_many_deletions_that_are_a_large_share_are_refused() {
-    let is_refused = |missing, total, most| deletions::refusal(missing, total, most).is_some();
-    assert!(is_refused(11, 11, 0.2) && is_refused(201, 1000, 0.2));
-    assert!(!is_refused(10, 10, 0.2) && !is_refused(200, 1000, 0.2) && !is_refused(99, 99, 1.0));
-}
-
-#[test]
 fn a_model_with_vectors_stays_until_its_successor_has_all() {
     let model = |id| model(id, 0);
     let plan = |wanted, has_vectors| layout::plan_models(model("old"), wanted, has_vectors);

@@ -113,7 +113,11 @@ fn an_emptied_table_does_not_empty_the_index(lab: &Lab) {
     await_content(lab, (1, 66), &30, count);
     lab.on_mariadb("DELETE FROM pages");
     await_error(lab, 66, "30 of 30 documents have no row any more");
-    lab.on_mariadb("INSERT INTO pages VALUES (1, 'New rows are indexed meanwhile')");
+    lab.on_mariadb(
+        "INSERT INTO pages VALUES (1, 'New rows are indexed meanwhile'), (2, 'And deleted')",
+    );
+    await_content(lab, (1, 66), &32, count);
+    lab.on_mariadb("DELETE FROM pages WHERE id = 2");
     await_content(lab, (1, 66), &31, count);
 
     let allowed = json!({"mode": "hash", "max_delete_fraction": 1});
