@@ -8,6 +8,11 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# Replace "quorumsql" in the objects' names, or the whole name. Set them only at the installation,
+# because the volumes and the nodes' addresses have that name.
+nameOverride: ""
+fullnameOverride: ""
+
 # 3 or 5. To lower it, follow the steps in the manual. Never use `kubectl scale` to change it.
 replicas: 3
 # Workers for client traffic; 0 = one for each core that the pod may use.
@@ -15,6 +20,7 @@ threads: 2
 
 # Servers, users and rules, in the format of `quorumsql ctl apply`. No pod is ready before they are in force.
 # Write them here, or give a file with `--set-file config=config.yaml`.
+# Here, a text that looks like a number or a boolean needs quotes, such as "012345" or "no".
 config: null
 #  mysql_servers: [{hostgroup_id: 10, hostname: db1}]
 #  mysql_users: [{username: app, password: "secret", default_hostgroup: 10}]
@@ -72,6 +78,25 @@ podLabels: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+
+# The nodes' service account, as for a cloud's logins.
+serviceAccount:
+  # null: the chart creates the account if it has annotations.
+  create: null
+  # Empty: the name of the StatefulSet if the chart creates the account, or else the namespace's default.
+  name: ""
+  annotations: {}
+  # Mounts a token for the Kubernetes API, which the nodes themselves do not use.
+  automount: false
+
+# Both are laid over settings that meet the policy `restricted`. Choose the user at the installation,
+# because only the owner can open a node's data. On OpenShift, which assigns the ids, set all three to "".
+podSecurityContext:
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+# Of every container.
+securityContext: {}
 
 # Both objects need the Prometheus Operator. Its Prometheus usually selects them by a label, such as {release: monitoring}.
 serviceMonitor:

@@ -1,5 +1,6 @@
 //! The Helm chart as rendered by `helm`. The pods run with the chart's files, users and probes.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use quorumsql_harness::process::{Process, Signal, python_program, run};
 use quorumsql_harness::wait::{contains, wait_for};
+use quorumsql_store::tables::{Schema, VariableKind};
 use serde_json::Value;
 
 use crate::LIMIT;
@@ -55,6 +57,11 @@ impl Release {
 
     fn pod(&self) -> &Value {
         &self.set()["template"]["spec"]
+    }
+
+    fn user(&self) -> String {
+        let security = &self.pod()["securityContext"];
+        format!("{}:{}", security["runAsUser"], security["runAsGroup"])
     }
 
     /// Makes a volume of the pod `name` as the kubelet does: it belongs to root and to the `fsGroup`.
@@ -143,6 +150,7 @@ impl Release {
         ));
         let mut container = image.container("check", &Value::Null);
         container.command = words(&spec["command"]).expect("a command");
+        container.user = self.user();
         let target = "/run/secrets/kubernetes.io/serviceaccount";
         container
             .environment
@@ -178,11 +186,7 @@ impl Release {
         if let Some(command) = words(&spec["command"]) {
             container.command = command;
         }
-        let security = &self.pod()["securityContext"];
-        assert_eq!(
-            container.user,
-            format!("{}:{}", security["runAsUser"], security["runAsGroup"])
-        );
+        container.user = self.user();
         container.read_only = spec["securityContext"]["readOnlyRootFilesystem"] == true;
         let [own_name, others @ ..] = items(&spec["env"]) else {
             panic!("no environment");
@@ -310,6 +314,100 @@ fn values_are_checked_and_the_grace_period_follows_the_drain() {
 }
 
 #[test]
+fn the_usual_values_of_charts_are_taken() {
+    let release = Release::render(
+        "enabled=true,config.a=b,serviceAccount.annotations.role=db,securityContext.readOnlyRootFilesystem=false,\
+         podSecurityContext.runAsUser=,podSecurityContext.runAsGroup=null,podSecurityContext.fsGroup=null",
+    );
+    let account = release.object("ServiceAccount", &release.pod()["serviceAccountName"]);
+    assert_eq!(account["metadata"]["annotations"]["role"], "db");
+    let hook = release.object("Pod", &"db-quorumsql-check".into());
+    for pod in [release.pod(), &hook["spec"]] {
+        for id in ["runAsUser", "runAsGroup", "fsGroup"] {
+            assert_eq!(pod["securityContext"].get(id), None, "{id}");
+        }
+        assert_eq!(pod["securityContext"]["runAsNonRoot"], true);
+        let container = &pod["containers"][0]["securityContext"];
+        assert_eq!(container["readOnlyRootFilesystem"], false);
+        assert_eq!(container["allowPrivilegeEscalation"], false);
+    }
+
+    let release = Release::render("serviceAccount.name=mine,fullnameOverride=proxy");
+    let set = &release.object("StatefulSet", &"proxy".into())["spec"];
+    assert_eq!(set["template"]["spec"]["serviceAccountName"], "mine");
+    assert!(
+        release
+            .0
+            .iter()
+            .all(|object| object["kind"] != "ServiceAccount")
+    );
+
+    // `helm upgrade --reuse-values` from an earlier chart has none of these values.
+    let release = Release::render(
+        "nameOverride=null,fullnameOverride=null,serviceAccount=null,podSecurityContext=null,securityContext=null",
+    );
+    assert_eq!(release.user(), "10001:10001");
+}
+
+#[test]
+fn inline_text_that_helm_may_have_changed_is_refused() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let render = |config: &str| {
+        fs::write(&file, format!("config: {{{config}}}")).expect("a file");
+        let verb = format!(
+            "template db -s templates/config.yaml -f {}",
+            file.path().display()
+        );
+        helm(&verb, "image.repository=q")
+    };
+    for (config, place) in [
+        (
+            "mysql_users: [{password: 012345}]",
+            "mysql_users[0].password",
+        ),
+        (
+            "pgsql_users: [{}, {Username: no}]",
+            "pgsql_users[1].Username",
+        ),
+        ("pgsql_variables: {server_version: 16.10}", "server_version"),
+    ] {
+        let error = render(config).expect_err(config);
+        assert!(error.contains(place) && !error.contains("5349"), "{error}");
+    }
+    let secret = render("mysql_users: [{password: '012345', max_connections: 2000000}]");
+    let document = "mysql_users:\n- max_connections: 2000000\n  password: \"012345\"";
+    let encoded = base64::engine::general_purpose::STANDARD.encode(document);
+    assert!(secret.expect("a Secret").contains(&encoded));
+}
+
+#[test]
+fn the_chart_knows_which_columns_and_variables_hold_text() {
+    let listed = include_str!("../../../deploy/helm/quorumsql/files/text-keys.txt");
+    let listed: BTreeSet<_> = listed.split_whitespace().collect();
+    let schema = Schema::newest();
+    let tables = schema.modules.iter().flat_map(|module| module.tables);
+    let columns = tables
+        .filter_map(|name| schema.table(name))
+        .flat_map(|table| table.columns.iter());
+    let columns = columns.map(|column| {
+        (
+            column.name,
+            column.kind.contains("CHAR") || column.kind == "TEXT",
+        )
+    });
+    let variables = schema.variables.iter().map(|variable| {
+        let (_, name) = variable.name.split_once('-').expect("a prefix");
+        (name, variable.kind == VariableKind::String)
+    });
+    // A list of hostgroups is often a single number.
+    let keys = columns
+        .chain(variables)
+        .filter(|(name, _)| *name != "protected_hostgroups");
+    let wrong = keys.filter(|(name, is_text)| listed.contains(&*name.to_lowercase()) != *is_text);
+    assert_eq!(Vec::from_iter(wrong), [], "correct text-keys.txt");
+}
+
+#[test]
 fn scaling_and_recovery_restart_no_pod() {
     let usual = Release::render("config.a=b");
     let changed = Release::render(
@@ -327,10 +425,16 @@ fn pods_form_a_cluster_and_return_at_other_addresses() {
             "threads=1,drain.initialWaitSeconds=0,drain.idleSpreadSeconds=0,\
              config.mysql_variables.max_connections=1234,config.pgsql_users[0].username=app,\
              config.pgsql_servers[0].hostname=10.0.0.254,config.pgsql_query_rules[0].rule_id=1,\
+             podSecurityContext.runAsUser=1000650000,podSecurityContext.runAsGroup=0,podSecurityContext.fsGroup=0,\
              extraEnv[0].name=QUORUMSQL_RAFT__LOG_STORE,extraEnv[0].value=sqlite",
         );
         assert_eq!(release.set()["podManagementPolicy"], "Parallel");
         let image = Image::build(workspace);
+        // These pods run as a user that the image does not know, as on OpenShift.
+        assert_eq!(
+            Release::render("").user(),
+            image.container("usual", &Value::Null).user
+        );
         let start = |ordinal, number| release.start(workspace, &image, ordinal, number);
         let mut pods = [start(0, 1), start(1, 2), start(2, 3)];
         pods.iter_mut()

@@ -1,11 +1,12 @@
 {{/* Short enough for the labels that Kubernetes derives from the name of a StatefulSet. */}}
 {{- define "quorumsql.name" -}}
-{{- $name := ternary .Release.Name (printf "%s-quorumsql" .Release.Name) (contains "quorumsql" .Release.Name) -}}
-{{- $name | trunc 52 | trimSuffix "-" -}}
+{{- $chart := .Values.nameOverride | default "quorumsql" -}}
+{{- $name := ternary .Release.Name (printf "%s-%s" .Release.Name $chart) (contains $chart .Release.Name) -}}
+{{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
 {{- define "quorumsql.selector" -}}
-app.kubernetes.io/name: quorumsql
+app.kubernetes.io/name: {{ .Values.nameOverride | default "quorumsql" }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
@@ -51,19 +52,43 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- with .Values.extraEnv }}{{ toYaml . | nindent 0 }}{{ end }}
 {{- end }}
 
+{{/* "true" if the chart creates the nodes' service account, and empty otherwise. */}}
+{{- define "quorumsql.createsAccount" -}}
+{{- $account := .Values.serviceAccount | default dict -}}
+{{- if ternary $account.create $account.annotations (kindIs "bool" $account.create) }}true{{ end -}}
+{{- end }}
+
+{{/* Empty for the namespace's default account. */}}
+{{- define "quorumsql.accountName" -}}
+{{- with (.Values.serviceAccount).name }}{{ . }}
+{{- else }}{{ if include "quorumsql.createsAccount" . }}{{ include "quorumsql.name" . }}{{ end }}
+{{- end -}}
+{{- end }}
+
+{{/*
+Takes a list of two maps. Each key of the second replaces that of the first, and null or "" removes it.
+A parent chart needs "", because Helm fills a null in its values.yaml with this chart's default.
+*/}}
+{{- define "quorumsql.overlay" -}}
+{{- $result := first . -}}
+{{- range $key, $value := last . -}}
+{{- if has (toJson $value) (list "null" `""`) }}{{ $_ := unset $result $key }}{{ else }}{{ $_ := set $result $key $value }}{{ end -}}
+{{- end -}}
+{{ toYaml $result }}
+{{- end }}
+
 {{- define "quorumsql.podSecurityContext" -}}
-runAsNonRoot: true
-runAsUser: 10001
-runAsGroup: 10001
-fsGroup: 10001
-fsGroupChangePolicy: OnRootMismatch
-seccompProfile: {type: RuntimeDefault}
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- /* `--reuse-values` takes an earlier chart's defaults, which lack the ids. nameOverride came with them. */ -}}
+{{- if not (hasKey .Values "nameOverride") -}}
+{{- $context = merge $context (dict "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001) -}}
+{{- end -}}
+{{ include "quorumsql.overlay" (list $context (.Values.podSecurityContext | default dict)) }}
 {{- end }}
 
 {{- define "quorumsql.securityContext" -}}
-allowPrivilegeEscalation: false
-readOnlyRootFilesystem: true
-capabilities: {drop: [ALL]}
+{{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
+{{ include "quorumsql.overlay" (list $context (.Values.securityContext | default dict)) }}
 {{- end }}
 
 {{- define "quorumsql.bootstrapFile" -}}

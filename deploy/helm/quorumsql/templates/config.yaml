@@ -1,6 +1,7 @@
 {{- if and .Values.config .Values.existingConfigSecret }}
 {{- fail "set config or existingConfigSecret, not both" }}
 {{- end }}
+{{- if kindIs "map" .Values.config }}{{ include "quorumsql.checkInlineConfig" . }}{{ end }}
 {{- with .Values.config }}
 # A Secret, because the configuration may hold passwords.
 apiVersion: v1
