@@ -109,6 +109,15 @@ unset_test_variables() {
     locate_programs
 }
 
+# Whether one of the named parts may use the programs that only long runs install.
+needs_long_programs() {
+    local name
+    for name in "$@"; do
+        [[ $name =~ ^(lints|docs|demo|container|kubernetes|install|release-.*)$ ]] || return 0
+    done
+    return 1
+}
+
 run_parts() {
     local name open=()
     for name in "${chosen_parts[@]}"; do has_passed "$name" || open+=("$name"); done
@@ -117,7 +126,9 @@ run_parts() {
     trap 'exit 130' INT
     unset_test_variables
     QUORUMSQL_LONG='' build_and_install || return
-    install_all_tiers || echo "warning: the tests that need these programs will fail"
+    if needs_long_programs "${open[@]}"; then
+        install_all_tiers || echo "warning: the tests that need these programs will fail"
+    fi
     for name in "${open[@]}"; do check "$name" run_part "$name"; done
 }
 
@@ -144,5 +155,8 @@ list_parts() {
     echo "$good of ${#long_parts[@]} parts have passed at $commit, which is checked out, and $outdated at other commits."
     echo "The logs are in $records. To start afresh: ./deploy/test --long forget [PART …]"
 }
+
+# .github/workflows/test.yml makes a job of each line.
+print_part_names() { printf '%s\n' "${chosen_parts[@]}"; }
 
 forget_parts() { rm -rf "${chosen_parts[@]/#/$records/}"; }
