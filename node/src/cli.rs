@@ -199,6 +199,9 @@ pub(crate) enum RecoveryCommand {
         config: ConfigArgs,
         /// What `ctl backup create` wrote.
         file: PathBuf,
+        /// Makes a cluster that changes nothing outside itself, to try the backup beside production.
+        #[arg(long)]
+        drill: bool,
         /// Started by root's own `restore`, which gives the backup as standard input.
         #[arg(long, hide = true)]
         for_root: bool,

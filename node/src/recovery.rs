@@ -7,7 +7,7 @@ use quorumsql_ctl::output::Format;
 use quorumsql_host::config::NodeConfig;
 use quorumsql_raft::RaftOptions;
 use quorumsql_raft::error::StartError;
-use quorumsql_raft::recovery::{self, NewCluster, SurvivorReport};
+use quorumsql_raft::recovery::{self, NewCluster, Purpose, SurvivorReport};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
@@ -21,11 +21,21 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let options = wiring::raft_options(config);
     match command {
-        RecoveryCommand::Restore { file, for_root, .. } => {
-            let cluster = if *for_root {
-                restore_from_input(&options, file).await?
+        RecoveryCommand::Restore {
+            file,
+            drill,
+            for_root,
+            ..
+        } => {
+            let purpose = if *drill {
+                Purpose::Drill
             } else {
-                recovery::restore(&options, file).await?
+                Purpose::Recovery
+            };
+            let cluster = if *for_root {
+                restore_from_input(&options, file, purpose).await?
+            } else {
+                recovery::restore(&options, file, purpose).await?
             };
             print_new_cluster(&cluster, output)
         }
@@ -59,7 +69,11 @@ pub(crate) async fn run(
 /// Restores the backup that root has opened as `file`. SQLite needs a path that this user can open,
 /// so the backup is first copied into the data directory, which will hold the same passwords
 /// anyway.
-async fn restore_from_input(options: &RaftOptions, file: &Path) -> anyhow::Result<NewCluster> {
+async fn restore_from_input(
+    options: &RaftOptions,
+    file: &Path,
+    purpose: Purpose,
+) -> anyhow::Result<NewCluster> {
     let directory = &options.data_dir;
     let copy_input = || {
         std::fs::create_dir_all(directory)?;
@@ -68,7 +82,7 @@ async fn restore_from_input(options: &RaftOptions, file: &Path) -> anyhow::Resul
     };
     let copy = copy_input()
         .with_context(|| format!("cannot copy {} to {}", file.display(), directory.display()))?;
-    match recovery::restore(options, copy.path()).await {
+    match recovery::restore(options, copy.path(), purpose).await {
         Err(StartError::Backup(reason)) => {
             let [copy, file] = [copy.path(), file].map(Path::to_string_lossy);
             Err(StartError::Backup(reason.replace(&*copy, &file)).into())
@@ -127,6 +141,7 @@ fn print_new_cluster(
     let answer = json!({
         "cluster_id": identity.cluster_id, "node_id": identity.node_id,
         "source_cluster_id": source.cluster_id, "index": source.index, "revision": source.revision,
+        "drill": identity.is_drill(),
     });
     output.print(&answer, |_| {
         format!(
@@ -137,6 +152,12 @@ fn print_new_cluster(
             identity.cluster_id, source.cluster_id, source.index, source.revision, identity.node_id
         )
     })?;
+    if identity.is_drill() {
+        eprintln!(
+            "note: this is a drill, which changes nothing outside itself. The statements of its clients still reach the real servers"
+        );
+        return Ok(());
+    }
     eprintln!(
         "warning: stop all nodes of the old cluster: they go on serving, and may send writes to another server than the new one does. \
          They come back with an empty data directory and `quorumsql join`"

@@ -32,8 +32,11 @@ pub(crate) fn warnings(jobs: &[Job], programs: &Programs) -> Vec<String> {
     jobs.iter().filter_map(warning).collect()
 }
 
-/// Keeps one task for each job in force.
+/// Keeps one task for each job in force. A drill runs no job.
 pub(crate) async fn run(consensus: Consensus, runtime: Arc<Runtime>, programs: Programs) {
+    if consensus.identity().is_drill() {
+        return std::future::pending().await;
+    }
     let (mut changes, mut tasks) = (runtime.watch(), JoinSet::new());
     let mut rows: HashMap<i64, watch::Sender<Job>> = HashMap::new();
     loop {

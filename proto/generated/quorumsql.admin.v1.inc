@@ -2974,6 +2974,28 @@ pub mod failover_client {
                 .insert(GrpcMethod::new("quorumsql.admin.v1.Failover", "ReportRebuild"));
             self.inner.unary(req, path, codec).await
         }
+        /// Makes this cluster manage the domain's servers, in place of another cluster. Needs hostgroup.
+        pub async fn take_over(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanList>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorumsql.admin.v1.Failover/TakeOver",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorumsql.admin.v1.Failover", "TakeOver"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3134,6 +3156,11 @@ pub mod failover_server {
         fn report_rebuild(
             &self,
             request: tonic::Request<super::RebuildReport>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::PlanList>, tonic::Status>> + std::marker::Send;
+        /// Makes this cluster manage the domain's servers, in place of another cluster. Needs hostgroup.
+        fn take_over(
+            &self,
+            request: tonic::Request<super::ChangeRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::PlanList>, tonic::Status>> + std::marker::Send;
     }
     /// Which server writes in each failover domain, and why (docs/operate/failover.md). Any node takes any call and forwards it to the leader.
@@ -4287,6 +4314,49 @@ pub mod failover_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportRebuildSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorumsql.admin.v1.Failover/TakeOver" => {
+                    #[allow(non_camel_case_types)]
+                    struct TakeOverSvc<T: Failover>(pub Arc<T>);
+                    impl<T: Failover> tonic::server::UnaryService<super::ChangeRequest>
+                    for TakeOverSvc<T> {
+                        type Response = super::PlanList;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Failover>::take_over(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TakeOverSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -6732,7 +6802,7 @@ pub struct SetupResponse {
 #[serde(default)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckRequest {}
-/// The fields are those of SetupResponse.
+/// The first fields are those of SetupResponse.
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6749,6 +6819,11 @@ pub struct CheckResponse {
     pub pg_hba: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "6")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The fields of ProblemList. Each problem above `info` is also a finding, and a critical one is an error.
+    #[prost(message, repeated, tag = "7")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
+    #[prost(uint64, tag = "8")]
+    pub time_ms: u64,
 }
 /// The servers of a failover domain, or of a hostgroup outside the domains.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -6787,7 +6862,7 @@ pub struct Finding {
     /// `error` or `warning`.
     #[prost(string, tag = "1")]
     pub severity: ::prost::alloc::string::String,
-    /// `node`, `connection`, `login`, `pg_hba`, `grant`, `replication`, `capacity`, `promotion`, `handover`, `routing`, `traffic` or `configuration`.
+    /// `node`, `connection`, `login`, `pg_hba`, `grant`, `replication`, `capacity`, `promotion`, `handover`, `routing`, `traffic`, `configuration` or `problem`.
     #[prost(string, tag = "2")]
     pub check: ::prost::alloc::string::String,
     /// Empty if the finding is about the cluster.

@@ -37,6 +37,10 @@ impl Link {
         })
     }
 
+    pub(crate) fn is_drill(&self) -> bool {
+        self.consensus.identity().is_drill()
+    }
+
     pub(super) fn set_own(&self, own: Result<Channel, String>) {
         *self.own.lock() = own;
     }

@@ -92,6 +92,11 @@ impl Retrieval {
 
     async fn ask_leader(&self, question: Question) -> Result<Response<IngestRun>, Status> {
         self.require_rag()?;
+        if self.link.is_drill() {
+            return Err(Status::failed_precondition(
+                "this cluster is a drill, which indexes nothing",
+            ));
+        }
         let answer = self.link.ask(LEADER, question, ANSWER_TIME).await?;
         decode(&answer).map(Response::new)
     }

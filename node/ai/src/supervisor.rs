@@ -346,7 +346,9 @@ impl Supervisor {
         let mut config = ai::Config {
             targets,
             rag: Some(ai::Rag {
-                is_leader: status.leader_id == Some(status.node_id),
+                // Only a leader indexes, which writes to sinks and sends rows to embedding endpoints.
+                is_leader: status.leader_id == Some(status.node_id)
+                    && !self.parts.node.consensus.identity().is_drill(),
                 cluster_id: status.cluster_id,
                 cluster_level: status.feature_level,
                 ..rag

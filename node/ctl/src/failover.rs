@@ -229,6 +229,7 @@ async fn change(
         }
         ChangeVerb::EndDowntime(target) => client.end_downtime(of_server(target)).await,
         ChangeVerb::AcceptIdentity(change) => client.accept_identity(of_domain(change)).await,
+        ChangeVerb::TakeOver(change) => client.take_over(of_domain(change)).await,
         ChangeVerb::SavePlacement(change) => client.save_placement(of_domain(change)).await,
     };
     // The service never returns these two codes, so the call timed out or the connection was lost.

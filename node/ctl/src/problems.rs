@@ -1,4 +1,4 @@
-//! The problems that `ctl status` shows before the state of the cluster.
+//! The problems that `ctl status` and `ctl doctor` show first.
 
 use quorumsql_proto::admin::{
     Consequence, ListProblemsRequest, Problem, ProblemList, StatusResponse,
@@ -26,14 +26,13 @@ pub(crate) async fn print_status(
     format: Format,
 ) -> anyhow::Result<()> {
     let status = status(connection).await?;
-    let mut client = cluster_admin(connection).await?;
-    let list = match client.list_problems(ListProblemsRequest {}).await {
-        Ok(list) => Some(list.into_inner()),
-        Err(error) if error.code() == Code::Unimplemented => None,
-        Err(error) => return Err(refused(error)),
-    };
+    let list = list(connection).await?;
     list.iter().for_each(|list| warn(&list.warnings));
-    let mut page = list.as_ref().map(text).unwrap_or_default() + &table(&status);
+    let mut page = list
+        .as_ref()
+        .map(|list| text(&list.problems, list.time_ms))
+        .unwrap_or_default()
+        + &table(&status);
     if wants_hashes
         || list
             .iter()
@@ -49,6 +48,16 @@ pub(crate) async fn print_status(
     format.print(&report, |_| page)
 }
 
+/// Asks the node for the list; `None` if its build is too old to have one.
+pub(crate) async fn list(connection: &GrpcArgs) -> anyhow::Result<Option<ProblemList>> {
+    let mut client = cluster_admin(connection).await?;
+    match client.list_problems(ListProblemsRequest {}).await {
+        Ok(list) => Ok(Some(list.into_inner())),
+        Err(error) if error.code() == Code::Unimplemented => Ok(None),
+        Err(error) => Err(refused(error)),
+    }
+}
+
 /// Whether a problem says that a node's hashes differ from the other nodes'.
 fn is_divergence(problem: &Problem) -> bool {
     let beneath = problem.consequences.iter().map(|it| &it.name);
@@ -59,13 +68,13 @@ fn is_divergence(problem: &Problem) -> bool {
 
 /// Formats the problems. Each line starts with three fixed words, so that a script that selects a
 /// member's row by id or name never selects a problem.
-fn text(list: &ProblemList) -> String {
-    if list.problems.is_empty() {
+pub(crate) fn text(problems: &[Problem], time_ms: u64) -> String {
+    if problems.is_empty() {
         return "problems   none\n\n".into();
     }
     let mut text = String::new();
-    for (number, problem) in (1..).zip(&list.problems) {
-        let age = age(list.time_ms.saturating_sub(problem.since_ms) / 1000);
+    for (number, problem) in (1..).zip(problems) {
+        let age = age(time_ms.saturating_sub(problem.since_ms) / 1000);
         let origin = origin(&problem.kind, &problem.subject, &problem.nodes);
         let mut lines = vec![
             (problem.severity.as_str(), problem.summary.clone()),

@@ -62,6 +62,7 @@ pub(crate) enum Action {
         server: String,
     },
     AcceptIdentity,
+    TakeOver,
     Abort,
     /// From feature level 8.
     Cutover {
@@ -97,6 +98,7 @@ impl Action {
             | Self::Acknowledge
             | Self::Retry
             | Self::AcceptIdentity
+            | Self::TakeOver
             | Self::Abort => None,
         }
     }

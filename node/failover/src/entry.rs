@@ -6,9 +6,10 @@ use quorumsql_config::ServerAddress;
 use quorumsql_proto::log::{self as pb, decision::Effect};
 use quorumsql_topology::cutover::{self, Cutover};
 use quorumsql_topology::decide::{Decision, Plan, WriterCandidate};
+use quorumsql_topology::management::Management;
 use quorumsql_topology::promotion::Promotion;
 use quorumsql_topology::promotion::rebuild::{Orders, Stage};
-use quorumsql_topology::{Assignment, DomainId, Position};
+use quorumsql_topology::{Assignment, DomainId, DomainState, Position};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -38,6 +39,8 @@ pub(crate) enum DomainChange {
         reason: String,
     },
     EndDowntime(ServerAddress),
+    /// The cluster begins or ceases to manage the servers.
+    Management(Management),
     /// Records the position of a lost writer.
     LastPosition(Position),
     /// Replaces the orders to rebuild servers. `stage` is that of the changed order, unless it ends.
@@ -68,10 +71,26 @@ pub(super) fn decision_id(domain: DomainId, request: &str) -> String {
 }
 
 /// The entry for `change` on the state of `view`, without id and times.
-pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) -> pb::Decision {
+pub(super) fn entry(
+    view: &DomainView,
+    change: DomainChange,
+    author: &Author,
+    cluster: &str,
+) -> pb::Decision {
     let by_operator = matches!(author, Author::Operator { .. });
     let (reason, mut evidence) = match &change {
         DomainChange::Roles(decision, plan) => (decision.reason.as_str(), evidence(view, plan)),
+        DomainChange::Management(management) => {
+            let reason = match management {
+                Management::Watching | Management::Yielded => "other_cluster",
+                Management::Managing => "no_other_cluster",
+                Management::TakenOver => "operator",
+            };
+            (
+                reason,
+                json!({ "cluster": cluster, "timeline_before": view.state.highest_timeline }),
+            )
+        }
         DomainChange::LastPosition(_) => ("lagging", evidence(view, &view.plan)),
         DomainChange::Rebuilds { stage, summary, .. } => (
             stage.map_or("ended", Stage::as_str),
@@ -95,7 +114,7 @@ pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) ->
         // The record may be gone when the operator's command looks for the cause.
         evidence["failure"] = json!(failure);
     }
-    let (action, effect) = effect(change);
+    let (action, effect) = effect(change, &view.state);
     pb::Decision {
         protocol: view.domain.id.protocol_name().into(),
         writer_hostgroup: view.domain.id.writer.0,
@@ -118,7 +137,7 @@ pub(super) fn ms(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
-fn effect(change: DomainChange) -> (&'static str, Effect) {
+fn effect(change: DomainChange, state: &DomainState) -> (&'static str, Effect) {
     match change {
         DomainChange::Roles(decision, _) => (
             decision.action.as_str(),
@@ -126,6 +145,22 @@ fn effect(change: DomainChange) -> (&'static str, Effect) {
         ),
         DomainChange::Freeze { reason, duration_s } => {
             ("freeze", Effect::Freeze(pb::Freeze { reason, duration_s }))
+        }
+        DomainChange::Management(management) => {
+            // Under another cluster, this cluster's list of synchronous replicas would go stale.
+            let kept = if management.is_active() {
+                state.promotion.clone()
+            } else {
+                Promotion::default()
+            };
+            let change = pb::RoleChange {
+                phase: state.phase.to_string(),
+                cluster_identity: state.identity.clone(),
+                highest_timeline: state.highest_timeline,
+                promotion: Some(promotion(kept)),
+                ..pb::RoleChange::default()
+            };
+            (crate::management::action(management), Effect::Roles(change))
         }
         DomainChange::Unfreeze => ("unfreeze", Effect::Unfreeze(pb::Unfreeze {})),
         DomainChange::Acknowledge => ("acknowledge", Effect::ResetOpenings(pb::ResetOpenings {})),

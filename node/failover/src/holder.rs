@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use quorumsql_runtime::Effective;
 use quorumsql_topology::cutover::Follower;
 use quorumsql_topology::decide::{Alert, AlertKind, RoundMemory, decide};
+use quorumsql_topology::management::Management;
 use quorumsql_topology::promotion::{Diagnoses, Inspections, Rehearsal, explain_alerts};
-use quorumsql_topology::{DomainId, ServerId};
+use quorumsql_topology::{DomainId, Executor, ServerId};
 use tokio::sync::{Notify, watch};
 
 use super::bursts::Bursts;
@@ -19,6 +20,7 @@ use super::executor::Evidence;
 use super::executor::cutover::checks::EqualSchemas;
 use super::lease::{self, Grants};
 use super::local::LocalNode;
+use super::management::Status;
 use super::message::{News, PeerAnswer, Report};
 use super::reports::Reports;
 use super::view::DomainView;
@@ -48,6 +50,8 @@ pub(super) struct HeldDomain {
     /// Wakes the task for automatic decisions.
     pub(super) wake: Notify,
     pub(super) wake_executor: Notify,
+    /// `None` unless the domain is managed, and its watcher has begun.
+    pub(super) management: watch::Sender<Option<Status>>,
     pub(super) findings: Mutex<Findings>,
     pub(super) host_reports: Mutex<crate::rebuild::HostReports>,
     pub(super) follower: Mutex<Option<Follower>>,
@@ -151,7 +155,7 @@ impl Holder {
         self.reports
             .send_modify(|reports| reports.forget_silent(interval, now));
         let survey = self.reports.borrow().survey(domain, &voters, now);
-        let (mut memory, findings, host_reports, follower) = self
+        let (mut memory, findings, host_reports, follower, management) = self
             .domains
             .borrow()
             .get(&id)
@@ -161,15 +165,26 @@ impl Holder {
                     held.findings.lock().clone(),
                     held.host_reports.lock().clone(),
                     held.follower.lock().clone(),
+                    held.status(),
                 )
             })
             .unwrap_or_default();
-        let plan = decide(domain, &state, &survey, &mut memory);
-        let stalls = self.reports.borrow().stalls(domain);
+        let mut domain = domain.clone();
+        let has_yielded = management
+            .as_ref()
+            .is_some_and(|status| status.management == Management::Yielded);
+        if has_yielded || self.node.consensus.identity().is_drill() {
+            // The roles follow the other cluster's promotions, as they would follow any other manager's.
+            domain.policy.executor = Executor::None;
+        }
+        let plan = decide(&domain, &state, &survey, &mut memory);
+        let stalls = self.reports.borrow().stalls(&domain);
         let mut alerts = [findings.alerts, plan.alerts.clone(), stalls].concat();
+        alerts.extend(management.iter().filter_map(|status| status.alert.clone()));
         explain_alerts(&mut alerts, &findings.diagnoses);
         let view = DomainView {
-            domain: domain.clone(),
+            domain,
+            management,
             state,
             record,
             survey,

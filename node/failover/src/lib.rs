@@ -45,6 +45,7 @@ mod guidance;
 mod holder;
 mod lease;
 mod local;
+mod management;
 mod message;
 pub mod operator;
 mod overrides;

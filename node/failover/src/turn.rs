@@ -233,13 +233,22 @@ impl DecisionTurn<'_> {
             }
             _ => (None, [0, 0]),
         };
+        let management = match change {
+            DomainChange::Management(management) => Some(management),
+            _ => None,
+        };
         let decide_ms = ms(self.view.survey.at.elapsed());
         let entry = pb::Decision {
             id: id.clone(),
             detect_ms,
             decide_ms,
             fence_wait_ms,
-            ..entry(&self.view, change, author)
+            ..entry(
+                &self.view,
+                change,
+                author,
+                &node.consensus.identity().cluster_id,
+            )
         };
         let (action, reason, started) =
             (entry.action.clone(), entry.reason.clone(), Instant::now());
@@ -265,6 +274,9 @@ impl DecisionTurn<'_> {
             *commits = (commits.0 + 1, commits.1 + took);
         }
         self.progress.unsure = !node.in_force(index).await;
+        if let Some(management) = management {
+            self.held.set_management(domain, management);
+        }
         Ok(done)
     }
 

@@ -15,6 +15,7 @@ use quorumsql_topology::{Domain, DomainState};
 pub struct DomainView {
     pub domain: Domain,
     pub(crate) state: DomainState,
+    pub(crate) management: Option<crate::management::Status>,
     /// The rows behind `state`, with lock, freeze and downtimes.
     pub record: DomainRecord,
     pub(crate) survey: Survey,

@@ -72,7 +72,7 @@ impl Record {
         result: ProbeResult,
         is_supervised: bool,
     ) -> ObservedChange {
-        let before = (self.vote(), self.shun.is_some());
+        let before = (self.vote(), self.shun.clone());
         let moved = self.on_sighting(target, &result, is_supervised);
         if result.check == Check::main(target) {
             self.on_main_probe(target, &result);
@@ -108,7 +108,7 @@ impl Record {
         };
         match before {
             (vote, _) if vote != self.vote() => ObservedChange::Opinion,
-            (_, shunned) if shunned != self.shun.is_some() => change.max(ObservedChange::Status),
+            (_, shun) if shun != self.shun => change.max(ObservedChange::Status),
             _ => change,
         }
         .max(moved)
@@ -194,6 +194,8 @@ impl Record {
             (self.missed_pings, self.has_answered) = (0, true);
             if is_main && self.shun.take_if(|(_, until)| now >= *until).is_some() {
                 info!(%server, check, "server answers again and is no longer shunned");
+            } else if is_main && let Some((reason, _)) = &mut self.shun {
+                *reason = "it answers again, and returns after shun_recovery_time_sec".into();
             }
             return;
         };
@@ -202,8 +204,14 @@ impl Record {
         if result.check == Check::Ping && is_missed && !result.is_late(target) {
             self.missed_pings = self.missed_pings.saturating_add(1);
         }
+        if let Some((reason, _)) = &mut self.shun {
+            // The checks may word one failure differently, and each new reason is published.
+            if is_main {
+                reason.clone_from(&failure.text);
+            }
+            return;
+        }
         let (what, recovery) = match target.role {
-            _ if self.shun.is_some() => return,
             _ if !self.has_answered => ("has not answered yet".to_owned(), Duration::ZERO),
             Some(_) if self.vote().is_some_and(Vote::is_down) => (
                 format!("missed {} {check} checks", self.unanswered),

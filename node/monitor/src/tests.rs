@@ -418,6 +418,22 @@ async fn a_lag_check_that_hangs_does_not_stop_the_role_check() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shunned_server_has_its_current_reason() {
+    let node = Node::with_role(&["a"], &[("ping_interval", "1000")], None);
+    sleep(SECOND / 20).await;
+    for (reply, seconds, expected) in [
+        (socket(ErrorKind::ConnectionRefused), 4, "refused"),
+        (socket(ErrorKind::HostUnreachable), 2, "unreachable"),
+        (read_only(true), 2, "answers again"),
+    ] {
+        node.script(0, [reply]);
+        sleep(SECOND * seconds).await;
+        let reason = node.sees(0).local.unreachable.expect("a shunned server");
+        assert!(reason.contains(expected), "{reason}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn missed_pings_shun_a_server_for_the_recovery_time() {
     let node = Node::with_role(&["a"], &[("ping_interval", "1000")], None);
     let (up, down) = (read_only(true), socket(ErrorKind::ConnectionRefused));

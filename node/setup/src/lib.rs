@@ -194,7 +194,7 @@ impl Checker {
                 sql: findings.sql(),
                 pg_hba: findings.pg_hba(),
                 findings: findings.into_messages(),
-                warnings: Vec::new(),
+                ..CheckResponse::default()
             })
         })
     }
@@ -211,6 +211,11 @@ impl Checker {
     ) -> BoxFuture<'a, Result<(SetupResponse, Option<Plan>), SetupError>> {
         Box::pin(async move {
             let wish = Wish::parse(request)?;
+            if wish.dba.is_some() && self.surveyor.consensus.identity().is_drill() {
+                return Err(SetupError::Invalid(
+                    "this cluster is a drill, which creates no account".into(),
+                ));
+            }
             let _call = self.calls.try_acquire().map_err(|_| SetupError::Busy)?;
             let tables = Tables::new(&in_force, wish.protocol);
             if wish.password.is_none() && tables.user(&wish.user).is_none() {

@@ -101,6 +101,21 @@ impl ServerState {
         }
     }
 
+    /// What keeps the server out now. The `recorded` reason of a former primary only says how the
+    /// server lost its role.
+    fn current_reason(&self, domain: &Domain, recorded: Reason) -> &'static str {
+        let is_former_primary = domain.kind.group().is_none()
+            && matches!(recorded, Reason::WriterDown | Reason::Switchover);
+        match self.read_only {
+            _ if !is_former_primary || self.answers != Some(true) => recorded.explanation(),
+            Some(false) => "it is a former primary, and still writable",
+            Some(true) => {
+                "it is a former primary, and has not been seen to apply a writer's changes"
+            }
+            None => recorded.explanation(),
+        }
+    }
+
     /// Adds the member's role. `observed` has the observations of all members.
     fn take_role(&mut self, domain: &Domain, effective: &Effective, observed: &Observed) {
         let (state, seen) = (effective.states.of(domain), observed.get(&self.address));
@@ -138,7 +153,11 @@ impl ServerState {
         } else if assignment == Assignment::latched(Reason::Operator) {
             self.exclusion = Some(Exclusion::Quarantine);
         } else if !assignment.role.serves() && state.is_decided(domain) {
-            let why = format!("{}: {}", assignment.role, assignment.reason.explanation());
+            let why = format!(
+                "{}: {}",
+                assignment.role,
+                self.current_reason(domain, assignment.reason)
+            );
             self.exclusion.get_or_insert(Exclusion::Shunned(why));
         }
     }

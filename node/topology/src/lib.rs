@@ -3,7 +3,8 @@
 //!
 //! `domain` holds the operator's configuration, `facts` and `vote` hold one node's observations,
 //! and `roles` holds the cluster's decisions. [`decide`] assigns roles, and [`promotion`] promotes
-//! replicas. [`cutover`] moves a domain to another PostgreSQL cluster.
+//! replicas. [`cutover`] moves a domain to another PostgreSQL cluster. [`management`] decides
+//! whether this cluster may change the servers at all.
 //!
 //! # Terms
 //!
@@ -39,6 +40,7 @@ pub mod discovery;
 mod domain;
 mod facts;
 mod fault;
+pub mod management;
 pub mod promotion;
 pub mod rejoin;
 mod roles;

@@ -45,6 +45,7 @@ const KINDS = {
     "config_refused",
     "mixed_builds",
     "upgrade_pending",
+    "drill",
     "certificate_expiring",
     "certificate_refused",
     "disk_low",

@@ -78,6 +78,7 @@ pub(crate) const ROUTES: &[(Method, &str, Target)] = &[
     (Post,   "/failover/downtime",                Rpc("Failover/SetDowntime")),
     (Post,   "/failover/end-downtime",            Rpc("Failover/EndDowntime")),
     (Post,   "/failover/accept-identity",         Rpc("Failover/AcceptIdentity")),
+    (Post,   "/failover/take-over",               Rpc("Failover/TakeOver")),
     (Post,   "/failover/save-placement",          Rpc("Failover/SavePlacement")),
     (Get,    "/traffic/digests",                  Rpc("Traffic/GetDigests")),
     (Post,   "/traffic/tail",                     Rpc("Traffic/ReadTail")),

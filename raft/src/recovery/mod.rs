@@ -9,9 +9,11 @@
 //! only grow.
 
 pub(crate) mod backup;
+mod purpose;
 mod restore;
 mod survivor;
 
 pub use backup::{BackupManifest, verify};
+pub use purpose::Purpose;
 pub use restore::{NewCluster, restore};
 pub use survivor::{SurvivorReport, force_new_cluster, inspect};

@@ -13,6 +13,7 @@ use quorumsql_store::state_machine::new_cluster::{self, ClusterSeed};
 use quorumsql_tasks::BoxFuture;
 
 use super::backup::{self, BackupManifest};
+use super::purpose::{MIN_INDEX_GAP, Purpose};
 use crate::{
     convert,
     core::owner,
@@ -50,10 +51,11 @@ pub(super) struct FormerMember {
 pub fn restore<'a>(
     options: &'a RaftOptions,
     file: &'a Path,
+    purpose: Purpose,
 ) -> BoxFuture<'a, Result<NewCluster, StartError>> {
     Box::pin(async move {
         refuse_formed(options)?;
-        found(options, file, None).await
+        found(options, file, purpose, None).await
     })
 }
 
@@ -61,17 +63,17 @@ pub fn restore<'a>(
 pub(super) async fn found(
     options: &RaftOptions,
     file: &Path,
+    purpose: Purpose,
     predecessor: Option<&FormerMember>,
 ) -> Result<NewCluster, StartError> {
     let (source, layout) = (backup::verify(file)?, Layout::new(&options.data_dir));
-    let uuid = || new_uuid().map_err(StartError::storage);
     let node_id = first_index(source.index, now_ms());
     let identity = Identity {
-        cluster_id: uuid()?,
+        cluster_id: purpose.new_cluster_id().map_err(StartError::storage)?,
         node_id,
         slot: 1,
         name: options.name.clone(),
-        incarnation: uuid()?,
+        incarnation: new_uuid().map_err(StartError::storage)?,
         is_satellite: false,
     };
 
@@ -100,7 +102,7 @@ pub(super) async fn found(
 /// The first index of the new log. The old cluster may have gone on after `last`, but not by 2^32 entries. The gap
 /// grows with the clock, so that a second restore of the same backup also lies beyond the entries of the first restore.
 fn first_index(last: u64, now_ms: u64) -> u64 {
-    last + now_ms.max(1 << 32)
+    last + now_ms.max(MIN_INDEX_GAP)
 }
 
 fn seed(

@@ -13,7 +13,7 @@ use quorumsql_store::state_machine::{ApplyEntry, StateMachine};
 use quorumsql_tasks::BoxFuture;
 
 use super::{
-    backup,
+    Purpose, backup,
     restore::{self, FormerMember, NewCluster},
 };
 use crate::own_file;
@@ -124,6 +124,11 @@ pub fn force_new_cluster(
             node_id: identity.node_id,
             files: Layout::new(&kept),
         };
+        let purpose = if identity.is_drill() {
+            Purpose::Drill
+        } else {
+            Purpose::Recovery
+        };
         let unfinished = |e| {
             StartError::Backup(format!(
                 "{e}; go on with quorumsql restore {} into an empty data directory",
@@ -131,7 +136,7 @@ pub fn force_new_cluster(
             ))
         };
         Ok((
-            restore::found(options, &file, Some(&predecessor))
+            restore::found(options, &file, purpose, Some(&predecessor))
                 .await
                 .map_err(unfinished)?,
             kept,

@@ -31,7 +31,7 @@ pub(crate) enum Subject {
 }
 
 /// Each verb with its usual clauses, for error messages.
-const SYNTAX: [(Verb, &str); 14] = [
+const SYNTAX: [(Verb, &str); 15] = [
     (Verb::Switchover, "HOSTGROUP n TO 'host:port'"),
     (Verb::Promote, "'host:port' IN HOSTGROUP n [FORCE]"),
     (
@@ -49,6 +49,7 @@ const SYNTAX: [(Verb, &str); 14] = [
     (Verb::AcceptIdentity, "HOSTGROUP n"),
     (Verb::SavePlacement, "HOSTGROUP n"),
     (Verb::Rebuild, "'host:port' [DISCARD]"),
+    (Verb::TakeOver, "HOSTGROUP n"),
 ];
 
 /// Parses `FAILOVER …`, with `cursor` at FAILOVER.

@@ -322,6 +322,13 @@ impl Failover for FailoverService {
         self.change(Verb::AcceptIdentity, request).await
     }
 
+    async fn take_over(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
+        self.change(Verb::TakeOver, request).await
+    }
+
     async fn rebuild(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
         self.change(Verb::Rebuild, request).await
     }

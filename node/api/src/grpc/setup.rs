@@ -87,23 +87,45 @@ impl Setup for SetupService {
         let (in_force, _) = read(&mut session, ReadLevel::Auto).await?;
         let checked = self.checker.check(in_force).await;
         let mut report = checked.map_err(IntoStatus::into_status)?;
-        (report.findings).extend(self.admin.statistics().decay().into_iter().map(finding));
+        let statistics = self.admin.statistics();
+        let decay = statistics.decay();
+        let list = statistics.problems();
+        // Scripts judge by the findings alone, so these must give the same verdict as the list.
+        let is_new = |problem: &&Problem| {
+            let is_same = |known: &Problem| {
+                known.summary == problem.summary && known.severity == problem.severity
+            };
+            problem.severity != Severity::Info.as_str() && !decay.iter().any(is_same)
+        };
+        report
+            .findings
+            .extend(decay.iter().map(|problem| finding("node", problem)));
+        report.findings.extend(
+            list.problems
+                .iter()
+                .filter(is_new)
+                .map(|problem| finding("problem", problem)),
+        );
+        report.problems = list.problems;
+        report.time_ms = list.time_ms;
         report.findings.sort_by_key(|it| it.severity != "error");
         report.warnings = session.take_warnings();
+        report.warnings.extend(list.warnings);
         Ok(Response::new(report))
     }
 }
 
-/// Converts a warning of a coming failure, such as an expiring certificate, into a finding of
-/// `ctl doctor`.
-fn finding(problem: Problem) -> Finding {
+/// Converts a problem into a finding of `ctl doctor`.
+fn finding(check: &str, problem: &Problem) -> Finding {
     let is_critical = problem.severity == Severity::Critical.as_str();
     Finding {
         severity: if is_critical { "error" } else { "warning" }.into(),
-        check: "node".into(),
-        nodes: problem.nodes,
+        check: check.into(),
+        protocol: problem.protocol.clone(),
+        server: problem.server.clone(),
+        nodes: problem.nodes.clone(),
         message: format!("{} {}", problem.summary, problem.cause),
-        action: problem.action,
+        action: problem.action.clone(),
         ..Finding::default()
     }
 }

@@ -95,6 +95,12 @@ async fn answer(
         }
         find(&committed.routes, request.method(), uri)?.clone()
     };
+    if facts.consensus.identity().is_drill() {
+        return Err(Failure::of_input(
+            StatusCode::FORBIDDEN,
+            "this cluster is a drill, which runs no program",
+        ));
+    }
     let argument = argument(request).await?;
     let _running = RUNNING.try_acquire().map_err(|_| {
         Failure::of_input(

@@ -76,6 +76,7 @@ impl FailoverVerb {
             | ChangeVerb::Cutover { .. }
             | ChangeVerb::Abort(_)
             | ChangeVerb::AcceptIdentity(_)
+            | ChangeVerb::TakeOver(_)
             | ChangeVerb::SavePlacement(_)
             | ChangeVerb::Ack { decision: None, .. } => true,
             // The others find their domains themselves, but a role version is that of one domain.
@@ -182,6 +183,8 @@ pub enum ChangeVerb {
     EndDowntime(ServerArgs),
     /// Takes the identity that the servers report now, after the database was rebuilt.
     AcceptIdentity(ChangeArgs),
+    /// Makes this cluster manage the servers, in place of another cluster.
+    TakeOver(ChangeArgs),
     /// Writes the hostgroups that the roles give into the servers table (MEMORY).
     SavePlacement(ChangeArgs),
 }

@@ -80,7 +80,8 @@ pub enum CtlVerb {
     Setup(Box<setup::SetupArgs>),
     /// Checks logins, grants, pg_hba.conf and replication.
     ///
-    /// Every node runs the checks. Exits with 8 if one fails. See docs/configure/setup.md#ctl-doctor.
+    /// Every node runs the checks. Exits with 8 if one fails, or if the cluster has a critical problem.
+    /// See docs/configure/setup.md#ctl-doctor.
     Doctor,
     /// Shows the builds of this program and of the node.
     Version,

@@ -32,6 +32,14 @@ pub(super) async fn run(
         ..ExecuteRequest::default()
     };
     for result in answer(client.execute(request).await)?.results {
+        // Like ProxySQL, the node answers the SET of an unknown variable with an OK that carries an
+        // error. Scripts rely on going on, so the exit code stays 0.
+        if format == Format::Text
+            && let Some(error) = result.info.strip_prefix("ERROR: ")
+        {
+            eprint!("{}", line(&format!("error: {error}")));
+            continue;
+        }
         warn(&result.warnings);
         write(&render(result, format))?;
     }

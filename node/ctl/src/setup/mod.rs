@@ -34,9 +34,20 @@ async fn client(connection: &GrpcArgs) -> anyhow::Result<Client> {
 
 pub(super) async fn doctor(connection: &GrpcArgs, format: Format) -> anyhow::Result<()> {
     let report = client(connection).await?.check(CheckRequest {}).await;
-    let report = report.map_err(failure)?.into_inner();
+    let mut report = report.map_err(failure)?.into_inner();
+    // A node of an earlier build leaves the problems out of this answer.
+    if report.time_ms == 0
+        && let Some(list) = crate::problems::list(connection).await?
+    {
+        report.problems = list.problems;
+        report.time_ms = list.time_ms;
+    }
     warn(&report.warnings);
     format.print(&report, text::doctor)?;
+    anyhow::ensure!(
+        text::problems(&report.problems, "critical") == 0,
+        ExitError::differences("the cluster has a critical problem")
+    );
     anyhow::ensure!(
         text::errors(&report.findings) == 0,
         ExitError::differences("a check has failed")
@@ -60,7 +71,7 @@ pub(super) async fn setup(
         response = run(&mut client, &request).await?;
     }
     if format == Format::Text {
-        write(&text::checks_and_plan(&response))?;
+        write(&text::checks_and_plan(&response, &[]))?;
     }
     // Apply even a plan without changes, because a dry run skips the test read.
     let needs_account = !response.monitor_account.is_empty();
@@ -72,9 +83,10 @@ pub(super) async fn setup(
         };
         anyhow::ensure!(is_wanted, "nothing was changed");
         (request.dry_run, request.expected_revision) = (false, Some(response.revision));
+        let shown = response.findings;
         response = run(&mut client, &request).await?;
         if response.blocked || needs_account || text::has_failed_handover(&response) {
-            write(&text::checks_and_plan(&response))?;
+            write(&text::checks_and_plan(&response, &shown))?;
         }
     }
     warn(&response.warnings);

@@ -1,13 +1,20 @@
 //! Formats the reports of `ctl setup` and `ctl doctor`. SQL and configuration are not indented, for
 //! easy copying.
 
-use quorumsql_proto::admin::{CheckResponse, Finding, SetupResponse, Topology};
+use quorumsql_proto::admin::{CheckResponse, Finding, Problem, SetupResponse, Topology};
 
 use crate::config::text::changes;
 use crate::line;
 
 pub(super) fn errors(findings: &[Finding]) -> usize {
     findings.iter().filter(|it| it.severity == "error").count()
+}
+
+pub(super) fn problems(problems: &[Problem], severity: &str) -> usize {
+    problems
+        .iter()
+        .filter(|problem| problem.severity == severity)
+        .count()
 }
 
 pub(super) fn has_changes(response: &SetupResponse) -> bool {
@@ -26,12 +33,29 @@ fn lines(text: &str) -> String {
 }
 
 pub(super) fn doctor(report: &CheckResponse) -> String {
-    checks(&report.nodes, &report.topologies, &report.findings)
+    // The findings repeat the problems, for scripts.
+    let mut trials = report.findings.clone();
+    trials.retain(|finding| {
+        report
+            .problems
+            .iter()
+            .all(|problem| !finding.message.starts_with(&problem.summary))
+    });
+    crate::problems::text(&report.problems, report.time_ms)
+        + &checks(&report.nodes, &report.topologies, &trials, &report.problems)
+        + &findings(&trials, &[])
         + &remedies(&report.sql, &report.pg_hba)
 }
 
-pub(super) fn checks_and_plan(response: &SetupResponse) -> String {
-    let mut text = checks(&response.nodes, &response.topologies, &response.findings);
+/// `shown` has the findings that were printed before the operator confirmed the plan.
+pub(super) fn checks_and_plan(response: &SetupResponse, shown: &[Finding]) -> String {
+    let mut text = checks(
+        &response.nodes,
+        &response.topologies,
+        &response.findings,
+        &[],
+    );
+    text += &findings(&response.findings, shown);
     text += &remedies(&response.sql, &response.pg_hba);
     if !response.monitor_account.is_empty() {
         text += &format!("\n{}", line(&response.monitor_account));
@@ -42,11 +66,18 @@ pub(super) fn checks_and_plan(response: &SetupResponse) -> String {
     text
 }
 
-fn checks(nodes: &[String], topologies: &[Topology], findings: &[Finding]) -> String {
+fn checks(
+    nodes: &[String],
+    topologies: &[Topology],
+    findings: &[Finding],
+    listed: &[Problem],
+) -> String {
     let mut text: String = topologies.iter().map(topology).collect();
     let nodes = nodes.join(", ");
     let count = |number, what| format!("{number} {what}{}", if number == 1 { "" } else { "s" });
-    let result = match (errors(findings), findings.len()) {
+    let critical = problems(listed, "critical");
+    let all = findings.len() + critical + problems(listed, "warning");
+    let result = match (errors(findings) + critical, all) {
         (_, 0) => "all checks passed".into(),
         (0, all) => format!("passed, with {}", count(all, "warning")),
         (errors, all) => format!(
@@ -58,7 +89,34 @@ fn checks(nodes: &[String], topologies: &[Topology], findings: &[Finding]) -> St
     text += &line(&format!(
         "Checked logins, grants, replication and routes from {nodes}: {result}."
     ));
-    text + &findings.iter().map(finding).collect::<String>()
+    text
+}
+
+/// Formats every error, and each warning that is not among `shown`, once for all its servers.
+fn findings(all: &[Finding], shown: &[Finding]) -> String {
+    let mut merged: Vec<Finding> = Vec::new();
+    for new in all {
+        let is_same_warning = |known: &Finding| {
+            new.severity == "warning"
+                && known.severity == new.severity
+                && known.message == new.message
+                && known.action == new.action
+                && known.nodes == new.nodes
+                && known.server.is_empty() == new.server.is_empty()
+        };
+        if shown
+            .iter()
+            .any(|known| is_same_warning(known) && known.server == new.server)
+        {
+            continue;
+        }
+        match merged.iter_mut().find(|known| is_same_warning(known)) {
+            Some(known) if known.server == new.server => {}
+            Some(known) => known.server += &format!(", {}", new.server),
+            None => merged.push(new.clone()),
+        }
+    }
+    merged.iter().map(finding).collect()
 }
 
 fn topology(topology: &Topology) -> String {
@@ -147,4 +205,32 @@ pub(super) fn outcome(response: &SetupResponse, is_dry_run: bool) -> String {
         text += &format!("\n{}", line(&response.trial_read));
     }
     text + "\nFor HAProxy, in front of the nodes:\n\n" + &lines(&response.haproxy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_is_given_once_and_an_error_each_time() {
+        let all =
+            [("error", "a:1"), ("warning", "a:1"), ("warning", "b:1")].map(|(severity, server)| {
+                Finding {
+                    severity: severity.into(),
+                    server: server.into(),
+                    message: "slow".into(),
+                    ..Finding::default()
+                }
+            });
+        let error = "\nerror: a:1: slow\n";
+        assert_eq!(
+            findings(&all, &[]),
+            format!("{error}\nwarning: a:1, b:1: slow\n")
+        );
+        assert_eq!(
+            findings(&all, &all[..2]),
+            format!("{error}\nwarning: b:1: slow\n")
+        );
+        assert_eq!(findings(&all, &all), error);
+    }
 }

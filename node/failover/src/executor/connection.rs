@@ -14,11 +14,13 @@ use super::error::{ExecutorError, error_code};
 /// The pause between two polls while the executor waits for a server.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     probe: ProbeConnection,
     /// The statement that overrides the account's and the server's defaults; `None` once it has
     /// run.
     setup: Option<&'static str>,
+    /// The statement that marks the session; `None` once it has run.
+    mark: Option<&'static str>,
     /// The most bytes of a response.
     max_answer: usize,
 }
@@ -33,7 +35,16 @@ impl Connection {
         Self {
             probe,
             setup: Some(setup),
+            mark: None,
             max_answer: MAX_ANSWER,
+        }
+    }
+
+    /// `mark` runs after the setup. The session also works if the server refuses that statement.
+    pub(super) fn with_mark(self, mark: &'static str) -> Self {
+        Self {
+            mark: Some(mark),
+            ..self
         }
     }
 
@@ -50,6 +61,12 @@ impl Connection {
         if let Some(setup) = self.setup {
             self.probe.query(setup).await?;
             self.setup = None;
+        }
+        if let Some(mark) = self.mark.take() {
+            match self.probe.query(mark).await {
+                Ok(_) | Err(ConnectError::Server { .. }) => {}
+                Err(error) => return Err(error),
+            }
         }
         let QueryRows { columns, rows } = self.probe.query_up_to(sql, self.max_answer).await?;
         let named = |values: Vec<Option<String>>| {

@@ -30,6 +30,8 @@ pub(crate) enum ExecutorError {
     MissingValue(String),
     #[error("ALTER SYSTEM has no effect on {0}")]
     IneffectiveSetting(String),
+    #[error("another cluster manages it")]
+    Claimed,
     #[error("a global read lock holds up its commits")]
     GlobalReadLock,
     #[error("its SQL thread waits for a lock")]

@@ -13,6 +13,7 @@ pub(crate) mod cutover;
 mod error;
 mod failures;
 mod grants;
+mod marks;
 mod mysql;
 mod pgsql;
 mod prepare;
@@ -21,6 +22,7 @@ mod sessions;
 mod statements;
 mod tasks;
 mod verifier;
+mod watcher;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

@@ -7,6 +7,7 @@ use quorumsql_config::{ProbeAccount, ServerAddress};
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use quorumsql_topology::promotion::{Inspection, Lack, LongStatement, Operation};
 
+use super::connection::Connection;
 use super::error::ExecutorError;
 
 /// How long a replica gets to stream in a takeover, and again after it was put back. A standby first
@@ -34,7 +35,9 @@ pub(crate) trait Server {
     /// Takes a connection that is logged in as `login` says, and sends nothing.
     fn new(connection: ProbeConnection, login: Login) -> Self;
 
-    /// Ends the account's other sessions, except sessions of replication, `pg_rewind` and barriers,
+    fn connection(&mut self) -> &mut Connection;
+
+    /// Ends the account's other sessions, except those that replicate, rewind, watch or are barriers,
     /// and returns when they are gone. No statement of a former leader can take effect afterwards.
     async fn end_other_sessions(&mut self) -> Result<(), ExecutorError>;
 

@@ -1,8 +1,8 @@
 //! The executor's sessions on the servers of one domain, with their deadlines.
 //!
-//! A session begins in this order: connect, confirm the lock with a quorum, end the account's other
-//! sessions. A paused leader has therefore lost its session on every server that its successor has
-//! inspected, and fails the lock check on any new session.
+//! A session begins in this order: connect, confirm the lock with a quorum, see that no other cluster
+//! claims the server, end the account's other sessions. A paused leader has therefore lost its
+//! session on every server that its successor has inspected, and fails a check on any new session.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,13 +11,16 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use quorumsql_config::ServerAddress;
 use quorumsql_servers::probe::ProbeConnector;
+use quorumsql_topology::management::Mark;
 use quorumsql_topology::promotion::{
     Hold, Inspection, Inspections, Lack, LackKind, Operation, Purpose, Sightings, Step, is_skipped,
 };
 use quorumsql_topology::{DomainId, Role};
 
+use super::connection::Connection;
 use super::error::ExecutorError;
 use super::failures::Failures;
+use super::marks::Search;
 use super::prepare::login;
 use super::server::{Login, Server, TIMEOUTS_IF_FAR, TRIAL_TIME};
 use crate::holder::Holder;
@@ -217,6 +220,7 @@ impl<'a, S: Server> Sessions<'a, S> {
         let connection = self.connector.connect(&login.server, &login.account).await;
         let mut server = S::new(connection?, login.clone());
         confirm_lock(self.holder, self.id, self.token).await?;
+        check_unclaimed(self.holder, self.id, server.connection()).await?;
         server.end_other_sessions().await?;
         Ok(Session {
             server,
@@ -224,6 +228,23 @@ impl<'a, S: Server> Sessions<'a, S> {
             lacks: None,
         })
     }
+}
+
+/// Fails if another cluster claims the server.
+pub(super) async fn check_unclaimed(
+    holder: &Holder,
+    id: DomainId,
+    connection: &mut Connection,
+) -> Result<(), ExecutorError> {
+    let search = Search {
+        cluster: &holder.node.consensus.identity().cluster_id,
+        includes_unnamed: false,
+    };
+    let sessions = search.run(id.protocol, connection).await?;
+    if sessions.iter().any(|session| session.mark == Mark::Claims) {
+        return Err(ExecutorError::Claimed);
+    }
+    Ok(())
 }
 
 /// Fails unless a quorum confirms that `holder` still has the domain's lock with this `token`.

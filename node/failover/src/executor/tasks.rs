@@ -13,8 +13,9 @@ use super::cutover::follower;
 use super::mysql::Mysql;
 use super::pgsql::Pgsql;
 use super::verifier::profile::Profiled;
-use super::{execute, verifier};
+use super::{execute, verifier, watcher};
 use crate::holder::{Findings, HeldDomain, Holder};
+use crate::management::Status;
 
 /// The executor tasks of one leader, which end when this value is dropped.
 #[derive(Default)]
@@ -33,7 +34,11 @@ struct Task {
 
 impl Executors {
     /// Keeps one task running for each domain that needs one, and whose lock `holder` has.
+    /// A drill has no task.
     pub(crate) fn follow(&mut self, holder: &Arc<Holder>, effective: &Effective) {
+        if holder.node.consensus.identity().is_drill() {
+            return;
+        }
         let mut before = std::mem::take(&mut self.running);
         for domain in effective.committed.domains.iter() {
             let (id, is_managed) = (domain.id, domain.is_managed());
@@ -83,6 +88,9 @@ impl Executors {
             }
             *own.findings.lock() = Findings::default();
             *own.follower.lock() = None;
+            if is_managed {
+                own.management.send_replace(None);
+            }
         });
         Some(Task {
             held,
@@ -99,15 +107,42 @@ async fn run<S: Profiled>(
     connector: &ProbeConnector,
     is_managed: bool,
 ) {
-    let verify = async {
-        if is_managed {
-            verifier::run::<S>(holder, id, &held.evidence, connector).await;
-        }
+    let follow = Box::pin(follower::watch(holder, id, held, connector));
+    if is_managed {
+        tokio::join!(
+            Box::pin(watcher::run(holder, id, held, connector)),
+            Box::pin(manage::<S>(holder, id, held, connector)),
+            follow
+        );
+    } else {
+        tokio::join!(Box::pin(execute::<S>(holder, id, held, connector)), follow);
+    }
+}
+
+/// Runs the executor and the verifier whenever this cluster manages the domain.
+async fn manage<S: Profiled>(
+    holder: &Holder,
+    id: DomainId,
+    held: &HeldDomain,
+    connector: &ProbeConnector,
+) {
+    let mut statuses = held.management.subscribe();
+    let is_active = |status: &Option<Status>| {
+        status
+            .as_ref()
+            .is_some_and(|status| status.management.is_active())
     };
-    let watch = Box::pin(follower::watch(holder, id, held, connector));
-    tokio::join!(
-        execute::<S>(holder, id, held, connector),
-        Box::pin(verify),
-        watch
-    );
+    // Until the other cluster has let go, every session would be refused.
+    let may_begin = |status: &Option<Status>| {
+        is_active(status) && status.iter().all(|status| status.insists_until.is_none())
+    };
+    while statuses.wait_for(may_begin).await.is_ok() {
+        tokio::select! {
+            biased;
+            _ = statuses.wait_for(|status| !is_active(status)) => {}
+            () = execute::<S>(holder, id, held, connector) => {}
+            () = Box::pin(verifier::run::<S>(holder, id, &held.evidence, connector)) => {}
+        }
+        *held.findings.lock() = Findings::default();
+    }
 }

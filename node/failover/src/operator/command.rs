@@ -32,6 +32,7 @@ words! {
         AcceptIdentity = "ACCEPT IDENTITY",
         SavePlacement = "SAVE PLACEMENT",
         Rebuild = "REBUILD",
+        TakeOver = "TAKE OVER",
     }
 }
 
@@ -135,6 +136,7 @@ fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, Stri
             accept: accepted(&take(&mut arguments.accept))?,
         },
         Verb::Abort => Action::Abort,
+        Verb::TakeOver => Action::TakeOver,
         Verb::Unfreeze => Action::Unfreeze,
         Verb::Acknowledge => Action::Acknowledge,
         Verb::Quarantine => Action::Quarantine { server: server()? },
@@ -174,6 +176,7 @@ fn check_rest(verb: Verb, rest: &ChangeRequest) -> Result<(), &'static str> {
             | Verb::Cutover
             | Verb::Abort
             | Verb::AcceptIdentity
+            | Verb::TakeOver
             | Verb::SavePlacement
     );
     let faults = [

@@ -29,6 +29,15 @@ impl Operator {
                 let Some(domain) = domains.into_iter().find(acts) else {
                     return Ok(Vec::new());
                 };
+                if self.consensus.identity().is_drill() {
+                    return Err(crate::management::refusal_in_drill());
+                }
+                if let Some(alert) = alerts(&status, AlertKind::NotManaging).next() {
+                    return Err(CommandError::Refused {
+                        reason: alert.name.clone(),
+                        text: alert.message.clone(),
+                    });
+                }
                 let failures: Vec<_> = alerts(&status, AlertKind::Ineffective).cloned().collect();
                 let is_late = began.elapsed() >= LIMIT;
                 if std::mem::take(&mut is_first) && !failures.is_empty() {

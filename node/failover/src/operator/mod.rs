@@ -30,6 +30,8 @@ use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_store::command::{Origin, Rejection, random_id};
 use quorumsql_store::tables::needs_upgrade;
 use quorumsql_tasks::BoxFuture;
+use quorumsql_topology::decide::AlertKind;
+use quorumsql_topology::management::WATCH_TIME;
 use quorumsql_topology::{Domain, Reason};
 use quorumsql_wire::pgsql::sqlstate;
 use rusqlite::Connection;
@@ -44,6 +46,7 @@ pub use self::status::phase_in_effect;
 use crate::Failover;
 use crate::command::{Action, ChangeOrder, CommandError, HolderRequest, Outcome};
 use crate::executor::REFRESH_TIME;
+use crate::management::{changes_servers, refusal_in_drill};
 use crate::reply::CHECK_TIME;
 
 /// The timeout for the leader's answer to a question.
@@ -53,6 +56,9 @@ const CHANGE_TIME: Duration = Duration::from_secs(8);
 /// The longest wait for a promotion or a cutover, because gRPC and REST calls end after five
 /// minutes.
 const LONGEST_WAIT: Duration = Duration::from_secs(270);
+
+/// The pause before a command is sent again to a cluster that still watches.
+const WATCH_POLL: Duration = Duration::from_millis(250);
 
 /// Answers operators. Cheap to clone.
 #[derive(Clone)]
@@ -120,6 +126,12 @@ impl Operator {
                         .await?,
                 ]);
             };
+            let is_managed = domains.iter().any(|domain| domain.is_managed());
+            let acts_outside = matches!(action, Action::TakeOver | Action::Cutover { .. })
+                || is_managed && changes_servers(action);
+            if acts_outside && self.consensus.identity().is_drill() {
+                return Err(refusal_in_drill());
+            }
             self.check_rebuild(action, &effective.committed.domains, domains[0])?;
             if matches!(action, Action::Cutover { .. }) {
                 self.check_cutover(domains[0])?;
@@ -137,7 +149,7 @@ impl Operator {
             };
             let mut plans = Vec::new();
             for (done, domain) in domains.iter().enumerate() {
-                match self.order(domain, &order).await {
+                match self.order_after_watch(domain, &order).await {
                     Ok(plan) => plans.push(plan),
                     Err(error) if done == 0 || order.options.dry_run => return Err(error),
                     Err(error) => {
@@ -181,6 +193,26 @@ impl Operator {
             return with_server(&domains, server);
         }
         Ok(domains)
+    }
+
+    /// Like [`Self::order`], but outwaits the watch of a restored cluster: a recovery script may
+    /// promote a server right after the start.
+    async fn order_after_watch(
+        &self,
+        domain: &Domain,
+        order: &ChangeOrder,
+    ) -> Result<Plan, CommandError> {
+        let deadline = Instant::now() + WATCH_TIME * 2;
+        loop {
+            match self.order(domain, order).await {
+                Err(CommandError::Refused { reason, .. })
+                    if reason == AlertKind::Watching.as_str() && Instant::now() < deadline =>
+                {
+                    tokio::time::sleep(WATCH_POLL).await
+                }
+                result => return result,
+            }
+        }
     }
 
     async fn order(&self, domain: &Domain, order: &ChangeOrder) -> Result<Plan, CommandError> {

@@ -13,6 +13,7 @@ use rusqlite::{Connection, Row, params};
 use super::selector::with_server;
 use super::{Operator, Selector, servers};
 use crate::command::{CommandError, HolderRequest, Outcome};
+use crate::management::{is_passive, refusal_in_drill};
 
 /// Reads a domain's role changes up to an index, newest first, each with the role that one server
 /// had afterwards. The limit bounds the evidence that one call parses.
@@ -35,6 +36,9 @@ impl Operator {
         server: Option<&'a str>,
     ) -> BoxFuture<'a, Result<StandingList, CommandError>> {
         Box::pin(async move {
+            if self.consensus.identity().is_drill() {
+                return Err(refusal_in_drill());
+            }
             let applied = self.consensus.watch().borrow().failover_index;
             let effective = self.current().await?;
             let index = effective.states.index;
@@ -49,6 +53,13 @@ impl Operator {
             let mut servers = Vec::new();
             for domain in domains {
                 let state = effective.states.of(domain);
+                // A cluster that only watches is never protected, and never in a promotion.
+                if domain.is_managed()
+                    && !state.promotion.protected
+                    && state.promotion.step.is_none()
+                {
+                    self.check_managing(domain).await?;
+                }
                 let is_refused = state.promotion.step.is_some() && self.is_refused(domain).await;
                 let is_wanted =
                     |member: &ServerAddress| server.is_none_or(|name| member.to_string() == name);
@@ -72,6 +83,21 @@ impl Operator {
             }
             Ok(StandingList { servers, index })
         })
+    }
+
+    /// Fails if this cluster only watches, so that the service asks its next node or changes nothing.
+    async fn check_managing(&self, domain: &Domain) -> Result<(), CommandError> {
+        let Outcome::Alerts(alerts) = self.question(HolderRequest::Alerts, &[domain]).await? else {
+            return Err(super::unexpected_answer());
+        };
+        match alerts
+            .into_iter()
+            .flatten()
+            .find(|alert| is_passive(&alert.name))
+        {
+            Some(alert) => Err(CommandError::Unavailable(alert.message)),
+            None => Ok(()),
+        }
     }
 
     async fn is_refused(&self, domain: &Domain) -> bool {

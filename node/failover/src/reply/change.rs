@@ -3,6 +3,7 @@
 use quorumsql_config::ServerAddress;
 use quorumsql_proto::admin::{Decision, Plan, ServerPlan};
 use quorumsql_topology::decide::{self, Refusal, RoleRequest};
+use quorumsql_topology::management::Management;
 use serde_json::{Value, json};
 
 use super::report::{dry_run, left_behind, plan_header};
@@ -97,14 +98,14 @@ fn prepare(
     let header = || plan_header(view.domain.id, view.state.role_version);
     let member = |server: &str| member(view, server);
     let roles = |request| match view.request(&request) {
-        Ok(plan) => Ok((
-            if plan.decision.is_some() {
-                CommandStep::Roles(request)
-            } else {
-                CommandStep::Nothing
-            },
-            dry_run(view, &plan),
-        )),
+        Ok(plan) if plan.decision.is_none() => Ok((CommandStep::Nothing, dry_run(view, &plan))),
+        Ok(plan) => {
+            let shown = match request {
+                RoleRequest::Switchover { .. } => plan.with_final_roles(),
+                _ => plan,
+            };
+            Ok((CommandStep::Roles(request), dry_run(view, &shown)))
+        }
         Err(Refusal { reason, text }) => Err(CommandError::Refused {
             reason: reason.to_string(),
             text,
@@ -165,6 +166,24 @@ fn prepare(
             server: member(server)?,
         }),
         Action::Cutover { .. } => Err(CommandError::Invalid("a cutover needs its checks".into())),
+        Action::TakeOver => match &view.management {
+            None => Err(CommandError::Refused {
+                reason: "refused".into(),
+                text: format!(
+                    "{} is not managed: see failover_domains.executor",
+                    view.domain.id
+                ),
+            }),
+            Some(status) if status.alert.is_none() => {
+                nothing("this cluster manages the servers already")
+            }
+            Some(_) => other(
+                DomainChange::Management(Management::TakenOver),
+                crate::management::action(Management::TakenOver),
+                "this cluster manages the servers, and any other only watches; a cluster of an \
+                 earlier build does not let go, and must be stopped",
+            ),
+        },
         Action::Abort => roles(RoleRequest::Abort),
         Action::AcceptIdentity => roles(RoleRequest::AcceptIdentity),
         &Action::Freeze { duration_s } => {

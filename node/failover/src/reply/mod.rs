@@ -19,6 +19,7 @@ pub use self::report::{alerts, follower_lag_bytes, rehearsal_result};
 use super::command::{Action, CommandError, HolderRequest, Outcome, Reply};
 use super::executor::cutover::checks::Depth;
 use super::holder::Holder;
+use super::management;
 use super::turn::CommitError;
 use super::view::DomainView;
 
@@ -61,6 +62,9 @@ pub(super) async fn carry_out(holder: &Arc<Holder>, request: HolderRequest) -> R
     };
     Ok(match request {
         HolderRequest::Alerts(domains) => {
+            for id in domains.iter().filter_map(id) {
+                management::await_status(holder, id).await;
+            }
             Outcome::Alerts(views(&domains)?.iter().map(alerts).collect())
         }
         HolderRequest::Verdicts(domains) => {
@@ -105,6 +109,15 @@ pub(super) async fn carry_out(holder: &Arc<Holder>, request: HolderRequest) -> R
         }
         HolderRequest::Change(domain, order) => {
             let id = id(&domain).ok_or(CommitError::NoDomain)?;
+            if order.action == Action::TakeOver {
+                management::await_status(holder, id).await;
+                let outcome = change::carry_out(holder.turn(id).await?, &order).await?;
+                management::await_takeover(holder, id).await;
+                return Ok(outcome);
+            }
+            if management::changes_servers(&order.action) {
+                management::check_active(holder, id).await?;
+            }
             if let Action::Cutover { server, accept } = &order.action {
                 return cutover::begin(holder, id, &order, server, accept).await;
             }

@@ -58,6 +58,7 @@ words! {
         ConfigRefused = "config_refused",
         MixedBuilds = "mixed_builds",
         UpgradePending = "upgrade_pending",
+        Drill = "drill",
         CertificateExpiring = "certificate_expiring",
         CertificateRefused = "certificate_refused",
         DiskLow = "disk_low",
@@ -100,7 +101,7 @@ impl Kind {
         })
     }
 
-    /// Whether the kind warns of future harm. `ctl doctor` reports these kinds too.
+    /// Whether the kind warns of future harm. These kinds belong to the check `node` of `ctl doctor`.
     pub(super) fn is_decay(self) -> bool {
         matches!(
             self,

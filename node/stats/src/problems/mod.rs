@@ -6,8 +6,8 @@
 //! peers: the other nodes' problems ──────────────────────────────────► merge ─► the list
 //! ```
 //! The rules are pure functions, and the only place that defines a problem and its causes. The
-//! console, `ctl status`, `stats_problems` and `/metrics` show the list and add nothing. Nodes ask
-//! each other directly, so the list needs neither a leader nor a quorum.
+//! console, `ctl status`, `stats_problems` and `/metrics` show the list and add nothing; `ctl doctor`
+//! adds its trials. Nodes ask each other directly, so the list needs neither a leader nor a quorum.
 
 mod dns;
 mod finding;

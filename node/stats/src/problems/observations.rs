@@ -106,6 +106,8 @@ pub(super) struct NodeState {
     pub(super) overrides: Vec<String>,
     /// The build knows a higher feature level than the cluster has.
     pub(super) awaits_finalize: bool,
+    /// The cluster was made by `restore --drill`.
+    pub(super) is_drill: bool,
 }
 
 /// A failover domain.

@@ -232,6 +232,7 @@ impl Observer {
         let members = cluster.expected_members();
         NodeState {
             name: cluster.name,
+            is_drill: self.statistics.consensus.identity().is_drill(),
             idle_stage: (!matches!(stage, Stage::Serving | Stage::HandedOver)).then_some(stage),
             members,
             has_leader: cluster.leader_id.is_some(),

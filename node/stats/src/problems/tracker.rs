@@ -149,6 +149,7 @@ fn report(mut finding: Finding, node: &str, began_ms: u64) -> Reported {
             | Kind::FailoverAlert
             | Kind::WritesStalled
             | Kind::ServerOffline
+            | Kind::Drill
             | Kind::MixedBuilds
             | Kind::UpgradePending,
             _,

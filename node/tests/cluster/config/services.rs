@@ -109,6 +109,16 @@ pub(super) fn watch_tells_past_and_new_revisions(cluster: &Cluster) {
 }
 
 pub(super) fn sql_has_transactions_and_rights(cluster: &Cluster) {
+    let typo = cluster
+        .command(1, "sql -e")
+        .arg("SET mysql-typo=1")
+        .output()
+        .expect("ctl runs");
+    assert!(typo.status.success() && typo.stdout.is_empty(), "{typo:?}");
+    assert_eq!(
+        String::from_utf8_lossy(&typo.stderr),
+        "error: Unknown global variable: 'mysql-typo'.\n"
+    );
     let begin = "BEGIN; UPDATE mysql_users SET comment = comment || '+' WHERE username = 'ann'";
     assert_has(
         &output(cluster.command(1, "sql -e").arg(begin), 1),

@@ -79,6 +79,21 @@ pub(super) async fn connection_settings_are_named_until_they_are_kept(lab: &mut 
     wait_rehearsal(lab, "ready").await;
     let report = ctl(lab, "doctor");
     assert!(!report.contains("replication_options"), "{report}");
+    let plan = ctl(
+        lab,
+        &format!("failover switchover {} --dry-run", lab[target].address()),
+    );
+    let plan = Vec::from_iter(plan.split_whitespace()).join(" ");
+    for (server, roles) in [
+        (old, "writer quarantined"),
+        (target, "reader writer"),
+        (other, "reader reader"),
+    ] {
+        assert!(
+            plan.contains(&format!("{} {roles}", lab[server].address())),
+            "{plan}"
+        );
+    }
     lab.command(lab.switchover_to(target)).await;
     lab.wait_writer(&[target]).await;
     lab.rejoin_after_switchover(old).await;

@@ -5,6 +5,7 @@
 
 mod blockers;
 mod consumers;
+mod copies;
 mod delayed;
 mod dropped;
 mod evidence;

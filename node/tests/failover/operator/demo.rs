@@ -216,6 +216,7 @@ async fn a_stats_account_reads_and_does_not_act(cluster: &Cluster) {
         "UNFREEZE",
         "ACK",
         "ACCEPT IDENTITY",
+        "TAKE OVER",
         "SAVE PLACEMENT",
     ]
     .map(String::from);

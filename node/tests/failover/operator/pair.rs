@@ -192,6 +192,33 @@ async fn force_does_not_promote_a_server_of_another_cluster(cluster: Cluster) {
             load,
         ])
         .await;
+    // No trial of doctor knows the domain's identity: the remedy comes from the list of problems.
+    crate::support::eventually(
+        "doctor's verdict and remedy",
+        crate::support::LIMIT,
+        async || {
+            let output = cluster
+                .demo
+                .ctl(2)
+                .args(["doctor", "-o", "json"])
+                .output()
+                .expect("ctl runs");
+            let report: serde_json::Value =
+                serde_json::from_slice(&output.stdout).unwrap_or_default();
+            let has_remedy = |list: &str, severity: &str| {
+                report[list].as_array().into_iter().flatten().any(|entry| {
+                    entry["severity"] == severity
+                        && entry["action"]
+                            .to_string()
+                            .contains("FAILOVER ACCEPT IDENTITY PGSQL HOSTGROUP 10")
+                })
+            };
+            output.status.code() == Some(8)
+                && has_remedy("problems", "critical")
+                && has_remedy("findings", "error")
+        },
+    )
+    .await;
     ctl(
         &cluster,
         2,

@@ -14,6 +14,8 @@ use crate::promotion::DIVERGED;
 use crate::verdict::Verdict;
 use crate::{GroupFacts, Readers, Reason, Role, ServerFacts, Vote};
 
+/// The command that the alert `wrong_cluster` advises if the whole database has a new identity.
+pub const ACCEPT_IDENTITY: &str = "FAILOVER ACCEPT IDENTITY";
 /// A server that takes longer to start may never accept connections, like a standby with `hot_standby=off`.
 const SLOW_START: Duration = Duration::from_secs(60);
 
@@ -73,7 +75,7 @@ fn of_role(draft: &mut Draft<'_>, at: usize) {
         Reason::WrongCluster => (
             AlertKind::WrongCluster,
             format!(
-                "correct or delete its row; if the whole database was rebuilt: FAILOVER ACCEPT IDENTITY {hostgroup}"
+                "correct or delete its row; if the whole database was rebuilt: {ACCEPT_IDENTITY} {hostgroup}"
             ),
         ),
         Reason::TwoWritable => (

@@ -28,6 +28,7 @@ mod server;
 mod tests;
 mod views;
 
+pub use self::alerts::ACCEPT_IDENTITY;
 use self::draft::Draft;
 pub use self::memory::RoundMemory;
 pub use self::plan::*;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use quorumsql_types::ServerAddress;
 
-use crate::promotion::Promotion;
+use crate::promotion::{Promotion, SWITCHED_OVER, Step};
 use crate::verdict::Verdict;
-use crate::{Assignment, DomainState, Phase, Position, Reason, cutover, words};
+use crate::{Assignment, DomainState, Phase, Position, Reason, Role, cutover, words};
 
 /// The evaluation of one domain at one moment.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +26,30 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// This plan with the roles at the end of the managed switchover that it begins, if any. The
+    /// first decision of such a switchover only takes the writer role away.
+    pub fn with_final_roles(mut self) -> Self {
+        let promotion = self
+            .decision
+            .as_ref()
+            .and_then(|decision| decision.promotion.as_ref());
+        let Some(promotion) = promotion.filter(|promotion| promotion.step.is_some()) else {
+            return self;
+        };
+        let is_draining = promotion.step == Some(Step::Drain);
+        for candidate in &mut self.candidates {
+            let server = Some(&candidate.server);
+            if server == promotion.target.as_ref() {
+                candidate.assignment = Assignment::new(Role::Writer, Reason::Switchover);
+                candidate.why = Reason::Switchover.explanation().into();
+            } else if is_draining && server == promotion.old_writer.as_ref() {
+                candidate.assignment = SWITCHED_OVER;
+                candidate.why = "it gets no traffic until it replicates from the new writer".into();
+            }
+        }
+        self
+    }
+
     /// This plan's observations as the evidence for another decision. `next` is the server that a
     /// later decision opens.
     pub(crate) fn with_decision(
@@ -208,6 +232,12 @@ words! {
         ZoneAtRisk = "zone_at_risk",
         /// The other side of a cutover has stopped following the writer.
         FollowerBroken = "follower_broken",
+        /// A restored or forced cluster is still looking for another cluster's executor.
+        Watching = "watching",
+        /// This cluster leaves the servers of a managed domain alone.
+        NotManaging = "not_managing",
+        /// This cluster manages the domain, and another cluster is set to manage some of its servers too.
+        OtherCluster = "other_cluster",
     }
 }
 

@@ -21,7 +21,7 @@ use crate::executor::connection::Connection;
 use crate::executor::error::ExecutorError;
 use crate::executor::failures::Failures;
 use crate::executor::prepare::login;
-use crate::executor::sessions::{RETRIES, confirm_lock, within};
+use crate::executor::sessions::{RETRIES, check_unclaimed, confirm_lock, within};
 use crate::holder::Holder;
 
 const STARTED: &str = "extract(epoch FROM pg_postmaster_start_time()) AS started";
@@ -131,6 +131,7 @@ impl<'a> Sides<'a> {
             .map_err(ExecutorError::Precondition)?;
         let mut side = Side::connect(self.connector, login, Access::Change).await?;
         confirm_lock(self.holder, self.id, self.token).await?;
+        check_unclaimed(self.holder, self.id, side.main()).await?;
         let others = format!(
             "FROM pg_stat_activity WHERE usename = session_user AND pid <> pg_backend_pid() \
              AND application_name = '{}'",

@@ -27,6 +27,7 @@ use self::dialect::Dialect;
 use self::flushes::FlushSearch;
 use super::connection::Connection;
 use super::error::ExecutorError;
+use super::marks::MYSQL_NAMED;
 use super::server::{Login, Server};
 
 /// The semi-sync timeout in milliseconds: 49 days, the most that every platform takes.
@@ -51,13 +52,17 @@ impl Server for Mysql {
             Dialect::Mysql
         };
         Self {
-            connection: Connection::new(connection, dialect.setup()),
+            connection: Connection::new(connection, dialect.setup()).with_mark(MYSQL_NAMED),
             login,
             dialect,
             locks: LockWatch::default(),
             flushes: FlushSearch::default(),
             has_pending_stop: false,
         }
+    }
+
+    fn connection(&mut self) -> &mut Connection {
+        &mut self.connection
     }
 
     async fn end_other_sessions(&mut self) -> Result<(), ExecutorError> {

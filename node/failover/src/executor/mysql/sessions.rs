@@ -5,11 +5,13 @@
 //! second. A barrier that has begun keeps waiting for a replica, killed or not.
 
 use quorumsql_servers::probe::ProbeConnector;
+use quorumsql_topology::management::Mark;
 use quorumsql_wire::sql::MysqlCommand;
 
 use super::Mysql;
 use crate::executor::connection::{Connection, pause};
 use crate::executor::error::{ExecutorError, error_code};
+use crate::executor::marks::{MYSQL_NAMED, mysql_holds};
 
 /// The most barriers that may wait on a server. An abandoned barrier stays until a replica
 /// confirms.
@@ -48,7 +50,9 @@ impl Mysql {
 
     pub(super) async fn end_sessions(&mut self) -> Result<(), ExecutorError> {
         let barrier = self.dialect.barrier();
-        let condition = format!("NOT ({IS_REPLICA}) AND NOT (info <=> '{barrier}')");
+        let is_watching = mysql_holds(Mark::Watches.as_str());
+        let condition =
+            format!("NOT ({IS_REPLICA}) AND NOT {is_watching} AND NOT (info <=> '{barrier}')");
         // A session that begins after this list has yet to confirm the lock, so it is left alone.
         let mut left = self.sessions(&condition).await?;
         for &id in &left {
@@ -98,7 +102,8 @@ impl Mysql {
             )));
         }
         let connecting = connector.connect(&self.login.server, &self.login.account);
-        let mut own = Connection::new(connecting.await?, self.dialect.setup());
+        let mut own =
+            Connection::new(connecting.await?, self.dialect.setup()).with_mark(MYSQL_NAMED);
         own.execute("SET wait_timeout = 1").await?;
         let row = (own.row("SELECT @@sql_log_bin AND @@log_bin AS is_logged")).await?;
         if !row.is_on("is_logged") {

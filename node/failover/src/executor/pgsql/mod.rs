@@ -26,6 +26,7 @@ use quorumsql_topology::promotion::{Inspection, Lack, LongStatement, Operation};
 
 use super::connection::{Connection, pause};
 use super::error::ExecutorError;
+use super::marks::PGSQL_NAMED;
 use super::server::{Login, Server};
 
 /// Overrides the defaults of the server, the database and the role. `transaction_timeout` exists
@@ -78,7 +79,14 @@ impl Pgsql {
 
 impl Server for Pgsql {
     fn new(connection: ProbeConnection, login: Login) -> Self {
-        Self::on(Connection::new(connection, SETUP), login)
+        Self::on(
+            Connection::new(connection, SETUP).with_mark(PGSQL_NAMED),
+            login,
+        )
+    }
+
+    fn connection(&mut self) -> &mut Connection {
+        &mut self.connection
     }
 
     async fn end_other_sessions(&mut self) -> Result<(), ExecutorError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumsql_proto::admin::Alert;
-use quorumsql_topology::decide::AlertKind;
+use quorumsql_topology::decide::{ACCEPT_IDENTITY, AlertKind};
 use quorumsql_topology::{DomainId, DomainKind, Reason};
 
 use super::acks;
@@ -174,6 +174,7 @@ fn alert(
     let (faults, advice): (Vec<_>, Vec<_>) = parts.unzip();
     let action = match advice[..] {
         _ if known == Some(AlertKind::AcksMissing) => acks::remedy(seen, domain, usual_action),
+        [advice, ..] if is_replaced_database(alerts) => sentence(advice),
         [advice] if !advice.is_empty() => sentence(advice),
         _ => usual_action.replace("{hostgroup}", &domain.id.in_sql()),
     };
@@ -199,6 +200,13 @@ fn alert(
             severity,
             subject(domain.id),
         )
+    })
+}
+
+/// Whether the alerts say that the whole database has a new identity, as after `pg_upgrade`.
+fn is_replaced_database(alerts: &[&Alert]) -> bool {
+    alerts.iter().all(|alert| {
+        alert.name == AlertKind::WrongCluster.as_str() && alert.message.contains(ACCEPT_IDENTITY)
     })
 }
 
@@ -271,6 +279,7 @@ fn causes(
         | Alert::PromotionRefused
         | Alert::PromotionWaits
         | Alert::Blocked => (no_writer, true),
+        Alert::WrongCluster if is_replaced_database(alerts) => (no_writer, true),
         Alert::FollowerBroken => (of_own(&[Kind::ServerDown]), false),
         Alert::NeedsRejoin => (of_own(&[Kind::ServerDown]), true),
         Alert::Starting => ([of_own(&[Kind::ServerDown]), no_writer].concat(), false),
@@ -399,6 +408,12 @@ fn judge(kind: AlertKind) -> Option<(Severity, &'static str, &'static str)> {
             "Read that server's log."),
         Alert::Blocked => (Warning, "is blocked: a writer that fails is not replaced",
             "Find out why the writers have failed so often, then run FAILOVER ACK {hostgroup}."),
+        Alert::Watching => (Info, "is not managed yet: the cluster first watches its servers",
+            "Wait, or run FAILOVER TAKE OVER {hostgroup}."),
+        Alert::NotManaging => (Warning, "is only watched: this cluster replaces no writer that fails",
+            "Stop one of the clusters, or run FAILOVER TAKE OVER {hostgroup}."),
+        Alert::OtherCluster => (Warning, "shares its servers with another quorumsql cluster",
+            "Stop one of the clusters."),
         Alert::Frozen => (Info, "is frozen: a writer that fails is not replaced",
             "Run FAILOVER UNFREEZE {hostgroup} when the maintenance is over."),
     })

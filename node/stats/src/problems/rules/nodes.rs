@@ -26,7 +26,20 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     all.extend(local_override(node));
     all.extend(refused_config(node));
     all.extend(unfinished_upgrade(node));
+    all.extend(drill(node));
     all
+}
+
+fn drill(node: &NodeState) -> Option<Finding> {
+    node.is_drill.then(|| Finding {
+        summary: "This cluster is a drill: it changes no server, runs no job and indexes nothing."
+            .into(),
+        cause: "It was restored with --drill.".into(),
+        action: "Delete it when the drill is over. For a real recovery, restore the backup again \
+                 without --drill."
+            .into(),
+        ..Finding::new(Kind::Drill, Info, Subject::Cluster)
+    })
 }
 
 /// The problem that keeps this node from following the cluster, if any.

@@ -1,0 +1,205 @@
+//! The SQL with which clusters recognise each other on a server. The marks belong to sessions, so
+//! they need no privilege, work on replicas, and end with their connection.
+//!
+//! | | PostgreSQL | MySQL, MariaDB |
+//! |---|---|---|
+//! | The watching session | `application_name` has the mark and the cluster's id | A user lock for each |
+//! | The executor's other sessions | An advisory lock | A user lock |
+//!
+//! Any client can choose these names, so only sessions of the executor's own account count. Without
+//! privileges, MySQL lists no locks: each name ends with the session's id, and is asked for.
+
+use std::time::Duration;
+
+use quorumsql_config::Protocol;
+use quorumsql_servers::probe::ProbeConnector;
+use quorumsql_topology::management::{ForeignSession, MAX_IDLE, Mark};
+
+use super::connection::{Connection, Row};
+use super::error::ExecutorError;
+use super::server::Login;
+
+/// Shows that a session is not an earlier build's. The session must keep its `application_name`, by
+/// which such a build ends former leaders. The keys spell `qsql` and `exec`.
+pub(super) const PGSQL_NAMED: &str = "SELECT pg_try_advisory_lock_shared(1903391084, 1702389091)";
+const PGSQL_IS_UNNAMED: &str = "application_name = 'quorumsql-executor' AND pid NOT IN \
+    (SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND pid IS NOT NULL \
+    AND classid = 1903391084 AND objid = 1702389091)";
+
+/// Like [`PGSQL_NAMED`].
+pub(super) const MYSQL_NAMED: &str = "DO GET_LOCK(CONCAT('quorumsql.named.', CONNECTION_ID()), 0)";
+
+const PGSQL_SETUP: &str = "SET search_path = pg_catalog, pg_temp";
+const MYSQL_SETUP: &str = "SET autocommit = 1, sql_select_limit = 1000000, sql_big_selects = 1";
+
+/// The most sessions that are read from one server.
+const MAX_SESSIONS: usize = 32;
+
+/// The sessions to look for.
+#[derive(Clone, Copy)]
+pub(super) struct Search<'a> {
+    /// The id of this cluster, whose sessions are left out.
+    pub(super) cluster: &'a str,
+    pub(super) includes_unnamed: bool,
+}
+
+impl Search<'_> {
+    pub(super) async fn run(
+        self,
+        protocol: Protocol,
+        connection: &mut Connection,
+    ) -> Result<Vec<ForeignSession>, ExecutorError> {
+        let sessions = match protocol {
+            Protocol::Pgsql => self.pgsql(),
+            Protocol::Mysql => self.mysql(),
+        };
+        let sql = format!(
+            "SELECT mark, host, idle FROM ({sessions}) AS sessions \
+             WHERE mark IS NOT NULL AND idle < {} ORDER BY mark, idle LIMIT {MAX_SESSIONS}",
+            MAX_IDLE.as_secs()
+        );
+        let session = |row: &Row| {
+            Ok(ForeignSession {
+                mark: row
+                    .text("mark")
+                    .parse()
+                    .map_err(ExecutorError::Precondition)?,
+                host: row.text("host").into(),
+                idle: Duration::from_secs(row.number("idle")?),
+            })
+        };
+        connection.rows(&sql).await?.iter().map(session).collect()
+    }
+
+    /// With `track_activities` off, `state_change` is NULL, and every session counts as active.
+    fn pgsql(self) -> String {
+        let Self {
+            cluster,
+            includes_unnamed,
+        } = self;
+        format!(
+            "SELECT CASE WHEN application_name LIKE '% {cluster}' THEN NULL \
+             WHEN application_name LIKE 'quorumsql-claims %' THEN 'claims' \
+             WHEN application_name LIKE 'quorumsql-watches %' THEN 'watches' \
+             WHEN {includes_unnamed} AND {PGSQL_IS_UNNAMED} THEN 'unnamed' END AS mark, \
+             host(client_addr) AS host, \
+             greatest(0, floor(extract(epoch FROM now() - state_change)))::bigint AS idle \
+             FROM pg_stat_activity WHERE usename = session_user AND backend_type = 'client backend'"
+        )
+    }
+
+    /// A host without a port is the Unix socket, which a host's service uses, but no executor.
+    fn mysql(self) -> String {
+        let Self {
+            cluster,
+            includes_unnamed,
+        } = self;
+        let [own, claims, watches, named] =
+            [cluster, "claims", "watches", "named"].map(mysql_holds);
+        format!(
+            "SELECT CASE WHEN {own} OR {named} THEN NULL WHEN {claims} THEN 'claims' \
+             WHEN {watches} THEN 'watches' \
+             WHEN {includes_unnamed} AND host LIKE '%:%' THEN 'unnamed' END AS mark, \
+             REGEXP_REPLACE(host, ':[0-9]+$', '') AS host, GREATEST(0, time) AS idle \
+             FROM information_schema.processlist WHERE command IN ('Sleep', 'Query') \
+             AND user = (SELECT user FROM information_schema.processlist WHERE id = CONNECTION_ID())"
+        )
+    }
+}
+
+/// The condition that a row of the process list holds its lock of this name.
+pub(super) fn mysql_holds(name: &str) -> String {
+    format!("(IS_USED_LOCK(CONCAT('quorumsql.{name}.', id)) <=> id)")
+}
+
+fn mysql_lock(name: &str) -> String {
+    format!("CONCAT('quorumsql.{name}.', CONNECTION_ID())")
+}
+
+fn pgsql_name(mark: Mark, cluster: &str) -> String {
+    format!("quorumsql-{mark} {cluster}")
+}
+
+/// The session with which a leader watches one server, and claims it.
+pub(super) struct MarkedSession {
+    pub(super) login: Login,
+    connection: Connection,
+    mark: Mark,
+}
+
+impl MarkedSession {
+    /// Opens a session that only watches. The server ends the session after [`MAX_IDLE`], so a
+    /// paused leader cannot wake up with its old claim.
+    pub(super) async fn open(
+        connector: &ProbeConnector,
+        login: Login,
+        cluster: &str,
+    ) -> Result<Self, ExecutorError> {
+        let seconds = MAX_IDLE.as_secs();
+        let mark = Mark::Watches;
+        let connection = match login.server.protocol {
+            Protocol::Pgsql => {
+                // Under the usual first name, an executor could take the session for a former leader's.
+                let startup = [("application_name".into(), pgsql_name(mark, cluster))];
+                let connecting =
+                    connector.connect_with_parameters(&login.server, &login.account, &startup);
+                let mut connection = Connection::new(connecting.await?, PGSQL_SETUP);
+                connection
+                    .execute(&format!("SET idle_session_timeout = '{seconds}s'"))
+                    .await?;
+                connection
+            }
+            Protocol::Mysql => {
+                let connecting = connector.connect(&login.server, &login.account);
+                let mut connection = Connection::new(connecting.await?, MYSQL_SETUP);
+                // Without the first lock, the session would look foreign to its own cluster.
+                let [own, watches] = [cluster, mark.as_str()].map(mysql_lock);
+                let sql = format!(
+                    "SELECT IF(GET_LOCK({own}, 0), GET_LOCK({watches}, 0), 0) AS is_marked"
+                );
+                if !connection.row(&sql).await?.is_on("is_marked") {
+                    return Err(ExecutorError::precondition(
+                        "another session holds the executor's user lock",
+                    ));
+                }
+                connection
+                    .execute(&format!("SET wait_timeout = {seconds}"))
+                    .await?;
+                connection
+            }
+        };
+        Ok(Self {
+            login,
+            connection,
+            mark,
+        })
+    }
+
+    pub(super) async fn look(
+        &mut self,
+        search: Search<'_>,
+    ) -> Result<Vec<ForeignSession>, ExecutorError> {
+        search
+            .run(self.login.server.protocol, &mut self.connection)
+            .await
+    }
+
+    pub(super) async fn set_mark(
+        &mut self,
+        mark: Mark,
+        cluster: &str,
+    ) -> Result<(), ExecutorError> {
+        if mark == self.mark {
+            return Ok(());
+        }
+        let claim = mysql_lock(Mark::Claims.as_str());
+        let sql = match self.login.server.protocol {
+            Protocol::Pgsql => format!("SET application_name = '{}'", pgsql_name(mark, cluster)),
+            Protocol::Mysql if mark == Mark::Claims => format!("DO GET_LOCK({claim}, 0)"),
+            Protocol::Mysql => format!("DO RELEASE_LOCK({claim})"),
+        };
+        self.connection.execute(&sql).await?;
+        self.mark = mark;
+        Ok(())
+    }
+}

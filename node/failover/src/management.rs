@@ -1,0 +1,190 @@
+//! The leader's record of whether this cluster manages a domain, and the commands that depend on it.
+//!
+//! Each change is a decision, and the next leader reads the newest from the history. A cluster that
+//! was never restored and has never met another needs no such decision.
+
+use std::time::{Duration, Instant};
+
+use quorumsql_topology::DomainId;
+use quorumsql_topology::decide::{Alert, AlertKind};
+use quorumsql_topology::management::{Management, Watch};
+use rusqlite::{OptionalExtension as _, params};
+
+use crate::command::{Action, CommandError};
+use crate::holder::{HeldDomain, Holder};
+use crate::local::{PATIENCE, RETRY};
+use crate::view::DomainView;
+
+/// How long a takeover keeps its claim against another cluster's. The claim of a dead cluster
+/// lapses sooner.
+const INSIST_TIME: Duration = Duration::from_secs(15);
+/// How long a command waits for the other cluster to let go, or for the executor's first round.
+const ANSWER_TIME: Duration = Duration::from_secs(5);
+
+/// A backup brings along the decisions of the former cluster, which do not count.
+const NEWEST: &str = "SELECT action FROM main.failover_decisions \
+    WHERE action IN ('manage', 'yield', 'take_over') AND protocol = ?1 AND writer_hostgroup = ?2 \
+    AND result = 'committed' AND evidence ->> 'cluster' = ?3 ORDER BY seq DESC LIMIT 1";
+
+/// Who manages a domain, as far as the leader knows.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Status {
+    pub(crate) management: Management,
+    pub(crate) alert: Option<Alert>,
+    /// Set from a `FAILOVER TAKE OVER` until no other cluster claims a server.
+    pub(crate) insists_until: Option<Instant>,
+}
+
+impl Status {
+    /// The status before any look at the servers.
+    pub(crate) fn new(id: DomainId, management: Management) -> Self {
+        let now = Instant::now();
+        Self {
+            management,
+            alert: Watch::new(management, now).alert(id, now),
+            insists_until: None,
+        }
+    }
+
+    pub(crate) fn is_taking_over(&self) -> bool {
+        self.insists_until.is_some_and(|end| Instant::now() < end)
+    }
+}
+
+impl HeldDomain {
+    pub(crate) fn status(&self) -> Option<Status> {
+        self.management.borrow().clone()
+    }
+
+    /// Puts a committed change in force.
+    pub(crate) fn set_management(&self, id: DomainId, management: Management) {
+        let insists_until =
+            (management == Management::TakenOver).then(|| Instant::now() + INSIST_TIME);
+        self.management.send_replace(Some(Status {
+            insists_until,
+            ..Status::new(id, management)
+        }));
+    }
+}
+
+/// The action in the history for a change to `management`.
+pub(crate) fn action(management: Management) -> &'static str {
+    match management {
+        Management::Watching | Management::Yielded => "yield",
+        Management::Managing => "manage",
+        Management::TakenOver => "take_over",
+    }
+}
+
+/// The state with which a leader begins; `None` if the history cannot be read.
+pub(crate) async fn recorded(holder: &Holder, id: DomainId) -> Option<Management> {
+    let promotion = holder.view(id)?.state.promotion;
+    // A restore and a yield both clear these, and only an executor sets them.
+    let has_executed = promotion.protected || promotion.step.is_some();
+    let consensus = holder.node.consensus.clone();
+    let is_restored = consensus.identity().is_restored();
+    if has_executed && !is_restored {
+        return Some(Management::Managing);
+    }
+    let reading = quorumsql_tasks::spawn_blocking(move || {
+        let key = params![
+            id.protocol_name(),
+            id.writer.0,
+            consensus.identity().cluster_id
+        ];
+        consensus
+            .reader()?
+            .query_row(NEWEST, key, |row| row.get::<_, String>(0))
+            .optional()
+    });
+    let newest = reading
+        .await
+        .ok()?
+        .inspect_err(|error| tracing::warn!(%error, "the failover history is unreadable"));
+    Some(match newest.ok()?.as_deref() {
+        Some("take_over") => Management::TakenOver,
+        _ if has_executed => Management::Managing,
+        Some("yield") => Management::Yielded,
+        None if is_restored => Management::Watching,
+        _ => Management::Managing,
+    })
+}
+
+/// The refusal of anything that a drill would change outside itself.
+pub(crate) fn refusal_in_drill() -> CommandError {
+    CommandError::Refused {
+        reason: "drill".into(),
+        text: "this cluster is a drill, which changes no server; for a real recovery, restore the \
+               backup again without --drill"
+            .into(),
+    }
+}
+
+/// Whether an alert says that this cluster leaves the domain's servers alone.
+pub(crate) fn is_passive(alert: &str) -> bool {
+    matches!(
+        alert.parse(),
+        Ok(AlertKind::Watching | AlertKind::NotManaging)
+    )
+}
+
+/// Whether `action` is work for the executor or for a host's service, in a managed domain.
+pub(crate) fn changes_servers(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::Switchover { .. }
+            | Action::Promote { .. }
+            | Action::Cutover { .. }
+            | Action::Rebuild { .. }
+    )
+}
+
+/// Refuses a change of the servers unless this cluster manages them.
+pub(crate) async fn check_active(holder: &Holder, id: DomainId) -> Result<(), CommandError> {
+    // An executor that has only just begun has nothing yet to judge the command by.
+    let is_beginning = |view: &DomainView| {
+        let may_run = view
+            .management
+            .as_ref()
+            .is_none_or(|status| status.management.is_active());
+        view.domain.is_managed() && may_run && view.inspections.is_empty()
+    };
+    wait_while(holder, id, ANSWER_TIME, is_beginning).await;
+    let alert = holder.view(id).and_then(|view| view.management?.alert);
+    match alert.filter(|alert| is_passive(alert.kind.as_str())) {
+        Some(alert) => Err(CommandError::Refused {
+            reason: alert.kind.to_string(),
+            text: alert.text,
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Waits briefly until the leader has read the state of a managed domain. Until then, the absence
+/// of an alert means nothing.
+pub(crate) async fn await_status(holder: &Holder, id: DomainId) {
+    wait_while(holder, id, PATIENCE, |view| {
+        view.domain.is_managed() && view.management.is_none()
+    })
+    .await;
+}
+
+/// Waits briefly until the other cluster has let go.
+pub(crate) async fn await_takeover(holder: &Holder, id: DomainId) {
+    wait_while(holder, id, ANSWER_TIME, |view| {
+        view.management.as_ref().is_some_and(Status::is_taking_over)
+    })
+    .await;
+}
+
+async fn wait_while(
+    holder: &Holder,
+    id: DomainId,
+    limit: Duration,
+    holds: impl Fn(&DomainView) -> bool,
+) {
+    let began = Instant::now();
+    while began.elapsed() < limit && holder.view(id).is_some_and(|view| holds(&view)) {
+        tokio::time::sleep(RETRY).await;
+    }
+}

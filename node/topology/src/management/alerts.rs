@@ -1,0 +1,92 @@
+//! Tells the operators of both clusters who manages a domain's servers.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::{Mark, WATCH_TIME, Watch};
+use crate::DomainId;
+use crate::decide::{Alert, AlertKind};
+
+impl Watch {
+    /// The domain's alert. A cluster that does not manage the domain always has one.
+    pub fn alert(&self, id: DomainId, now: Instant) -> Option<Alert> {
+        let command = format!("FAILOVER TAKE OVER {}", id.in_sql());
+        let (kind, text) = if self.management.is_active() {
+            (AlertKind::OtherCluster, self.about_newcomer(&command)?)
+        } else {
+            self.about_watching(&command, now)
+        };
+        Some(Alert {
+            kind,
+            server: None,
+            text,
+        })
+    }
+
+    fn about_newcomer(&self, command: &str) -> Option<String> {
+        Some(if let Some(place) = self.place_of(Mark::Claims) {
+            format!(
+                "another cluster manages {place}, and this cluster changes nothing there. To do: \
+                 delete the wrong rows in either cluster, or run {command}"
+            )
+        } else if let Some(place) = self.place_of(Mark::Unnamed) {
+            format!(
+                "another cluster of an earlier build, or another program, uses the executor's \
+                 account on {place}. To do: stop it, because it cannot be made to let go"
+            )
+        } else {
+            let place = self.place_of(Mark::Watches)?;
+            format!(
+                "another cluster watches {place}, and will manage the servers if this cluster is \
+                 away for {} s. To do: stop the other cluster, or set its executor to 'none'",
+                WATCH_TIME.as_secs()
+            )
+        })
+    }
+
+    fn about_watching(&self, command: &str, now: Instant) -> (AlertKind, String) {
+        let text = if let Some(place) = self.place_of(Mark::Claims) {
+            format!(
+                "another cluster manages {place}, so this cluster only watches. To do: stop one \
+                 of the clusters; to manage the servers from this one, run {command}"
+            )
+        } else if let Some(place) = self.place_of(Mark::Unnamed) {
+            format!(
+                "another cluster of an earlier build manages {place}, so this cluster only \
+                 watches. To do: stop one of the clusters; if it is no cluster that uses the \
+                 executor's account there, run {command}"
+            )
+        } else if !self.servers.is_empty() && !self.do_enough_answer(Duration::ZERO, now) {
+            format!(
+                "too few servers answer the executor's account to rule out a second executor. To \
+                 do: bring the servers back; if the former cluster is gone for good, run {command}"
+            )
+        } else {
+            let text = format!(
+                "this cluster manages the servers once no executor has worked on them for {} s. \
+                 To do: wait; if the former cluster is gone for good, {command} ends the wait",
+                WATCH_TIME.as_secs()
+            );
+            return (AlertKind::Watching, text);
+        };
+        (AlertKind::NotManaging, text)
+    }
+
+    /// The servers that have sessions with `mark`, and the hosts of those sessions.
+    fn place_of(&self, mark: Mark) -> Option<String> {
+        let mut servers = BTreeSet::new();
+        let mut hosts = BTreeSet::new();
+        for (server, observed) in &self.servers {
+            for session in observed
+                .sessions
+                .iter()
+                .filter(|session| session.mark == mark)
+            {
+                servers.insert(server.to_string());
+                hosts.insert(session.host.clone());
+            }
+        }
+        let list = |names| Vec::from_iter(names).join(", ");
+        (!servers.is_empty()).then(|| format!("{} (from {})", list(servers), list(hosts)))
+    }
+}

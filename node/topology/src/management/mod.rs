@@ -1,0 +1,240 @@
+//! Decides whether this cluster manages a domain's servers, or leaves them to another cluster.
+//!
+//! Two clusters share no log, so they meet on the servers. Each leader keeps a session on every
+//! server, which shows whether its cluster *claims* that server or only watches it.
+//!
+//! 1. No executor works on a server that another cluster claims.
+//! 2. A cluster claims only servers that no other cluster claims, so the incumbent keeps its own.
+//!    The exception is `FAILOVER TAKE OVER`, after which the incumbent lets go by this same rule.
+//! 3. A cluster gives up the whole domain when another claims the writer, or half of the servers
+//!    that answer. A single wrong row therefore stops no domain.
+//! 4. A claim lapses during an election. So a cluster that may be a copy, or has given the domain
+//!    up, first needs [`WATCH_TIME`] without any claim, on enough servers.
+//!
+//! Earlier builds claim nothing. Their executors are known only by their activity, and cannot be
+//! told from this cluster's own former leaders, so only a restored cluster heeds them.
+
+mod alerts;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use quorumsql_types::ServerAddress;
+
+/// How long no other executor must have been active. This outlasts an election, and the restart of
+/// a cluster's only node.
+pub const WATCH_TIME: Duration = Duration::from_secs(20);
+/// A session that has been idle for this long may belong to a dead host, and proves nothing.
+pub const MAX_IDLE: Duration = Duration::from_secs(10);
+/// MySQL shows idle times in whole seconds.
+const IDLE_PRECISION: Duration = Duration::from_secs(1);
+/// How often sessions without an identity must be seen at work to count as an executor. A check or
+/// a person may use the account too.
+const MIN_ACTIVITIES: u32 = 3;
+
+/// A cluster's relation to the servers of a managed domain.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Management {
+    /// The cluster was restored or forced, and has not managed the domain yet.
+    Watching,
+    /// The cluster has left the domain to another cluster.
+    Yielded,
+    /// The executor runs.
+    Managing,
+    /// The executor runs since a `FAILOVER TAKE OVER`, which overrules sessions without an identity.
+    TakenOver,
+}
+
+impl Management {
+    /// Whether the executor runs.
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Managing | Self::TakenOver)
+    }
+}
+
+crate::words! {
+    /// What a session of the executor's account says about its cluster.
+    Mark {
+        Claims = "claims",
+        Watches = "watches",
+        /// The session has no identity, like the executor of an earlier build.
+        Unnamed = "unnamed",
+    }
+}
+
+/// A recently active session of the executor's account that is not known to be this cluster's.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForeignSession {
+    /// What the session says about its cluster.
+    pub mark: Mark,
+    /// The client's address, as the server sees it.
+    pub host: String,
+    /// The time since the session's last statement; below [`MAX_IDLE`].
+    pub idle: Duration,
+}
+
+/// The result of looking at one server.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Look {
+    /// The server has listed these sessions.
+    Sessions(Vec<ForeignSession>),
+    /// Nothing listens on the server's port, so no executor works there.
+    Stopped,
+    /// The server has not answered, or has refused the account.
+    Unknown,
+}
+
+/// One leader's observations of a domain's servers since its [`Management`] last changed.
+#[derive(Debug)]
+pub struct Watch {
+    management: Management,
+    began: Instant,
+    servers: BTreeMap<ServerAddress, Observed>,
+    /// When another executor was last active on any server.
+    rival_at: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct Observed {
+    /// Since when the server has answered every look.
+    answers_since: Option<Instant>,
+    is_stopped: bool,
+    /// The sessions of the last look that count as evidence.
+    sessions: Vec<ForeignSession>,
+    unnamed_at: Option<Instant>,
+    unnamed_activities: u32,
+}
+
+impl Observed {
+    fn has(&self, mark: Mark) -> bool {
+        self.sessions.iter().any(|session| session.mark == mark)
+    }
+
+    /// Counts the activity of sessions without an identity, and drops those sessions until they
+    /// have behaved like an executor.
+    fn weigh_unnamed(&mut self, now: Instant) {
+        if self.unnamed_at.take_if(|at| now - *at > MAX_IDLE).is_some() {
+            self.unnamed_activities = 0;
+        }
+        let unnamed = self
+            .sessions
+            .iter()
+            .filter(|session| session.mark == Mark::Unnamed);
+        if let Some(active_at) = unnamed.map(|session| now - session.idle).max()
+            && self
+                .unnamed_at
+                .is_none_or(|at| active_at > at + IDLE_PRECISION)
+        {
+            self.unnamed_at = Some(active_at);
+            self.unnamed_activities += 1;
+        }
+        if self.unnamed_activities < MIN_ACTIVITIES {
+            self.sessions
+                .retain(|session| session.mark != Mark::Unnamed);
+        }
+    }
+}
+
+impl Watch {
+    /// Begins without observations.
+    pub fn new(management: Management, now: Instant) -> Self {
+        Self {
+            management,
+            began: now,
+            servers: BTreeMap::new(),
+            rival_at: None,
+        }
+    }
+
+    /// The state under which the observations are judged.
+    pub fn management(&self) -> Management {
+        self.management
+    }
+
+    /// Takes one look at each of the domain's servers.
+    pub fn observe(
+        &mut self,
+        looks: impl IntoIterator<Item = (ServerAddress, Look)>,
+        now: Instant,
+    ) {
+        let mut before = std::mem::take(&mut self.servers);
+        for (server, look) in looks {
+            let mut observed = before.remove(&server).unwrap_or_default();
+            observed.is_stopped = look == Look::Stopped;
+            if let Look::Sessions(sessions) = look {
+                observed.answers_since.get_or_insert(now);
+                observed.sessions = sessions;
+            } else {
+                observed.answers_since = None;
+                observed.sessions.clear();
+            }
+            if self.management == Management::Watching {
+                // The last statements of the cluster that has just been lost are no sign of life.
+                observed
+                    .sessions
+                    .retain(|session| session.idle + IDLE_PRECISION < now - self.began);
+            }
+            observed.weigh_unnamed(now);
+            let rivals = observed
+                .sessions
+                .iter()
+                .filter(|session| session.mark != Mark::Watches);
+            self.rival_at = rivals
+                .map(|session| now - session.idle)
+                .chain(self.rival_at)
+                .max();
+            self.servers.insert(server, observed);
+        }
+    }
+
+    /// The servers that another cluster claims.
+    pub fn claimed(&self) -> impl Iterator<Item = &ServerAddress> {
+        let claimed = self
+            .servers
+            .iter()
+            .filter(|(_, server)| server.has(Mark::Claims));
+        claimed.map(|(address, _)| address)
+    }
+
+    /// The state that the cluster must change to, if any.
+    pub fn next(&self, writer: Option<&ServerAddress>, now: Instant) -> Option<Management> {
+        match self.management {
+            Management::Watching if self.rival_at.is_some() => Some(Management::Yielded),
+            Management::Watching | Management::Yielded => {
+                let is_quiet = self.rival_at.is_none_or(|at| now - at >= WATCH_TIME);
+                (is_quiet && self.do_enough_answer(WATCH_TIME, now)).then_some(Management::Managing)
+            }
+            Management::Managing | Management::TakenOver => {
+                self.is_displaced(writer).then_some(Management::Yielded)
+            }
+        }
+    }
+
+    fn count(&self, is_counted: impl Fn(&Observed) -> bool) -> usize {
+        self.servers
+            .values()
+            .filter(|server| is_counted(server))
+            .count()
+    }
+
+    /// Whether most of the servers that may be running have answered for `time`. Another executor
+    /// could otherwise work on the far side of a partition.
+    fn do_enough_answer(&self, time: Duration, now: Instant) -> bool {
+        let answering =
+            self.count(|server| server.answers_since.is_some_and(|at| now - at >= time));
+        2 * answering > self.count(|server| !server.is_stopped)
+    }
+
+    fn is_displaced(&self, writer: Option<&ServerAddress>) -> bool {
+        let answering = self.count(|server| server.answers_since.is_some());
+        let claimed = self.claimed().count();
+        let has_lost_half = claimed > 0 && 2 * claimed >= answering;
+        let has_lost_writer = self.claimed().any(|server| Some(server) == writer);
+        // A rebuild uses the account too, but on one server only.
+        let meets_earlier_build = self.management == Management::Managing
+            && self.count(|server| server.has(Mark::Unnamed)) > 1;
+        has_lost_half || has_lost_writer || meets_earlier_build
+    }
+}
