@@ -2,6 +2,7 @@
 //! sockets, no clock, no configuration.
 #![forbid(unsafe_code)]
 
+pub mod hashes;
 pub mod mysql;
 pub mod pgsql;
 pub mod proxy_protocol;

@@ -1,6 +1,7 @@
 //! Hashes the passwords that no server needs in clear, into the forms that `mysql_users` and
 //! `pgsql_users` accept.
 
+use quorumsql_wire::hashes::may_be_ed25519_key;
 use quorumsql_wire::mysql::auth::{StoredPassword, native_hash_text};
 use quorumsql_wire::pgsql::password::StoredPassword as PgsqlPassword;
 use quorumsql_wire::pgsql::scram::Verifier;
@@ -75,7 +76,7 @@ fn native(password: &str) -> Option<String> {
     let StoredPassword::Clear(clear) = StoredPassword::parse(password.as_bytes()) else {
         return None;
     };
-    Some(native_hash_text(&clear))
+    (!may_be_ed25519_key(password)).then(|| native_hash_text(&clear))
 }
 
 fn scram(password: &str) -> Option<String> {

@@ -30,6 +30,7 @@ mod domains;
 mod drains;
 mod faults;
 mod firewall;
+mod hashes;
 mod jobs;
 mod level;
 mod logs;

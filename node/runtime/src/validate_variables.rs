@@ -10,6 +10,7 @@ use quorumsql_store::tables::Schema;
 use quorumsql_wire::mysql::charset;
 use quorumsql_wire::proxy_protocol::Networks;
 
+use crate::hashes::admits_nobody;
 use crate::variable_map::prefix;
 
 /// Splits `name:password;name:password`. A password is plain text or a stored hash.
@@ -103,6 +104,14 @@ pub(crate) fn global_variables(table: &TableRows) -> Result<(), String> {
             .count();
         if pairs != well_formed {
             return Err(refusal(name, "must be user:password pairs separated by ;"));
+        }
+        for (user, stored) in credentials(list) {
+            if admits_nobody(Protocol::Mysql, stored) && admits_nobody(Protocol::Pgsql, stored) {
+                return Err(refusal(
+                    name,
+                    &format!("has a hash for '{user}' that the node cannot check"),
+                ));
+            }
         }
     }
     let Some(admin) = admin else { return Ok(()) };

@@ -2,7 +2,7 @@
 
 use quorumsql_harness::servers::{MariaDb, Mysql9, Server};
 
-use crate::lab::Lab;
+use crate::lab::{Lab, Login};
 
 /// `PASSWORD('secret')`.
 const HASH: &str = "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
@@ -38,6 +38,19 @@ fn ed25519_and_parsec_are_spoken_with_mariadb() {
              {either} {via}('secret') OR mysql_native_password USING '{HASH}'"
         ));
         check_account(lab, alone, "sécret");
+        let key = lab.root(&format!(
+            "SELECT authentication_string FROM mysql.user WHERE user = '{alone}'"
+        ));
+        let warning = lab.user("mapped", &key, r#"{"backend_user": "demo"}"#);
+        assert!(
+            warning.contains("mapped") && warning.contains("admits nobody"),
+            "{warning}"
+        );
+        let login = Login {
+            uses_tls: true,
+            ..lab.login("mapped", key.leak())
+        };
+        lab.denies(&login);
         lab.user(empty, "", "");
         lab.admits(&lab.login(empty, ""));
         lab.user(either, HASH, "");
@@ -62,6 +75,11 @@ fn sha256_password_is_spoken_with_mysql_by_rsa_tls_and_socket() {
         "CREATE USER old {with} '{password}', blank {with} ''"
     ));
     check_account(lab, "old", password);
+    let hash = lab.root("SELECT HEX(authentication_string) FROM mysql.user WHERE user = 'old'");
+    lab.load(
+        "USERS",
+        &format!("UPDATE mysql_users SET password = UNHEX('{hash}') WHERE username = 'old'"),
+    );
     lab.user("blank", "", "");
     lab.admits(&lab.login("blank", ""));
 

@@ -4,6 +4,7 @@ use md5::{Digest, Md5};
 use subtle::ConstantTimeEq;
 
 use super::scram::{Challenge, Verifier, hmac};
+use crate::hashes::is_hash;
 
 /// A stored password in one of its forms.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,7 +31,8 @@ impl std::fmt::Debug for StoredPassword {
 }
 
 impl StoredPassword {
-    /// Parses a stored password. As in PostgreSQL, anything but a hash is cleartext.
+    /// Parses a stored password. Anything but a hash is cleartext. A hash of an unknown kind
+    /// becomes a verifier that no password matches.
     #[must_use]
     pub fn parse(stored: &str) -> Self {
         if stored.is_empty() {
@@ -47,6 +49,11 @@ impl StoredPassword {
             Some(hex) if hex.iter().all(u8::is_ascii_hexdigit) => {
                 Self::Md5(hex.map(|digit| digit.to_ascii_lowercase()))
             }
+            _ if is_hash(stored.as_bytes()) => Self::Scram(Verifier::stand_in(
+                Challenge::DEFAULT,
+                stored.as_bytes(),
+                "",
+            )),
             _ => Self::Plain(stored.to_owned()),
         }
     }

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorumsql_stats::audit::{Audit, AuditEvent};
 use quorumsql_store::command::{Channel, Origin};
+use quorumsql_wire::hashes::is_hash;
 use sha1::{Digest as _, Sha1};
 use tonic::{Request, Status};
 
@@ -170,6 +171,8 @@ fn matches(stored: &str, password: &str) -> bool {
             let hex: String = twice.iter().map(|byte| format!("{byte:02X}")).collect();
             return equal(hex.as_bytes(), digits.to_ascii_uppercase().as_bytes());
         }
+        // Other hashes take too long to check for each call.
+        _ if is_hash(stored.as_bytes()) => return false,
         _ => password,
     };
     equal(given.as_bytes(), stored.as_bytes())

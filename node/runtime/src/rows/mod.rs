@@ -86,14 +86,19 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
         if name.is_empty() {
             return Err(row.error("username", "must not be empty"));
         }
+        let in_force = |stored| crate::hashes::in_force(table, &attributes, stored);
         Ok(Some(User {
             name,
-            password: row.optional_text("password")?.unwrap_or_default(),
+            password: row
+                .optional_text("password")?
+                .map(in_force)
+                .unwrap_or_default(),
             password_ref: crate::passwords::reference_of(&row)?,
             additional_password: attributes
                 .get("additional_password")
                 .and_then(|value| value.as_str())
-                .map(password_hashes::additional_password),
+                .map(password_hashes::additional_password)
+                .map(in_force),
             sharing: match attributes.get("sharing") {
                 None => Default::default(),
                 Some(value) => value

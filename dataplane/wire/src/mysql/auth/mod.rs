@@ -1,6 +1,7 @@
-//! Password hashing: scrambles, stored hashes, sha256-crypt and RSA. The dialogues are in
+//! Password hashing: scrambles, stored hashes and RSA. The dialogues are in
 //! [`super::server_auth`] and [`super::client_auth`].
 
+mod sha2_hash;
 pub(super) mod signatures;
 
 use std::fmt;
@@ -13,7 +14,9 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
+pub use self::sha2_hash::{MAX_HASHED_PASSWORD, Sha2Hash};
 use super::handshake::Scramble;
+use crate::hashes::is_hash;
 
 /// `SHA1(password)`, which is enough to log in with `mysql_native_password`.
 pub type Stage1 = [u8; 20];
@@ -86,80 +89,6 @@ pub fn sha2_verify(password: &[u8], scramble: &Scramble, reply: &[u8]) -> bool {
     equal(&sha2_reply(password, scramble), reply)
 }
 
-/// The 20 salt bytes and 43 characters of `$A$005$…`.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Sha2Hash {
-    rounds: u32,
-    salt: [u8; 20],
-    digest: [u8; 43],
-}
-
-impl Sha2Hash {
-    /// Hashes a password with a salt, as `CREATE USER … IDENTIFIED WITH caching_sha2_password` does
-    /// (5000 rounds).
-    #[must_use]
-    pub fn new(password: &[u8], salt: [u8; 20]) -> Self {
-        Self {
-            rounds: 5000,
-            salt,
-            digest: sha256_crypt(password, &salt, 5000),
-        }
-    }
-
-    /// Parses the 70 bytes `$A$005$<salt><digest>`. A hash with too many rounds is accepted, but
-    /// matches no password.
-    #[must_use]
-    pub fn parse(text: &[u8]) -> Option<Self> {
-        let rest = text.strip_prefix(b"$A$")?;
-        let (thousands, rest) = rest.split_first_chunk::<3>()?;
-        let thousands = u32::from_str_radix(std::str::from_utf8(thousands).ok()?, 16).ok()?;
-        let (salt, digest) = rest.strip_prefix(b"$")?.split_first_chunk::<20>()?;
-        Some(Self {
-            rounds: thousands * 1000,
-            salt: *salt,
-            digest: digest.try_into().ok()?,
-        })
-    }
-
-    /// The hash in its stored form, 70 bytes.
-    #[must_use]
-    pub fn text(&self) -> Vec<u8> {
-        let mut text = format!("$A${:03X}$", self.rounds / 1000).into_bytes();
-        text.extend_from_slice(&self.salt);
-        text.extend_from_slice(&self.digest);
-        text
-    }
-
-    /// The rounds of SHA-256 needed to check `password`; 0 if the password is too long, or the
-    /// rounds are out of range, for any server.
-    #[must_use]
-    pub fn rounds_for(&self, password: &[u8]) -> u32 {
-        let may_fit =
-            password.len() <= MAX_HASHED_PASSWORD && (1000..=MAX_ROUNDS).contains(&self.rounds);
-        if may_fit { self.rounds } else { 0 }
-    }
-
-    /// Checks a cleartext password. Takes [`Self::rounds_for`] rounds: a few milliseconds at the
-    /// servers' default.
-    #[must_use]
-    pub fn verify(&self, password: &[u8]) -> bool {
-        let rounds = self.rounds_for(password);
-        rounds > 0 && equal(&sha256_crypt(password, &self.salt, rounds), &self.digest)
-    }
-}
-
-impl fmt::Debug for Sha2Hash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sha2Hash(…)")
-    }
-}
-
-/// The most rounds that a stored hash may require, because a client waits while they are computed.
-const MAX_ROUNDS: u32 = 100_000;
-/// The longest password that `caching_sha2_password` hashes (MySQL's `MAX_PLAINTEXT_LENGTH`). A
-/// round's cost grows with the password, and the sender is not authenticated yet.
-pub const MAX_HASHED_PASSWORD: usize = 256;
-
 /// A stored password in one of its forms.
 #[derive(Clone, PartialEq, Eq)]
 pub enum StoredPassword {
@@ -169,7 +98,7 @@ pub enum StoredPassword {
     Clear(Zeroizing<Vec<u8>>),
     /// `*` and 40 hex digits: `SHA1(SHA1(p))`.
     Native([u8; 20]),
-    /// `$A$005$…`.
+    /// A salted hash. A hash of an unknown kind becomes [`Sha2Hash::UNMATCHED`].
     Sha2(Sha2Hash),
 }
 
@@ -185,6 +114,7 @@ impl StoredPassword {
         }
         match Sha2Hash::parse(text) {
             Some(hash) => Self::Sha2(hash),
+            None if is_hash(text) => Self::Sha2(Sha2Hash::UNMATCHED),
             None => Self::Clear(Zeroizing::new(text.to_vec())),
         }
     }
@@ -203,18 +133,7 @@ impl StoredPassword {
         match Self::parse(like.as_bytes()) {
             Self::Native(_) => format!("*{}", hex(&random(b"native")[..20])),
             Self::Sha2(hash) => {
-                let (salt, digest) = (
-                    crypt_base64(&random(b"salt")),
-                    crypt_base64(&random(b"digest")),
-                );
-                let characters = salt[..20]
-                    .iter()
-                    .chain(&digest)
-                    .map(|byte| char::from(*byte));
-                format!("$A${:03X}$", hash.rounds / 1000)
-                    .chars()
-                    .chain(characters)
-                    .collect()
+                String::from_utf8_lossy(&hash.stand_in(&random(b"sha2")).text()).into_owned()
             }
             Self::Clear(_) | Self::Empty => hex(&random(b"clear")),
         }
@@ -267,82 +186,6 @@ pub fn native_hash_text(password: &[u8]) -> String {
             let _ = write!(text, "{byte:02X}");
             text
         })
-}
-
-/// sha256-crypt ("Unix crypt using SHA-256 and SHA-512", Ulrich Drepper, version 0.6), the 43
-/// characters of its digest. MySQL uses it with a salt of 20 bytes of any value.
-fn sha256_crypt(password: &[u8], salt: &[u8], rounds: u32) -> [u8; 43] {
-    let b = sha256(&[password, salt, password]);
-    let mut hash = Sha256::new();
-    hash.update(password);
-    hash.update(salt);
-    update_repeated(&mut hash, &b, password.len());
-    let mut bits = password.len();
-    while bits > 0 {
-        hash.update(if bits & 1 == 1 { &b[..] } else { password });
-        bits >>= 1;
-    }
-    let mut a: [u8; 32] = hash.finalize().into();
-
-    let mut hash = Sha256::new();
-    for _ in 0..password.len() {
-        hash.update(password);
-    }
-    let p = repeated(&hash.finalize().into(), password.len());
-    let mut hash = Sha256::new();
-    for _ in 0..16 + usize::from(a[0]) {
-        hash.update(salt);
-    }
-    let s = repeated(&hash.finalize().into(), salt.len());
-
-    for round in 0..rounds {
-        let mut hash = Sha256::new();
-        hash.update(if round % 2 == 1 { &p[..] } else { &a[..] });
-        if round % 3 != 0 {
-            hash.update(&s);
-        }
-        if round % 7 != 0 {
-            hash.update(&p);
-        }
-        hash.update(if round % 2 == 1 { &a[..] } else { &p[..] });
-        a = hash.finalize().into();
-    }
-    crypt_base64(&a)
-}
-
-fn update_repeated(hash: &mut Sha256, block: &[u8; 32], mut length: usize) {
-    while length > 0 {
-        let part = length.min(block.len());
-        hash.update(&block[..part]);
-        length -= part;
-    }
-}
-
-fn repeated(block: &[u8; 32], length: usize) -> Zeroizing<Vec<u8>> {
-    Zeroizing::new(block.iter().copied().cycle().take(length).collect())
-}
-
-/// The base 64 of crypt: groups of three bytes in the algorithm's order, low six bits first.
-fn crypt_base64(digest: &[u8; 32]) -> [u8; 43] {
-    const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    let mut text = [0; 43];
-    let mut at = 0;
-    let mut put = |mut value: u32, count: usize| {
-        for _ in 0..count {
-            text[at] = ALPHABET[(value & 0x3f) as usize];
-            value >>= 6;
-            at += 1;
-        }
-    };
-    let byte = |index: usize| u32::from(digest[index % 32]);
-    for group in 0..10 {
-        // (0,10,20) (21,1,11) (12,22,2) (3,13,23) …: each group starts 21 further, modulo 30.
-        let first = group * 21 % 30;
-        let (second, third) = ((first + 10) % 30, (first + 20) % 30);
-        put(byte(first) << 16 | byte(second) << 8 | byte(third), 4);
-    }
-    put(byte(31) << 8 | byte(30), 3);
-    text
 }
 
 /// Why a password could not be encrypted for a server.

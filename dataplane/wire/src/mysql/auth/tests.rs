@@ -95,6 +95,10 @@ fn every_stored_form_checks_a_clear_password() {
         b"secret".to_vec(),
         b"*14E65567ABDB5135D0CFD9A70B3032C179A49EE7".to_vec(),
         sha2_of_a_real_server(),
+        // From MySQL 9.7.
+        b"$B$00A$\x0fV~a\"Z\x1fz\"\x03gz;**\x0e\x16Q\x08\x01OQ8fbLboEj0q/Z+t8q+c6DYxkcji7CLQ0LGzSpnOgpbL\
+          mIstoISqffk8/SDNv2P4IaYkOVD7Vi9uKc9+Ye4+zQ==".to_vec(),
+        b"$5$q+7Ra\x13f\x15^h\x18S='}Z5FUn$Za8n/DtbmwX2nb4Vuc6fvmqK8ZrR53my8K7WgWt08lD".to_vec(),
     ];
     for form in forms {
         let stored = StoredPassword::parse(&form);
