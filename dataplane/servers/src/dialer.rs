@@ -9,6 +9,7 @@ use crate::dns::NameCache;
 use crate::full_servers::FullServers;
 use crate::hashing::Hashing;
 use crate::known_servers::KnownServers;
+use crate::login_warnings::LoginWarnings;
 use crate::passwords::Passwords;
 use crate::versions::ServerVersions;
 
@@ -26,6 +27,8 @@ pub struct Dialer {
     /// The servers that may be sent a readable password.
     pub known_servers: KnownServers,
     pub(crate) full_servers: FullServers,
+    /// The warnings that came with recent logins.
+    pub login_warnings: LoginWarnings,
     /// The passwords that the configuration refers to.
     pub passwords: Passwords,
     /// The greetings of MySQL servers.

@@ -24,6 +24,7 @@ mod full_servers;
 pub mod gauge;
 pub mod hashing;
 pub mod known_servers;
+pub mod login_warnings;
 pub mod machine;
 pub mod named_server;
 pub mod notifiers;

@@ -326,6 +326,11 @@ impl DataPlane {
         self.plane.shared.databases.unread()
     }
 
+    /// The warnings that servers have sent with recent logins.
+    pub fn login_warnings(&self) -> Vec<(quorumsql_servers::login_warnings::WarnedLogin, String)> {
+        self.plane.shared.dialer.login_warnings.current()
+    }
+
     /// The causes that have pinned sessions.
     #[must_use]
     pub fn pins(&self, protocol: Protocol) -> Vec<quorumsql_servers::pins::PinRow> {

@@ -172,6 +172,9 @@ pub(crate) struct State {
 /// The properties in which servers of the same product differ.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Traits {
+    /// The version as the server writes it. An older member leaves it empty.
+    #[serde(default)]
+    pub(crate) version: String,
     /// The server is an instance of Aurora, or a reader like Aurora's.
     pub(crate) shares_storage: bool,
     /// The schema in a GRANT is a plain name, not a pattern.

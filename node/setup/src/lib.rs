@@ -43,6 +43,7 @@ mod tables;
 mod tls;
 mod traffic;
 mod trial;
+mod versions;
 mod visit;
 mod weak_commits;
 
@@ -172,6 +173,7 @@ impl Checker {
                 storage::check(tables, group, &layout, &mut findings);
                 capacity::check(tables, group, &states, survey.nodes(), &mut findings);
                 long_reads::check(tables, group, &layout, &states, &mut findings);
+                versions::check(group, &states, &mut findings);
                 weak_commits::check(&config, &survey, index, &layout, &mut findings);
                 if promotion::managed_row(tables, group).is_some() {
                     for sign in managers::signs(tables, &survey, index, Severity::Warning) {

@@ -16,14 +16,14 @@ use crate::{long_reads, managers, trial};
 const MYSQL_VALUES: &[&str] = &[
     "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('port', 'wsrep_on', 'wsrep_provider', \
      'group_replication_group_name', 'max_connections', 'innodb_read_only', 'aurora_version', \
-     'partial_revokes', 'max_execution_time', 'max_statement_time')",
+     'partial_revokes', 'max_execution_time', 'max_statement_time', 'version')",
     "SHOW GLOBAL STATUS WHERE Variable_name = 'Slaves_connected'",
 ];
 /// Managed services reserve connections in settings of their own, such as
 /// `rds.rds_reserved_connections`.
 const PGSQL_VALUES: &[&str] = &[
     "SELECT name, setting FROM pg_catalog.pg_settings WHERE name IN ('port', 'max_connections', \
-     'sync_replication_slots') \
+     'sync_replication_slots', 'server_version') \
      UNION ALL SELECT 'reserved', sum(setting::int)::text FROM pg_catalog.pg_settings \
      WHERE name LIKE '%reserved_connections' AND vartype = 'integer' \
      UNION ALL SELECT 'databases', count(*)::text FROM pg_catalog.pg_database \
@@ -91,6 +91,7 @@ impl Visitor<'_> {
         let has_source = (facts.and_then(ServerFacts::sources)).is_some_and(|it| !it.is_empty());
         let is_aurora = !value("aurora_version").is_empty();
         let traits = Traits {
+            version: [value("version"), value("server_version")].concat(),
             has_tls,
             read_limits: long_reads::settings()
                 .map(|name| (name.into(), value(name).into()))

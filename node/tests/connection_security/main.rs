@@ -12,6 +12,7 @@ mod lab;
 mod openssl;
 mod plugins;
 mod server_tls;
+mod warnings;
 
 use lab::Lab;
 use openssl::Pki;

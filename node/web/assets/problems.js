@@ -24,6 +24,7 @@ const KINDS = {
     "pool_full",
     "catalog_unread",
     "server_logins_refused",
+    "server_warning",
     "replica_lagging",
     "replica_unproven",
     "replica_stopped",

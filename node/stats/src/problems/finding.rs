@@ -39,6 +39,7 @@ words! {
         PoolFull = "pool_full",
         CatalogUnread = "catalog_unread",
         ServerLoginsRefused = "server_logins_refused",
+        ServerWarning = "server_warning",
         LoginsRefused = "logins_refused",
         PasswordUnreadable = "password_unreadable",
         StatementsFailing = "statements_failing",

@@ -11,6 +11,7 @@ use quorumsql_proto::admin::Alert;
 use quorumsql_raft::{Abstention, MemberStatus};
 use quorumsql_runtime::DiscoveryFault;
 use quorumsql_servers::consistency::UnprovenReplica;
+use quorumsql_servers::login_warnings::WarnedLogin;
 use quorumsql_servers::passwords::UnreadablePassword;
 use quorumsql_servers::sharing::UnreadCatalog;
 use quorumsql_topology::discovery::Source;
@@ -42,6 +43,7 @@ pub(super) struct Observations {
     pub(super) unproven_replicas: Vec<UnprovenReplica>,
     /// Sorted by protocol and hostgroup.
     pub(super) unread_catalogs: Vec<UnreadCatalog>,
+    pub(super) login_warnings: Vec<(WarnedLogin, String)>,
     pub(super) pools: Vec<PoolState>,
     pub(super) limits: Vec<LimitState>,
     /// The clients' activity for each protocol.

@@ -144,6 +144,7 @@ impl Observer {
             servers: self.statistics.servers(&effective),
             unproven_replicas: self.statistics.dataplane.unproven_replicas(),
             unread_catalogs: self.statistics.dataplane.unread_catalogs(),
+            login_warnings: self.statistics.dataplane.login_warnings(),
             pools: self.pools(window),
             limits: window.limits(),
             clients: PROTOCOLS.map(|protocol| self.clients(protocol, window)),

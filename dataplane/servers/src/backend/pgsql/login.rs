@@ -18,6 +18,7 @@ use super::messages::MessageReader;
 use super::settings::Settings;
 use super::{BackendError, CancelKey, ConnectionState, PgBackend, Pgsql};
 use crate::backend::{LoginTarget, start_tls};
+use crate::login_warnings::{self, WarnedLogin};
 use crate::passwords::Caller;
 use crate::pool::{ConnectError, Dialect as _, WorkerResources};
 
@@ -69,7 +70,7 @@ pub async fn log_in(
     let mut link = start(target, credentials).await?;
     let mut messages = MessageReader::new(&mut link, LOGIN_CAP);
     authenticate(target, credentials, &mut messages).await?;
-    let (parameters, key) = await_ready(target, messages).await?;
+    let (parameters, key) = await_ready(target, credentials, messages).await?;
     Ok(LoggedIn {
         link,
         parameters,
@@ -142,7 +143,7 @@ async fn try_password(
     let mut link = start(target, credentials).await?;
     let mut messages = MessageReader::new(&mut link, LOGIN_CAP);
     let was_asked = authenticate(target, credentials, &mut messages).await?;
-    let ready = await_ready(target, messages).await;
+    let ready = await_ready(target, credentials, messages).await;
     if ready.is_ok() {
         link.send_bytes(Pgsql::quit_message());
     }
@@ -179,9 +180,10 @@ async fn start(
 /// Reads the parameters and the cancel key that follow the authentication.
 async fn await_ready(
     target: LoginTarget<'_>,
+    credentials: Credentials<'_>,
     mut messages: MessageReader<'_>,
 ) -> Result<(Vec<Vec<u8>>, Option<CancelKey>), BackendError> {
-    let (mut parameters, mut key) = (Vec::new(), None);
+    let (mut parameters, mut key, mut warnings) = (Vec::new(), None, String::new());
     loop {
         let (message, body) = messages.next().await?;
         match message {
@@ -197,13 +199,19 @@ async fn await_ready(
                     is_synchronous: false,
                 });
             }
-            tag::NOTICE => {}
+            tag::NOTICE => login_warnings::append(&mut warnings, &body),
             tag::ERROR => return Err(BackendError::Server(Box::new(ErrorFields::decode(&body)?))),
             tag::READY => break,
             other => return Err(BackendError::Unexpected(other)),
         }
     }
     messages.end()?;
+    let login = WarnedLogin {
+        server: target.address.clone(),
+        user: credentials.user.into(),
+        database: credentials.database.into(),
+    };
+    target.dialer.login_warnings.note(login, warnings);
     Ok((parameters, key))
 }
 

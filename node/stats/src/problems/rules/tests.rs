@@ -7,6 +7,7 @@ use quorumsql_host::lifecycle::Stage;
 use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_observe::stats::{LoginFailure, LoginFailureKind};
 use quorumsql_proto::admin::{Alert, Problem};
+use quorumsql_servers::login_warnings::WarnedLogin;
 use quorumsql_servers::passwords::UnreadablePassword;
 use quorumsql_servers::sharing::{Key, UnreadCatalog};
 use quorumsql_topology::{CheckType, DomainId, DomainKind};
@@ -33,6 +34,16 @@ fn address(host: &str) -> ServerAddress {
         host: host.into(),
         port: 5432,
     }
+}
+
+fn warn_at_login(seen: &mut Observations) {
+    let login = WarnedLogin {
+        server: seen.servers[0].address.clone(),
+        user: "app".into(),
+        database: "shop".into(),
+    };
+    let text = "role password will expire soon.".into();
+    seen.login_warnings.push((login, text));
 }
 
 fn fail_catalog(seen: &mut Observations, database: &str) {
@@ -293,6 +304,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { lose_password(it); refuse(it, Some("shop"), RefusalCause::Denied); }, "critical password_unreadable: logins_refused"),
         (|it| { lose_password(it); fail_logins(it, 9, LoginFailureKind::UnreadablePassword, ""); it.clients[1].outages = 9; }, "critical password_unreadable: statements_failing"),
         (|it| { fail_catalog(it, "blog"); fail_catalog(it, "shop"); }, "warning catalog_unread"),
+        (warn_at_login, "warning server_warning"),
         // Agents.
         (|it| fail_target(it, LoginFault::NoPassword), "warning target_failing"),
         (|it| { fail_target(it, LoginFault::Refused); fail_logins(it, 1, LoginFailureKind::AccessDenied, "db"); }, "warning target_failing: server_logins_refused"),
