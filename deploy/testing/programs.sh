@@ -10,6 +10,8 @@
 . deploy/testing/programs/mysql-protocol.sh
 # shellcheck source=deploy/testing/programs/site.sh
 . deploy/testing/programs/site.sh
+# shellcheck source=deploy/testing/programs/newest.sh
+. deploy/testing/programs/newest.sh
 
 # Tells the tests where an earlier run has installed their programs. Installs nothing.
 locate_programs() {

@@ -40,7 +40,9 @@ pub(crate) fn assert_chosen_version(product: &str, ask_server: impl FnOnce() -> 
     if let Some(version) = chosen.strip_prefix(&format!("{product}-")) {
         let reported = ask_server();
         assert!(
-            reported.starts_with(&format!("{version}.")),
+            reported
+                .strip_prefix(version)
+                .is_some_and(|rest| !rest.starts_with(|next: char| next.is_ascii_digit())),
             "{chosen} is chosen, but the server is {reported}"
         );
     }

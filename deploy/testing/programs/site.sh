@@ -6,16 +6,11 @@ site_programs=${servers:?}/site
 
 # The pgBackRest of Debian 12 knows no PostgreSQL after 15. That of Debian 13 needs its own C library.
 install_pgbackrest() {
-    local root=$site_programs/trixie libraries
+    local root=$site_programs/trixie
     [ -x "$site_programs/pgbackrest" ] && return
     packages libpq5 libxml2
     from_sources "deb $(debian_mirror) trixie main" unpack "$root" pgbackrest libc6 libssh2-1t64 libssl3t64
-    libraries=$root/usr/lib/$(uname -m)-linux-gnu
-    cat >"$site_programs/pgbackrest" <<SCRIPT
-#!/bin/sh
-exec $(echo "$libraries"/ld-linux-*) --library-path $libraries --argv0 "\$0" $root/usr/bin/pgbackrest "\$@"
-SCRIPT
-    chmod 755 "$site_programs/pgbackrest"
+    wrap "$root" "$root/usr/bin/pgbackrest" "$site_programs/pgbackrest" "$site_programs/pgbackrest"
 }
 
 # conda_server NAME: installs a version of a server, in the one place where all tests look for it.
@@ -53,5 +48,7 @@ install_older_postgres() {
 # For --long: the versions that `--version` chooses, those on which printed SQL is run, and each psql.
 install_site_versions() {
     local name
-    for name in postgresql-{16,17,18} mysql-{5.7,8.0,8.4,9}; do conda_server "$name"; done
+    for name in postgresql-{14,16,17,18} mysql-{5.7,8.0,8.4,9}; do conda_server "$name"; done
+    install_newest_postgres
+    install_newest_mysql
 }

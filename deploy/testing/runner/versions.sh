@@ -2,7 +2,7 @@
 # Sourced by deploy/test: pooling, the split, setup and promotion on one version of a server.
 # docs/start/requirements.md shows the result.
 
-server_versions=(postgresql-{14,15,16,17,18} mysql-{5.7,8.0,8.4,9} mariadb-{10.11,11.8})
+server_versions=(postgresql-{14,15,16,17,18,19} mysql-{5.7,8.0,8.4,9,9.7} mariadb-{10.11,11.8})
 
 is_too_old_to_manage() { [[ $1 == postgresql-14 || $1 == mysql-5.7 ]]; }
 
@@ -15,7 +15,12 @@ install_version() {
     vector_and_older_servers
     server_packages haproxy
     install_pgbackrest
-    if [ "$1" = mariadb-11.8 ]; then install_newer_mariadb; else is_of_this_debian "$1" || conda_server "$1"; fi
+    case "$1" in
+        mariadb-11.8) install_newer_mariadb ;;
+        postgresql-19) install_newest_postgres ;;
+        mysql-9.7) install_newest_mysql ;;
+        *) is_of_this_debian "$1" || conda_server "$1" ;;
+    esac
 }
 
 # The variable that makes the harness start this version.

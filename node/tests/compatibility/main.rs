@@ -10,9 +10,11 @@
 //! [`differences`] lists every allowed difference, by name and with the reason.
 //!
 //! [`own_tests`] does the same with the tests that Go drivers bring along. [`applications`] runs whole programs.
+//! [`catalogs`] runs the node's own queries on each version of the servers.
 
 mod applications;
 mod cases;
+mod catalogs;
 mod differences;
 mod driver;
 mod mysql;

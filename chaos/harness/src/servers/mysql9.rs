@@ -72,7 +72,13 @@ impl Mysql9 {
 
     /// Like [`Self::start`], with MySQL 8.0, which `deploy/test --long` installs.
     pub(super) fn start_older(server_id: u32, extra: &[&str]) -> Self {
-        let prefix = conda_prefix("mysql-8.0");
+        Self::start_version("8.0", server_id, extra)
+    }
+
+    /// Like [`Self::start`], with another version that `deploy/test --long` installs.
+    #[must_use]
+    pub fn start_version(version: &str, server_id: u32, extra: &[&str]) -> Self {
+        let prefix = conda_prefix(&format!("mysql-{version}"));
         let plugins = format!("--plugin-dir={prefix}/lib/plugin");
         let program = Path::new(&prefix).join("bin/mysqld");
         Self::start_from(&program, server_id, &[extra, &[&plugins]].concat())

@@ -10,7 +10,9 @@ use tempfile::TempDir;
 
 use super::{directory, in_own_group, words};
 use crate::cluster::binary;
-use crate::installed::{SERVER_ACCOUNT, assert_chosen_version, give_to_server, postgres_programs};
+use crate::installed::{
+    SERVER_ACCOUNT, assert_chosen_version, conda_prefix, give_to_server, postgres_programs,
+};
 use crate::prepared::copy_data;
 use crate::process::{
     Process, Signal, connects, free_port, processes_where, run, signal_pid, try_output,
@@ -49,6 +51,15 @@ impl Postgres {
     pub fn start_with_pgvector(extra: &[&str]) -> Self {
         let programs = env::var("QUORUMSQL_PGVECTOR").expect("deploy/test installs pgvector");
         Self::start_from(&programs, extra)
+    }
+
+    /// Starts a major version that `deploy/test --long` installs.
+    #[must_use]
+    pub fn start_version(major: &str) -> Self {
+        Self::start_from(
+            &(conda_prefix(&format!("postgresql-{major}")) + "/bin"),
+            &[],
+        )
     }
 
     fn start_from(programs: &str, extra: &[&str]) -> Self {

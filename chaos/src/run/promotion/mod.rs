@@ -33,7 +33,7 @@ use crate::site::{NODES, Product, Release, SERVERS, Sandbox, Site};
 pub(crate) struct PromotionArgs {
     /// The kind of the primary and its two replicas.
     servers: Product,
-    /// PostgreSQL 15 to 18, MariaDB 10.11 or 11.8, MySQL 8.0, 8.4 or 9. Default: Debian's, or MySQL 8.4.
+    /// PostgreSQL 15 to 19, MariaDB 10.11 or 11.8, MySQL 8.0, 8.4, 9 or 9.7. Default: Debian's, or MySQL 8.4.
     #[arg(long)]
     version: Option<String>,
     /// Decides the actions, their victims and their timing. Default: taken from the clock.

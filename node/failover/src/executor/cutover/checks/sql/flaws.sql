@@ -152,9 +152,11 @@ WITH RECURSIVE publication AS (
   SELECT 'unsubscribed', t.oid, '' FROM tables AS t, subscription WHERE t.oid NOT IN (
     SELECT srrelid FROM pg_subscription_rel JOIN subscription AS s ON s.oid = srsubid)
   UNION ALL
-  SELECT CASE WHEN sync_error_count > 0 THEN 'copy_fails' ELSE 'not_ready' END, srrelid, srsubstate::text
+  -- PostgreSQL 19 has renamed the count.
+  SELECT CASE WHEN to_jsonb(counts) @@ '$.sync_error_count > 0 || $.sync_table_error_count > 0'
+    THEN 'copy_fails' ELSE 'not_ready' END, srrelid, srsubstate::text
   FROM pg_subscription_rel JOIN subscription AS s ON s.oid = srsubid
-  LEFT JOIN pg_stat_subscription_stats ON subid = srsubid WHERE srsubstate <> 'r'
+  LEFT JOIN pg_stat_subscription_stats AS counts ON subid = srsubid WHERE srsubstate <> 'r'
   UNION ALL
   SELECT 'no_identity', oid, coalesce(other_key, 'FULL') FROM unidentified
   WHERE (relreplident = 'n' OR relreplident <> 'f' AND key IS NULL)

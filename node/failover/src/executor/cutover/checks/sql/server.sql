@@ -42,7 +42,9 @@ SELECT json_build_object(
       'database', datname,
       'is_enabled', subenabled,
       'has_failed', subdisableonerr AND EXISTS (
-        SELECT FROM pg_stat_subscription_stats WHERE subid = s.oid AND apply_error_count + sync_error_count > 0),
+        -- The counts differ between versions.
+        SELECT FROM pg_stat_subscription_stats AS counts, jsonb_each_text(to_jsonb(counts))
+        WHERE subid = s.oid AND key ~ '_error_count$' AND value <> '0'),
       'slot', subslotname,
       'publications', subpublications,
       'skips', subskiplsn <> '0/0',
