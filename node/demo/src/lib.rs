@@ -111,10 +111,9 @@ async fn serve(
     if let Some(servers) = servers {
         managed::hand_over(layout).await?;
         let script = servers.script_file();
-        print!(
-            "{}",
-            managed::advice(nodes.program(), &script, layout, &args.user)
-        );
+        let tour = managed::tour(nodes.program(), &script, layout);
+        layout::write_private(&layout.tour_file(), &tour)?;
+        print!("{}", managed::first_steps(&script, layout, &args.user));
     } else {
         let mut tour = advice::tour(nodes.program(), layout, args);
         // Never expose a user's real database to agents unasked.

@@ -107,7 +107,7 @@ fn the_demo_serves_replicates_follows_its_writer_and_stops() {
 #[test]
 fn the_managed_demo_promotes_as_its_advice_says() {
     let mut demo = Demo::start(1, &["--managed"]);
-    let advice = demo.process.output();
+    let advice = demo.process.output() + &tour(&demo);
     let command = |part: &str| {
         let mut commands = advice.lines().filter(|line| line.starts_with(' '));
         commands
@@ -116,8 +116,8 @@ fn the_managed_demo_promotes_as_its_advice_says() {
             .trim()
     };
     let shell = |line: &str| quorumsql_harness::process::run(&["sh", "-ec", line]);
-    let write = command("INSERT").split_once("; do ").expect("a loop").1;
-    let write = write.trim_end_matches("; done");
+    let write = advice.split_once("; do\n").expect("a loop").1;
+    let write = write.split_once("\n  done").expect("its end").0;
     let status = "SELECT protected || ' ' || json_array_length(ackers) || ' ' || phase || ' ' || \
                   (writers LIKE '%:6142%') FROM failover_state WHERE protocol = 'pgsql'";
     let wait = |wanted: &str| {

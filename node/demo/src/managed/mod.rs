@@ -125,40 +125,58 @@ pub(super) async fn hand_over(layout: &Layout) -> anyhow::Result<()> {
     }
 }
 
-/// Returns the commands to suggest.
-pub(super) fn advice(
-    program: &Path,
+/// Returns what the demo prints before `ready`. It fits a screen of 80 columns.
+pub(super) fn first_steps(
     script: &Path,
     layout: &Layout,
     (user, password): &(String, String),
 ) -> String {
-    let last = layout.nodes().last().unwrap_or(1);
-    let (host, script) = (layout.host(last), script.display());
+    let last = *layout.nodes().end();
+    format!(
+        "
+The web console: http://{console}/#/failover (admin, admin)
+
+In another terminal, write through node {last}. A lost row would repeat a number:
+  while sleep 0.2; do
+    PGPASSWORD={password} psql -h {host} -p {port} -U {user} -d demo -qAtc \"
+      INSERT INTO ledger SELECT count(*) + 1 FROM ledger
+      RETURNING n, 'on port ' || current_setting('port')\"
+  done
+
+Crash the primary, and the cluster promotes a standby:
+  {script} kill
+
+More to try, such as a switchover:
+  cat {tour}
+
+Ctrl-C stops everything, and removes the three PostgreSQL servers.
+",
+        console = layout.address(last, layout::WEB),
+        host = layout.host(last),
+        port = layout::PGSQL,
+        script = script.display(),
+        tour = layout.tour_file().display(),
+    )
+}
+
+/// Returns the further commands, for [`Layout::tour_file`].
+pub(super) fn tour(program: &Path, script: &Path, layout: &Layout) -> String {
     let failover = format!(
-        "{} ctl --endpoint {} failover --protocol pgsql --hostgroup 10",
+        "{} ctl --endpoint {} failover --protocol pgsql",
         program.display(),
-        layout.address(last, layout::GRPC)
+        layout.address(*layout.nodes().end(), layout::GRPC)
     );
     let (first, second) = (PORTS[0], layout.address(1, PORTS[1]));
     format!(
-        "
-three real PostgreSQL servers are a managed domain, and it is protected:
+        "the writer, and whether the domain is protected:
   {failover} status
-in another terminal, a client writes through node {last}; a lost row would show as a repeated number:
-  while sleep 0.2; do PGPASSWORD={password} psql -h {host} -p {} -U {user} -d demo -qAtc \"INSERT INTO ledger SELECT count(*) + 1 FROM ledger RETURNING n, 'on port ' || current_setting('port')\"; done
-a planned switchover, in which the client only waits; then the old primary becomes a standby:
+a planned switchover to a standby, in which the client only waits:
   {failover} switchover {second}
-  {script} rejoin {first}
-a failover: kill -9 of the primary, and the cluster promotes a standby:
-  {script} kill
+after a crash or a switchover, the old primary becomes a standby:
+  {} rejoin {first}
 each step, from the Raft log:
   {failover} history
-the same in the web console, for admin with the password admin:
-  http://{}/#/failover
-Ctrl-C stops everything, and removes the servers.
-
 ",
-        layout::PGSQL,
-        layout.address(last, layout::WEB),
+        script.display(),
     )
 }
