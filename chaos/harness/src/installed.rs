@@ -23,7 +23,8 @@ pub fn postgres_programs() -> String {
 }
 
 /// The prefix of a server from conda-forge, such as `mysql-8.4`.
-pub(crate) fn conda_prefix(name: &str) -> String {
+#[must_use]
+pub fn conda_prefix(name: &str) -> String {
     let programs = env::var("QUORUMSQL_SITE_PROGRAMS").expect("deploy/test sets the variable");
     format!("{programs}/{name}")
 }
@@ -34,15 +35,21 @@ pub fn is_chosen(name: &str) -> bool {
     env::var("QUORUMSQL_SERVER").is_ok_and(|chosen| chosen == name)
 }
 
+/// Whether a server that reports `19.1` or `19rc1`, for example, has the `version` 19.
+#[must_use]
+pub fn is_of_version(reported: &str, version: &str) -> bool {
+    reported
+        .strip_prefix(version)
+        .is_some_and(|rest| !rest.starts_with(|next: char| next.is_ascii_digit()))
+}
+
 /// Fails if `deploy/test --server` has chosen another version of `product` than the server reports.
 pub(crate) fn assert_chosen_version(product: &str, ask_server: impl FnOnce() -> String) {
     let chosen = env::var("QUORUMSQL_SERVER").unwrap_or_default();
     if let Some(version) = chosen.strip_prefix(&format!("{product}-")) {
         let reported = ask_server();
         assert!(
-            reported
-                .strip_prefix(version)
-                .is_some_and(|rest| !rest.starts_with(|next: char| next.is_ascii_digit())),
+            is_of_version(&reported, version),
             "{chosen} is chosen, but the server is {reported}"
         );
     }

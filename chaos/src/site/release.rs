@@ -6,7 +6,7 @@ use std::{env, fmt};
 use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
 use quorumsql_harness::client::Protocol;
-use quorumsql_harness::installed::{debian_path, upgrade_programs};
+use quorumsql_harness::installed::{debian_path, is_of_version, upgrade_programs};
 
 use super::Host;
 
@@ -114,7 +114,7 @@ impl Release {
         let sql = self.product.pick("SHOW server_version", "SELECT @@version");
         let reported = server.run(&["sql", sql]).await?;
         ensure!(
-            reported.starts_with(&format!("{}.", self.version)),
+            is_of_version(&reported, &self.version),
             "{server} runs {reported} instead of {self}"
         );
         Ok(())

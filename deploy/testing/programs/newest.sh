@@ -37,11 +37,11 @@ install_newest_postgres() {
     local home=$root/usr/lib/postgresql/19
     [ -e "$prefix" ] && return
     rm -rf "$root"
-    unpack_from_sid "$root" postgresql{,-client}-19
+    unpack_from_sid "$root" postgresql{,-client}-19 pgbackrest
     # The programs find each other beside themselves, so the wrappers take their place.
     mv "$home/bin" "$home/programs"
     mkdir "$home/bin" || die "cannot write to $home"
-    for program in "$home"/programs/*; do
+    for program in "$home"/programs/* "$root/usr/bin/pgbackrest"; do
         wrap "$root" "$program" "$home/bin/${program##*/}" "$home/bin/${program##*/}"
     done
     ln -s "$home" "$prefix"
@@ -50,11 +50,12 @@ install_newest_postgres() {
 install_newest_mysql() {
     local prefix=$site_programs/mysql-9.7 program
     local root=$prefix.root
-    [ -e "$prefix/lib" ] && return
+    [ -e "$prefix/share" ] && return
     unpack_from_sid "$root" mysql-{server,client}{,-core}
-    mkdir -p "$prefix/bin"
+    mkdir -p "$prefix"/{bin,lib}
     for program in "$root"/usr/{bin,sbin}/mysql*; do
         wrap "$root" "$program" "$prefix/bin/${program##*/}" "$program"
     done
-    ln -s "$root/usr/lib/mysql" "$prefix/lib"
+    ln -sf "$root"/usr/lib/mysql{,/plugin} "$prefix/lib/"
+    ln -s "$root/usr/share" "$prefix/share"
 }

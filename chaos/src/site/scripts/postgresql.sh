@@ -57,6 +57,8 @@ access_rules() {
 
 configure_pgbackrest() {
     ln -sf "${QUORUMSQL_SITE_PROGRAMS:?}/pgbackrest" /run/host/pgbackrest
+    # The newest PostgreSQL comes with a pgBackRest that knows it.
+    if [ -x "$prefix/bin/pgbackrest" ]; then ln -sf "$prefix/bin/pgbackrest" /run/host/pgbackrest; fi
     cat >$etc/pgbackrest.conf <<FILE
 [global]
 repo1-path=$backups/${version:?}
